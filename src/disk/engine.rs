@@ -10,7 +10,7 @@
 
 use crate::paxos::ballot::Slot;
 use crate::store::engine::{Batch, Engine, ReadEngine, Space};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use imbl::OrdSet;
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -42,8 +42,14 @@ pub(super) fn split_row(row: &[u8]) -> Option<(&[u8], &[u8])> {
 impl Row {
     fn new(key: &[u8], value: &[u8]) -> Row {
         let length = u32::try_from(key.len()).expect("keys are far shorter than 4 GiB");
-        let parts = [&length.to_le_bytes(), key, value];
-        Row(parts.concat().into())
+        let key_end = KEY_LENGTH_BYTES + key.len();
+        // Made in its place: from a vector it would be allocated and copied twice.
+        let mut row: Arc<[u8]> = std::iter::repeat_n(0, key_end + value.len()).collect();
+        let bytes = Arc::get_mut(&mut row).expect("it is not shared yet");
+        bytes[..KEY_LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
+        bytes[KEY_LENGTH_BYTES..key_end].copy_from_slice(key);
+        bytes[key_end..].copy_from_slice(value);
+        Row(row)
     }
 
     fn key_end(&self) -> usize {
@@ -61,9 +67,14 @@ impl Row {
     }
 
     fn shared(&self) -> (Bytes, Bytes) {
-        let end = self.key_end();
-        let row = Bytes::from_owner(self.clone());
-        (row.slice(KEY_LENGTH_BYTES..end), row.slice(end..))
+        let mut row = self.shared_from(KEY_LENGTH_BYTES);
+        (row.split_to(self.key().len()), row)
+    }
+
+    fn shared_from(&self, start: usize) -> Bytes {
+        let mut row = Bytes::from_owner(self.clone());
+        row.advance(start);
+        row
     }
 }
 
@@ -142,7 +153,15 @@ impl MemoryEngine {
 
 impl ReadEngine for MemoryEngine {
     fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
-        self.space(space).get(key).map(|row| row.shared().1)
+        self.space(space).get(key).map(|row| row.shared_from(row.key_end()))
+    }
+
+    fn peek<T>(&self, space: Space, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.space(space).get(key).map(|row| look(&row.0[row.key_end()..]))
+    }
+
+    fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.space(space).get_min().map(|row| look(row.key()))
     }
 
     fn range(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {

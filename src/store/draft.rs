@@ -29,13 +29,37 @@ impl<'a, E: ReadEngine> Draft<'a, E> {
         Draft { engine, changes: Vec::with_capacity(8), meta, early_bundles }
     }
 
+    fn drafted(&self, space: Space, key: &[u8]) -> Option<&Change> {
+        self.changes.iter().rfind(|change| change.space == space && change.key == key)
+    }
+
     pub(super) fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
-        let drafted = self.changes.iter().rev();
-        let mut drafted = drafted.filter(|change| change.space == space && change.key == key);
-        match drafted.next() {
+        match self.drafted(space, key) {
             Some(change) => change.value.clone(),
             None => self.engine.get(space, key),
         }
+    }
+
+    /// As [`ReadEngine::peek`].
+    pub(super) fn peek<T>(
+        &self,
+        space: Space,
+        key: &[u8],
+        look: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
+        match self.drafted(space, key) {
+            Some(change) => change.value.as_deref().map(look),
+            None => self.engine.peek(space, key, look),
+        }
+    }
+
+    /// As [`ReadEngine::peek_first`], before the slot.
+    pub(super) fn peek_first_before<T>(
+        &self,
+        space: Space,
+        look: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
+        self.engine.peek_first(space, look)
     }
 
     /// The rows from `from` on as they were before the slot; see [`Draft::get`] for whether one is

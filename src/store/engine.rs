@@ -84,6 +84,13 @@ pub trait ReadEngine {
     /// The value of one row.
     fn get(&self, space: Space, key: &[u8]) -> Option<Bytes>;
 
+    /// What `look` makes of the value of one row. Cheaper than [`ReadEngine::get`], for nothing
+    /// keeps the row.
+    fn peek<T>(&self, space: Space, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T>;
+
+    /// What `look` makes of the smallest key.
+    fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T>;
+
     /// The rows from `from` on, in the order of their keys.
     fn range(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + '_;
 }

@@ -132,8 +132,8 @@ impl<E: Engine> Store<E> {
     /// How much more memory the store takes once the key has this value; 0 if it takes less, or the
     /// same.
     pub fn growth(&self, key: &[u8], value: &[u8]) -> u64 {
-        let before = self.engine.get(Space::Keys, key);
-        let before = before.map_or(0, |row| (key.len() + row.len()) as u64 + E::ROW_OVERHEAD);
+        let before = self.engine.peek(Space::Keys, key, <[u8]>::len);
+        let before = before.map_or(0, |row| (key.len() + row) as u64 + E::ROW_OVERHEAD);
         Self::memory_of(key, value).saturating_sub(before)
     }
 
@@ -155,7 +155,7 @@ impl<E: Engine> Store<E> {
 
     /// What became of a command of this principal's session, while that is remembered.
     pub fn outcome(&self, principal: &str, id: SessionId, sequence: u64) -> Option<Outcome> {
-        let session = Session::decode(self.engine.get(Space::Sessions, &session_key(id))?);
+        let session = self.engine.peek(Space::Sessions, &session_key(id), Session::decode)?;
         let key = pair_key(id.0, sequence);
         let row = self.engine.get(Space::Outcomes, &key).filter(|_| session.principal == principal);
         row.map(|row| decode_outcome(&row))

@@ -8,7 +8,7 @@ use super::command::{Outcome, SessionId};
 use super::engine::Space;
 use super::view::KeyValue;
 use crate::paxos::ballot::{ClusterTime, Slot};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The layout of all rows together, kept in the meta row. A program that finds another one must
 /// convert.
@@ -76,8 +76,8 @@ impl Meta {
         row.freeze()
     }
 
-    pub(super) fn decode(row: &Bytes) -> Meta {
-        let mut row = Row(row.clone());
+    pub(super) fn decode(row: &[u8]) -> Meta {
+        let mut row = Row(row);
         assert_eq!(row.u8(), ROWS_VERSION, "the store's rows were written by another version");
         Meta {
             applied: Slot(row.u64()),
@@ -121,17 +121,17 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
 }
 
 /// Reads a row from its start.
-struct Row(Bytes);
+struct Row<'a>(&'a [u8]);
 
-impl Row {
+impl Row<'_> {
     fn u8(&mut self) -> u8 {
-        assert!(!self.0.is_empty(), "{DAMAGED}");
-        self.0.split_to(1)[0]
+        u8::from_be_bytes(self.array())
     }
 
     fn array<const N: usize>(&mut self) -> [u8; N] {
-        assert!(self.0.len() >= N, "{DAMAGED}");
-        self.0.split_to(N)[..].try_into().expect("that many bytes were split off")
+        let (first, rest) = self.0.split_first_chunk().expect(DAMAGED);
+        self.0 = rest;
+        *first
     }
 
     fn u64(&mut self) -> u64 {
@@ -157,8 +157,7 @@ pub(super) fn encode_bundle(epoch: u64, signed: &[u8]) -> Bytes {
 }
 
 pub(super) fn decode_bundle(row: Bytes) -> (u64, Bytes) {
-    let mut row = Row(row);
-    (row.u64(), row.0)
+    (decode_number(&row), row.slice(8..))
 }
 
 pub(super) fn encode_key_value(found: &KeyValue) -> Bytes {
@@ -170,10 +169,11 @@ pub(super) fn encode_key_value(found: &KeyValue) -> Bytes {
     row.freeze()
 }
 
-pub(super) fn decode_key_value(row: Bytes) -> KeyValue {
-    let mut row = Row(row);
+pub(super) fn decode_key_value(mut value: Bytes) -> KeyValue {
+    let mut row = Row(&value);
     let (create_revision, mod_revision, version) = (row.u64(), row.u64(), row.u64());
-    KeyValue { value: row.0, create_revision, mod_revision, version }
+    value.advance(KEY_VALUE_BYTES);
+    KeyValue { value, create_revision, mod_revision, version }
 }
 
 /// What is known of an open session.
@@ -197,7 +197,7 @@ impl Session {
         row.freeze()
     }
 
-    pub(super) fn decode(row: Bytes) -> Session {
+    pub(super) fn decode(row: &[u8]) -> Session {
         let mut row = Row(row);
         Session {
             expires: ClusterTime(row.u64()),
@@ -216,8 +216,8 @@ pub(super) fn number_key(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-pub(super) fn decode_number(row: &Bytes) -> u64 {
-    Row(row.clone()).u64()
+pub(super) fn decode_number(row: &[u8]) -> u64 {
+    Row(row).u64()
 }
 
 /// Two numbers one after the other: session and sequence, time and session, or slot and time.
@@ -228,8 +228,8 @@ pub(super) fn pair_key(first: u64, second: u64) -> Bytes {
     Bytes::copy_from_slice(&key)
 }
 
-pub(super) fn decode_pair(key: &Bytes) -> (u64, u64) {
-    let mut key = Row(key.clone());
+pub(super) fn decode_pair(key: &[u8]) -> (u64, u64) {
+    let mut key = Row(key);
     (key.u64(), key.u64())
 }
 
@@ -248,7 +248,7 @@ pub(super) fn request_key(request_id: &str) -> Bytes {
 
 /// When a request id was used, by its key in the space of ages: the slot, and from the cluster
 /// version on at which ids are timed also the time. None for a key of the slot alone.
-pub(super) fn decode_request_time(age: &Bytes) -> Option<ClusterTime> {
+pub(super) fn decode_request_time(age: &[u8]) -> Option<ClusterTime> {
     (age.len() > size_of::<u64>()).then(|| ClusterTime(decode_pair(age).1))
 }
 
@@ -260,8 +260,8 @@ pub(super) fn encode_outcome(outcome: &Outcome) -> Bytes {
     Bytes::copy_from_slice(&row)
 }
 
-pub(super) fn decode_outcome(row: &Bytes) -> Outcome {
-    Row(row.clone()).outcome()
+pub(super) fn decode_outcome(row: &[u8]) -> Outcome {
+    Row(row).outcome()
 }
 
 /// What a request id was used for, and what became of it.
@@ -281,8 +281,8 @@ impl NamedRequest {
         row.freeze()
     }
 
-    pub(super) fn decode(row: &Bytes) -> NamedRequest {
-        let mut row = Row(row.clone());
+    pub(super) fn decode(row: &[u8]) -> NamedRequest {
+        let mut row = Row(row);
         let outcome = row.outcome();
         NamedRequest { operation: row.u64(), outcome }
     }

@@ -79,6 +79,10 @@ impl<E: ReadEngine> Draft<'_, E> {
     /// Ends the sessions whose time has come.
     pub(super) fn expire_sessions(&mut self) {
         let now = self.meta.time;
+        let soonest = self.peek_first_before(Space::Expiries, decode_pair);
+        if soonest.is_none_or(|(expires, _)| expires > now.0) {
+            return;
+        }
         let due: Vec<SessionId> = self
             .range_before(Space::Expiries, Bound::Unbounded)
             .map(|(key, _)| decode_pair(&key))
@@ -234,7 +238,7 @@ impl<E: ReadEngine> Draft<'_, E> {
     }
 
     fn session(&self, id: SessionId) -> Option<Session> {
-        self.get(Space::Sessions, &session_key(id)).map(Session::decode)
+        self.peek(Space::Sessions, &id.0.to_be_bytes(), Session::decode)
     }
 
     fn expiry(&self) -> ClusterTime {

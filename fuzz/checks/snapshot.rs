@@ -37,7 +37,9 @@ pub fn check(data: &[u8]) {
     files.put(&name(), file(data));
     let opened = open_stepped(Path::new("store"), CLUSTER, true, Arc::new(files));
     let (mut snapshots, mut worker) = opened.expect("files in memory can be read");
-    let Ok(Some(Loaded { head, store: Some(store) })) = snapshots.load_newest(SLOT) else { return };
+    let Ok(Some(Loaded { head, store: Some(store), .. })) = snapshots.load_newest(SLOT) else {
+        return;
+    };
     snapshots.take(Snapshot { head: head.clone(), store: Some(store.view()) });
     while worker.is_wanted() {
         worker.step(Duration::ZERO);

@@ -119,7 +119,7 @@ groups:
           runbook_url: docs/runbooks.md#paxoslogdamaged
       # Every node compares its store with the others. One damaged store of three differs from two.
       - alert: PaxosStoresDiffer
-        expr: max by (cluster) (paxos_stores_differing) > 0
+        expr: max by (cluster) (paxos_stores_differing > 0 or increase(paxos_stores_discarded_total[1h]) > 0)
         for: 1m
         labels: {severity: critical}
         annotations:

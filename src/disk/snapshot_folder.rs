@@ -70,8 +70,14 @@ impl SnapshotFolder {
         self.storage.create(&path).map(Arc::from).map_err(failed("create", &path))
     }
 
-    /// Makes a file, all of which is durable, the snapshot of this slot.
-    pub(super) fn take_into_use(&self, name: &str, slot: Slot) -> Result<(), SnapshotError> {
+    /// Makes a file, all of which is durable, the snapshot of this slot. One that `may_replace`
+    /// another stays even if its name is not durable: the log may need one of the two.
+    pub(super) fn take_into_use(
+        &self,
+        name: &str,
+        slot: Slot,
+        may_replace: bool,
+    ) -> Result<(), SnapshotError> {
         let path = self.path(slot);
         let renamed = self.storage.rename(&self.directory.join(name), &path);
         renamed.map_err(failed("name", &path))?;
@@ -79,7 +85,9 @@ impl SnapshotFolder {
             return Ok(());
         }
         self.storage.sync_directory(&self.directory).map_err(|source| {
-            self.remove(&path);
+            if !may_replace {
+                self.remove(&path);
+            }
             failed("make durable", &path)(source)
         })
     }
@@ -136,7 +144,7 @@ impl SnapshotFolder {
         first_error.map_or(Ok(None), Err)
     }
 
-    fn load(&self, slot: Slot) -> Result<Loaded, SnapshotError> {
+    pub(super) fn load(&self, slot: Slot) -> Result<Loaded, SnapshotError> {
         let (file, bytes) = self.open(slot)?;
         let mut reader = self.reader(self.path(slot), slot, file, bytes);
         reader.read_up_to(bytes)?;

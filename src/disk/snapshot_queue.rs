@@ -1,6 +1,6 @@
 //! What the node wants done about its snapshots, until their thread comes to it.
 
-use super::snapshots::{PieceWanted, Snapshot, SnapshotPiece};
+use super::snapshots::{PieceWanted, RebuildStep, Snapshot, SnapshotPiece};
 use crate::paxos::ballot::Slot;
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard};
@@ -35,13 +35,15 @@ struct State {
     needed: Slot,
     /// That slot rose, so older snapshots may go.
     has_risen: bool,
+    /// They come before all else. Two at most: the node waits for the answer to each beginning.
+    rebuild: VecDeque<RebuildStep>,
     is_ending: bool,
 }
 
 impl State {
     fn is_idle(&self) -> bool {
         let has_work = !self.snapshots.is_empty() || self.has_peers() || self.has_risen;
-        !has_work && !self.is_ending
+        !has_work && self.rebuild.is_empty() && !self.is_ending
     }
 
     /// Whether a peer waits, or this node for a peer.
@@ -90,6 +92,19 @@ impl Requests {
         let mut state = self.state();
         (state.needed, state.has_risen) = (slot, true);
         self.wake.notify_one();
+    }
+
+    pub(super) fn rebuild(&self, step: RebuildStep) {
+        let mut state = self.state();
+        if let RebuildStep::Done { base, .. } = step {
+            state.needed = state.needed.min(base);
+        }
+        state.rebuild.push_back(step);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn next_rebuild_step(&self) -> Option<RebuildStep> {
+        self.state().rebuild.pop_front()
     }
 
     pub(super) fn end(&self) {

@@ -194,7 +194,8 @@ impl SnapshotReader {
         let revision = store.as_ref().map(Store::revision);
         let store = store.filter(|_| self.purpose == Purpose::Load);
         let head = SnapshotHead { cluster, point, time, cluster_version, bundles };
-        Ok(Contents { loaded: Loaded { head, store }, revision, totals: self.totals })
+        let digest = self.totals.digest.value();
+        Ok(Contents { loaded: Loaded { head, store, digest }, revision, totals: self.totals })
     }
 
     fn damaged(&self, offset: u64, why: impl ToString) -> SnapshotError {

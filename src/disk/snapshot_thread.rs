@@ -6,7 +6,9 @@ use super::snapshot_folder::SnapshotFolder;
 use super::snapshot_queue::Requests;
 use super::snapshot_reader::SnapshotError;
 use super::snapshot_worker::SnapshotWorker;
-use super::snapshots::{Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotPiece, Snapshots};
+use super::snapshots::{
+    Loaded, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotPiece, Snapshots,
+};
 use super::thread::AbortOnPanic;
 use crate::paxos::ballot::{ClusterId, Slot};
 use crate::telemetry::watchdog::{Beat, Watched, Work};
@@ -127,6 +129,10 @@ impl Snapshots for DiskSnapshots {
 
     fn keep_from(&mut self, slot: Slot) {
         self.requests.keep_from(slot);
+    }
+
+    fn rebuild(&mut self, step: RebuildStep) {
+        self.requests.rebuild(step);
     }
 }
 

@@ -13,7 +13,9 @@ use super::snapshot_file::Encoder;
 use super::snapshot_folder::{RECEIVED, SnapshotFolder, WRITTEN, failed};
 use super::snapshot_queue::Requests;
 use super::snapshot_reader::{SnapshotError, SnapshotReader};
-use super::snapshots::{Loaded, PIECE_BYTES, PieceWanted, Snapshot, SnapshotEvent, SnapshotPiece};
+use super::snapshots::{
+    Loaded, PIECE_BYTES, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotPiece,
+};
 use crate::paxos::ballot::Slot;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -48,6 +50,8 @@ pub struct SnapshotWorker {
     /// The peer's snapshot that came last; late copies of its pieces are of no use.
     received: Option<Slot>,
     part_bytes: usize,
+    /// See [`RebuildStep`].
+    is_rebuilding: bool,
 }
 
 /// A snapshot that peers can get.
@@ -68,6 +72,8 @@ pub(super) struct Writing {
     file: Option<Arc<dyn Handle>>,
     bytes: u64,
     begun: Duration,
+    /// There is a snapshot of this slot already.
+    replaces: bool,
 }
 
 impl Writing {
@@ -79,7 +85,7 @@ impl Writing {
     ) -> Writing {
         let slot = snapshot.head.point.slot;
         let encoder = Encoder::new(snapshot.clone(), part_bytes);
-        Writing { slot, snapshot, encoder, name, file: None, bytes: 0, begun }
+        Writing { slot, snapshot, encoder, name, file: None, bytes: 0, begun, replaces: false }
     }
 
     /// Writes the next part. After the last, the file becomes a snapshot, and the answer is true.
@@ -89,7 +95,7 @@ impl Writing {
             None => self.file.insert(folder.create(self.name)?),
         };
         let Some(part) = self.encoder.next() else {
-            folder.take_into_use(self.name, self.slot)?;
+            folder.take_into_use(self.name, self.slot, self.replaces)?;
             return Ok(true);
         };
         write(folder, self.name, &**file, part, self.bytes)?;
@@ -183,6 +189,7 @@ impl SnapshotWorker {
             receiving,
             received,
             part_bytes,
+            is_rebuilding: false,
         })
     }
 
@@ -205,6 +212,9 @@ impl SnapshotWorker {
     /// Does what is next, and says what came of it. `now` is read from a clock that never goes
     /// back.
     pub fn step(&mut self, now: Duration) -> Option<SnapshotEvent> {
+        if let Some(step) = self.requests.next_rebuild_step() {
+            return self.rebuild(step, now);
+        }
         self.remove_old(now);
         self.give_up_transfer(now);
         let mut has_work = self.requests.waiting();
@@ -217,6 +227,47 @@ impl SnapshotWorker {
             1 => self.read(now),
             _ => self.receive(now),
         }
+    }
+
+    fn rebuild(&mut self, step: RebuildStep, now: Duration) -> Option<SnapshotEvent> {
+        self.is_rebuilding = matches!(step, RebuildStep::Begin { .. });
+        self.folder.keeps_store = step != RebuildStep::Cancel;
+        match step {
+            RebuildStep::Begin { was_damaged } => {
+                (self.writing, self.failed) = (None, None);
+                (self.receiving, self.received) = (None, None);
+                drop(self.requests.next_snapshot());
+                while self.requests.next_piece().is_some() {}
+                self.folder.remove_unfinished(RECEIVED);
+                if was_damaged && let Err(error) = self.drop_rows(now) {
+                    // A node that starts with it compares its digest again.
+                    tracing::warn!(%error, "a snapshot of the damaged store stays on the disk");
+                }
+                self.folder.remove_unfinished(WRITTEN);
+                return Some(SnapshotEvent::Cleared);
+            }
+            RebuildStep::Done { base, applied } => {
+                let is_between = |held: &mut Held| base < held.slot && held.slot <= applied;
+                for held in self.held.extract_if(.., is_between) {
+                    self.folder.remove(&self.folder.path(held.slot));
+                }
+            }
+            RebuildStep::Cancel => {}
+        }
+        None
+    }
+
+    /// Replaces each snapshot by its head, with which the node can start and vote.
+    fn drop_rows(&mut self, now: Duration) -> Result<(), SnapshotError> {
+        let heads = SnapshotFolder { keeps_store: false, ..self.folder.clone() };
+        for slot in heads.slots()?.into_iter().rev() {
+            let snapshot = Snapshot { head: heads.load(slot)?.head, store: None };
+            let mut writing = Writing::new(snapshot, self.part_bytes, WRITTEN, now);
+            writing.replaces = true;
+            while !writing.step(&heads)? {}
+            self.hold(slot, writing.bytes);
+        }
+        Ok(())
     }
 
     /// Writes the next part of a snapshot.
@@ -329,7 +380,7 @@ impl SnapshotWorker {
             if loaded.store.is_none() {
                 return Err(refused(&self.folder, 0, "it comes from a node without a store"));
             }
-            self.folder.take_into_use(RECEIVED, slot)?;
+            self.folder.take_into_use(RECEIVED, slot, self.is_rebuilding)?;
             self.hold(slot, file_bytes);
         } else {
             let snapshot = Snapshot { head: loaded.head.clone(), store: None };
@@ -354,7 +405,7 @@ impl SnapshotWorker {
         // The log went on from a peer's meanwhile.
         self.failed.take_if(|(failed, _)| failed.head.point.slot < needed);
         let needed = self.held.iter().rfind(|held| held.slot <= needed).map(|held| held.slot);
-        let Some(needed) = needed else { return };
+        let Some(needed) = needed.filter(|_| !self.is_rebuilding) else { return };
         let folder = &self.folder;
         self.held.retain(|held| {
             let is_asked = held.asked.is_some_and(|asked| now < asked + PEER_PAUSE_MAX);

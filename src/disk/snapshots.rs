@@ -61,6 +61,8 @@ pub struct Loaded {
     pub head: SnapshotHead,
     /// The store, if the snapshot has one and the node keeps one.
     pub store: Option<Store<MemoryEngine>>,
+    /// Of the rows that were read; see [`SnapshotEvent::Taken`].
+    pub digest: u64,
 }
 
 /// Which part of a snapshot a peer asks for.
@@ -110,6 +112,8 @@ pub enum SnapshotEvent {
         /// What went wrong, and what to do.
         why: String,
     },
+    /// [`RebuildStep::Begin`] is done, and no more events come of what was asked for before it.
+    Cleared,
     /// A part of a snapshot, for the peer that asked.
     Piece(NodeId, SnapshotPiece),
     /// A peer's snapshot is here up to this byte.
@@ -130,6 +134,27 @@ pub enum SnapshotEvent {
     },
 }
 
+/// What the disk does for a node that builds a store while it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RebuildStep {
+    /// Drops what is being written or received. From now on snapshots of peers come with their
+    /// rows, and none is removed.
+    Begin {
+        /// The store was damaged: all snapshots lose their rows, and keep their heads.
+        was_damaged: bool,
+    },
+    /// The store is in use. Snapshots between the two slots go, or the next start would load one
+    /// without rows.
+    Done {
+        /// That of the snapshot which the store began with; the log holds all later ones.
+        base: Slot,
+        /// The last one that is applied.
+        applied: Slot,
+    },
+    /// The node is no learner any more.
+    Cancel,
+}
+
 /// A node's snapshots. No method waits for the disk; see [`SnapshotEvent`].
 pub trait Snapshots: Send {
     /// Writes a snapshot. One that waits to be written gives way to a newer one.
@@ -148,6 +173,9 @@ pub trait Snapshots: Send {
 
     /// The log needs only the snapshot of this slot from now on; older ones may go.
     fn keep_from(&mut self, slot: Slot);
+
+    /// The node builds a store. It takes no snapshot meanwhile.
+    fn rebuild(&mut self, _step: RebuildStep) {}
 }
 
 /// For a node that neither takes nor gets snapshots.

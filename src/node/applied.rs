@@ -153,9 +153,29 @@ impl Applied {
         applied
     }
 
+    /// A store beside this one that no reader sees: what the snapshot holds, or nothing yet.
+    pub(super) fn anew(&self, loaded: Option<Loaded>) -> Applied {
+        // Trust bundles were judged when they came by first.
+        let foundation =
+            Foundation { judge: Box::new(|_, _| None), loaded: None, snapshot_after: 0 };
+        let mut anew = Applied::new(true, None, foundation);
+        anew.snapshots = self.snapshots.as_ref().map(DueSnapshots::anew);
+        if let Some(loaded) = loaded {
+            anew.go_on_from(loaded, Duration::ZERO);
+        }
+        anew
+    }
+
+    /// From now on this node keeps the store that was built beside it.
+    pub(super) fn adopt(&mut self, built: Applied) {
+        assert_eq!(built.slot, self.slot, "a store is taken into use when it has caught up");
+        (self.store, self.snapshots) = (built.store, built.snapshots);
+        self.publish();
+    }
+
     /// Takes the place of what was applied: the same as if all slots up to that of the snapshot
     /// had been applied here. On a node with a store the snapshot must have one.
-    pub(super) fn go_on_from(&mut self, Loaded { head, store }: Loaded, now: Duration) {
+    pub(super) fn go_on_from(&mut self, Loaded { head, store, .. }: Loaded, now: Duration) {
         assert!(head.point.slot > self.slot, "a snapshot of slots that are applied");
         self.slot = head.point.slot;
         if self.store.is_some() {

@@ -45,6 +45,7 @@ use crate::transport::identity::node_principal;
 use crate::transport::succession::Published;
 use crate::wire::command::request_number;
 use crate::wire::peer::PeerMessage;
+use crate::wire::store_call::StoreCall;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -322,6 +323,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// Ends a batch of events: sends what gathered, answers what became known.
     pub fn finish(&mut self) {
+        self.build_store();
         self.handout.follow_leadership(&mut self.node, &mut self.network.outlook);
         self.handout.hand_out_new_reads(&mut self.node);
         self.node.flush();
@@ -333,6 +335,32 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.upstream.call(&self.node, &self.handout, &mut self.network);
         self.transfers.answer(&self.node);
         self.log.learned(self.applied(), self.node.effects.end(), self.now());
+    }
+
+    /// A learner without a store goes on building one.
+    fn build_store(&mut self) {
+        let Some(rebuild) = &mut self.snapshots.rebuild else { return };
+        if let Some(read) = rebuild.next_read(&self.node) {
+            self.log.read_for_peer(read);
+        }
+        if self.snapshots.finish_rebuild(&mut self.node) {
+            self.skipped_slots();
+        }
+    }
+
+    /// The store includes slots whose outcomes this node did not see.
+    fn skipped_slots(&mut self) {
+        self.admission.loaded(&self.node);
+        // A session is named by the slot that opened it. Of a later one, which the upstream told,
+        // the store knows nothing yet, and this node will apply every write itself.
+        let is_later = matches!(
+            self.handout.ask_outcomes(),
+            StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0
+        );
+        if !is_later {
+            self.handout.installed(&mut self.node);
+        }
+        self.handout.answer(&self.node.applied);
     }
 
     fn on_persisted(&mut self, position: LogPosition, took: Duration) {
@@ -489,6 +517,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn on_read_back(&mut self, read: ReadBack) {
+        if read.to == self.node.id() {
+            let Some(rebuild) = &mut self.snapshots.rebuild else { return };
+            return rebuild.read_back(read, self.node.now());
+        }
         let ReadBack { to, first, entries, chosen, more } = read;
         let Some(replica) = self.node.replica() else { return };
         let truncation_point = replica.truncation_point();
@@ -503,19 +535,33 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // A node without a store keeps the head alone.
         let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
         let newest = Newest::of(&loaded.head, bytes);
+        if self.snapshots.rebuild.is_none() {
+            return self.go_on_from(newest, loaded, now);
+        }
+        let head = Loaded { head: loaded.head.clone(), store: None, digest: 0 };
+        self.go_on_from(newest, head, now);
+        self.snapshots.rebuild_from(newest, loaded, &mut self.node);
+    }
+
+    fn go_on_from(&mut self, newest: Newest, loaded: Loaded, now: Duration) {
         let Some((replica, effects)) = self.node.protocol() else { return };
         if !replica.install(loaded.head.point.clone(), effects) {
             return free_elsewhere(loaded);
         }
         self.snapshots.installed(newest, effects.end());
         self.recorder.skipped(newest.slot);
+        let digest = loaded.digest;
         self.node.applied.go_on_from(loaded, now);
-        self.admission.loaded(&self.node);
-        self.handout.installed(&mut self.node);
-        self.handout.answer(&self.node.applied);
+        if self.store().is_some() {
+            self.snapshots.compare(newest.slot, digest, &mut self.node);
+        }
+        self.skipped_slots();
     }
 
-    fn apply(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+    fn apply(&mut self, slot: Slot, entry: &Arc<Entry<Bytes>>) {
+        if let Some(rebuild) = &mut self.snapshots.rebuild {
+            rebuild.applied(slot, entry);
+        }
         let now = self.now();
         let Some((command, outcome)) = self.node.applied.apply(slot, entry, now) else { return };
         self.downstreams.applied(&command, &outcome);

@@ -12,7 +12,7 @@
 
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::{Snapshot, SnapshotHead};
-use crate::paxos::ballot::{ClusterId, ClusterTime, Slot};
+use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::paxos::configuration::{Configurations, Genesis};
 use crate::paxos::message::{Entry, Payload};
 use crate::paxos::snapshot::SnapshotPoint;
@@ -43,8 +43,7 @@ pub(super) struct Due {
 
 /// See the module's documentation.
 pub(super) struct DueSnapshots {
-    cluster: ClusterId,
-    window: u32,
+    genesis: Genesis,
     configurations: Configurations,
     /// The largest stamp so far.
     time: ClusterTime,
@@ -64,8 +63,7 @@ impl DueSnapshots {
     /// Before the first slot. A snapshot covers at least `after` bytes of entries.
     pub(super) fn new(genesis: &Genesis, after: u64) -> DueSnapshots {
         DueSnapshots {
-            cluster: genesis.cluster,
-            window: genesis.window,
+            genesis: genesis.clone(),
             configurations: Configurations::new(genesis),
             time: ClusterTime(0),
             cluster_version: SNAPSHOTS_VERSION,
@@ -77,9 +75,14 @@ impl DueSnapshots {
         }
     }
 
+    /// The same rule, before the first slot.
+    pub(super) fn anew(&self) -> DueSnapshots {
+        DueSnapshots::new(&self.genesis, self.counted_min)
+    }
+
     /// Everything that this snapshot includes is applied.
     pub(super) fn go_on_from(&mut self, head: SnapshotHead) {
-        self.configurations = Configurations::of(self.window, head.point.configurations);
+        self.configurations = Configurations::of(self.genesis.window, head.point.configurations);
         self.time = head.time;
         self.cluster_version = head.cluster_version;
         self.bundles = head.bundles.into();
@@ -149,7 +152,7 @@ impl DueSnapshots {
             configurations.truncate(1);
         }
         let head = SnapshotHead {
-            cluster: self.cluster,
+            cluster: self.genesis.cluster,
             point: SnapshotPoint { slot, configurations },
             time: self.time,
             cluster_version: store.map_or(self.cluster_version, Store::cluster_version),
@@ -174,7 +177,7 @@ fn command_bytes(payload: &Payload<Bytes>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{NodeId, ProposerId, VoterGeneration};
+    use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
     use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
     use crate::paxos::quorum::QuorumSystem;
     use crate::store::command::{Command, Operation, SessionId};

@@ -166,22 +166,25 @@ impl NodeHandle {
         linearizable: bool,
         deadline: Instant,
     ) -> Result<Sight, RequestError> {
-        if self.views.load().is_none() {
-            // The node that has the store looks at the deadline with the first question.
-            let token = self.tokens.fetch_add(1, Ordering::Relaxed);
-            return Ok(Sight::Elsewhere(Borrowed {
-                node: self.clone(),
-                token,
-                linearizable,
-                deadline,
-                page: AtomicU64::new(0),
-                revision: AtomicU64::new(0),
-            }));
+        if self.views.load().is_some() {
+            if linearizable {
+                self.read_barrier(deadline).await?;
+            }
+            // The node may have discarded its store meanwhile.
+            if let Some(view) = self.views.load_full() {
+                return Ok(Sight::Here(view));
+            }
         }
-        if linearizable {
-            self.read_barrier(deadline).await?;
-        }
-        self.views.load_full().map(Sight::Here).ok_or_else(|| Unanswered::Stopped.into())
+        // The node that has the store looks at the deadline with the first question.
+        let token = self.tokens.fetch_add(1, Ordering::Relaxed);
+        Ok(Sight::Elsewhere(Borrowed {
+            node: self.clone(),
+            token,
+            linearizable,
+            deadline,
+            page: AtomicU64::new(0),
+            revision: AtomicU64::new(0),
+        }))
     }
 
     /// A snapshot of this node's store, as new as [`NodeHandle::sight`] would show it; none on a

@@ -2,8 +2,8 @@
 //!
 //! All stores take their snapshots at the same slots, and each node tells the others the digest of
 //! its rows. Two digests of one slot that differ mean that a store is damaged: memory or a disk
-//! changed data, or a program has a defect. Nothing follows from that but an alarm. Votes do not
-//! depend on a store.
+//! changed data, or a program has a defect. That is an alarm, and a node that differs from a
+//! majority of the stores rebuilds its own. Votes do not depend on a store.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,6 +17,8 @@ const OWN_REMEMBERED: usize = 8;
 pub(super) struct HeldSnapshots {
     /// Of this node, the oldest first.
     own: VecDeque<(Slot, u64)>,
+    /// The one that the store was loaded from. It is compared, and not told.
+    loaded: Option<(Slot, u64)>,
     /// The newest of each peer.
     peers: BTreeMap<NodeId, (Slot, u64)>,
     /// The peers whose store differs from this node's, and the last slot at which it did.
@@ -27,6 +29,43 @@ impl HeldSnapshots {
     /// The newest one of this node in this life of its process.
     pub(super) fn newest(&self) -> Option<(Slot, u64)> {
         self.own.back().copied()
+    }
+
+    /// The store was loaded from this snapshot.
+    pub(super) fn loaded(&mut self, slot: Slot, digest: u64) {
+        self.loaded = Some((slot, digest));
+    }
+
+    /// This node's store is gone.
+    pub(super) fn forget_own(&mut self) {
+        *self =
+            HeldSnapshots { peers: std::mem::take(&mut self.peers), ..HeldSnapshots::default() };
+    }
+
+    /// Forgets the peers that differed, and have discarded their store since.
+    pub(super) fn forget_discarded(&mut self, lacks_store: impl Fn(NodeId) -> bool) {
+        for (peer, _) in self.differing.extract_if(.., |peer, _| lacks_store(*peer)) {
+            self.peers.remove(&peer);
+        }
+    }
+
+    /// Whether more than half of the stores agree on another digest for this slot.
+    fn is_outvoted(&self, (slot, digest): (Slot, u64), stores: &BTreeSet<NodeId>) -> bool {
+        let told = || stores.iter().filter_map(|id| self.peers.get(id));
+        let mut others = told().filter(|other| other.0 == slot && other.1 != digest);
+        others.any(|other| told().filter(|held| *held == other).count() > stores.len() / 2)
+    }
+
+    /// A slot at which this node, which is one of these stores, differs from a majority of them.
+    pub(super) fn outvoted_at(&self, stores: &BTreeSet<NodeId>) -> Option<Slot> {
+        let mut own = self.own.iter().chain(&self.loaded);
+        own.find(|held| self.is_outvoted(**held, stores)).map(|(slot, _)| *slot)
+    }
+
+    /// The peers that differ from a majority of these stores.
+    pub(super) fn outvoted_peers(&self, stores: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let peers = self.peers.iter().filter(|(_, held)| self.is_outvoted(**held, stores));
+        peers.map(|(id, _)| *id).collect()
     }
 
     /// This node holds one more. Answers the peers whose store turns out to differ.

@@ -132,7 +132,7 @@ fn no_store(
         |members: &Configuration| members.learners().any(|id| answers(id) && keeps_store(id));
     (is_served(now) && !is_served(next)).then(|| {
         let message = "no learner that answers would have a store, so nothing could be read";
-        let hint = "restart a learner that has no store yet, or promote another member to learner";
+        let hint = "wait until a new learner has its store, or promote another member to learner";
         refused(message.to_owned(), hint)
     })
 }

@@ -238,11 +238,8 @@ impl Members {
         let next = match change.next(replica.configurations(), voter) {
             Ok(Some(next)) => next,
             Ok(None) if leads_in == number && !replica.is_changing() => {
-                let restart = lacks_store(change, newest, node, network);
-                return Some(ChangeProgress::Done(MembersChanged {
-                    configuration: number,
-                    restart,
-                }));
+                let changed = MembersChanged { configuration: number, restart: None };
+                return Some(ChangeProgress::Done(changed));
             }
             Ok(None) => return Some(waits("a leader is being elected among the new members")),
             Err(ChangeError::NoVoter(id)) => return Some(make_voter(id, node, network)),
@@ -341,23 +338,4 @@ fn make_voter(
         return ChangeProgress::Refused(silent(&node.name(id), node));
     }
     waits(&format!("{} becomes a voter", node.name(id)))
-}
-
-/// The member that a change is about, if it is a learner now and keeps no store yet.
-fn lacks_store(
-    change: &MemberChange,
-    newest: &Configuration,
-    node: &Node<impl World>,
-    network: &Network<impl Peers>,
-) -> Option<String> {
-    let MemberChange::Promote { name, .. } = change else { return None };
-    let is_it = |(id, member): &(&NodeId, &Member)| {
-        member.roles.learner && (member.name == *name || id.0.to_string() == *name)
-    };
-    let (id, member) = newest.members().iter().find(is_it)?;
-    let lacks = match *id == node.id() {
-        true => node.lacks_store(),
-        false => network.outlook.peer(*id).is_some_and(|peer| peer.keeps_store == Some(false)),
-    };
-    lacks.then(|| member.name.clone())
 }

@@ -61,6 +61,7 @@ mod snapshot_readers;
 mod snapshot_transfer;
 mod snapshots;
 pub mod status;
+mod store_rebuild;
 pub mod story;
 mod this_node;
 pub mod trace;

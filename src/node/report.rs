@@ -8,6 +8,7 @@ use super::status::{
     Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName, SnapshotStatus, StoreStatus,
     TransferStatus, join,
 };
+use super::store_rebuild::StoreRebuild;
 use super::this_node::Node;
 use super::world::{Peers, World};
 use crate::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
@@ -73,6 +74,8 @@ pub(super) fn status(
     ailments.extend(membership_ailment(node, newest));
     let others = voteless.iter().filter(|id| **id != node.id());
     ailments.extend(others.clone().map(|id| voteless_ailment(&node.name(*id))));
+    // A learner has caught up only when its store has.
+    let built = snapshots.rebuild.as_ref().and_then(StoreRebuild::slot).unwrap_or_default();
     let problem = snapshots.problem();
     let snapshots = snapshot_status(node, snapshots);
     ailments.extend(snapshot_ailments(&snapshots, problem));
@@ -91,7 +94,7 @@ pub(super) fn status(
         leader,
         ballot: status.ballot,
         chosen: status.chosen,
-        applied: node.applied.slot(),
+        applied: if node.lacks_store() { built } else { node.applied.slot() },
         revision: store.map(Store::revision),
         phase1: newest.quorums().phase1(),
         phase2: newest.quorums().phase2(),
@@ -243,15 +246,9 @@ fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option
         return Some((why, next.to_owned()));
     }
     node.lacks_store().then(|| {
-        let why = "this node became a learner while it ran, and keeps no store yet";
-        let is_whole = node.replica().is_none_or(|log| log.truncation_point() <= Slot(1));
-        let next = match is_whole {
-            true => "restart it",
-            false => {
-                "its log does not hold the beginning: stop it, remove log/ and store/ from its \
-                 data directory, and have it begin anew: paxos-ctl deploy --replace NODE"
-            }
-        };
+        let why = "this learner keeps no store yet: it was promoted, or discarded a damaged one";
+        let next = "wait until it has built one; if its log is cut, another learner must have a \
+                    snapshot that reaches its log_first_slot";
         (why.to_owned(), next.to_owned())
     })
 }
@@ -295,7 +292,7 @@ fn snapshot_ailments(snapshots: &SnapshotStatus, problem: Option<&str>) -> Vec<A
     if let Some(TransferStatus { from, received_bytes, bytes, .. }) = &snapshots.transfer {
         let percent = received_bytes.saturating_mul(100) / (*bytes).max(1);
         let why = format!(
-            "this node missed more than the logs still hold, and gets a snapshot from {from} \
+            "this node needs more than the logs still hold, and gets a snapshot from {from} \
              ({percent} %)"
         );
         ailments.push((why, "wait until it has caught up".to_owned()));
@@ -310,8 +307,8 @@ fn snapshot_ailments(snapshots: &SnapshotStatus, problem: Option<&str>) -> Vec<A
             "the store of this node differs from that of {}: data was damaged",
             snapshots.differing.join(" and ")
         );
-        let next = "see `paxos status` at each node with a store; stop the one that differs from \
-                    most others, and run the cluster without it";
+        let next = "a node that differs from a majority of the stores rebuilds its own; if this \
+                    stays, there is no such majority: see PaxosStoresDiffer in docs/runbooks.md";
         ailments.push((why, next.to_owned()));
     }
     ailments

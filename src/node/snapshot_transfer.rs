@@ -1,4 +1,5 @@
-//! A node that lacks entries which no log holds any more gets a snapshot from a peer.
+//! A node that lacks entries which no log holds any more gets a snapshot from a peer. So does a
+//! learner that lacks a store.
 //!
 //! The snapshot comes in pieces, a few of them under way at once. Every node with a store has the
 //! same bytes in the snapshot of one slot, so the transfer goes on at another peer, at the byte
@@ -18,7 +19,7 @@ use crate::paxos::configuration::{Configuration, Roles};
 use crate::paxos::replica::Replica;
 use crate::wire::peer::PeerMessage;
 use crate::wire::snapshot_call::SnapshotMessage;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Pieces that may be under way to this node: one is read there, one travels, one is written here,
@@ -65,10 +66,20 @@ pub(super) struct Progress {
     pub(super) bytes: u64,
 }
 
+/// The snapshot that a learner without a store needs, though it lacks no entries.
+#[derive(Debug)]
+pub(super) struct RowsWanted {
+    /// Of this slot or a later one.
+    pub(super) from: Slot,
+    /// Not from these peers.
+    pub(super) shunned: BTreeSet<NodeId>,
+}
+
 /// See the module's documentation.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotTransfer {
     current: Option<Incoming>,
+    rows: Option<RowsWanted>,
     /// How long each peer took for a piece. One that has nothing of use takes for ever.
     paces: BTreeMap<NodeId, Duration>,
     /// The last slot applied here, and since when it is the last.
@@ -182,19 +193,30 @@ impl SnapshotTransfer {
     }
 
     /// Begins a transfer when one is needed, and leaves peers that do not answer.
-    pub(super) fn tick(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+    pub(super) fn tick(
+        &mut self,
+        rows: Option<RowsWanted>,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
         let (now, applied) = (node.now(), node.applied.slot());
         if self.applied.0 != applied {
             self.applied = (applied, now);
         }
-        let Some(hint) = node.replica().and_then(Replica::needs_snapshot) else {
+        self.rows = rows;
+        let for_rows = || {
+            // Each in turn: the file of one may be damaged.
+            let sources = self.rows.as_ref().map(|_| self.sources(node, network))?;
+            sources.get(self.failed as usize % sources.len().max(1)).copied()
+        };
+        let Some(hint) = node.replica().and_then(Replica::needs_snapshot).or_else(for_rows) else {
             (self.current, self.failed) = (None, 0);
             self.paces.clear();
             return;
         };
         let Some(incoming) = &mut self.current else {
             let stands_still = now.saturating_sub(self.applied.1) >= STANDS_STILL;
-            if stands_still && now >= self.not_before {
+            if (stands_still || self.rows.is_some()) && now >= self.not_before {
                 self.begin(hint, node, network);
             }
             return;
@@ -213,7 +235,7 @@ impl SnapshotTransfer {
 
     fn begin(&mut self, hint: NodeId, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         // The members that this node knows may all be gone.
-        let sources = sources(node, network);
+        let sources = self.sources(node, network);
         let from = match sources.is_empty() || sources.contains(&hint) {
             true => hint,
             false => self.quickest(&sources).unwrap_or(hint),
@@ -254,7 +276,7 @@ impl SnapshotTransfer {
     ) {
         let Some(from) = self.current.as_ref().map(|incoming| incoming.from) else { return };
         self.paces.insert(from, pace);
-        let sources = sources(node, network);
+        let sources = self.sources(node, network);
         let has_none = |id: &NodeId| self.pace(*id) == Duration::MAX;
         let next = self.quickest(&sources).filter(|next| !has_none(next));
         // A dead peer would be asked for ever if it were the only one that may have this snapshot.
@@ -286,8 +308,9 @@ impl SnapshotTransfer {
         let Some(incoming) = self.current.as_mut() else { return Vec::new() };
         let is_asked = incoming.from == from;
         let is_first = is_asked && incoming.slot.is_none() && piece.offset == 0;
-        let is_useless = piece.bytes.is_empty() || piece.slot <= node.applied.slot();
-        if is_useless {
+        let rows = self.rows.as_ref().filter(|_| !node.lacks_entries());
+        let oldest = rows.map_or(node.applied.slot().next(), |rows| rows.from);
+        if piece.bytes.is_empty() || piece.slot < oldest {
             if is_asked {
                 self.change_source(Duration::MAX, node, network);
             }
@@ -336,7 +359,7 @@ impl SnapshotTransfer {
         let pace = now.saturating_sub(began) / u32::try_from(pieces).unwrap_or(u32::MAX);
         self.paces.insert(from, pace);
         let is_better = |id: &NodeId| *id != from && self.pace(*id) < pace / 2;
-        if pace > SLOW_PIECE && sources(node, network).iter().any(is_better) {
+        if pace > SLOW_PIECE && self.sources(node, network).iter().any(is_better) {
             self.change_source(pace, node, network);
         }
     }
@@ -350,15 +373,16 @@ impl SnapshotTransfer {
     pub(super) fn refused(&mut self, now: Duration) {
         self.fail(now);
     }
-}
 
-/// The peers that may have a snapshot which is of use here.
-fn sources(node: &Node<impl World>, network: &Network<impl Peers>) -> Vec<NodeId> {
-    let has_store = node.applied.store().is_some();
-    let may_help = |id: NodeId, roles: Roles| {
-        let fits = roles.learner || !(has_store || roles.is_client());
-        fits && id != node.id() && network.outlook.link(id) != Some(false)
-    };
-    let members = node.newest().into_iter().flat_map(Configuration::members);
-    members.filter(|(id, member)| may_help(**id, member.roles)).map(|(id, _)| *id).collect()
+    /// The peers that may have a snapshot which is of use here.
+    fn sources(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> Vec<NodeId> {
+        let needs_rows = node.applied.store().is_some() || node.lacks_store();
+        let is_shunned = |id| self.rows.as_ref().is_some_and(|rows| rows.shunned.contains(&id));
+        let may_help = |id: NodeId, roles: Roles| {
+            let fits = roles.learner || !(needs_rows || roles.is_client());
+            fits && id != node.id() && network.outlook.link(id) != Some(false) && !is_shunned(id)
+        };
+        let members = node.newest().into_iter().flat_map(Configuration::members);
+        members.filter(|(id, member)| may_help(**id, member.roles)).map(|(id, _)| *id).collect()
+    }
 }

@@ -9,15 +9,17 @@
 //! their own, and get the snapshot from here if they lack entries. While one does, the entries
 //! after that snapshot stay in the log, or the next truncation would make the transfer useless.
 
+use super::applied::free_elsewhere;
 use super::due_snapshots::Due;
 use super::held_snapshots::HeldSnapshots;
 use super::network::Network;
 use super::snapshot_readers::Readers;
-use super::snapshot_transfer::{Progress, SnapshotTransfer};
+use super::snapshot_transfer::{Progress, RowsWanted, SnapshotTransfer};
+use super::store_rebuild::StoreRebuild;
 use super::this_node::Node;
 use super::world::{Peers, World};
 use crate::disk::snapshots::{
-    Loaded, PieceWanted, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
+    Loaded, PieceWanted, RebuildStep, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
 };
 use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
 use crate::paxos::configuration::Configuration;
@@ -82,6 +84,8 @@ pub(super) struct NodeSnapshots {
     transfer: SnapshotTransfer,
     readers: Readers,
     held: HeldSnapshots,
+    /// While this node is a learner without a store.
+    pub(super) rebuild: Option<StoreRebuild>,
     writing: BTreeMap<Slot, Writing>,
     newest: Option<Newest>,
     truncation: Option<Truncation>,
@@ -112,11 +116,16 @@ impl NodeSnapshots {
             let covers = if loaded.store.is_some() { snapshot } else { Slot(0) };
             Truncation { snapshot, covers, is_overdue: false }
         });
+        let mut held = HeldSnapshots::default();
+        if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
+            held.loaded(loaded.head.point.slot, loaded.digest);
+        }
         NodeSnapshots {
             disk,
             transfer: SnapshotTransfer::default(),
             readers: Readers::default(),
-            held: HeldSnapshots::default(),
+            held,
+            rebuild: None,
             writing: BTreeMap::new(),
             newest: loaded.map(|loaded| Newest::of(&loaded.head, None)),
             truncation,
@@ -157,6 +166,10 @@ impl NodeSnapshots {
     /// peer needs next.
     pub(super) fn take(&mut self, due: Due, now: Duration) {
         let Due { snapshot, covers } = due;
+        if self.rebuild.is_some() {
+            // The new store needs the entries.
+            return;
+        }
         if self.readers.oldest(now).is_some() && self.left_out < LEFT_OUT_MAX {
             self.left_out += 1;
             return;
@@ -184,10 +197,19 @@ impl NodeSnapshots {
     /// A tick passed.
     pub(super) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         let now = node.now();
+        self.follow_role(node);
+        self.held.forget_discarded(|id| lacks_store(id, network));
         self.readers.serve(&mut *self.disk, now);
         self.truncate(node);
         self.persisted(self.durable);
-        self.transfer.tick(node, network);
+        match self.rebuild {
+            Some(StoreRebuild::Clearing { .. }) => {}
+            Some(StoreRebuild::Fetching(from)) => {
+                let shunned = self.held.outvoted_peers(&learners(node));
+                self.transfer.tick(Some(RowsWanted { from, shunned }), node, network);
+            }
+            Some(StoreRebuild::Replaying(_)) | None => self.transfer.tick(None, node, network),
+        }
         // New snapshots do not put this off: under load they come more often than this.
         if now.saturating_sub(self.told) >= TELL_EVERY {
             self.told = now;
@@ -210,7 +232,7 @@ impl NodeSnapshots {
         // A node that became a learner while it ran may keep no store yet.
         let keeps_store = |id: &NodeId| match *id == me {
             true => has_store,
-            false => network.outlook.peer(*id).is_none_or(|peer| peer.keeps_store != Some(false)),
+            false => !lacks_store(*id, network),
         };
         let mut stores: BTreeSet<NodeId> = governing.learners().filter(keeps_store).collect();
         let waits = governing.participants().any(|id| !stores.contains(&id));
@@ -251,7 +273,7 @@ impl NodeSnapshots {
         &mut self,
         from: NodeId,
         message: SnapshotMessage,
-        node: &Node<impl World>,
+        node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
         match message {
@@ -277,6 +299,7 @@ impl NodeSnapshots {
                 {
                     differs(&node.name(from), slot);
                 }
+                self.discard_if_outvoted(node);
             }
         }
     }
@@ -299,12 +322,18 @@ impl NodeSnapshots {
                     }
                     self.tell(node, network);
                 }
+                self.discard_if_outvoted(node);
                 self.truncate(node);
             }
+            SnapshotEvent::Cleared => self.cleared(node),
             SnapshotEvent::Failed { slot, why } => {
                 self.fail(format!("the snapshot of slot {slot} was not written: {why}"));
             }
-            SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, bytes }) => {
+            SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes }) => {
+                if self.rebuild.is_some() {
+                    // It is damaged, or has no rows. The peer turns to another node.
+                    bytes.clear();
+                }
                 if !bytes.is_empty() {
                     self.readers.sent(to, slot, node.now());
                     self.numbers.sent_bytes.inc_by(bytes.len() as u64);
@@ -358,6 +387,118 @@ impl NodeSnapshots {
         self.truncation = None;
         self.obsolete = Some((end, newest.slot));
     }
+}
+
+/// See [`super::store_rebuild`].
+impl NodeSnapshots {
+    /// Builds a store for as long as the node is a learner without one.
+    fn follow_role(&mut self, node: &Node<impl World>) {
+        match (&self.rebuild, node.lacks_store()) {
+            (None, true) => self.begin_rebuild(false),
+            (Some(StoreRebuild::Fetching(_) | StoreRebuild::Replaying(_)), false) => {
+                self.set_rebuild(None);
+                self.held.forget_own();
+                self.disk.rebuild(RebuildStep::Cancel);
+            }
+            _ => {}
+        }
+    }
+
+    /// A store is loaded from this snapshot of a peer, whose damage may not have been known yet.
+    pub(super) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
+        self.held.loaded(slot, digest);
+        self.discard_if_outvoted(node);
+    }
+
+    fn discard_if_outvoted(&mut self, node: &mut Node<impl World>) {
+        let stores = learners(node);
+        let outvoted = self.held.outvoted_at(&stores).filter(|_| stores.contains(&node.id()));
+        let Some(slot) = outvoted else { return };
+        error!(
+            %slot,
+            "the store of this node differs from those of a majority, and is rebuilt from a peer's \
+             snapshot; have this machine's memory and disk checked"
+        );
+        self.numbers.stores_discarded.inc();
+        node.applied.drop_store();
+        self.begin_rebuild(true);
+    }
+
+    fn begin_rebuild(&mut self, was_damaged: bool) {
+        info!("builds a store, and serves its clients from that of a peer meanwhile");
+        self.set_rebuild(Some(StoreRebuild::Clearing { was_damaged }));
+        self.held.forget_own();
+        self.writing.clear();
+        (self.transfer, self.truncation) = (SnapshotTransfer::default(), None);
+        self.disk.rebuild(RebuildStep::Begin { was_damaged });
+    }
+
+    fn set_rebuild(&mut self, next: Option<StoreRebuild>) {
+        if let Some(StoreRebuild::Replaying(replay)) = std::mem::replace(&mut self.rebuild, next) {
+            free_elsewhere(replay);
+        }
+    }
+
+    fn cleared(&mut self, node: &Node<impl World>) {
+        let Some(StoreRebuild::Clearing { was_damaged }) = self.rebuild else { return };
+        self.rebuild = Some(match dropped(node) {
+            Slot(0) if !was_damaged => StoreRebuild::replaying(node, None),
+            slot => StoreRebuild::Fetching(slot),
+        });
+    }
+
+    /// The new store begins with this snapshot of a peer, if the log goes on from there.
+    pub(super) fn rebuild_from(
+        &mut self,
+        newest: Newest,
+        loaded: Loaded,
+        node: &mut Node<impl World>,
+    ) {
+        let is_early = matches!(self.rebuild, Some(StoreRebuild::Clearing { .. }));
+        if is_early || loaded.store.is_none() || newest.slot < dropped(node) {
+            return free_elsewhere(loaded);
+        }
+        let digest = loaded.digest;
+        self.set_rebuild(Some(StoreRebuild::replaying(node, Some((newest, loaded)))));
+        self.compare(newest.slot, digest, node);
+    }
+
+    /// Takes the new store into use if it has caught up, and answers whether it did.
+    pub(super) fn finish_rebuild(&mut self, node: &mut Node<impl World>) -> bool {
+        let applied = node.applied.slot();
+        let is_done = |new: &mut StoreRebuild| new.slot() == Some(applied) && node.lacks_store();
+        let Some(StoreRebuild::Replaying(replay)) = self.rebuild.take_if(is_done) else {
+            return false;
+        };
+        info!(slot = %applied, "the new store is in use");
+        node.applied.adopt(replay.applied);
+        (self.newest, self.obsolete, self.problem) = (None, None, None);
+        if let Some((newest @ Newest { slot, .. }, digest)) = replay.base {
+            self.newest = Some(newest);
+            self.held.taken(slot, digest);
+            self.truncation = Some(Truncation { snapshot: slot, covers: slot, is_overdue: true });
+        }
+        let base = self.newest.map_or(Slot(0), |newest| newest.slot);
+        self.disk.rebuild(RebuildStep::Done { base, applied });
+        if let Some(due) = node.applied.take_due_snapshot() {
+            self.take(due, node.now());
+        }
+        true
+    }
+}
+
+fn learners(node: &Node<impl World>) -> BTreeSet<NodeId> {
+    node.newest().into_iter().flat_map(Configuration::learners).collect()
+}
+
+/// Whether a peer said that it keeps no store.
+fn lacks_store(peer: NodeId, network: &Network<impl Peers>) -> bool {
+    network.outlook.peer(peer).is_some_and(|peer| peer.keeps_store == Some(false))
+}
+
+/// The last slot that the log no longer holds.
+fn dropped(node: &Node<impl World>) -> Slot {
+    node.replica().map_or(Slot(0), |replica| replica.truncation_point().previous())
 }
 
 fn differs(peer: &str, slot: Slot) {

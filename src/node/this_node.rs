@@ -46,7 +46,7 @@ impl<W: World> Node<W> {
         let seed = world.random();
         let replica = Replica::new(Start { id, incarnation, seed, timing, recovered });
         // Of a node that became a learner later, the snapshots hold no rows. Where the log does not
-        // hold the beginning either, there is nothing to build a store from; the node votes on.
+        // hold the beginning either, the node votes on, and gets the rows from a peer.
         let has_rows = foundation.loaded.as_ref().is_none_or(|loaded| loaded.store.is_some());
         let keeps_store = replica.as_ref().is_some_and(|replica| {
             let is_to_keep_one = replica.configurations().newest().keeps_store(id);
@@ -121,8 +121,7 @@ impl<W: World> Node<W> {
         }
     }
 
-    /// Whether it is a learner that keeps no store yet. A store is built when a node starts, from
-    /// the whole log; one that becomes a learner while it runs has to be restarted.
+    /// Whether it is a learner that keeps no store yet. It builds one: see `store_rebuild`.
     pub(super) fn lacks_store(&self) -> bool {
         let member = self.newest().and_then(|newest| newest.member(self.id));
         member.is_some_and(|member| member.roles.learner) && self.applied.store().is_none()

@@ -215,10 +215,14 @@ impl Upstream {
         handout: &Handout,
         network: &mut Network<impl Peers>,
     ) {
-        if node.applied.store().is_some() || node.replica().is_none() {
+        // Look-ups that began before this node had a store end where they began.
+        let has_store = node.applied.store().is_some();
+        if (has_store && self.lookups.is_empty() && self.begun.is_empty())
+            || node.replica().is_none()
+        {
             return;
         }
-        let awaits_outcomes = !handout.requests.writes.is_empty();
+        let awaits_outcomes = !has_store && !handout.requests.writes.is_empty();
         let now = node.now();
         self.keep_views(now, network);
         if handout.is_leaderless() {
@@ -372,6 +376,11 @@ impl Upstream {
                 if is_upstream && let Some(took) = self.unanswered.ends(now) {
                     let patience = took * ANSWERS_PER_PATIENCE;
                     self.patience = patience.min(UPSTREAM_PATIENCE_MAX);
+                }
+                if node.applied.store().is_some() {
+                    // Outcomes come from there alone. A node that learned of the end of its session
+                    // before it applied the writes under it would have them executed again.
+                    return;
                 }
                 let is_opened = handout.session_opened(session, nonce, node);
                 if is_upstream && (is_opened || !outcomes.is_empty()) {

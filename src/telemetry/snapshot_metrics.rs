@@ -30,6 +30,8 @@ pub struct SnapshotMetrics {
     pub log_first_slot: Gauge,
     /// Peers whose store was different at the same slot.
     pub stores_differing: Gauge,
+    /// How often this node discarded a store that differed from a majority.
+    pub stores_discarded: Counter,
 }
 
 impl SnapshotMetrics {
@@ -63,6 +65,12 @@ impl SnapshotMetrics {
             "stores_differing",
             "peers whose store was different at the same slot",
             &self.stores_differing,
+        );
+        register(
+            r,
+            "stores_discarded",
+            "stores of this node that differed from a majority",
+            &self.stores_discarded,
         );
     }
 }

@@ -21,10 +21,8 @@ fn a_client_takes_the_place_of_the_leader_under_load() {
         (answer.exit(), answer.json())
     };
     let (exit, learner) = change("node4", "promote node4 --to learner");
-    assert_eq!((exit, &learner["restart"]), (0, &"node4".into()), "{learner}");
-    cluster.signal("node4", Signal::TERM);
-    cluster.wait_gone("node4");
-    cluster.start("node4");
+    assert_eq!(exit, 0, "{learner}");
+    poll_until("node4 keeps a store", || cluster.status("node4")?["revision"].as_u64());
     poll_until("node4 has caught up and votes", || {
         let (exit, answer) = change("node1", "promote node4 --to all");
         assert!([0, 3].contains(&exit), "{answer}");

@@ -3,10 +3,14 @@
 //! none of them. The test says what time it is.
 
 mod autopilot;
+mod rebuild;
 
 use bytes::Bytes;
+use paxos_ssh::disk::files::Kernel;
 use paxos_ssh::disk::memory::{MemoryDisk, MemoryLog};
-use paxos_ssh::disk::snapshots::NoSnapshots;
+use paxos_ssh::disk::snapshot_thread::open_stepped;
+use paxos_ssh::disk::snapshot_worker::SnapshotWorker;
+use paxos_ssh::disk::snapshots::Loaded;
 use paxos_ssh::disk::{Log, LogError, ReadBack};
 use paxos_ssh::node::driver::{Driver, Parts};
 use paxos_ssh::node::event::{ChangeMembers, Event, RequestError, Write};
@@ -27,6 +31,7 @@ use paxos_ssh::wire::peer::{PeerMessage, decode_peer, encode_peer};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tempfile::TempDir;
 
 /// Slots that may be open; few, so that a node which lags is soon far behind.
 const WINDOW: u32 = 16;
@@ -104,6 +109,7 @@ impl Log for ReadingLog {
 struct Process {
     driver: Driver<ReadingLog, Out, Clock>,
     durable: LogPosition,
+    snapshots: SnapshotWorker,
 }
 
 type Answer<T> = Arc<Mutex<Option<Result<T, RequestError>>>>;
@@ -111,6 +117,11 @@ type Answer<T> = Arc<Mutex<Option<Result<T, RequestError>>>>;
 struct Cluster {
     processes: BTreeMap<u64, Process>,
     disks: BTreeMap<u64, MemoryDisk>,
+    /// Where the snapshots are.
+    folders: BTreeMap<u64, TempDir>,
+    snapshot_after: u64,
+    /// The node whose snapshots are neither written nor read for now.
+    stalled: Option<u64>,
     /// Where each node is reached now.
     addresses: BTreeMap<u64, String>,
     links: BTreeSet<(u64, u64)>,
@@ -145,9 +156,16 @@ impl Cluster {
     }
 
     fn founded() -> Cluster {
+        Cluster::founded_with(u64::MAX)
+    }
+
+    fn founded_with(snapshot_after: u64) -> Cluster {
         let mut cluster = Cluster {
             processes: BTreeMap::new(),
             disks: BTreeMap::new(),
+            folders: BTreeMap::new(),
+            snapshot_after,
+            stalled: None,
             addresses: BTreeMap::new(),
             links: BTreeSet::new(),
             wire: Wire::default(),
@@ -175,12 +193,24 @@ impl Cluster {
         log.append(vec![Record::Genesis { genesis: genesis(), generation }]);
         disk.sync();
         self.disks.insert(id, disk);
+        self.folders.insert(id, TempDir::new().unwrap());
         self.addresses.insert(id, format!("h{id}:1"));
         self.start(id);
     }
 
     fn start(&mut self, id: u64) {
+        self.start_with(id, |_| ());
+    }
+
+    /// Something happens to the snapshot that it loads.
+    fn start_with(&mut self, id: u64, change: fn(&mut Loaded)) {
         let (log, recovered) = self.disks[&id].open().unwrap();
+        let keeps_store = recovered.members().unwrap().keeps_store(NodeId(id));
+        let opened =
+            open_stepped(self.folders[&id].path(), ClusterId(1), keeps_store, Arc::new(Kernel));
+        let (files, snapshots) = opened.unwrap();
+        let mut loaded = files.load_newest(recovered.chosen).unwrap();
+        loaded.iter_mut().for_each(change);
         let (durable, reads) = (recovered.end, Arc::clone(&self.reads));
         let parts = Parts {
             id: NodeId(id),
@@ -192,11 +222,12 @@ impl Cluster {
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(1) },
             metrics: ConsensusMetrics::default(),
             judge: Box::new(|_, _| None),
-            snapshots: Box::new(NoSnapshots),
-            loaded: None,
-            snapshot_after: u64::MAX,
+            snapshots: Box::new(files),
+            loaded,
+            snapshot_after: self.snapshot_after,
         };
-        self.processes.insert(id, Process { driver: Driver::new(parts).unwrap(), durable });
+        self.processes
+            .insert(id, Process { driver: Driver::new(parts).unwrap(), durable, snapshots });
     }
 
     fn stop(&mut self, id: u64) {
@@ -249,6 +280,13 @@ impl Cluster {
                 process.durable = durable;
                 goes_on = true;
                 self.event(id, Event::Persisted(durable, Duration::ZERO));
+            }
+            let snapshots = &mut self.processes.get_mut(&id).unwrap().snapshots;
+            if snapshots.is_wanted() && self.stalled != Some(id) {
+                goes_on = true;
+                if let Some(event) = snapshots.step(self.clock.now()) {
+                    self.event(id, Event::Snapshot(event));
+                }
             }
         }
         let reads = std::mem::take(&mut *self.reads.lock().unwrap());
@@ -420,10 +458,8 @@ fn a_new_node_takes_the_place_of_the_leader_while_clients_write() {
     (0..2 * WINDOW).for_each(|_| cluster.put(other));
     cluster.refuse(other, promote(4, ACCEPTOR), Code::ConditionFailed, "promote n4 --to learner");
     let learner = cluster.change(other, promote(4, LEARNER)).unwrap();
-    assert_eq!(learner.restart, Some(name(4)));
+    assert_eq!(learner.restart, None);
     cluster.wait_until_caught_up(4);
-    cluster.stop(4);
-    cluster.start(4);
     cluster.pass(50);
     assert!(cluster.processes[&4].driver.store().is_some());
     assert_eq!(cluster.make(4, promote(4, RoleSet::ALL)), 4);
@@ -516,8 +552,6 @@ fn a_node_that_slept_while_all_others_were_replaced_finds_those_that_lead() {
         cluster.make(1, add(id));
         cluster.make(1, promote(id, LEARNER));
         cluster.wait_until_caught_up(id);
-        cluster.stop(id);
-        cluster.start(id);
         cluster.pass(50);
         cluster.make(1, promote(id, RoleSet::ALL));
     }
@@ -558,8 +592,9 @@ fn a_node_that_is_no_learner_any_more_serves_from_the_store_of_another() {
     cluster.pass(10);
     assert!(cluster.processes[&voter].driver.store().is_none());
     cluster.put(voter);
-    let learner = cluster.change(voter, promote(voter, LEARNER)).unwrap();
-    assert_eq!(learner.restart, Some(name(voter)));
+    cluster.make(voter, promote(voter, LEARNER));
+    cluster.pass(10);
+    assert!(cluster.processes[&voter].driver.store().is_some());
 }
 
 /// Wherever it dies: before it hears of the change, with the proposal on its way, or when it is

@@ -2,6 +2,8 @@
 //! snapshot of a peer while clients wait for their writes. The test plays the rest of the cluster
 //! and the disk with the snapshots.
 
+mod rebuild;
+
 use bytes::Bytes;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::engine::MemoryEngine;
@@ -194,7 +196,7 @@ impl Chosen {
             cluster_version: store.cluster_version(),
             bundles: store.bundles(),
         };
-        Loaded { head, store: Some(store) }
+        Loaded { head, store: Some(store), digest: 5 }
     }
 }
 
@@ -658,7 +660,7 @@ fn a_node_without_a_store_waits_for_the_word_of_the_log() {
     assert!(node.said().is_empty(), "it holds no data");
     node.sync();
     assert_eq!(node.kept_from(), [at]);
-    let loaded = Loaded { head: heads[0].clone(), store: None };
+    let loaded = Loaded { head: heads[0].clone(), store: None, digest: 0 };
     let again = Node::restart(WITNESS, node.disk, Some(loaded)).unwrap();
     assert_eq!((again.driver.applied(), again.log_begins_at()), (chosen.last(), Slot(101)));
 }

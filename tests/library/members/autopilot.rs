@@ -23,9 +23,6 @@ impl Cluster {
         cluster.make(1, add(4));
         cluster.make(1, promote(4, LEARNER));
         cluster.wait_until_caught_up(4);
-        // It keeps a store from its next start on.
-        cluster.stop(4);
-        cluster.start(4);
         cluster.pass(50);
         cluster
     }

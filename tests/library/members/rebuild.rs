@@ -1,0 +1,158 @@
+//! Stores that are built while their node runs, with real files of snapshots.
+
+use super::{ACCEPTOR, Cluster, LEARNER, NONE, demote, promote};
+use bytes::Bytes;
+use paxos_ssh::disk::snapshot_reader::check;
+use paxos_ssh::disk::snapshots::Loaded;
+use paxos_ssh::node::event::{Event, Transfer};
+use paxos_ssh::node::world::TICK;
+use paxos_ssh::paxos::ballot::{NodeId, Slot};
+use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
+use paxos_ssh::store::{KeyValue, Store};
+
+/// Bytes of entries that a snapshot covers: some twenty writes.
+const SNAPSHOT_AFTER: u64 = 2048;
+
+/// More steps than a store takes from the snapshot that shows its damage until it is rebuilt.
+const STEPS: usize = 30;
+
+/// The first key gets the row of the second.
+fn damage(loaded: &mut Loaded) {
+    let mut rows = loaded.store.as_ref().unwrap().view().rows().clone();
+    let (space, key) = (Space::Keys, Bytes::from_static(b"1"));
+    let changes = vec![Change { space, key, value: rows.get(space, b"2") }];
+    rows.commit(Batch { applied: rows.applied(), changes });
+    loaded.store = Some(Store::new(rows));
+}
+
+impl Cluster {
+    /// All logs are cut. Answers a node that does not lead as well.
+    fn with_snapshots() -> (Cluster, u64) {
+        let mut cluster = Cluster::founded_with(SNAPSHOT_AFTER);
+        cluster.raise();
+        (0..30).for_each(|_| cluster.put(1));
+        let follower = cluster.leader() % 3 + 1;
+        assert!(cluster.log_begins_at(follower) > Slot(1));
+        (cluster, follower)
+    }
+
+    fn log_begins_at(&self, id: u64) -> Slot {
+        self.processes[&id].driver.replica().unwrap().truncation_point()
+    }
+
+    fn keys(&self, id: u64) -> Option<Vec<(Bytes, KeyValue)>> {
+        Some(self.processes[&id].driver.store()?.view().list(b"", None, usize::MAX))
+    }
+
+    /// Damages a store, and writes until its next snapshot is due and those of the others are done.
+    fn damage_until_snapshot(&mut self, id: u64) {
+        self.stop(id);
+        self.start_with(id, damage);
+        let other = id % 3 + 1;
+        self.stalled = Some(id);
+        let before = self.log_begins_at(other);
+        while self.log_begins_at(other) == before {
+            self.put(id);
+        }
+        self.put(id);
+        assert_ne!(self.keys(id), self.keys(other));
+        self.stalled = None;
+    }
+
+    /// A tick, and one step of each message and disk.
+    fn step(&mut self) {
+        self.clock.0.lock().unwrap().0 += TICK;
+        (1..=3).for_each(|id| self.event(id, Event::Tick));
+        self.go_on();
+    }
+
+    /// The node gets the keys of the leader, and has them at once after a restart.
+    #[track_caller]
+    fn is_rebuilt(&mut self, id: u64) {
+        let leader = self.leader();
+        self.wait_for("the stores are equal", |c| (c.keys(id) == c.keys(leader)).then_some(()));
+        self.put(id);
+        self.stop(id);
+        self.start(id);
+        assert_eq!(self.keys(id), self.keys(leader));
+        assert!(self.keys(id).unwrap().iter().all(|(_, row)| row.version == 1), "written twice");
+    }
+
+    /// The slot and the digest of the newest file.
+    fn snapshot(&self, id: u64) -> (Slot, u64) {
+        let files = std::fs::read_dir(self.folders[&id].path()).unwrap();
+        let newest = check(&files.map(|file| file.unwrap().path()).max().unwrap()).unwrap();
+        (newest.head.point.slot, newest.digest)
+    }
+}
+
+#[test]
+fn a_damaged_node_votes_and_serves_until_its_store_is_rebuilt() {
+    let (mut cluster, damaged) = Cluster::with_snapshots();
+    let leader = cluster.leader();
+    cluster.damage_until_snapshot(damaged);
+    cluster.settle();
+    assert_eq!(cluster.keys(damaged), None, "clients read damaged data");
+    cluster.stalled = Some(damaged);
+    cluster.stop(6 - leader - damaged);
+    (0..50).for_each(|_| cluster.put(damaged));
+    assert_eq!(cluster.keys(damaged), None);
+    cluster.stalled = None;
+    cluster.wait_for("it has a store", |cluster| cluster.keys(damaged));
+    // It takes its snapshots where the others do, once the leader leaves none out for it.
+    cluster.pass(6_100);
+    (0..60).for_each(|_| cluster.put(damaged));
+    cluster.pass(1);
+    assert_eq!(cluster.snapshot(damaged), cluster.snapshot(leader));
+    cluster.is_rebuilt(damaged);
+}
+
+#[test]
+fn a_damaged_leader_leads_on() {
+    let (mut cluster, damaged) = Cluster::with_snapshots();
+    cluster.damage_until_snapshot(damaged);
+    cluster.stalled = Some(damaged);
+    let (to, deadline) = (Some(NodeId(damaged)), cluster.deadline());
+    cluster.event(damaged, Event::Transfer(Transfer { to, deadline, reply: Box::new(|_| ()) }));
+    cluster.pass(10);
+    cluster.stalled = None;
+    for _ in 0..10 {
+        assert_eq!(cluster.leader(), damaged);
+        cluster.put(damaged);
+    }
+    cluster.pass(10);
+    assert_eq!(cluster.keys(damaged), cluster.keys(damaged % 3 + 1));
+}
+
+#[test]
+fn a_rebuild_survives_a_crash_after_any_step() {
+    let mut had_store = Vec::new();
+    for steps in 0..STEPS {
+        let (mut cluster, damaged) = Cluster::with_snapshots();
+        cluster.damage_until_snapshot(damaged);
+        (0..steps).for_each(|_| cluster.step());
+        had_store.push(cluster.keys(damaged).is_some());
+        cluster.stop(damaged);
+        cluster.start(damaged);
+        cluster.is_rebuilt(damaged);
+    }
+    had_store.dedup();
+    assert_eq!(had_store, [true, false, true], "the steps cover all of it");
+}
+
+#[test]
+fn a_running_node_with_a_cut_log_gets_a_store_when_it_becomes_a_learner() {
+    for roles in [ACCEPTOR, NONE] {
+        let (mut cluster, node) = Cluster::with_snapshots();
+        let leader = cluster.leader();
+        cluster.make(leader, demote(node, roles));
+        cluster.stop(node);
+        cluster.start(node);
+        (0..50).for_each(|_| cluster.put(leader));
+        // A witness takes a snapshot without rows, later than those of the stores.
+        cluster.pass(1_100);
+        assert_eq!(cluster.keys(node), None);
+        cluster.make(leader, promote(node, LEARNER));
+        cluster.is_rebuilt(node);
+    }
+}

@@ -56,6 +56,8 @@ impl<V: Reads> Listing<'_, V> {
             if !self.more || self.left == Some(0) {
                 return Ok(None);
             }
+            // The driver may share this thread.
+            tokio::task::yield_now().await;
             self.read().await?;
         }
         let mut page = self.ready.take().map(|found| found.records).unwrap_or_default();

@@ -9,7 +9,8 @@
 use super::daemon_assemble::{Assembled, assemble, follow_members, hints};
 use super::daemon_instruments::Instruments;
 use super::daemon_open::{prepare, wait_for_keys, wait_for_log};
-use super::daemon_stop::{LOG_LINES_MAX, Running, STOP_GRACE, StopSignals};
+use super::daemon_stop::{LOG_LINES_MAX, Running, StopSignals};
+use super::daemon_threads::{Threads, spawn_vital};
 use super::live_settings::Live;
 use crate::api::health::Stage;
 use crate::api::local::{self, LocalSocket};
@@ -61,17 +62,16 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
             return complain(&Failure::told(Code::BadSettings, &error.to_string(), hint));
         }
     };
-    end_on_panic();
     let live = match Live::open(config, log) {
         Ok(live) => live,
         Err(error) => return complain(&no_settings(&error)),
     };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
+    let threads = match Threads::start() {
+        Ok(threads) => threads,
         Err(error) => return complain(&internal("cannot start the runtime", &error)),
     };
-    let outcome = runtime.block_on(serve(live, waits_for_keys, disk));
-    runtime.shutdown_timeout(STOP_GRACE);
+    let outcome = threads.run(serve(&threads, live, waits_for_keys, disk));
+    threads.end();
     match outcome {
         Ok(()) => 0,
         Err(failure) => complain(&failure),
@@ -102,24 +102,6 @@ pub(super) fn internal(what: &str, error: &dyn std::fmt::Display) -> Failure {
     Failure::new(Code::Internal, format!("{what}: {error}"), hint)
 }
 
-/// A node that lost one of its threads looks alive and is not; the process ends instead, and its
-/// supervisor starts it again. Tasks of single connections are the exception: russh's panics end
-/// the connection.
-fn end_on_panic() {
-    let default = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |info| {
-        default(info);
-        let thread = std::thread::current();
-        if thread.name() == Some(NODE_THREAD) {
-            error!("the node's thread panicked; the process ends");
-            log_lines::flush(LOG_LINES_MAX);
-            std::process::abort();
-        }
-    }));
-}
-
-const NODE_THREAD: &str = "node";
-
 /// Serves health and metrics, and waits for the keys if it should.
 async fn begin(
     settings: &Settings,
@@ -145,12 +127,17 @@ async fn begin(
     instruments
 }
 
-async fn serve(live: Live, waits_for_keys: bool, disk: Arc<dyn Storage>) -> Result<(), Failure> {
+async fn serve(
+    threads: &Threads,
+    live: Live,
+    waits_for_keys: bool,
+    disk: Arc<dyn Storage>,
+) -> Result<(), Failure> {
     let settings = live.settings();
     // Before any file is read: the signal that follows a delivery of files then makes this node
     // load them. Without a handler it would end the process.
     let hangup = listen_for(SignalKind::hangup())?;
-    let stop_signals = StopSignals::listen()?;
+    let stop_signals = StopSignals::listen(threads.workers())?;
     info!(node = %settings.node, version = Build::own().version, "starts");
     let notifier = Arc::new(Notifier::from_environment());
     let progress = LogProgress::new(Arc::clone(&notifier), REPORT_EVERY);
@@ -165,26 +152,24 @@ async fn serve(live: Live, waits_for_keys: bool, disk: Arc<dyn Storage>) -> Resu
     info!(waited = ?waited, took = ?read, "the log was read");
     let (inbox, watchdog) = (Arc::clone(&ground.inbox), ground.watchdog.clone());
     let keyring = Arc::clone(&ground.keyring);
-    let assembled = assemble(&settings, ground, instruments).await?;
+    let assembled = assemble(&settings, ground, instruments, threads.server()).await?;
     let Assembled { handle, api, server, links, runner, contacts } = assembled;
-    let socket = LocalSocket::bind(&settings.data_dir).map_err(|error| {
-        let hint = "check the owner of the data directory, and the space on its disk";
-        Failure::told(Code::Busy, &error.to_string(), hint)
-    })?;
+    let socket = bind_socket(&settings, threads)?;
     live.connect(&handle, &runner, &server, &links, socket.connections());
     let stop = CancellationToken::new();
     let watcher =
         watchdog.start().map_err(|error| internal("cannot start the watchdog", &error))?;
-    tokio::spawn(turn_with_the_runtime(watchdog.watch(watched_runtime())));
-    tokio::spawn(take_up_files(hangup, Arc::clone(&keyring), live));
-    let node = std::thread::Builder::new()
-        .name(NODE_THREAD.to_owned())
-        .spawn(move || runner.run())
-        .map_err(|error| internal("cannot start the node's thread", &error))?;
+    threads.server().spawn(turn_with_the_runtime(watchdog.watch(watched_runtime())));
+    threads.workers().spawn(take_up_files(hangup, Arc::clone(&keyring), live));
+    let node = spawn_vital(async move {
+        let driver = runner.run().await;
+        // Dropping it writes what the log holds.
+        tokio::task::spawn_blocking(move || drop(driver)).await
+    });
     follow_members(contacts, hints(&settings), links, keyring);
     let listening = server.addresses();
-    let server = tokio::spawn(server.run(stop.clone()));
-    let socket = tokio::spawn(socket.serve(api, watchdog.watch(local::watched())));
+    let server = threads.server().spawn(server.run(stop.clone()));
+    let socket = threads.workers().spawn(socket.serve(api, watchdog.watch(local::watched())));
     let version = &Build::own().version;
     // A supervisor that knows the node to be ready may stop it right away.
     let told_to_stop = stop_signals.node_runs();
@@ -198,6 +183,14 @@ async fn serve(live: Live, waits_for_keys: bool, disk: Arc<dyn Storage>) -> Resu
     let ended = Running { handle, inbox, stop, server, socket, node }.end().await;
     drop(watcher);
     ended
+}
+
+fn bind_socket(settings: &Settings, threads: &Threads) -> Result<LocalSocket, Failure> {
+    let _polled_there = threads.workers().enter();
+    LocalSocket::bind(&settings.data_dir).map_err(|error| {
+        let hint = "check the owner of the data directory, and the space on its disk";
+        Failure::told(Code::Busy, &error.to_string(), hint)
+    })
 }
 
 fn watched_runtime() -> Watched {

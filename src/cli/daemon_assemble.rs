@@ -1,5 +1,6 @@
 //! Puts a node together from what was read: links, driver, clients' requests, and the SSH server.
 
+use super::daemon::internal;
 use super::daemon_instruments::Instruments;
 use super::daemon_open::Ground;
 use super::notify::LogProgress;
@@ -25,6 +26,7 @@ use crate::wire::failure::{Code, Failure};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::time::Instant;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{error, info};
 
@@ -105,8 +107,15 @@ fn identity(settings: &Settings, cluster_id: Option<ClusterId>) -> Identity {
     Identity { cluster, cluster_id, node, id: settings.node_id() }
 }
 
-async fn bind(settings: &Settings, options: ServerOptions) -> Result<Server, Failure> {
-    Server::bind(&settings.listen, options).await.map_err(|error| {
+/// Listens, in the runtime that is to poll the listeners.
+async fn bind(
+    settings: &Settings,
+    options: ServerOptions,
+    runtime: &Handle,
+) -> Result<Server, Failure> {
+    let listen = settings.listen.clone();
+    let bound = runtime.spawn(async move { Server::bind(&listen, options).await }).await;
+    bound.map_err(|error| internal("cannot start the SSH server", &error))?.map_err(|error| {
         // The port may be let go, and an address come up later: its watcher tries again.
         let hint = "give the node an address of this machine that is free";
         Failure::told(Code::Busy, &error.to_string(), hint)
@@ -117,6 +126,7 @@ pub(super) async fn assemble(
     settings: &Settings,
     ground: Ground,
     instruments: Instruments,
+    server_runtime: &Handle,
 ) -> Result<Assembled, Failure> {
     let Ground { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress } = ground;
     let Instruments { metrics, counters, http, .. } = instruments;
@@ -177,7 +187,7 @@ pub(super) async fn assemble(
         counters,
         watchdog: watchdog.clone(),
     };
-    let server = bind(settings, options).await?;
+    let server = bind(settings, options, server_runtime).await?;
     tokio::spawn(gossip.run(handle.clone(), links.gossip_links(), server.addresses()));
     let beat = watchdog.watch(runner::watched());
     let runner = Runner { driver, inbox, identity, status, metrics, beat };

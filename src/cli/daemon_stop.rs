@@ -5,14 +5,15 @@ use crate::controller::host::lifecycle::STOP_LIMIT;
 use crate::node::handle::NodeHandle;
 use crate::node::inbox::Inbox;
 use crate::telemetry::log_lines;
-use crate::wire::failure::Failure;
+use crate::wire::failure::{Code, Failure};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use tokio::signal::unix::SignalKind;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 /// How long the last lines of the log may take to be written.
 pub(super) const LOG_LINES_MAX: Duration = Duration::from_secs(1);
@@ -30,14 +31,13 @@ const NODE_STOP_MAX: Duration = Duration::from_secs(10);
 /// left when all else is done.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(2);
 
-// `paxos-ctl` waits this long for a node that it stops, and must not take it for hung before.
-const _: () = assert!(
-    TRANSFER_MAX.as_secs()
-        + NODE_STOP_MAX.as_secs()
-        + 2 * STOP_GRACE.as_secs()
-        + LOG_LINES_MAX.as_secs()
-        < STOP_LIMIT.as_secs()
+/// All of a stop. The node's thread keeps the limits above, unless it is blocked itself.
+const STOP_MAX: Duration = Duration::from_secs(
+    TRANSFER_MAX.as_secs() + NODE_STOP_MAX.as_secs() + 2 * STOP_GRACE.as_secs(),
 );
+
+// `paxos-ctl` waits this long for a node that it stops, and must not take it for hung before.
+const _: () = assert!(STOP_MAX.as_secs() + LOG_LINES_MAX.as_secs() < STOP_LIMIT.as_secs());
 
 /// A node that runs, as far as its end needs it.
 pub(super) struct Running {
@@ -47,8 +47,8 @@ pub(super) struct Running {
     pub(super) stop: CancellationToken,
     pub(super) server: JoinHandle<()>,
     pub(super) socket: JoinHandle<()>,
-    /// The node's thread.
-    pub(super) node: std::thread::JoinHandle<()>,
+    /// The driver's task, which ends when the log has written what it holds.
+    pub(super) node: JoinHandle<Result<(), JoinError>>,
 }
 
 impl Running {
@@ -62,10 +62,7 @@ impl Running {
             warn!("connections did not end in time; they are cut");
         }
         inbox.close();
-        // The node's thread ends after its current batch; dropping the driver writes what the log
-        // holds.
-        let joined = tokio::task::spawn_blocking(move || node.join());
-        let ended = match tokio::time::timeout(NODE_STOP_MAX, joined).await {
+        let ended = match tokio::time::timeout(NODE_STOP_MAX, node).await {
             Ok(Ok(Ok(()))) => Ok(()),
             Ok(_) => Err(internal("the node's thread did not end well", &"see the log")),
             Err(_elapsed) => Err(internal(
@@ -90,19 +87,25 @@ pub(super) struct StopSignals {
 impl StopSignals {
     /// Until [`StopSignals::node_runs`] a signal ends the process at once: a node that starts has
     /// nothing to hand over, and may be blocked by its disk.
-    pub(super) fn listen() -> Result<StopSignals, Failure> {
+    pub(super) fn listen(workers: &Handle) -> Result<StopSignals, Failure> {
         let mut terminate = listen_for(SignalKind::terminate())?;
         let mut interrupt = listen_for(SignalKind::interrupt())?;
         let runs = Arc::new(AtomicBool::new(false));
         let node_runs = Arc::clone(&runs);
-        let came = tokio::spawn(async move {
+        let came = workers.spawn(async move {
             tokio::select! {
                 _ = terminate.recv() => info!("stopping (SIGTERM)"),
                 _ = interrupt.recv() => info!("stopping (SIGINT)"),
             }
             if !node_runs.load(Ordering::SeqCst) {
-                end_process();
+                info!("stopped before the node ran");
+                end_process(0);
             }
+            tokio::spawn(async {
+                tokio::time::sleep(STOP_MAX).await;
+                error!("the node's thread is blocked; the process ends without it");
+                end_process(Code::Internal.exit());
+            });
         });
         Ok(StopSignals { came, runs })
     }
@@ -117,12 +120,11 @@ impl StopSignals {
 #[expect(
     clippy::exit,
     clippy::disallowed_methods,
-    reason = "the thread that starts the node may be blocked by the disk"
+    reason = "the node's thread, which would return from main, is blocked"
 )]
-fn end_process() {
-    info!("stopped before the node ran");
+fn end_process(exit: u8) {
     log_lines::flush(LOG_LINES_MAX);
-    std::process::exit(0);
+    std::process::exit(exit.into());
 }
 
 /// A leader that stops hands leadership over first, so that clients do not wait for an election.

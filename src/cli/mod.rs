@@ -27,6 +27,7 @@ mod daemon_assemble;
 mod daemon_instruments;
 mod daemon_open;
 mod daemon_stop;
+mod daemon_threads;
 pub mod exit;
 mod foot;
 mod given_key;

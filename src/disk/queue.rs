@@ -35,6 +35,8 @@ struct State {
     waiting_bytes: usize,
     /// A sync was requested for what is in the queue.
     wanted: bool,
+    /// The writer waits for work. Waking it is a system call, also when it does not.
+    is_asleep: bool,
     stopping: bool,
     books: Books,
 }
@@ -57,7 +59,14 @@ impl Shared {
     pub(super) fn new(index: SlotIndex<Place>, metrics: LogMetrics, beat: Beat) -> Shared {
         let books = Books { index, waiting: BTreeMap::new() };
         let queue = VecDeque::new();
-        let state = State { queue, waiting_bytes: 0, wanted: false, stopping: false, books };
+        let state = State {
+            queue,
+            waiting_bytes: 0,
+            wanted: false,
+            is_asleep: false,
+            stopping: false,
+            books,
+        };
         let (state, wake, lacks_room) = (Mutex::new(state), Condvar::new(), AtomicBool::new(false));
         Shared { state, wake, lacks_room, metrics, beat }
     }
@@ -85,8 +94,12 @@ impl Shared {
 
     /// Has everything that waits written now.
     pub(super) fn sync(&self) {
-        self.state().wanted = true;
-        self.wake.notify_one();
+        let mut state = self.state();
+        state.wanted = true;
+        if std::mem::take(&mut state.is_asleep) {
+            drop(state);
+            self.wake.notify_one();
+        }
     }
 
     pub(super) fn waiting_bytes(&self) -> usize {
@@ -142,8 +155,11 @@ impl Shared {
         loop {
             self.beat.busy(Work::Waiting);
             let idle = |state: &mut State| !state.wanted && !state.stopping;
-            let waited = self.wake.wait_timeout_while(self.state(), LAZY_SYNC, idle);
+            let mut state = self.state();
+            state.is_asleep = true;
+            let waited = self.wake.wait_timeout_while(state, LAZY_SYNC, idle);
             let (mut state, _) = waited.expect("see state()");
+            state.is_asleep = false;
             if !state.queue.is_empty() {
                 return true;
             }

@@ -442,7 +442,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let backlogged = self.network.backlogged();
         self.node.tick(backlogged.clone());
         self.execute();
-        let why = self.node.why_unanswered();
+        let is_idle = self.pending() + self.transfers.depth().length == 0;
+        let why = if is_idle { String::new() } else { self.node.why_unanswered() };
         self.handout.expire(now, &why);
         self.upstream.expire(now, &why);
         self.transfers.expire(now, &why);

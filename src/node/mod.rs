@@ -1,8 +1,8 @@
 //! The driver: one owner of a node's whole state, fed by a closed list of events.
 //!
-//! Nothing here is asynchronous but [`handle`], the end that clients hold, and [`gossip`], which
-//! has a task of its own. The rest runs on one thread, never waits, and is the same in the
-//! simulator.
+//! Nothing here is asynchronous but [`handle`], the end that clients hold, [`runner`], which waits
+//! for events, and [`gossip`], which has a task of its own. The rest runs on one thread, never
+//! waits, and is the same in the simulator.
 //!
 //! [`driver`] takes the events and does what the protocol wants done. Each part of its state has a
 //! file of its own, and is changed nowhere else:

@@ -1,4 +1,4 @@
-//! The node's thread: takes events in batches, keeps the clock ticking, publishes what others read.
+//! The driver's task: takes events in batches, keeps the clock ticking, publishes what others read.
 
 use super::driver::Driver;
 use super::event::Event;
@@ -12,6 +12,7 @@ use crate::paxos::effects::Note;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use arc_swap::ArcSwap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{error, info, warn};
@@ -89,16 +90,21 @@ pub struct Runner<L, P, W> {
 }
 
 impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
-    /// Runs until the inbox is closed.
-    pub fn run(mut self) {
+    /// Runs until the inbox is closed. Returns the driver, for dropping it waits for the disk.
+    pub async fn run(mut self) -> Driver<L, P, W> {
         let mut batch: Vec<Event> = Vec::new();
         let mut gauges = Gauges::new(Arc::clone(&self.metrics));
         let mut next_tick = self.driver.now() + TICK;
         let mut unpublished = 0;
+        let mut timer = pin!(tokio::time::sleep(TICK));
         loop {
-            let patience = next_tick.saturating_sub(self.driver.now());
             self.beat.busy(Work::Waiting);
-            let open = self.inbox.take(&mut batch, patience);
+            tokio::select! {
+                biased;
+                () = self.inbox.arrived() => {}
+                () = &mut timer => {}
+            }
+            let open = self.inbox.take(&mut batch);
             self.beat.busy(Work::News);
             for event in batch.drain(..) {
                 self.beat.goes_on(work(&event));
@@ -106,6 +112,10 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             }
             self.beat.goes_on(Work::Ticking);
             let ticked = self.tick(&mut next_tick);
+            if ticked || timer.is_elapsed() {
+                let left = next_tick.saturating_sub(self.driver.now());
+                timer.as_mut().reset(tokio::time::Instant::now() + left);
+            }
             self.beat.goes_on(Work::Answering);
             self.driver.finish();
             self.beat.goes_on(Work::Publishing);
@@ -117,7 +127,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 self.publish(&mut gauges);
             }
             if !open {
-                return;
+                return self.driver;
             }
         }
     }

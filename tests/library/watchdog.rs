@@ -154,7 +154,8 @@ impl Node {
         let beat = watchdog.watch(Watched { limit: LIMIT, ..runner::watched() });
         let inbox_of_runner = Arc::clone(&inbox);
         let runner = Runner { driver, inbox: inbox_of_runner, identity, status, metrics, beat };
-        let thread = Some(std::thread::spawn(move || runner.run()));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let thread = Some(std::thread::spawn(move || drop(runtime.block_on(runner.run()))));
         let watcher = watchdog.start().unwrap();
         Node { gate, inbox, handle, api, thread, _watcher: watcher }
     }

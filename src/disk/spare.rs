@@ -19,6 +19,10 @@ const SPARE_NAME: &str = "spare";
 /// waits behind 64 MiB of it.
 const FILL_BYTES: usize = 1024 * 1024;
 
+/// And each piece in writes of this size. Linux may cache a file in units as large as its first
+/// writes, and ext4 walks all blocks of a unit at each later write and sync.
+const WRITE_BYTES: usize = 64 * 1024;
+
 /// A checkpoint takes at most this part of a segment, so that the largest record fits beside it. In
 /// the smallest segment that can be set (8 MiB) that is room for thousands of members.
 const CHECKPOINT_PART: u64 = 4;
@@ -79,9 +83,11 @@ impl Spare {
             let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
             piece.truncate(left);
             fill_with_pattern(seed, offset, &mut piece);
-            file.write(&piece, offset)?;
+            for part in piece.chunks(WRITE_BYTES) {
+                file.write(part, offset)?;
+                offset += part.len() as u64;
+            }
             file.sync()?;
-            offset += piece.len() as u64;
         }
         Ok(Spare { file, path: path.to_owned(), seed, bytes })
     }

@@ -225,7 +225,7 @@ impl Waiting {
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Clients {
-    clients: BTreeMap<u64, Client>,
+    clients: BTreeMap<u64, Box<Client>>,
     /// Makes values and names unique.
     next: u64,
 }
@@ -250,7 +250,7 @@ impl Clients {
     /// Who has not got so far, and what they do.
     pub fn stuck(&self, goal: &BTreeMap<u64, Done>) -> Vec<String> {
         let behind = self.clients.iter().filter(|(id, client)| !client.done.reaches(&goal[id]));
-        let tell = |(id, client): (&u64, &Client)| {
+        let tell = |(id, client): (&u64, &Box<Client>)| {
             let what = match &client.waiting {
                 None => "asks nobody".to_owned(),
                 Some(Waiting::Write { request, .. }) => format!("writes {:?}", request.key),
@@ -298,7 +298,7 @@ fn value_of(number: u64, large_every: Option<u64>) -> Bytes {
 
 impl World {
     pub fn add_client(&mut self, id: u64) {
-        self.clients.clients.insert(id, Client::default());
+        self.clients.clients.insert(id, Box::default());
         self.after(1_000, Action::Client(id));
     }
 

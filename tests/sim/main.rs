@@ -76,6 +76,10 @@ use std::time::Instant;
 use tape::Tape;
 use world::World;
 
+/// With the allocator of the C library, an eighth of a history's time goes to it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Seeds that every run of the tests covers.
 const SEEDS: u64 = 1_000;
 
@@ -109,7 +113,7 @@ fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
         clashes: if is_cloned { world.clashes } else { 0 },
         false_clashes: if is_cloned { 0 } else { world.clashes },
         clones: u64::from(is_cloned),
-        deepest: checks.queues.deepest().clone(),
+        deepest: checks.queues.deepest(),
         ..world.stats
     }
 }

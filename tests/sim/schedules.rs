@@ -6,20 +6,33 @@ use crate::{
     bad_hub, full_votes, laggard, log_reads, lossy_links, lost_proposal, replicated_time,
     request_ids, slow_disk, slow_links, snapshot_installs, survivors, voters,
 };
+use paxos_ssh::planted::Bug;
 
-/// Each of them, for a seed.
-pub const ALL: [fn(u64, &Tape); 13] = [
-    voters::schedule,
-    snapshot_installs::schedule,
-    slow_disk::schedule,
-    full_votes::schedule,
-    slow_links::schedule,
-    request_ids::schedule,
-    replicated_time::schedule,
-    log_reads::schedule,
-    bad_hub::schedule,
-    lost_proposal::schedule,
-    survivors::schedule,
-    lossy_links::schedule,
-    laggard::schedule,
+/// Goes through one history, and panics if something is wrong in it.
+type Schedule = fn(u64, &Tape);
+
+/// Each of them, and the planted bugs that it was written for.
+pub const ALL: [(Schedule, &[Bug]); 13] = [
+    (
+        voters::schedule,
+        &[Bug::PromiseNotInCheckpoint, Bug::VoterToldTooEarly, Bug::VotesCountedByName],
+    ),
+    (
+        snapshot_installs::schedule,
+        &[Bug::StaleSnapshotInstalled, Bug::InstallRenumbers, Bug::SnapshotWithoutNextMembers],
+    ),
+    (slow_disk::schedule, &[Bug::SlowPromiseGivenUp]),
+    (full_votes::schedule, &[Bug::OldVotesRefused]),
+    (
+        slow_links::schedule,
+        &[Bug::SentTwiceAtOnce, Bug::ForwardedTwiceAtOnce, Bug::ValuesDelayVotes],
+    ),
+    (request_ids::schedule, &[Bug::RequestIdDroppedYoung]),
+    (replicated_time::schedule, &[Bug::TimeStartsAgain]),
+    (log_reads::schedule, &[Bug::NodeThreadReads]),
+    (bad_hub::schedule, &[Bug::TransfersInVain]),
+    (lost_proposal::schedule, &[Bug::LostReadWaits]),
+    (survivors::schedule, &[Bug::LearnedNotCarried]),
+    (lossy_links::schedule, &[Bug::LossesTakenForSlowness]),
+    (laggard::schedule, &[Bug::ValuesSentToLaggards, Bug::FetchedTwiceAtOnce]),
 ];

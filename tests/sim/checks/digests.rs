@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 pub struct Digests {
     /// As the first node that got there had it.
     digests: BTreeMap<Slot, (u64, Machine)>,
-    applied: BTreeMap<Machine, Slot>,
+    applied: BTreeMap<Machine, (Slot, u64)>,
 }
 
 impl Digests {
@@ -24,7 +24,11 @@ impl Digests {
 
     /// A node's store is at this slot, and this is its digest.
     pub fn applied(&mut self, machine: Machine, slot: Slot, digest: u64) {
-        let before = self.applied.insert(machine, slot).unwrap_or_default();
+        let before = self.applied.insert(machine, (slot, digest));
+        if before == Some((slot, digest)) {
+            return;
+        }
+        let (before, _) = before.unwrap_or_default();
         if slot < before {
             violated("digests", &format!("{machine} went back from slot {before} to {slot}"));
         }

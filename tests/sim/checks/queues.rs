@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Queues {
-    deepest: BTreeMap<&'static str, usize>,
+    /// By the address of the name, for comparing texts would be much of a history's time.
+    deepest: BTreeMap<(*const u8, usize), (&'static str, usize)>,
 }
 
 impl Queues {
     /// A process tells how deep a queue is.
     pub fn depth(&mut self, machine: Machine, depth: Depth) {
         let Depth { queue, length, limit } = depth;
-        let deepest = self.deepest.entry(queue).or_default();
+        let (_, deepest) = self.deepest.entry((queue.as_ptr(), queue.len())).or_insert((queue, 0));
         *deepest = (*deepest).max(length);
         if length > limit {
             let what = format!("{machine} keeps {length} in \"{queue}\", whose bound is {limit}");
@@ -26,7 +27,12 @@ impl Queues {
     }
 
     /// The deepest that each queue ever was.
-    pub fn deepest(&self) -> &BTreeMap<&'static str, usize> {
-        &self.deepest
+    pub fn deepest(&self) -> BTreeMap<&'static str, usize> {
+        let mut by_name = BTreeMap::new();
+        for (queue, length) in self.deepest.values() {
+            let deepest = by_name.entry(*queue).or_insert(0);
+            *deepest = (*length).max(*deepest);
+        }
+        by_name
     }
 }

@@ -155,11 +155,13 @@ impl Drop for Guarded {
 }
 
 /// `paxos-ctl` without the line numbers for backtraces, which are two thirds of it: it is copied to
-/// every node. Where there is no `strip`, the program as it was built.
+/// every node. Where there is no `strip`, the program as it was built. `PAXOS_TEST_CTL` names
+/// another build, to compare two with the same clients.
 pub fn paxos_ctl() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| {
-        let built = PathBuf::from(env!("CARGO_BIN_EXE_paxos-ctl"));
+        let other = std::env::var_os("PAXOS_TEST_CTL");
+        let built = other.map_or_else(|| env!("CARGO_BIN_EXE_paxos-ctl").into(), PathBuf::from);
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let (light, stripped) = (folder.join("paxos-ctl"), std::process::id().to_string());
         let mut strip = Command::new("strip");

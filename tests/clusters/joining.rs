@@ -13,14 +13,15 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 /// No change may keep writers waiting for longer, if no node dies.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+pub const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 const NAMES: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
 
 /// An inventory of these nodes, each with all roles, the id in its name, and its port.
-fn write_inventory(cluster: &Cluster, ports: &[u16; 5], names: &[&str]) {
+pub fn write_inventory(cluster: &Cluster, ports: &[u16], names: &[&str]) {
     let mut text = inventory(&[], &[], Quorums::Majority);
-    for (at, name) in NAMES.iter().enumerate().filter(|(_, name)| names.contains(name)) {
+    for name in names {
+        let at = name.trim_start_matches("node").parse::<usize>().unwrap() - 1;
         let _infallible =
             writeln!(text, "    {name}: {{paxos_id: {}, paxos_port: {}}}", at + 1, ports[at]);
     }
@@ -40,7 +41,7 @@ fn deploy(cluster: &mut Cluster, names: &[&'static str], flags: &[&str]) {
 }
 
 #[track_caller]
-fn has_acceptors(cluster: &Cluster, count: usize) {
+pub fn has_acceptors(cluster: &Cluster, count: usize) {
     for node in &cluster.nodes {
         poll_until("all are well", || {
             let status = cluster.status(node)?;

@@ -29,6 +29,7 @@ mod progress;
 mod random;
 mod recover;
 mod reload;
+mod replaced;
 mod revocation;
 mod rotation;
 mod sidecar;

@@ -1,0 +1,219 @@
+//! What a large store costs three real nodes on this machine: disk, memory, the time to start, and
+//! the latency of writes while a snapshot is taken, sent and installed.
+//!
+//! `cargo bench --bench snapshots`. Keys have 24 bytes and values 256.
+//!
+//! | variable | default | |
+//! |---|---|---|
+//! | `PAXOS_BENCH_KEYS` | 1000000 | how many keys |
+//! | `PAXOS_BENCH_WRITES` | 20000000 | writes over them |
+//! | `PAXOS_BENCH_BEHIND` | 1000000 | writes that a node misses; more, until a snapshot is taken |
+//! | `PAXOS_BENCH_RATE` | 500 | writes a second while their latency is measured |
+//! | `PAXOS_BENCH_CTL` | this build's | the `paxos-ctl` that is deployed |
+//! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
+
+#[allow(dead_code, reason = "the tests use more of it")]
+#[path = "../../tests/clusters/harness.rs"]
+mod harness;
+mod load;
+mod relay;
+
+use harness::{Cluster, NODES, Quorums, free_port, inventory, poll_until, run};
+use load::{DATA_BYTES, Load, key};
+use relay::Relay;
+use std::cell::Cell;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const LEADER: &str = "node1";
+
+/// It is restarted, and is reached through the relay.
+const FOLLOWER: &str = "node3";
+
+const CUTS: u64 = 10;
+
+/// Snapshots during which latency is measured, each followed by a quiet time.
+const SNAPSHOTS: usize = 3;
+const QUIET: Duration = Duration::from_secs(3);
+
+/// Reads of 20 seconds each that wait for a node to catch up.
+const READS_MAX: usize = 15;
+
+fn setting(name: &str, default: u64) -> u64 {
+    let text = std::env::var(format!("PAXOS_BENCH_{name}"));
+    text.map_or(default, |text| text.parse().expect("a number"))
+}
+
+fn main() {
+    let (keys, writes) = (setting("KEYS", 1_000_000), setting("WRITES", 20_000_000));
+    let (cluster, relay) = found();
+    let mut load = Load::new(&cluster, LEADER, keys, setting("RATE", 500));
+    let data = keys * DATA_BYTES;
+    println!("{keys} keys, {} MiB of data", data >> 20);
+    for (what, count) in [("new keys", keys), ("writes over them", writes)] {
+        let (begun, peak) = (Instant::now(), Cell::new(0));
+        load.flood(count, || {
+            peak.set(NODES.iter().map(|node| disk(&cluster, node)).fold(peak.get(), u64::max));
+            false
+        });
+        let (peak, times) = (peak.get() >> 20, peak.get() as f64 / data as f64);
+        println!("{count} {what} in {:.1?}", begun.elapsed());
+        println!("  disk of a node at most: {peak} MiB, {times:.2} times the data");
+        print_memory(&cluster);
+    }
+
+    let (mut taking, mut quiet, mut between) = (Vec::new(), Vec::new(), 0);
+    for _ in 0..SNAPSHOTS {
+        let before = load.written;
+        taking.extend(next_snapshot(&cluster, &mut load, keys));
+        between = load.written - before;
+        let begun = Instant::now();
+        quiet.extend(load.pace(|| begun.elapsed() > QUIET));
+    }
+    let quiet_p99 = p99(&mut quiet);
+    let print_latency = |what: &str, mut took: Vec<Duration>| {
+        let (p99, count) = (p99(&mut took), took.len());
+        let times = p99.as_secs_f64() / quiet_p99.as_secs_f64();
+        println!("p99 {what}: {p99:.2?} of {count} writes, {times:.2} times the quiet one");
+    };
+    print_latency("when quiet", quiet);
+    print_latency("while all nodes take a snapshot", taking);
+
+    println!("start just after a snapshot: {:.2?}", restart(&cluster));
+    load.flood(between * 9 / 10, || false);
+    println!("start {} writes later, before the next: {:.2?}", between * 9 / 10, restart(&cluster));
+
+    for cuts in [0, CUTS] {
+        cluster.kill(FOLLOWER);
+        let (before, last) = (load.written, slot(&cluster, LEADER, "chosen_slot"));
+        load.flood(setting("BEHIND", 1_000_000), || false);
+        while NODES[..2].iter().any(|node| slot(&cluster, node, "log_first_slot") <= last + 1) {
+            next_snapshot(&cluster, &mut load, keys);
+        }
+        load.pace(|| !is_taking(&cluster));
+        println!("a node is {} slots behind", load.written - before);
+        let [sent, installed] = catch_up(&cluster, &mut load, &relay, cuts, data);
+        print_latency("while the snapshot is sent", sent);
+        print_latency("while it is installed and the entries after it come", installed);
+        print_memory(&cluster);
+    }
+}
+
+fn found() -> (Cluster, Arc<Relay>) {
+    let cluster = Cluster::planned(NODES.to_vec());
+    let [first, second, outer, inner] = [(); 4].map(|()| free_port());
+    let relay = Relay::start(outer, inner);
+    let text = format!(
+        "{}    node1: {{paxos_id: 1, paxos_port: {first}}}
+    node2: {{paxos_id: 2, paxos_port: {second}}}
+    node3: {{paxos_id: 3, paxos_port: {outer}, paxos_listen: '127.0.0.1:{inner}'}}\n",
+        inventory(&[], &[], Quorums::Majority)
+    );
+    fs::write(cluster.path("inventory.yaml"), text).expect("the directory is writable");
+    let own = cluster.ctl_command(&["deploy", "--yes"]);
+    let program = std::env::var_os("PAXOS_BENCH_CTL");
+    let mut deploy = Command::new(program.as_deref().unwrap_or(own.get_program()));
+    deploy.args(own.get_args());
+    for (name, value) in own.get_envs() {
+        match value {
+            Some(value) => deploy.env(name, value),
+            None => deploy.env_remove(name),
+        };
+    }
+    run(&mut deploy, b"").expect(0);
+    let config = cluster.ctl(&["ssh-config"]).expect(0).stdout;
+    fs::write(cluster.ssh_config(), config).expect("the directory is writable");
+    cluster.wait_healthy();
+    cluster.ssh(LEADER, &format!("paxos leader transfer {LEADER}")).expect(0);
+    (cluster, relay)
+}
+
+/// Writes until a snapshot begins; answers what writes take from then until it is complete.
+fn next_snapshot(cluster: &Cluster, load: &mut Load, keys: u64) -> Vec<Duration> {
+    load.pace(|| !is_taking(cluster));
+    // Nodes leave out some snapshots after a transfer.
+    load.flood(5 * keys.max(1_000_000), || is_taking(cluster));
+    load.pace(|| !is_taking(cluster))
+}
+
+/// From the start of the process to the first answer from its store, `ssh` included.
+fn restart(cluster: &Cluster) -> Duration {
+    let get = format!("paxos get {}", key(0));
+    cluster.ssh(FOLLOWER, &get).expect(0);
+    cluster.kill(FOLLOWER);
+    let (begun, get) = (Instant::now(), format!("{get} --consistency local"));
+    cluster.start(FOLLOWER);
+    poll_until("it answers", || (cluster.ssh(FOLLOWER, &get).exit() == 0).then(|| begun.elapsed()))
+}
+
+/// Starts the node that is behind; answers what writes take during the transfer, and after it.
+fn catch_up(
+    cluster: &Cluster,
+    load: &mut Load,
+    relay: &Relay,
+    cuts: u64,
+    data: u64,
+) -> [Vec<Duration>; 2] {
+    let file = cluster.directory(FOLLOWER).join("store/snapshot-received");
+    let begun = Instant::now();
+    cluster.start(FOLLOWER);
+    load.pace(|| file.exists());
+    let (mut made, mut carried) = (0, relay.bytes());
+    let sent = load.pace(|| {
+        if made < cuts && relay.bytes() - carried > data / (cuts + 2) {
+            relay.cut();
+            (made, carried) = (made + 1, relay.bytes());
+        }
+        !file.exists()
+    });
+    let installed = std::thread::scope(|scope| {
+        let level = scope.spawn(|| {
+            // A linearizable read waits until the node has applied all that was acknowledged.
+            let get = format!("paxos get {} --timeout 20s", key(0));
+            (0..READS_MAX).any(|_| cluster.ssh(FOLLOWER, &get).exit() == 0)
+        });
+        let took = load.pace(|| level.is_finished());
+        assert!(level.join().expect("it does not panic"), "the node did not catch up");
+        took
+    });
+    println!("caught up after {:.1?}, its transfer cut {made} times", begun.elapsed());
+    let metrics = cluster.ssh(FOLLOWER, "paxos metrics").out();
+    for name in ["paxos_snapshot_bytes", "paxos_snapshot_received", "paxos_snapshots_installed"] {
+        println!("  {}", metrics.lines().find(|line| line.starts_with(name)).expect("a metric"));
+    }
+    [sent, installed]
+}
+
+fn slot(cluster: &Cluster, node: &str, field: &str) -> u64 {
+    poll_until("the node answers", || cluster.status(node)?[field].as_u64())
+}
+
+fn is_taking(cluster: &Cluster) -> bool {
+    let writes = |node| cluster.directory(node).join("store/snapshot-written").exists();
+    NODES.into_iter().any(|node| writes(node) && cluster.pid(node).is_some())
+}
+
+/// Bytes that a node's log and snapshots take.
+fn disk(cluster: &Cluster, node: &str) -> u64 {
+    let folders = ["log", "store"].map(|name| fs::read_dir(cluster.directory(node).join(name)));
+    let files = folders.into_iter().flatten().flatten().flatten();
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum()
+}
+
+fn print_memory(cluster: &Cluster) {
+    let mebibytes = |node, field| {
+        let status = fs::read_to_string(format!("/proc/{}/status", cluster.pid(node)?)).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+        Some(line.split_whitespace().next()?.parse::<u64>().ok()? >> 10)
+    };
+    let of_all = |field| NODES.map(|node| mebibytes(node, field).expect("the node runs"));
+    println!("  memory of the nodes: {:?} MiB, at most {:?}", of_all("VmRSS:"), of_all("VmHWM:"));
+}
+
+fn p99(took: &mut [Duration]) -> Duration {
+    took.sort();
+    took.get(took.len() * 99 / 100).copied().unwrap_or_default()
+}

@@ -17,9 +17,9 @@ spec:
         - record: cluster:paxos_commit_seconds:p99_rate5m
           expr: histogram_quantile(0.99, sum by (cluster, le) (rate(paxos_commit_seconds_bucket[5m])))
 
-        # Without any answering node there is no paxos_has_leader; `up` stands in for it.
+        # Without any answering node there is no paxos_has_leader; `up` stands in for it. Sidecars have no `cluster`.
         - alert: PaxosNoLeader
-          expr: (max by (cluster) (paxos_has_leader) or 0 * max by (cluster) (up{job=~".*paxos.*"})) == 0
+          expr: (max by (cluster) (paxos_has_leader) or 0 * max by (cluster) (up{job=~".*paxos.*", cluster!=""})) == 0
           for: 1m
           labels: {severity: critical}
           annotations:

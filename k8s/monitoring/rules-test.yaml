@@ -12,6 +12,7 @@ tests:
       - {series: 'up{job="paxos",cluster="c",node="node1"}', values: '1x39 0x3 1x91 0x1 1x103'}
       - {series: 'up{job="paxos",cluster="c",node="node2"}', values: '1x119 0x1 1x119'}
       - {series: 'up{job="paxos",cluster="c",node="node3"}', values: '1x143 0x1 1x95'}
+      - {series: 'up{job="paxos-sidecar",instance="shop:7023"}', values: '1x240'}
       - {series: 'paxos_has_leader{cluster="c",node="node1"}', values: '1x39 _x4 1x91 _x2 1x103'}
       - {series: 'paxos_has_leader{cluster="c",node="node2"}', values: '1x39 0 1x78 _x2 1x119'}
       - {series: 'paxos_has_leader{cluster="c",node="node3"}', values: '1x39 0 1x102 _x2 1x95'}

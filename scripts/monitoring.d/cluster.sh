@@ -24,14 +24,28 @@ start_everything() {
     write_inventory
     ctl deploy --yes >&2
     for node in $NODES; do load "$node" & done
+    start_sidecar
     start_prometheus
+}
+
+# issue_for TIME: a certificate for the sidecar.
+issue_for() { ctl keys issue application --role read --valid "$1" >/dev/null; }
+
+start_sidecar() {
+    issue_for 1d
+    ctl ssh-config --person application >"$place/ssh_config"
+    "$PAXOS" sidecar --ssh-config "$place/ssh_config" \
+        --socket "$place/paxos.sock" --api-socket "$place/http.sock" --http $SIDECAR \
+        >"$place/sidecar.log" 2>&1 &
+    sidecar=$!
 }
 
 clean_up() {
     local status=$?
     trap - EXIT INT TERM
     say "stopping everything"
-    rm -f "$place/load"
+    rm -f "$place/load" "$place/slow"
+    [ -z "${sidecar:-}" ] || kill "$sidecar" 2>/dev/null || true
     for node in $OWN_DISKS; do thaw "$node" 2>/dev/null || true; done
     # shellcheck disable=SC2086 # one word for each node
     ctl kill $NODES >/dev/null 2>&1 || true
@@ -97,6 +111,19 @@ write() {
         on "${3:-node1,node2,node3}" batch --window 256 >/dev/null
 }
 
+# Writes until node1 has taken one more snapshot, which is due after 64 MiB.
+write_to_snapshot() {
+    local before
+    before=$(snapshot_slot)
+    for _ in {1..20}; do
+        write 100 50000
+        [ "$(snapshot_slot)" = "$before" ] || return 0
+    done
+    fail "node1 took no snapshot after 100 MB"
+}
+
+snapshot_slot() { on node1 metrics | grep '^paxos_snapshot_slot '; }
+
 # The real rules, with shorter times: what takes minutes in production takes seconds here.
 start_prometheus() {
     say "starting Prometheus"
@@ -110,13 +137,14 @@ start_prometheus() {
             printf "      - {targets: ['127.0.0.1:846%s'], " "${node#node}"
             printf 'labels: {cluster: %s, node: %s}}\n' "$CLUSTER" "$node"
         done
+        printf "  - {job_name: paxos-sidecar, static_configs: [{targets: ['%s']}]}\n" $SIDECAR
     } >"$place/prometheus/prometheus.yml"
     promtool check config "$place/prometheus/prometheus.yml" >/dev/null
     prometheus --config.file="$place/prometheus/prometheus.yml" --web.listen-address=$PROMETHEUS \
         --storage.tsdb.path="$place/prometheus/data" >"$place/prometheus.log" 2>&1 &
     echo $! >"$place/prometheus.pid"
+    query wait-targets 4
     started=$(date +%s)
-    query wait-targets 3
 }
 
 query() { python3 scripts/monitoring.d/query.py "http://$PROMETHEUS" "$@"; }

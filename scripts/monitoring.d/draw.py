@@ -144,7 +144,7 @@ def draw_lines(ax, panel, series, start, end):
         if stacked:
             tops = [low + values.get(at, 0) for low, at in zip(floor, times)]
             if custom["drawStyle"] == "bars":
-                ax.bar(times, [values.get(at, 0) for at in times], 1, floor, color=colour, lw=0)
+                ax.fill_between(times, floor, tops, step="mid", color=colour, lw=0)
             else:
                 ax.fill_between(times, floor, tops, color=colour, alpha=0.45, lw=0)
                 ax.plot(times, tops, color=colour, lw=1)
@@ -235,8 +235,8 @@ def main(address, start, end, file, picture):
         draw_panel(figure, box, panel, series, start, end)
     drawn = io.BytesIO()
     figure.savefig(drawn, facecolor=figure.get_facecolor())
-    # A quarter of the size, and no visible difference.
-    few_colours = Image.open(drawn).convert("RGB").quantize(96, dither=Image.Dither.NONE)
+    # A quarter of the size, and no visible difference. This method keeps rare colours apart.
+    few_colours = Image.open(drawn).convert("RGB").quantize(256, Image.Quantize.FASTOCTREE)
     few_colours.save(picture, optimize=True)
 
 

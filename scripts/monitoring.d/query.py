@@ -1,6 +1,6 @@
 """Questions of scripts/monitoring to Prometheus: query.py ADDRESS QUESTION ARGUMENT…
 
-wait-targets COUNT    until so many nodes are scraped
+wait-targets COUNT    until so many targets are scraped
 dashboards START      whether every query of every panel returned data since then
 rules                 whether every rule can be evaluated
 firing ALERT          until it fires
@@ -34,7 +34,7 @@ def wait_targets(prometheus, count):
     def all_up():
         targets = prometheus.get("targets", state="active")["activeTargets"]
         return sum(target["health"] == "up" for target in targets) >= int(count)
-    wait_for(f"Prometheus cannot scrape {count} nodes", all_up)
+    wait_for(f"Prometheus cannot scrape {count} targets", all_up)
 
 
 def dashboards(prometheus, start):

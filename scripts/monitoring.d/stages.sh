@@ -1,11 +1,20 @@
 # What scripts/monitoring does with the cluster: one function for each stage, and faults.
 
+# In this order: the cluster does not recover from the last two.
+readonly FAULTS="members settings certificate sidecar_certificate leaders slow_disks stalled_disk
+    slow_node full_store full_disk damaged_memory old_log damaged_log"
+
 # Nothing outside of the node's own disk hangs.
 freeze() { fsfreeze -f "$place/disks/$1"; }
 thaw() { fsfreeze -u "$place/disks/$1"; }
 
 # fires ALERT: waits for it and shows its text.
-fires() { query firing "$1"; }
+fires() {
+    query firing "$1"
+    echo "$1" >>"$place/fired"
+}
+
+damage() { python3 scripts/monitoring.d/damage.py "$@"; }
 
 # The cluster is whole again and no alert fires any more.
 recovers() {
@@ -21,36 +30,31 @@ try_dashboards() {
     sleep 15
     ctl deploy --yes >&2
     sleep 30
+    ended=$(date +%s)
     say "queries of panels and rules"
     query rules
     query dashboards "$started"
     say "drawing"
     mkdir -p docs/images
-    for name in overview consensus; do
+    for file in "$SOURCE"/dashboards/*.json; do
         "$TOOLS/python/bin/python" scripts/monitoring.d/draw.py "http://$PROMETHEUS" "$started" \
-            "$(date +%s)" "$SOURCE/dashboards/$name.json" "docs/images/$name.png"
+            "$ended" "$file" "docs/images/$(basename "$file" .json).png"
     done
     ls -l docs/images >&2
 }
 
+# try_alerts [FAULT…]
 try_alerts() {
     for node in $OWN_DISKS; do
         mountpoint -q "$place/disks/$node" ||
             fail "alerts need disks to fill and freeze: run as root, where mount works"
     done
     query quiet
-    fault_members
-    fault_settings
-    fault_certificate
-    fault_leaders
-    fault_slow_disks
-    fault_stalled_disk
-    fault_slow_node
-    fault_full_store
-    fault_full_disk
-    fault_old_log
-    fault_damaged_log
-    say "every alert fired"
+    for fault in ${*:-$FAULTS}; do "fault_$fault"; done
+    [ $# = 0 ] || return 0
+    ! sed -n 's/^ *- alert: //p' $SOURCE/rules.yaml | grep -vxFf "$place/fired" ||
+        fail "no fault made the alerts above fire; add one to FAULTS"
+    say "all $(wc -l <"$place/fired") alerts fired"
 }
 
 fault_members() {
@@ -95,6 +99,15 @@ certify_for() {
         -h -n "node2.$CLUSTER.paxos" -V "-5m:+$1" "$place/host.pub"
     cp "$place/host-cert.pub" "$keys/host-cert.pub"
     kill -HUP "$(pid node2)"
+}
+
+# Certificates begin five minutes before they are issued, so this one is in its last quarter.
+fault_sidecar_certificate() {
+    say "a sidecar whose certificate expires in a minute"
+    issue_for 1m
+    fires PaxosSidecarRenewalMissed
+    issue_for 1d
+    query quiet
 }
 
 fault_leaders() {
@@ -167,6 +180,25 @@ fault_full_disk() {
     query quiet
 }
 
+# Nodes compare their stores at each snapshot.
+fault_damaged_memory() {
+    say "a bit that flips in the memory of a node"
+    on node2 put damaged value-in-bad-memory >/dev/null
+    # Until the log has the good value.
+    sleep 1
+    kill -STOP "$(pid node2)"
+    damage value-in-bad-memory memory "$(pid node2)"
+    kill -CONT "$(pid node2)"
+    write_to_snapshot
+    fires PaxosStoresDiffer
+    on node2 delete damaged >/dev/null
+    write_to_snapshot
+    query quiet
+}
+
+# paxos-ctl starts such a node, and exits with 78 if it sees that the node has no vote.
+start_fenced() { ctl start "$1" --yes >&2 || [ $? = 78 ]; }
+
 # The node never votes again, so this alert stays.
 fault_old_log() {
     say "an old log that is put back"
@@ -179,22 +211,19 @@ fault_old_log() {
     ctl stop node3 --yes >&2
     rm -r "$log"
     mv "$place/old-log" "$log"
-    ctl start node3 --yes >&2
+    start_fenced node3
     fires PaxosMemberFenced
 }
 
 # Entries that one node misses and the others must read from their disks. The cluster ends here.
 fault_damaged_log() {
     say "damaged logs"
-    local segments
+    write_to_snapshot
     ctl stop node3 --yes >&2
-    # So many that the last segment but one has nothing but what node3 misses.
-    write 2800 50000
-    for node in node1 node2; do
-        segments=("$(directory "$node")"/log/0*)
-        head -c 3M /dev/urandom |
-            dd of="${segments[-2]}" bs=4096 seek=1000 conv=notrunc status=none
-    done
-    ctl start node3 --yes >&2
+    on node1 put damaged value-on-bad-disk >/dev/null
+    # More than the 16 MiB of entries that nodes keep in memory, and too little for a snapshot.
+    write 500 50000
+    for node in node1 node2; do damage value-on-bad-disk files "$(directory "$node")"/log/0*; done
+    start_fenced node3
     fires PaxosLogDamaged
 }

@@ -115,11 +115,16 @@ spec:
         - -c
         - |
           api='curl --silent --show-error --fail --unix-socket /run/paxos/http.sock'
+          trap exit TERM
           while :; do
               $api --request PUT --data "hello from $HOSTNAME" http://paxos/v1/kv/greeting
-              $api http://paxos/v1/kv/greeting
+              $api --write-out '\n' http://paxos/v1/kv/greeting
               sleep 5
           done
+        env:
+        # For `paxos get greeting`, in an image that has the program: see docs/sidecar.md.
+        - name: PAXOS_SOCKET
+          value: /run/paxos/paxos.sock
         resources:
           requests:
             cpu: 10m

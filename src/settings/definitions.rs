@@ -46,6 +46,11 @@ impl Definition {
     pub fn is_for_new_connections(&self) -> bool {
         self.reloads && self.key.starts_with("ssh.")
     }
+
+    /// Whether the value in the cluster's log is in force, and this one is only compared with it.
+    pub fn is_only_compared(&self) -> bool {
+        self.key.starts_with("quorum.")
+    }
 }
 
 /// The setting of that name.

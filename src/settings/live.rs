@@ -382,6 +382,20 @@ mod tests {
         assert_eq!(live.standing().refused, None, "no mistake was found in it");
     }
 
+    #[test]
+    fn quorum_sizes_of_a_file_are_not_reported_as_in_force() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("config.yaml");
+        let (live, _) = open(&path, "");
+        fs::write(&path, format!("{NEEDED}quorum: {{phase1: 3, phase2: 1}}\n")).unwrap();
+        let changes = live.reload_after(|| ()).unwrap();
+        for taken_up in [false, true] {
+            let report = crate::settings::report::changes(&live, &changes, taken_up);
+            let said: Vec<&str> = report.changes.iter().map(|one| one.in_force.as_str()).collect();
+            assert_eq!(said, ["never: the log decides"; 2]);
+        }
+    }
+
     /// As the kubelet does it: the file is a link into `..data`, which is a link that is replaced.
     #[test]
     fn the_swap_of_a_config_map_is_seen() {

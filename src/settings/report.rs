@@ -37,6 +37,7 @@ pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> Chang
         before: change.before.clone(),
         after: change.after.clone(),
         in_force: match (change.definition.reloads, taken_up) {
+            _ if change.definition.is_only_compared() => "never: the log decides",
             (true, true) if change.definition.is_for_new_connections() => "for new connections",
             (true, true) => "now",
             (true, false) => "after a reload",

@@ -166,11 +166,12 @@ fn consistency(query: &Query) -> Result<Consistency, Failure> {
 
 fn limit(query: &Query, otherwise: Duration) -> Result<Duration, Failure> {
     let Some(text) = query.get("timeout") else { return Ok(otherwise) };
-    match parse_timeout(text)? {
-        timeout if timeout <= TIMEOUT_MAX => Ok(timeout),
+    match parse_timeout(text) {
+        Ok(timeout) if timeout <= TIMEOUT_MAX => Ok(timeout),
+        // The parser's own hint names the longer limit of commands.
         _ => Err(Failure::usage(
-            format!("a timeout of {} is too long", printable(text)),
-            format!("write at most {} s", TIMEOUT_MAX.as_secs()),
+            format!("\"{}\" cannot be used as timeout", printable(text)),
+            format!("write it as 5s or 500ms; above zero, at most {}s", TIMEOUT_MAX.as_secs()),
         )),
     }
 }
@@ -217,6 +218,14 @@ mod tests {
             ("limit=1", none),
         ] {
             assert_eq!(write(query, headers).unwrap_err().code, Code::Usage, "{query} {headers:?}");
+        }
+    }
+
+    #[test]
+    fn every_wrong_timeout_is_refused_with_the_limit_of_http() {
+        for query in ["timeout=61s", "timeout=99h", "timeout=soon"] {
+            let hint = timeout_alone(query, SECOND).unwrap_err().hint;
+            assert!(hint.ends_with("at most 60s"), "{query}: {hint}");
         }
     }
 

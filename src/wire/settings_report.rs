@@ -47,7 +47,8 @@ pub struct ChangeReport {
     pub before: String,
     /// The value in the file.
     pub after: String,
-    /// Since when it is in force: now, for new connections, after a reload, or after a restart.
+    /// Since when it is in force: now, for new connections, after a reload, after a restart, or
+    /// "never: the log decides".
     pub in_force: String,
 }
 

@@ -90,6 +90,7 @@ fn row(definition: &Definition) -> String {
         None => _ = write!(meaning, " Takes {}.", definition.kind.wanted().replace('|', "\\|")),
     }
     let holds = match definition.reloads {
+        _ if definition.is_only_compared() => "never: the log decides",
         true if definition.is_for_new_connections() => "for new connections",
         true => "at once",
         false => "after a restart",

@@ -30,6 +30,10 @@ use tokio::sync::watch;
 /// entries, on top of what it does to catch up: a peer may be gone, or hold no log.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
+/// How often a learner reports its store. After a lost report, no other learner can leave for so
+/// long.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
 /// The nodes to keep links to; none on a node that was never given a genesis.
 #[derive(Debug, Clone, Default)]
 pub struct Contacts {
@@ -44,6 +48,8 @@ pub(super) struct ContactList {
     published: watch::Sender<Contacts>,
     /// The newest configuration in the log when the list was published.
     newest: Option<ConfigurationNumber>,
+    /// The newest one at the last tick.
+    seen: Option<ConfigurationNumber>,
     /// The configuration that governed when this node last looked at its own roles.
     governing: Option<ConfigurationNumber>,
     /// What a peer told of a newer configuration, while this node has not learned it.
@@ -52,6 +58,8 @@ pub(super) struct ContactList {
     asked: (Duration, Option<NodeId>),
     /// Whether this node had a store when it looked last.
     keeps_store: bool,
+    /// When it last reported that, and with which configuration.
+    reported: (Duration, Option<ConfigurationNumber>),
     /// Whether a peer has sent something that nodes send from cluster version 3 on. Only nodes with
     /// a store know the version by themselves.
     is_told_of_version: bool,
@@ -63,10 +71,12 @@ impl ContactList {
         let mut list = ContactList {
             published: watch::Sender::new(Contacts::default()),
             newest: None,
+            seen: node.newest().map(|newest| newest.number),
             governing: None,
             newer: None,
             asked: (Duration::ZERO, None),
             keeps_store: false,
+            reported: (Duration::ZERO, None),
             is_told_of_version: false,
         };
         list.publish(node);
@@ -104,7 +114,7 @@ impl ContactList {
             replica.told(from, known.chosen, known.configuration);
         }
         // One that knows less is told, though this node told it before.
-        network.outlook.told_of_members(from, known.keeps_store, known.configuration < newest);
+        network.outlook.told_of_members(from, &known, newest);
         let before = self.newer.as_ref().map_or(newest, |newer| newer.configuration);
         if known.configuration > before {
             self.newer = Some(known);
@@ -115,6 +125,11 @@ impl ContactList {
     /// A tick passed.
     pub(super) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         let newest = node.newest().map(|newest| newest.number);
+        let before =
+            std::mem::replace(&mut self.seen, newest).filter(|before| Some(*before) != newest);
+        if let (Some(before), Some(newest)) = (before, node.newest()) {
+            network.outlook.reconfigured(before, newest);
+        }
         if newest != self.newest {
             self.publish(node);
             let contacts = self.published.borrow().links.iter().map(|link| link.id).collect();
@@ -130,6 +145,7 @@ impl ContactList {
         if std::mem::replace(&mut self.keeps_store, keeps_store) != keeps_store {
             network.outlook.tell_anew();
         }
+        self.report_store(node, network);
         if self.may_change(node) == Some(true) {
             let untold = network.outlook.take_untold();
             if !untold.is_empty()
@@ -139,6 +155,18 @@ impl ContactList {
             }
         }
         self.ask_the_next(node, network);
+    }
+
+    /// Once members have changed, the role of a node no longer says whether it has a store. So
+    /// learners report that again and again, for a message may be lost.
+    fn report_store(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+        let Some(newest) = node.newest().filter(|newest| newest.number.0 > 1) else { return };
+        let (when, number) = self.reported;
+        let is_due = number != Some(newest.number) || node.now() >= when + REPORT_EVERY;
+        if is_due && newest.keeps_store(node.id()) {
+            self.reported = (node.now(), Some(newest.number));
+            network.outlook.tell_again(newest.participants());
+        }
     }
 
     /// Has the replica ask one more member of the newer configuration for entries.

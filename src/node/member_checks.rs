@@ -27,6 +27,7 @@ pub(super) fn objection(
     anew.find_map(|(id, member)| unready(*id, member, answers(*id), now, node, network))
         .or_else(|| no_quorum(next, &answers, node, network))
         .or_else(|| no_store(now, next, &answers, node, network))
+        .or_else(|| last_store(now, next, node, network))
         .or_else(|| no_successor(next, &answers))
 }
 
@@ -134,6 +135,30 @@ fn no_store(
         let message = "no learner that answers would have a store, so nothing could be read";
         let hint = "wait until a new learner has its store, or promote another member to learner";
         refused(message.to_owned(), hint)
+    })
+}
+
+/// A learner drops its store when it leaves, and logs may no longer hold the data. So one that
+/// stays must be known to have a store, whether or not any of them answers now.
+fn last_store(
+    now: &Configuration,
+    next: &Configuration,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Option<Failure> {
+    let leaves = now.learners().find(|id| !next.keeps_store(*id))?;
+    let has_store = |id: NodeId| {
+        if id == node.id() {
+            return node.applied.store().is_some();
+        }
+        // The founding learners begin with one.
+        let is_silent = network.outlook.peer(id).is_none_or(|peer| peer.keeps_store.is_none());
+        network.outlook.has_reported_store(id) || (is_silent && now.number.0 == 1)
+    };
+    (!next.learners().any(|id| now.keeps_store(id) && has_store(id))).then(|| {
+        let name = node.name(leaves);
+        let message = format!("{name} may have the only store: no other learner has reported one");
+        refused(message, "repeat this when another learner runs and has caught up")
     })
 }
 

@@ -3,11 +3,11 @@
 use super::estimate::Smoothed;
 use super::status::PeerState;
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
-use crate::paxos::configuration::Configuration;
+use crate::paxos::configuration::{Configuration, ConfigurationNumber};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::Outgoing;
 use crate::paxos::message::{DiskHealth, Message, Statement};
-use crate::wire::member_call::MemberSpace;
+use crate::wire::member_call::{KnownMembers, MemberSpace};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -57,6 +57,10 @@ pub(super) struct Peer {
     pub(super) disk: DiskHealth,
     /// Whether it says that it keeps a store, if it said anything of that.
     pub(super) keeps_store: Option<bool>,
+    /// The newest configuration that it knew when it said so.
+    said_in: Option<ConfigurationNumber>,
+    /// The last configuration in which it may have been no learner, and dropped its store.
+    no_learner_in: Option<ConfigurationNumber>,
     /// Whether this node told it of the members over the link that stands.
     is_told: bool,
     /// See [`PeerTable::link`].
@@ -231,10 +235,40 @@ impl PeerTable {
     }
 
     /// A peer told what it knows of the members; one that knows less than this node is told again.
-    pub(super) fn told_of_members(&mut self, from: NodeId, keeps_store: bool, knows_less: bool) {
+    pub(super) fn told_of_members(
+        &mut self,
+        from: NodeId,
+        known: &KnownMembers,
+        newest: ConfigurationNumber,
+    ) {
         let peer = self.peers.entry(from).or_default();
-        peer.keeps_store = Some(keeps_store);
-        peer.is_told &= !knows_less;
+        (peer.keeps_store, peer.said_in) = (Some(known.keeps_store), Some(known.configuration));
+        peer.is_told &= known.configuration >= newest;
+    }
+
+    /// This node learned a configuration, and `before` was the newest until then.
+    pub(super) fn reconfigured(&mut self, before: ConfigurationNumber, newest: &Configuration) {
+        let previous = ConfigurationNumber(newest.number.0 - 1);
+        for (id, peer) in &mut self.peers {
+            if !newest.keeps_store(*id) {
+                peer.no_learner_in = Some(newest.number);
+            } else if before < previous {
+                peer.no_learner_in = Some(previous);
+            }
+        }
+    }
+
+    /// Whether a learner has reported a store since it became one.
+    pub(super) fn has_reported_store(&self, id: NodeId) -> bool {
+        self.peer(id)
+            .is_some_and(|peer| peer.keeps_store == Some(true) && peer.said_in > peer.no_learner_in)
+    }
+
+    /// These peers are to be told again.
+    pub(super) fn tell_again(&mut self, ids: impl Iterator<Item = NodeId>) {
+        for id in ids {
+            self.peers.entry(id).and_modify(|peer| peer.is_told = false);
+        }
     }
 
     /// A peer told what it has left for more data.

@@ -379,7 +379,10 @@ impl SnapshotTransfer {
         let needs_rows = node.applied.store().is_some() || node.lacks_store();
         let is_shunned = |id| self.rows.as_ref().is_some_and(|rows| rows.shunned.contains(&id));
         let may_help = |id: NodeId, roles: Roles| {
-            let fits = roles.learner || !(needs_rows || roles.is_client());
+            // It may have become a learner in slots that this node lacks.
+            let reported =
+                network.outlook.peer(id).is_some_and(|peer| peer.keeps_store == Some(true));
+            let fits = roles.learner || reported || !(needs_rows || roles.is_client());
             fits && id != node.id() && network.outlook.link(id) != Some(false) && !is_shunned(id)
         };
         let members = node.newest().into_iter().flat_map(Configuration::members);

@@ -296,7 +296,11 @@ impl Upstream {
             let peer = network.outlook.peer(*id);
             *id != node.id() && peer.is_none_or(|peer| peer.keeps_store != Some(false))
         };
-        let learners: Vec<NodeId> = newest.learners().filter(keeps_store).collect();
+        let mut learners: Vec<NodeId> = newest.learners().filter(keeps_store).collect();
+        if silent || learners.is_empty() {
+            // The report of a store that was built since may be lost.
+            learners = newest.learners().filter(|id| *id != node.id()).collect();
+        }
         // An upstream node whose link broke is left at once, but only for one whose link stands;
         // and so is one that gets nowhere.
         let better =

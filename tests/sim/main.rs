@@ -208,6 +208,17 @@ fn a_proposer_that_runs_twice_is_safe_and_noticed() {
     assert!(total.seeds < 100 || is_noticed, "a clash of proposers is hardly ever noticed");
 }
 
+/// A node that builds or drops its store while it serves clients executes no write twice.
+#[cfg_attr(not(feature = "planted"), test)]
+fn learners_come_and_go() {
+    let began = Instant::now();
+    let total = run("learners_come_and_go", seeds(FEWER_SEEDS / 2), |seed, tape| {
+        history(seed, Shape::changing_learners(&mut Random::new(seed)), tape)
+    });
+    total.print(began.elapsed());
+    assert!(total.seeds < 100 || total.changes > total.seeds, "the learners hardly changed");
+}
+
 /// Five proposers whose clocks start together: the case in which rivals could duel for ever.
 #[cfg_attr(not(feature = "planted"), test)]
 fn an_election_among_five_settles_soon() {

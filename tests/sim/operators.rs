@@ -50,7 +50,10 @@ impl World {
                 self.change_members(change);
             }
             Some(Changes::Replacement) => self.replace_what_is_lost(),
-            Some(Changes::Any) | None => {}
+            Some(Changes::Learners) if self.random.per_mille(CHANGE_PER_MILLE) => {
+                self.change_learners()
+            }
+            Some(Changes::Any | Changes::Learners) | None => {}
         }
     }
 
@@ -71,7 +74,21 @@ impl World {
         self.event(machine, Event::Write(write));
     }
 
-    /// Any change. Each member keeps its store: one that gets a new one has to be restarted.
+    /// A member becomes a learner, or ceases to be one.
+    fn change_learners(&mut self) {
+        let machine = self.any_machine();
+        let member = self.checks.members.newest().1.member(machine).expect("none is removed");
+        let (name, has) = (member.name.clone(), RoleSet::of(member.roles));
+        let to = RoleSet { learner: !has.learner, ..has };
+        let change = if has.learner {
+            MemberChange::Demote { name, to }
+        } else {
+            MemberChange::Promote { name, to }
+        };
+        self.change_members(change);
+    }
+
+    /// Any change with which each member keeps its store.
     fn draw_change(&mut self) -> MemberChange {
         let (_, newest) = self.checks.members.newest();
         let (members, acceptors) = (newest.members().clone(), newest.quorums().acceptors() as u64);

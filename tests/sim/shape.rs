@@ -36,6 +36,8 @@ pub enum Changes {
     Any,
     /// A voter loses its disk, and is replaced.
     Replacement,
+    /// Members become learners and cease to be: stores are built and dropped while nodes run.
+    Learners,
 }
 
 /// See the module's documentation.
@@ -309,6 +311,13 @@ impl Shape {
         shape.changes = None;
         shape.beyond = true;
         shape
+    }
+
+    /// Learners come and go.
+    pub fn changing_learners(random: &mut Random) -> Shape {
+        let drawn =
+            std::iter::repeat_with(|| Shape::draw(random)).find(|shape| shape.changes.is_some());
+        Shape { changes: Some(Changes::Learners), ..drawn.expect("one in seven changes members") }
     }
 
     /// Two proposers, three acceptors and a learner, and the first proposer runs twice.

@@ -394,9 +394,10 @@ fn target(what: &str) -> Target {
     if let Ok(serial) = what.parse() {
         return Target::Serial(serial);
     }
-    match what.contains('/') || what.ends_with(".pub") || Path::new(what).is_file() {
-        true => Target::File(PathBuf::from(what)),
-        false => Target::Name(what.to_owned()),
+    if what.contains('/') || what.ends_with(".pub") || Path::new(what).is_file() {
+        Target::File(PathBuf::from(what))
+    } else {
+        Target::Name(what.to_owned())
     }
 }
 

@@ -97,10 +97,12 @@ impl KeysCommand<'_> {
 
 fn reply(renewal: &Renewal) -> Reply {
     let next_due = renewal.next_due.map(time);
-    let mut text = match renewal.renewed.is_empty() {
-        false => format!("renewed the certificates of {}\n", renewal.renewed.join(", ")),
-        true if renewal.missed.is_empty() => "no certificate is due for renewal\n".to_owned(),
-        true => String::new(),
+    let mut text = if !renewal.renewed.is_empty() {
+        format!("renewed the certificates of {}\n", renewal.renewed.join(", "))
+    } else if renewal.missed.is_empty() {
+        "no certificate is due for renewal\n".to_owned()
+    } else {
+        String::new()
     };
     if let (Some(next_due), true) = (&next_due, renewal.missed.is_empty()) {
         text.push_str(&format!("the next one is due on {next_due}\n"));

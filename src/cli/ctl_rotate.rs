@@ -88,12 +88,13 @@ impl KeysCommand<'_> {
     fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
         let words = [ALL_WORD.to_owned(), String::new(), role.name().to_owned()];
         let renewed = self.run("keys rotate", &words, |keys, say| keys.renew_all(role, say))?;
-        let text = match renewed.names.is_empty() {
-            true => format!("there are no {role} certificates to renew\n"),
-            false => format!(
+        let text = if renewed.names.is_empty() {
+            format!("there are no {role} certificates to renew\n")
+        } else {
+            format!(
                 "renewed the {role} certificates of {}; the old ones are valid until they expire\n",
                 renewed.names.join(", ")
-            ),
+            )
         };
         let json = json!({"kind": role.name(), "renewed": renewed.names});
         Ok(delivered_reply(text, json, &renewed.delivered))
@@ -146,9 +147,10 @@ impl KeysCommand<'_> {
         let keys = self.cluster.existing_keys()?;
         let (role, epoch) = (rotated.role, keys.bundle().epoch);
         let signer = certify::print(keys.signing_key(role)?);
-        let nodes = match rotated.delivered.iter().any(|one| one.reached == Reached::LeftOut) {
-            true => "every node that was not left out",
-            false => "every node",
+        let nodes = if rotated.delivered.iter().any(|one| one.reached == Reached::LeftOut) {
+            "every node that was not left out"
+        } else {
+            "every node"
         };
         let text = match rotated.phase {
             Phase::Learning => format!(
@@ -172,9 +174,10 @@ impl KeysCommand<'_> {
         let is_settled = rotated.phase == Phase::Settled;
         if !rotated.people.is_empty() {
             let people = rotated.people.join(", ");
-            let since = match is_settled {
-                true => "no longer works",
-                false => "stops working when the old CA is dropped",
+            let since = if is_settled {
+                "no longer works"
+            } else {
+                "stops working when the old CA is dropped"
             };
             reply.text.push_str(&format!(
                 "new certificates for {people}; a copy of an older certificate {since}\n"
@@ -207,10 +210,7 @@ pub(super) fn resume(cluster: &Cluster, run: &Run, format: Format) -> Result<Rep
                 let hint = "paxos-ctl keys resume continues an unfinished rotation";
                 return Err(Failure::new(Code::BadSettings, message, hint));
             };
-            match began(1) {
-                true => command.resume(goal, false),
-                false => command.rotate(role, goal),
-            }
+            if began(1) { command.resume(goal, false) } else { command.rotate(role, goal) }
         }
         "keys rollback" if !began(0) => command.roll_back(),
         // What was revoked already is delivered once more.

@@ -19,12 +19,10 @@ pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
     for note in &plan.notes {
         text.push_str(&format!("note: {note}\n"));
     }
-    match plan.is_empty() {
-        true if plan.blockers.is_empty() => {
-            text.push_str(&format!("cluster {cluster} is as it should be; nothing to do\n"));
-        }
-        true => {}
-        false => text.push_str(&steps_text(&plan.steps, cluster)),
+    if !plan.is_empty() {
+        text.push_str(&steps_text(&plan.steps, cluster));
+    } else if plan.blockers.is_empty() {
+        text.push_str(&format!("cluster {cluster} is as it should be; nothing to do\n"));
     }
     for blocker in &plan.blockers {
         text.push_str(&format!("cannot: {blocker}\n  next: {}\n", blocker.hint()));

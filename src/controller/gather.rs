@@ -233,9 +233,10 @@ fn without_newest_keys(node: &NodeSpec) -> NodeSpec {
 /// A node of which some settings wait, with those only that this program knows.
 fn with_known_keys(cluster: &Cluster, executable: &Path, node: &NodeSpec) -> NodeSpec {
     let knows_some = knows_settings(cluster, executable);
-    match knows_some && !knows_settings_of(cluster, executable, node) {
-        true => without_newest_keys(node),
-        false => with_first_keys(node),
+    if knows_some && !knows_settings_of(cluster, executable, node) {
+        without_newest_keys(node)
+    } else {
+        with_first_keys(node)
     }
 }
 

@@ -96,18 +96,17 @@ pub(super) fn member_steps(inventory: &Inventory, facts: &Facts, usable: &[&str]
             step(Action::StartNew);
         }
         let has = member.map_or(RoleSet::default(), |member| member.role_set());
-        if is_replaced && has.acceptor {
+        let votes_again = is_replaced && has.acceptor;
+        if votes_again {
             step(Action::Replace);
         }
-        match has == wanted {
-            // It is waited for.
-            true if begins_anew && !(is_replaced && has.acceptor) => {
-                step(Action::SetRoles(wanted));
-            }
-            true => {}
-            false if has.with(wanted) != has => step(Action::SetRoles(wanted)),
-            false if is_short && has.acceptor && !wanted.acceptor => {}
-            false => fewer.push(Step::of(Action::SetRoles(wanted), name)),
+        // The step also waits until a node with an empty log has caught up.
+        let is_awaited = has == wanted && begins_anew && !votes_again;
+        let keeps_vote = is_short && has.acceptor && !wanted.acceptor;
+        if is_awaited || has.with(wanted) != has {
+            step(Action::SetRoles(wanted));
+        } else if has != wanted && !keeps_vote {
+            fewer.push(Step::of(Action::SetRoles(wanted), name));
         }
     }
     more.extend(moves(&nodes, facts, &now));

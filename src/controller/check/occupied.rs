@@ -47,12 +47,11 @@ pub fn judge_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>
         return row(Grade::Fail, whose, remedy);
     }
     let formed_elsewhere = known.state.is_none() && (found.log || found.running.is_some());
-    let blocker = match formed_elsewhere {
-        true => Some(Blocker::FormedElsewhere(vec![node.name.clone()])),
-        false => {
-            let facts = Facts { state: known.state.cloned(), ..Facts::default() };
-            blocker(node, &found.into(), &facts)
-        }
+    let blocker = if formed_elsewhere {
+        Some(Blocker::FormedElsewhere(vec![node.name.clone()]))
+    } else {
+        let facts = Facts { state: known.state.cloned(), ..Facts::default() };
+        blocker(node, &found.into(), &facts)
     };
     if let Some(blocker) = blocker {
         return row(Grade::Fail, blocker.to_string(), blocker.hint());

@@ -219,9 +219,10 @@ mod tests {
         let (lines, key) = (host.log_tail(paths, 9), host.ensure_node_key(paths, "n1"));
         // Otherwise it would start a process, and fail only then.
         let log = fs::symlink_metadata(paths.path(names::OUTPUT));
-        let start = match log.is_ok_and(|log| !log.is_file()) {
-            true => host.start(paths).map(|pid| pid.to_string()),
-            false => Ok(String::new()),
+        let start = if log.is_ok_and(|log| !log.is_file()) {
+            host.start(paths).map(|pid| pid.to_string())
+        } else {
+            Ok(String::new())
         };
         vec![
             ("look", host.find(paths, &wanted).map(|found| format!("{found:?}"))),

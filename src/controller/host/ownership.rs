@@ -65,10 +65,7 @@ fn give(folder: &Confined, name: &str, owner: Account, depth: usize) -> io::Resu
     }
     let file = folder.file(name)?;
     let found = file.metadata()?;
-    match found.uid() == 0 && found.nlink() == 1 {
-        true => fchown(&file, user, group),
-        false => Ok(()),
-    }
+    if found.uid() == 0 && found.nlink() == 1 { fchown(&file, user, group) } else { Ok(()) }
 }
 
 /// The user that a process runs as, if this program may not signal it.
@@ -91,17 +88,18 @@ pub(super) fn hint(paths: &NodePaths) -> Option<String> {
     let seen = paths.directory.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?)));
     let (path, found) = seen?;
     let (directory, me) = (paths.directory.display(), this_user());
-    Some(match found.uid() == rustix::process::geteuid().as_raw() {
-        true => format!(
+    Some(if found.uid() == rustix::process::geteuid().as_raw() {
+        format!(
             "files there belong to another user, as after a sudo; give them back: sudo chown -R \
              {me} {directory}"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "{} belongs to {}, and this is {me}: run paxos-ctl as that user, or give the \
              directory back: sudo chown -R {me} {directory}",
             path.display(),
             user_name(found.uid())
-        ),
+        )
     })
 }
 

@@ -125,9 +125,10 @@ impl PodHost {
                 None => format!("its container does not run {PROGRAM} node --config {SETTINGS}"),
             };
             // The connection may have broken before the signal was sent.
-            match unchanged_since.get_or_insert_with(Instant::now).elapsed() > STOP_LIMIT {
-                true => Err(failed(&last)),
-                false => Ok(None),
+            if unchanged_since.get_or_insert_with(Instant::now).elapsed() > STOP_LIMIT {
+                Err(failed(&last))
+            } else {
+                Ok(None)
             }
         };
         let next = poll_until(NEXT_LIMIT, LOOK_EVERY, look)?;
@@ -143,9 +144,10 @@ impl PodHost {
         let read = kubectl.output.read_tail(LOG_BYTES_MAX, Instant::now() + LOGS_LIMIT);
         let read = read.and_then(|text| last_lines(text, lines));
         let read = read.map_err(|error| kubectl.explain(&error))?;
-        match kubectl.ended_well() {
-            true => Ok(read),
-            false => Err(kubectl.explain(&io::ErrorKind::UnexpectedEof.into())),
+        if kubectl.ended_well() {
+            Ok(read)
+        } else {
+            Err(kubectl.explain(&io::ErrorKind::UnexpectedEof.into()))
         }
     }
 }

@@ -45,10 +45,8 @@ pub fn run(on: &Connection, sudo: bool, line: &str) -> Result<CommandOutput, Str
     if let Connection::Kubectl(pod) = on {
         return run_in_pod(pod, sudo, line);
     }
-    let line = match sudo {
-        true => format!("sudo -n sh -c {}", shell_words::quote(line)),
-        false => line.to_owned(),
-    };
+    let line =
+        if sudo { format!("sudo -n sh -c {}", shell_words::quote(line)) } else { line.to_owned() };
     let mut command = match on.login() {
         Some(login) => {
             let mut ssh = Command::new(SSH);

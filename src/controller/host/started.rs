@@ -69,10 +69,7 @@ pub fn note(paths: &NodePaths) -> io::Result<()> {
 /// As [`note`].
 pub fn note_first(paths: &NodePaths) -> io::Result<()> {
     let is_due = paths.layout == Layout::Image && !look::waits(paths);
-    match is_due && Sums::noted(paths)?.is_none() {
-        true => note(paths),
-        false => Ok(()),
-    }
+    if is_due && Sums::noted(paths)?.is_none() { note(paths) } else { Ok(()) }
 }
 
 /// Notes that the node was told to reload its keys. The note on its settings stays.

@@ -82,13 +82,12 @@ fn paths(folder: &Path, name: &str) -> Result<Vec<PathBuf>, Box<Problem>> {
     let Some(path) = candidates.into_iter().find(|path| path.exists()) else {
         return Ok(Vec::new());
     };
-    match path.is_dir() {
-        true => {
-            let mut found = Vec::new();
-            collect(&path, FOLDER_DEPTH_MAX, &mut found)?;
-            Ok(found)
-        }
-        false => Ok(vec![path]),
+    if path.is_dir() {
+        let mut found = Vec::new();
+        collect(&path, FOLDER_DEPTH_MAX, &mut found)?;
+        Ok(found)
+    } else {
+        Ok(vec![path])
     }
 }
 

@@ -32,12 +32,11 @@ impl Inventory {
             let keeps = part.starts_with('&');
             chosen.retain(|name| fitting.contains(name) == keeps);
         }
-        match chosen.is_empty() {
-            false => Ok(chosen),
-            true => {
-                let message = format!("--limit {pattern} leaves no node");
-                Err(Failure::new(Code::NotFound, message, "see the inventory for names and groups"))
-            }
+        if chosen.is_empty() {
+            let message = format!("--limit {pattern} leaves no node");
+            Err(Failure::new(Code::NotFound, message, "see the inventory for names and groups"))
+        } else {
+            Ok(chosen)
         }
     }
 
@@ -49,14 +48,13 @@ impl Inventory {
         };
         let found: BTreeSet<String> =
             self.nodes.iter().filter(fits).map(|node| node.name.clone()).collect();
-        match found.is_empty() {
-            false => Ok(found),
-            true => {
-                let names = self.nodes.iter().map(|node| node.name.as_str());
-                let names = names.collect::<Vec<_>>().join(", ");
-                let message = format!("--limit: \"{part}\" fits no node and no group");
-                Err(Failure::new(Code::NotFound, message, format!("the nodes are {names}")))
-            }
+        if found.is_empty() {
+            let names = self.nodes.iter().map(|node| node.name.as_str());
+            let names = names.collect::<Vec<_>>().join(", ");
+            let message = format!("--limit: \"{part}\" fits no node and no group");
+            Err(Failure::new(Code::NotFound, message, format!("the nodes are {names}")))
+        } else {
+            Ok(found)
         }
     }
 }

@@ -58,13 +58,13 @@ impl Membership {
         for host in hosts {
             let Some(direct) = direct.get_mut(host.as_str()) else { continue };
             let is_grouped = order.with_ancestors(direct).iter().any(|group| group != UNGROUPED);
-            match is_grouped {
-                true => _ = direct.remove(UNGROUPED),
+            if is_grouped {
+                direct.remove(UNGROUPED);
+            } else if groups.contains_key(host) && !direct.contains(UNGROUPED) {
                 // Ansible finds the group first where a host and a group share a name.
-                false if groups.contains_key(host) && !direct.contains(UNGROUPED) => {
-                    adopted.push(host.clone());
-                }
-                false => _ = direct.insert(UNGROUPED.to_owned()),
+                adopted.push(host.clone());
+            } else {
+                direct.insert(UNGROUPED.to_owned());
             }
         }
         adopted.retain(|group| group != ALL && group != UNGROUPED);
@@ -130,10 +130,7 @@ impl Order {
                 }
             }
         }
-        match parents.is_empty() {
-            true => Ok(order),
-            false => Err(Disorder::Loop(in_loop(groups, &parents))),
-        }
+        if parents.is_empty() { Ok(order) } else { Err(Disorder::Loop(in_loop(groups, &parents))) }
     }
 
     /// How far below `all` a group is, at most.

@@ -384,9 +384,10 @@ impl Checker {
 
     /// A variable that a node needs. It may stand in an encrypted file, which was passed over.
     fn missing(&mut self, host: &Host, variable: &'static str, hint: &'static str) {
-        let hint = match host.is_group {
-            true => "Ansible gives its variables to the group with the same name; rename one",
-            false => hint,
+        let hint = if host.is_group {
+            "Ansible gives its variables to the group with the same name; rename one"
+        } else {
+            hint
         };
         let fault = Fault::Missing { host: host.name.clone(), variable, hint };
         self.problem((self.file.clone(), host.line), fault);

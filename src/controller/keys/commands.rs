@@ -113,10 +113,8 @@ impl Issuer {
     /// delivered before a missing key is reported.
     pub(super) fn prepare_to_resume(&self) -> Result<(), KeysError> {
         if let Some((role, phase)) = self.keys.rotating()? {
-            let signing = match phase.drops_ca() {
-                true => Signing::DroppedCa(role),
-                false => Signing::NewCa(role),
-            };
+            let signing =
+                if phase.drops_ca() { Signing::DroppedCa(role) } else { Signing::NewCa(role) };
             or_later(self.prepare(signing))?;
         }
         if self.keys.node_directories()?.iter().any(|node| node.join(REPLACED).exists()) {

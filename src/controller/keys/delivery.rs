@@ -205,10 +205,7 @@ mod tests {
         ) -> Result<T, HostError> {
             let mut stages = self.0.lock().unwrap();
             let stage = stages.get_mut(&paths.node).unwrap();
-            match stage.away {
-                false => Ok(act(stage)),
-                true => Err(away(paths)),
-            }
+            if stage.away { Err(away(paths)) } else { Ok(act(stage)) }
         }
     }
 

@@ -189,9 +189,10 @@ impl ClusterKeys {
         let mut theirs = self.issued()?;
         theirs.retain(|issued| issued.person.as_deref() == Some(name));
         // A name that no node can have could lead out of the directory.
-        let node = match identity::is_person_name(name) {
-            true => read_key(&self.node_path(name, NODE_KEY))?,
-            false => None,
+        let node = if identity::is_person_name(name) {
+            read_key(&self.node_path(name, NODE_KEY))?
+        } else {
+            None
         };
         match (node, theirs.is_empty()) {
             (Some(_), false) => Err(KeysError::Ambiguous(name.to_owned())),

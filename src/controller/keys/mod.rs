@@ -104,9 +104,10 @@ fn directory_for(folder: &Path, home: Option<&Path>, cluster: &str) -> PathBuf {
     let is_at_root = folder.parent().is_some_and(|parent| parent.parent().is_none());
     let is_own = home != Some(folder) && (!is_at_root || above.exists());
     let parent = if above.exists() { above } else { folder.join("..") };
-    match is_own && (is_writable(&parent) || !is_writable(folder)) {
-        true => beside,
-        false => folder.join("keys").join(cluster),
+    if is_own && (is_writable(&parent) || !is_writable(folder)) {
+        beside
+    } else {
+        folder.join("keys").join(cluster)
     }
 }
 
@@ -252,9 +253,10 @@ impl ClusterKeys {
 /// Reads the keys of whichever cluster they belong to.
 fn read_keys(directory: &Path) -> Result<Option<ClusterKeys>, KeysError> {
     let Some(signed_bundle) = read_optional(&directory.join(identity::BUNDLE))? else {
-        return match was_used(directory)? {
-            true => Err(incomplete(directory, "the bundle")),
-            false => Ok(None),
+        return if was_used(directory)? {
+            Err(incomplete(directory, "the bundle"))
+        } else {
+            Ok(None)
         };
     };
     let directory = fs::canonicalize(directory).map_err(KeysError::file("find", directory))?;

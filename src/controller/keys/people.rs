@@ -204,9 +204,10 @@ impl Issuer {
         now: SystemTime,
     ) -> Result<bool, KeysError> {
         // Before the name becomes part of a path.
-        let old = match identity::is_person_name(name) {
-            true => read_certificate(&self.keys.person_path(name, CERTIFICATE))?,
-            false => None,
+        let old = if identity::is_person_name(name) {
+            read_certificate(&self.keys.person_path(name, CERTIFICATE))?
+        } else {
+            None
         };
         let old = old.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
         if !self.keys.is_accepted(&old) {

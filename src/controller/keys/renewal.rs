@@ -104,10 +104,13 @@ impl KeyManager<'_> {
         issuer.prepare(if is_scheduled { Signing::Operator } else { Signing::Nodes })?;
         let _exclusive = self.cluster.exclusive_where_installed("keys renew", false)?;
         let now = SystemTime::now();
-        let sign = |node: &NodeSpec, line: &str| match is_scheduled {
-            true => issuer.renew_if_due(node, line, now),
-            // An error for a revoked key.
-            false => issuer.certify_node(None, &node.name, node.id, line, now).map(|()| true),
+        let sign = |node: &NodeSpec, line: &str| {
+            if is_scheduled {
+                issuer.renew_if_due(node, line, now)
+            } else {
+                // An error for a revoked key.
+                issuer.certify_node(None, &node.name, node.id, line, now).map(|()| true)
+            }
         };
         let mut certified = self.certify_nodes(&nodes, |node| self.key_of(node), sign)?;
         let mut missed = certified.take_missed();
@@ -131,9 +134,10 @@ impl KeyManager<'_> {
         missed.retain(|one| names.insert(one.name.clone()));
         let mut renewed = [certified.nodes, certified.people].concat();
         renewed.retain(|name| !names.contains(name));
-        let next_due = match missed.is_empty() {
-            true => issuer.keys().first_due(&self.cluster.inventory.nodes, &wanted.people())?,
-            false => Some(now),
+        let next_due = if missed.is_empty() {
+            issuer.keys().first_due(&self.cluster.inventory.nodes, &wanted.people())?
+        } else {
+            Some(now)
         };
         Ok(Renewal { renewed, missed, delivered, next_due })
     }

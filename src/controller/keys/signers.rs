@@ -264,9 +264,10 @@ impl Signers {
         replaces: &PublicKey,
     ) -> Result<PublicKey, KeysError> {
         let [_, path] = self.paths(role);
-        match is_vacant(&path)? {
-            true => self.write_successor(role, &certify::new_key(comment)?, replaces)?,
-            false => self.protect_successor(role, replaces)?,
+        if is_vacant(&path)? {
+            self.write_successor(role, &certify::new_key(comment)?, replaces)?
+        } else {
+            self.protect_successor(role, replaces)?
         }
         Ok(certify::load_key_file(&path)?.public_key().clone())
     }

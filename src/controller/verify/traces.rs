@@ -280,13 +280,15 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
             let missing = phase((leader, whole), (name, all), words, |event| {
                 event.ballot == Some(JsonId(ballot))
             });
-            match missing.is_empty() {
-                true => findings.saw(format!("{name}: Prepare and Promise, ballot {ballot}")),
+            if missing.is_empty() {
+                findings.saw(format!("{name}: Prepare and Promise, ballot {ballot}"));
+            } else if probe.elected {
+                missing.iter().for_each(|text| findings.wrong(text));
+            } else {
                 // A node that came later was not needed for it.
-                false if !probe.elected => findings.saw(format!(
+                findings.saw(format!(
                     "{name}: phase 1: not seen in the last election, ballot {ballot}"
-                )),
-                false => missing.iter().for_each(|text| findings.wrong(text)),
+                ));
             }
         }
         let touches = |event: &ProtocolEvent| {

@@ -62,7 +62,7 @@ pub fn apply(
     let issuer = cluster.open_or_init_keys()?;
     // Asks for passphrases now, and not while the hosts are locked.
     issuer.prepare_to_deploy(cluster, plan)?;
-    let exclusive = if plan.is_empty() { None } else { Some(cluster.exclusive(what)?) };
+    let exclusive = if plan.is_empty() { None } else { Some(Exclusive::of_all(cluster, what)?) };
     let state = cluster.state()?;
     if state != facts.state {
         return Err(changed_since());

@@ -5,6 +5,7 @@
 //! to be this cluster's is refused before anything happens.
 
 use super::cluster::{Cluster, Progress};
+use super::exclusive::Exclusive;
 use super::homes::must_be_here;
 use super::host::{Halt, NodePaths, Wanted};
 use super::inventory::{Connection, NodeSpec};
@@ -65,7 +66,7 @@ pub fn destroy(
         // Keys that cannot be used any more are no reason to keep them.
         _ => None,
     };
-    let _exclusive = cluster.exclusive("destroy")?;
+    let _exclusive = Exclusive::of_all(cluster, "destroy")?;
     say("stop the nodes")?;
     if halt(cluster, &nodes, Halt::Gently).is_err() {
         // Before anything is removed, for no host may be out of reach. One that is started

@@ -40,35 +40,33 @@ pub struct Exclusive {
     renewer: Option<JoinHandle<()>>,
 }
 
-impl Cluster {
+impl Exclusive {
     /// Takes every host of the inventory that can be reached, for `what`. Fails when another run
     /// has one of them, it cannot be taken, or a node is elsewhere.
-    pub fn exclusive(&self, what: &str) -> Result<Exclusive, Failure> {
-        must_not_be_elsewhere(self, &self.named(&[])?)?;
-        let mut exclusive = Exclusive::claim(self, what, |_found| true);
+    pub fn of_all(cluster: &Cluster, what: &str) -> Result<Exclusive, Failure> {
+        must_not_be_elsewhere(cluster, &cluster.named(&[])?)?;
+        let mut exclusive = Exclusive::claim(cluster, what, |_found| true);
         exclusive.extend()?;
         exclusive.keep_renewing();
         Ok(exclusive)
     }
 
-    /// As [`Cluster::exclusive`], for what is done to nodes that are there: a host without one is
+    /// As [`Exclusive::of_all`], for what is done to nodes that are there: a host without one is
     /// left alone, and one whose lock cannot be taken, because its disk is full for example, is
     /// worked on without, for it may have to be stopped for that.
     ///
     /// With `take_over` they are taken from the run that has them: it changes nothing there any
     /// more while this lives.
-    pub fn exclusive_where_installed(
-        &self,
+    pub fn of_installed(
+        cluster: &Cluster,
         what: &str,
         take_over: bool,
     ) -> Result<Exclusive, Failure> {
-        must_not_be_elsewhere(self, &self.named(&[])?)?;
-        Exclusive::of_those_here(self, what, take_over)
+        must_not_be_elsewhere(cluster, &cluster.named(&[])?)?;
+        Exclusive::of_those_here(cluster, what, take_over)
     }
-}
 
-impl Exclusive {
-    /// As [`Cluster::exclusive_where_installed`], whatever is elsewhere.
+    /// As [`Exclusive::of_installed`], whatever is elsewhere.
     pub(super) fn of_those_here(
         cluster: &Cluster,
         what: &str,

@@ -2,6 +2,7 @@
 //! the one before takes part again, and nothing at all while the others cannot do without it.
 
 use super::cluster::{Cluster, Progress};
+use super::exclusive::Exclusive;
 use super::homes::must_be_here;
 use super::host::unit;
 use super::host::{Halt, Halted, Layout, NodePaths, names};
@@ -57,7 +58,7 @@ pub fn restart(
 ) -> Result<Vec<String>, Failure> {
     let mut nodes = cluster.named(names)?;
     must_be_here(cluster, &nodes)?;
-    let _exclusive = cluster.exclusive("restart")?;
+    let _exclusive = Exclusive::of_all(cluster, "restart")?;
     let manager = NodeManager::new(cluster)?;
     let leader = leader(&manager.ask_all());
     nodes.sort_by_key(|node| leader.as_ref() == Some(&node.name));

@@ -8,6 +8,7 @@
 //! What must never happen: a version is raised that a member does not know.
 
 use super::cluster::Cluster;
+use super::exclusive::Exclusive;
 use super::facts::{Facts, FileState, NodeFacts};
 use super::inventory::{Inventory, NodeSpec};
 use super::membership::Membership;
@@ -77,7 +78,7 @@ pub fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
 /// already, there is nothing to do. Fails when another run is at work, a member is unknown here or
 /// does not answer, its program does not know the version, or no leader takes it.
 pub fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure> {
-    let _exclusive = cluster.exclusive("raise the cluster version")?;
+    let _exclusive = Exclusive::of_all(cluster, "raise the cluster version")?;
     NodeManager::new(cluster)?.raise(next)?;
     let mut state = cluster.formed()?;
     if state.is_raised_by(Some(next)) {

@@ -40,145 +40,142 @@ struct Subject<'a> {
 /// The results of each node's logins.
 type TriedFrom<'a> = Vec<(&'a str, Tried)>;
 
-impl Cluster {
-    /// Checks every host, and reports what is as it should be and what is not. Fails when the
-    /// controller's own files cannot be read. What is wrong with a host is in the report.
-    pub fn check(&self, say: Progress<'_>) -> Result<Report, Failure> {
-        let keys = self.keys()?;
-        let state = self.state()?;
-        let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
-        let ca_keys: Vec<String> = ca_keys.map(|key| certify::public_line(&key)).collect();
-        let nodes: Vec<&NodeSpec> = self.inventory.nodes.iter().collect();
-        say(&format!("look at {}", counted(nodes.len(), "host")))?;
-        let examined = in_parallel(&nodes, |&node| {
-            let paths = NodePaths::of(node);
-            let executable = self.executable(state.as_ref(), node);
-            let examined = self.host.examine(&paths, &executable);
-            examined.map(|examined| Subject { node, paths, examined })
-        });
-        let subjects: Vec<&Subject<'_>> = examined.iter().flatten().collect();
-        let (refused, tried) = self.try_logins(&subjects, &ca_keys, say)?;
-        let known = KnownCluster {
-            cluster: &self.inventory.cluster,
-            state: state.as_ref(),
-            keys: keys.as_ref(),
-        };
-        Ok(self.judge(&examined, &refused, &tried, known))
-    }
+/// Checks every host, and reports what is as it should be and what is not. Fails when the
+/// controller's own files cannot be read. What is wrong with a host is in the report.
+pub fn check(cluster: &Cluster, say: Progress<'_>) -> Result<Report, Failure> {
+    let keys = cluster.keys()?;
+    let state = cluster.state()?;
+    let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
+    let ca_keys: Vec<String> = ca_keys.map(|key| certify::public_line(&key)).collect();
+    let nodes: Vec<&NodeSpec> = cluster.inventory.nodes.iter().collect();
+    say(&format!("look at {}", counted(nodes.len(), "host")))?;
+    let examined = in_parallel(&nodes, |&node| {
+        let paths = NodePaths::of(node);
+        let executable = cluster.executable(state.as_ref(), node);
+        let examined = cluster.host.examine(&paths, &executable);
+        examined.map(|examined| Subject { node, paths, examined })
+    });
+    let subjects: Vec<&Subject<'_>> = examined.iter().flatten().collect();
+    let (refused, tried) = try_logins(cluster, &subjects, &ca_keys, say)?;
+    let known = KnownCluster {
+        cluster: &cluster.inventory.cluster,
+        state: state.as_ref(),
+        keys: keys.as_ref(),
+    };
+    Ok(judge(cluster, &examined, &refused, &tried, known))
+}
 
-    /// Has each host log in at each other one. Then ends the test listeners; one that cannot be
-    /// reached ends with the agent of its host. Gives the errors of those that could not listen,
-    /// too.
-    fn try_logins<'a>(
-        &self,
-        subjects: &[&Subject<'a>],
-        ca_keys: &[String],
-        say: Progress<'_>,
-    ) -> Result<(Vec<HostError>, TriedFrom<'a>), Failure> {
-        let callers =
-            subjects.iter().filter_map(|subject| subject.examined.probed.caller.clone().ok());
-        let callers: Vec<String> = callers.collect();
-        let began = Instant::now();
-        let listening = in_parallel(subjects, |subject| self.listening(subject, ca_keys, &callers));
-        let dials: Vec<&Dial> = listening.iter().flatten().flatten().collect();
-        if dials.len() > 1 || subjects.len() > 1 {
-            say(&format!("log in from each to each of {}", counted(dials.len(), "node")))?;
-        }
-        let tried = in_parallel(subjects, |subject| {
-            let others = dials.iter().filter(|dial| dial.node != subject.node.name);
-            let others: Vec<Dial> = others.map(|dial| (*dial).clone()).collect();
-            if began.elapsed() > DIAL_WITHIN {
-                Tried::TooLate
-            } else if others.is_empty() {
-                Tried::Dialled(Vec::new())
-            } else {
-                let dialled = self.host.dial(&subject.paths, &others);
-                dialled.map_or_else(Tried::Failed, Tried::Dialled)
-            }
-        });
-        in_parallel(subjects, |subject| {
-            if dials.iter().any(|dial| dial.test_listener && dial.node == subject.node.name) {
-                // A host that is gone by now took its test listener with it.
-                let _gone = self.host.dismiss(&subject.paths);
-            }
-        });
-        let names = subjects.iter().map(|subject| subject.node.name.as_str());
-        let tried = names.zip(tried).collect();
-        Ok((listening.into_iter().filter_map(Result::err).collect(), tried))
+/// Has each host log in at each other one. Then ends the test listeners; one that cannot be
+/// reached ends with the agent of its host. Gives the errors of those that could not listen,
+/// too.
+fn try_logins<'a>(
+    cluster: &Cluster,
+    subjects: &[&Subject<'a>],
+    ca_keys: &[String],
+    say: Progress<'_>,
+) -> Result<(Vec<HostError>, TriedFrom<'a>), Failure> {
+    let callers = subjects.iter().filter_map(|subject| subject.examined.probed.caller.clone().ok());
+    let callers: Vec<String> = callers.collect();
+    let began = Instant::now();
+    let listening = in_parallel(subjects, |subject| listening(cluster, subject, ca_keys, &callers));
+    let dials: Vec<&Dial> = listening.iter().flatten().flatten().collect();
+    if dials.len() > 1 || subjects.len() > 1 {
+        say(&format!("log in from each to each of {}", counted(dials.len(), "node")))?;
     }
-
-    /// How the node can be dialled if it runs, else a test listener in its place; none where
-    /// another process has its port.
-    fn listening(
-        &self,
-        subject: &Subject<'_>,
-        ca_keys: &[String],
-        callers: &[String],
-    ) -> Result<Option<Dial>, HostError> {
-        let (node, found) = (subject.node, &subject.examined.probed.found);
-        let cluster = &self.inventory.cluster;
-        let test_listener = found.running.is_none();
-        let ca_keys = if !test_listener {
-            ca_keys.to_vec()
-        } else if found.held.is_empty() {
-            vec![self.host.test_listener(&subject.paths, cluster, callers)?]
+    let tried = in_parallel(subjects, |subject| {
+        let others = dials.iter().filter(|dial| dial.node != subject.node.name);
+        let others: Vec<Dial> = others.map(|dial| (*dial).clone()).collect();
+        if began.elapsed() > DIAL_WITHIN {
+            Tried::TooLate
+        } else if others.is_empty() {
+            Tried::Dialled(Vec::new())
         } else {
-            return Ok(None);
-        };
-        Ok(Some(Dial {
-            node: node.name.clone(),
-            host: node.host.clone(),
-            port: node.port,
-            principal: host_principal(&node.name, cluster),
-            ca_keys,
-            test_listener,
-        }))
-    }
-
-    fn judge(
-        &self,
-        examined: &[Result<Subject<'_>, Unexamined>],
-        refused: &[HostError],
-        tried: &[(&str, Tried)],
-        known: KnownCluster<'_>,
-    ) -> Report {
-        let subjects: Vec<&Subject<'_>> = examined.iter().flatten().collect();
-        let offsets = subjects.iter().map(|subject| {
-            let name = subject.node.name.as_str();
-            (name, Offset::of(&subject.examined))
-        });
-        let clocks = judge_clocks(&offsets.collect::<Vec<_>>());
-        let nodes: Vec<&NodeSpec> = self.inventory.nodes.iter().collect();
-        let seen = subjects.iter().map(|subject| (subject.node, &subject.examined.probed.found));
-        let elsewhere = elsewhere(self, &seen.collect::<Vec<_>>());
-        let links = judge_links(&nodes, tried);
-        let mut rows: Vec<Row> = Vec::new();
-        for (node, examined) in nodes.iter().zip(examined) {
-            let of_node = |row: &&Row| row.node == node.name;
-            match examined {
-                Err(unexamined) => rows.extend(judge_unexamined(node, unexamined)),
-                Ok(Subject { examined: Examined { probed, .. }, .. }) => {
-                    let refused = refused.iter().find(|error| error.node == node.name);
-                    rows.extend(judge_host(node, probed));
-                    rows.push(judge_port(node, &probed.found, refused));
-                    rows.push(match elsewhere.iter().find(|e| e.concerns(&node.name)) {
-                        Some(elsewhere) => {
-                            let (detail, remedy) = (elsewhere.to_string(), elsewhere.hint());
-                            Row::new(Grade::Fail, &node.name, "cluster", detail, remedy)
-                        }
-                        None => judge_cluster(node, &probed.found, known),
-                    });
-                    rows.extend(clocks.iter().filter(of_node).cloned());
-                }
-            }
-            rows.extend(links.iter().filter(of_node).cloned());
+            let dialled = cluster.host.dial(&subject.paths, &others);
+            dialled.map_or_else(Tried::Failed, Tried::Dialled)
         }
-        let of_none = |row: &&Row| self.inventory.node(&row.node).is_none();
-        rows.extend(clocks.iter().filter(of_none).cloned());
-        let hosts = nodes.iter().zip(examined);
-        let hosts = hosts.map(|(node, examined)| host_report(node, examined.as_ref().ok()));
-        Report::new(&self.inventory.cluster, hosts.collect(), rows)
+    });
+    in_parallel(subjects, |subject| {
+        if dials.iter().any(|dial| dial.test_listener && dial.node == subject.node.name) {
+            // A host that is gone by now took its test listener with it.
+            let _gone = cluster.host.dismiss(&subject.paths);
+        }
+    });
+    let names = subjects.iter().map(|subject| subject.node.name.as_str());
+    let tried = names.zip(tried).collect();
+    Ok((listening.into_iter().filter_map(Result::err).collect(), tried))
+}
+
+/// How the node can be dialled if it runs, else a test listener in its place; none where
+/// another process has its port.
+fn listening(
+    cluster: &Cluster,
+    subject: &Subject<'_>,
+    ca_keys: &[String],
+    callers: &[String],
+) -> Result<Option<Dial>, HostError> {
+    let (node, found) = (subject.node, &subject.examined.probed.found);
+    let name = &cluster.inventory.cluster;
+    let test_listener = found.running.is_none();
+    let ca_keys = if !test_listener {
+        ca_keys.to_vec()
+    } else if found.held.is_empty() {
+        vec![cluster.host.test_listener(&subject.paths, name, callers)?]
+    } else {
+        return Ok(None);
+    };
+    Ok(Some(Dial {
+        node: node.name.clone(),
+        host: node.host.clone(),
+        port: node.port,
+        principal: host_principal(&node.name, name),
+        ca_keys,
+        test_listener,
+    }))
+}
+
+fn judge(
+    cluster: &Cluster,
+    examined: &[Result<Subject<'_>, Unexamined>],
+    refused: &[HostError],
+    tried: &[(&str, Tried)],
+    known: KnownCluster<'_>,
+) -> Report {
+    let subjects: Vec<&Subject<'_>> = examined.iter().flatten().collect();
+    let offsets = subjects.iter().map(|subject| {
+        let name = subject.node.name.as_str();
+        (name, Offset::of(&subject.examined))
+    });
+    let clocks = judge_clocks(&offsets.collect::<Vec<_>>());
+    let nodes: Vec<&NodeSpec> = cluster.inventory.nodes.iter().collect();
+    let seen = subjects.iter().map(|subject| (subject.node, &subject.examined.probed.found));
+    let elsewhere = elsewhere(cluster, &seen.collect::<Vec<_>>());
+    let links = judge_links(&nodes, tried);
+    let mut rows: Vec<Row> = Vec::new();
+    for (node, examined) in nodes.iter().zip(examined) {
+        let of_node = |row: &&Row| row.node == node.name;
+        match examined {
+            Err(unexamined) => rows.extend(judge_unexamined(node, unexamined)),
+            Ok(Subject { examined: Examined { probed, .. }, .. }) => {
+                let refused = refused.iter().find(|error| error.node == node.name);
+                rows.extend(judge_host(node, probed));
+                rows.push(judge_port(node, &probed.found, refused));
+                rows.push(match elsewhere.iter().find(|e| e.concerns(&node.name)) {
+                    Some(elsewhere) => {
+                        let (detail, remedy) = (elsewhere.to_string(), elsewhere.hint());
+                        Row::new(Grade::Fail, &node.name, "cluster", detail, remedy)
+                    }
+                    None => judge_cluster(node, &probed.found, known),
+                });
+                rows.extend(clocks.iter().filter(of_node).cloned());
+            }
+        }
+        rows.extend(links.iter().filter(of_node).cloned());
     }
+    let of_none = |row: &&Row| cluster.inventory.node(&row.node).is_none();
+    rows.extend(clocks.iter().filter(of_none).cloned());
+    let hosts = nodes.iter().zip(examined);
+    let hosts = hosts.map(|(node, examined)| host_report(node, examined.as_ref().ok()));
+    Report::new(&cluster.inventory.cluster, hosts.collect(), rows)
 }
 
 fn counted(number: usize, what: &str) -> String {

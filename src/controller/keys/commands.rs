@@ -48,7 +48,7 @@ impl<'a> KeyManager<'a> {
 
     /// Locks the hosts with a node on them. `take_over` takes the locks from a hung paxos-ctl.
     pub(super) fn lock_hosts(&self, verb: &str, take_over: bool) -> Result<Exclusive, Failure> {
-        self.cluster.exclusive_where_installed(verb, take_over).map_err(|mut failure| {
+        Exclusive::of_installed(self.cluster, verb, take_over).map_err(|mut failure| {
             if failure.code == Code::Busy {
                 let other = "; to revoke a key now, stop the other paxos-ctl and add --take-over";
                 failure.hint.push_str(other);

@@ -13,6 +13,7 @@ use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
 use super::{ClusterKeys, KeysError, OPERATOR};
 use crate::controller::cluster::Progress;
+use crate::controller::exclusive::Exclusive;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::kubernetes::ApplicationSecret;
 use crate::controller::step::{CaAction, Step};
@@ -102,7 +103,7 @@ impl KeyManager<'_> {
         let is_scheduled = wanted.nodes.is_empty();
         let issuer = self.issuer()?;
         issuer.prepare(if is_scheduled { Signing::Operator } else { Signing::Nodes })?;
-        let _exclusive = self.cluster.exclusive_where_installed("keys renew", false)?;
+        let _exclusive = Exclusive::of_installed(self.cluster, "keys renew", false)?;
         let now = SystemTime::now();
         let sign = |node: &NodeSpec, line: &str| {
             if is_scheduled {
@@ -165,7 +166,7 @@ impl KeyManager<'_> {
     pub(crate) fn renew_all(&self, role: CaRole, say: Progress<'_>) -> Result<Renewed, Failure> {
         let issuer = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
-        let _exclusive = self.cluster.exclusive("keys rotate")?;
+        let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
         say(&format!("renew the {role} certificates"))?;
         let now = SystemTime::now();
         let mut certified = if role == CaRole::Operator {

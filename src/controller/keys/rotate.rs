@@ -27,6 +27,7 @@ use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Reached, not_all};
 use super::issuer::Issuer;
 use crate::controller::cluster::Progress;
+use crate::controller::exclusive::Exclusive;
 use crate::controller::observe::{ASK_LIMIT, leader};
 use crate::controller::step::{CaAction, Step};
 use crate::transport::bundle::CaRole;
@@ -179,7 +180,7 @@ impl KeyManager<'_> {
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         issuer.prepare(Signing::NewCa(role))?;
-        let _exclusive = self.cluster.exclusive("keys rotate")?;
+        let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
         self.must_be_newest(issuer.keys())?;
         if let Some((dropped, Phase::DroppingNew)) = under_way {
             // Some nodes may still accept it, but it signs nothing.
@@ -195,7 +196,7 @@ impl KeyManager<'_> {
         if under_way.is_some() {
             issuer.prepare(Signing::Bundle)?;
         }
-        let _exclusive = self.cluster.exclusive("keys rollback")?;
+        let _exclusive = Exclusive::of_all(self.cluster, "keys rollback")?;
         self.must_be_newest(issuer.keys())?;
         let Some((role, phase)) = under_way else {
             let message = "no CA is being replaced, so there is nothing to go back from";

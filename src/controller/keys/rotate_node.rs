@@ -28,6 +28,7 @@ use super::issued::{Revoked, Target};
 use super::issuer::Issuer;
 use super::{ClusterKeys, KeysError};
 use crate::controller::cluster::Progress;
+use crate::controller::exclusive::Exclusive;
 use crate::controller::host::NodePaths;
 use crate::controller::inventory::NodeSpec;
 use crate::transport::certify::{self, PublicKey};
@@ -76,7 +77,7 @@ impl KeyManager<'_> {
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         issuer.prepare(Signing::NodeKey)?;
-        let _exclusive = self.cluster.exclusive("keys rotate")?;
+        let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
         self.must_be_newest(issuer.keys())?;
         if issuer.keys().replaced(name)?.is_none() {
             say(&format!("{name}: record the old key"))?;

@@ -23,6 +23,7 @@ pub mod remains;
 pub mod survivors;
 
 use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::exclusive::Exclusive;
 use crate::controller::homes::must_be_here;
 use crate::controller::host::{Halt, HostState, NodePaths, Wanted, names};
 use crate::controller::inventory::NodeSpec;
@@ -165,7 +166,7 @@ pub(crate) fn recover(
         issuer.prepare(Signing::Bundle)?;
     }
     manager.must_be_newest(issuer.keys())?;
-    let _exclusive = cluster.exclusive("recover")?;
+    let _exclusive = Exclusive::of_all(cluster, "recover")?;
     let mut recovery = Recovery { cluster, lost, state: cluster.formed()? };
     recovery.carry_out(from, &mut issuer, say)
 }

@@ -9,13 +9,12 @@ use super::ctl_recover::resume as resume_recovery;
 use super::ctl_rotate::resume as resume_keys;
 use super::ctl_scale::{SCALE, scale};
 use super::member_args::MemberArgs;
-use super::plan::{plan_json, plan_text};
+use super::plan::{make_plan, plan_json, plan_text};
 use super::progress::Speaker;
 use super::{advice, exit, output};
 use crate::controller::cluster::{Cluster, Progress};
 use crate::controller::deploy::apply;
-use crate::controller::gather::{facts, facts_for};
-use crate::controller::member_plan::check_options;
+use crate::controller::gather::facts;
 use crate::controller::nodes::wait_until_it_serves;
 use crate::controller::plan::{Facts, Plan, plan};
 use crate::controller::program::Program;
@@ -52,10 +51,7 @@ pub(super) fn deploy(
     limit: Option<&str>,
     members: &MemberArgs,
 ) -> Result<Reply, Failure> {
-    let only = limit.map(|pattern| cluster.inventory.matching(pattern)).transpose()?;
-    let facts = facts_for(cluster, members.options())?;
-    check_options(&cluster.inventory, &facts)?;
-    let plan = plan(&cluster.inventory, &facts).limited(only.as_ref());
+    let (plan, facts) = make_plan(cluster, limit, members)?;
     show(cluster, &plan, given, "")?;
     let mut words = members.words();
     words.extend(limit.map(|pattern| format!("--limit {pattern}")));

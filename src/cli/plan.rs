@@ -6,7 +6,7 @@ use super::member_args::MemberArgs;
 use crate::controller::cluster::Cluster;
 use crate::controller::gather::facts_for;
 use crate::controller::member_plan::check_options;
-use crate::controller::plan::{Blocker, Plan, plan};
+use crate::controller::plan::{Blocker, Facts, Plan, plan};
 use crate::wire::failure::Failure;
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -57,15 +57,24 @@ fn plan_exit(plan: &Plan) -> u8 {
     }
 }
 
+/// The plan that `plan` prints and `deploy` carries out, and what it was made of.
+pub(super) fn make_plan(
+    cluster: &Cluster,
+    limit: Option<&str>,
+    members: &MemberArgs,
+) -> Result<(Plan, Facts), Failure> {
+    let only = limit.map(|pattern| cluster.inventory.matching(pattern)).transpose()?;
+    let facts = facts_for(cluster, members.options())?;
+    check_options(&cluster.inventory, &facts)?;
+    Ok((plan(&cluster.inventory, &facts).limited(only.as_ref()), facts))
+}
+
 pub(super) fn show_plan(
     cluster: &Cluster,
     limit: Option<&str>,
     members: &MemberArgs,
 ) -> Result<Reply, Failure> {
-    let only = limit.map(|pattern| cluster.inventory.matching(pattern)).transpose()?;
-    let facts = facts_for(cluster, members.options())?;
-    check_options(&cluster.inventory, &facts)?;
-    let plan = plan(&cluster.inventory, &facts).limited(only.as_ref());
+    let (plan, _facts) = make_plan(cluster, limit, members)?;
     let name = &cluster.inventory.cluster;
     Ok(Reply { exit: plan_exit(&plan), text: plan_text(&plan, name), json: plan_json(&plan, name) })
 }

@@ -132,10 +132,9 @@ fn waits_for_voter<'a>(
     now: &Membership,
     usable: &[&str],
 ) -> Option<&'a str> {
-    let votes = |name: &str| now.member(name).is_some_and(|member| member.has("acceptor"));
     let acceptors = inventory.nodes.iter().filter(|node| node.acceptor);
     let mut names = acceptors.map(|node| node.name.as_str());
-    names.find(|name| !votes(name) && !usable.contains(name))
+    names.find(|name| !now.votes(name) && !usable.contains(name))
 }
 
 /// Nodes whose hosts cannot be reached can lose roles: the other nodes decide that.
@@ -176,8 +175,7 @@ pub(super) fn notes_on_members(
     let Some(now) = facts.members() else { return Vec::new() };
     let awaited = awaited(inventory, &now, usable);
     let absent = waits_for_voter(inventory, &now, usable);
-    let votes = |name: &str| now.member(name).is_some_and(|member| member.has("acceptor"));
-    let substitutes = inventory.nodes.iter().filter(|node| !node.acceptor && votes(&node.name));
+    let substitutes = inventory.nodes.iter().filter(|node| !node.acceptor && now.votes(&node.name));
     let substitutes = substitutes
         .filter_map(|node| Some(format!("{} votes until {} can vote", node.name, absent?)));
     let left_out = now.members.iter().filter(|member| inventory.node(&member.name).is_none());

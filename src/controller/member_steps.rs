@@ -4,15 +4,14 @@
 //! the same end. A step that fails ends the deployment: the cluster keeps what it has, and a later
 //! run goes on from there. No member goes while a node that should have joined is missing.
 
-use super::cluster::Cluster;
 use super::deploy::{Deployer, install_settings, start};
-use super::host::{Halt, Halted, NodePaths, names};
+use super::host::{NodePaths, names};
 use super::host_notes::{forget_host, left_at, noted_paths};
 use super::inventory::NodeSpec;
 use super::member_requests::LEARNER;
 use super::membership::newest;
 use super::step::{Action, Step};
-use super::stop::still_running;
+use super::stop::stop_node;
 use crate::paxos::ballot::VoterGeneration;
 use crate::paxos::member_change::{MemberChange, RoleSet};
 use crate::wire::failure::{Code, Failure};
@@ -76,7 +75,7 @@ impl Deployer<'_> {
         if !found.log && !found.genesis {
             if found.running.is_some() {
                 // What it wrote was deleted, and it goes on writing there.
-                halt(cluster, &paths)?;
+                stop_node(cluster, &paths)?;
             }
             let state = self.state.as_ref().ok_or_else(|| {
                 let message = "a node was to join although the cluster is not formed";
@@ -108,7 +107,7 @@ impl Deployer<'_> {
         manager.hand_over(node);
         manager.change_soon(&change)?;
         install_settings(cluster, self.state.as_ref(), node, found.settings_wait)?;
-        halt(cluster, &paths)?;
+        stop_node(cluster, &paths)?;
         cluster.host.start(&paths)?;
         let manager = self.manager()?;
         manager.wait_answers(&[node])?;
@@ -125,7 +124,7 @@ impl Deployer<'_> {
         // This deployment may have given its place to another node.
         let is_there = left_at(cluster, &paths)?.is_some();
         if is_there {
-            halt(cluster, &paths)?;
+            stop_node(cluster, &paths)?;
         }
         if is_there && purge {
             cluster.host.remove(&paths)?;
@@ -145,12 +144,5 @@ impl Deployer<'_> {
             state.save(&self.cluster.keys_dir)?;
         }
         Ok(())
-    }
-}
-
-fn halt(cluster: &Cluster, paths: &NodePaths) -> Result<(), Failure> {
-    match cluster.host.halt(paths, Halt::Gently)? {
-        Halted::StillRunning(pid) => Err(still_running(&paths.node, pid)),
-        Halted::WasNotRunning | Halted::Stopped(_) => Ok(()),
     }
 }

@@ -123,6 +123,11 @@ impl Membership {
         self.members.iter().find(|member| member.name == name)
     }
 
+    /// Whether a node is a member and an acceptor.
+    pub(super) fn votes(&self, name: &str) -> bool {
+        self.member(name).is_some_and(|member| member.has("acceptor"))
+    }
+
     /// The names of the members with this role.
     pub fn having(&self, role: &str) -> Vec<&str> {
         let having = self.members.iter().filter(|member| member.has(role));
@@ -131,11 +136,8 @@ impl Membership {
 
     /// Where these members differ from those that are wanted, in either direction.
     pub(super) fn differences<'a>(&'a self, wanted: &'a Membership) -> Vec<Difference<'a>> {
-        fn named<'a>(all: &'a Membership, name: &str) -> Option<&'a MemberRoles> {
-            all.members.iter().find(|member| member.name == name)
-        }
-        let both = wanted.members.iter().map(|member| (Some(member), named(self, &member.name)));
-        let more = self.members.iter().filter(|member| named(wanted, &member.name).is_none());
+        let both = wanted.members.iter().map(|member| (Some(member), self.member(&member.name)));
+        let more = self.members.iter().filter(|member| wanted.member(&member.name).is_none());
         both.chain(more.map(|member| (None, Some(member)))).filter(|(a, b)| a != b).collect()
     }
 
@@ -145,7 +147,7 @@ impl Membership {
     ///
     /// Names what is missing.
     pub fn can_spare(&self, name: &str, answers: impl Fn(&str) -> bool) -> Result<(), String> {
-        let Some(member) = self.members.iter().find(|member| member.name == name) else {
+        let Some(member) = self.member(name) else {
             return Ok(());
         };
         let needed = [("acceptor", self.phase1.max(self.phase2)), ("proposer", 1), ("learner", 1)];

@@ -5,12 +5,12 @@ use super::cluster::{Cluster, Progress};
 use super::exclusive::Exclusive;
 use super::homes::must_be_here;
 use super::host::unit;
-use super::host::{Halt, Halted, Layout, NodePaths, names};
+use super::host::{Layout, NodePaths, names};
 use super::inventory::{Connection, NodeSpec};
 use super::membership::Membership;
 use super::observe::{ASK_LIMIT, Answer, Contact, NodeClient, leader};
 use super::starting::is_progress;
-use super::stop::still_running;
+use super::stop::stop_node;
 use super::wait::poll_until;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::report::StatusReport;
@@ -109,11 +109,9 @@ impl<'a> NodeManager<'a> {
         if !force {
             self.can_spare(node)?;
         }
-        let (host, paths) = (&self.cluster.host, NodePaths::of(node));
-        if let Halted::StillRunning(pid) = host.halt(&paths, Halt::Gently)? {
-            return Err(still_running(&node.name, pid));
-        }
-        host.start(&paths)?;
+        let paths = NodePaths::of(node);
+        stop_node(self.cluster, &paths)?;
+        self.cluster.host.start(&paths)?;
         self.wait(&[node])?;
         self.wait_caught_up(node)
     }

@@ -45,8 +45,16 @@ pub fn halt(cluster: &Cluster, nodes: &[&NodeSpec], how: Halt) -> Result<Vec<Hal
     Ok(halted)
 }
 
+/// Stops one node in good order, for a run that holds the hosts.
+pub(super) fn stop_node(cluster: &Cluster, paths: &NodePaths) -> Result<(), Failure> {
+    match cluster.host.halt(paths, Halt::Gently)? {
+        Halted::StillRunning(pid) => Err(still_running(&paths.node, pid)),
+        Halted::WasNotRunning | Halted::Stopped(_) => Ok(()),
+    }
+}
+
 /// A node that was told to stop and did not.
-pub(super) fn still_running(node: &str, pid: u32) -> Failure {
+fn still_running(node: &str, pid: u32) -> Failure {
     let message = format!("{node} (pid {pid}) was asked to stop and still runs");
     Failure::new(Code::Internal, message, format!("see its log, or end it: paxos-ctl kill {node}"))
 }

@@ -9,6 +9,7 @@ use super::issuer::Issuer;
 use crate::controller::cluster::Progress;
 use crate::controller::host::HostError;
 use crate::controller::inventory::NodeSpec;
+use crate::controller::step::{Action, Step};
 use crate::controller::wait::in_parallel;
 use crate::transport::bundle::CaRole;
 use crate::wire::failure::Failure;
@@ -121,7 +122,7 @@ impl Certified {
             say(&format!("{name}: certified anew"))?;
         }
         if self.signed(issuer.ensure_operator(SystemTime::now()))? == Some(true) {
-            say("issue the operator's certificate")?;
+            say(&Step::from(Action::IssueOperator).to_string())?;
         }
         Ok(())
     }

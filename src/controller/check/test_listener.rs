@@ -12,7 +12,7 @@ use crate::controller::host::{HostError, NodePaths};
 use crate::paxos::ballot::{ClusterId, NodeId};
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::bundle::Bundle;
-use crate::transport::certify::{self, IssueError, PublicKey, Validity};
+use crate::transport::certify::{self, PublicKey, Validity};
 use crate::transport::counters::Counters;
 use crate::transport::identity::{ListedKey, NodeKeys, Trust};
 use crate::transport::live::LiveTrust;
@@ -24,6 +24,7 @@ use crate::transport::{Lane, LocalNode};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
@@ -75,7 +76,7 @@ impl TestListener {
         cluster: &str,
         callers: &[String],
     ) -> Result<TestListener, String> {
-        let (options, ca) = options(node, cluster, callers)?;
+        let (options, ca) = options(node, cluster, callers).map_err(|error| error.to_string())?;
         let stop = CancellationToken::new();
         let (listens, heard) = sync_channel(1);
         let (addresses, until) = (listen.to_vec(), stop.clone());
@@ -116,21 +117,19 @@ fn options(
     node: &str,
     cluster: &str,
     callers: &[String],
-) -> Result<(ServerOptions, String), String> {
-    let words = |error: IssueError| error.to_string();
-    let signer = certify::new_key("stand-in").map_err(words)?;
-    let key = certify::new_key("stand-in").map_err(words)?;
+) -> Result<(ServerOptions, String), Box<dyn Error>> {
+    let signer = certify::new_key("stand-in")?;
+    let key = certify::new_key("stand-in")?;
     let valid = Validity { after: UNIX_EPOCH, before: UNIX_EPOCH + VALID_FOR };
     let (subject, nobody) = (key.public_key(), NodeId(0));
-    let host = certify::host_certificate(&signer, subject, node, cluster, 1, valid);
+    let host_certificate = certify::host_certificate(&signer, subject, node, cluster, 1, valid)?;
     // It dials no node, so this certificate is never shown.
-    let peer = certify::peer_certificate(&signer, subject, nobody, cluster, 1, valid);
-    let (host_certificate, peer_certificate) = (host.map_err(words)?, peer.map_err(words)?);
+    let peer_certificate = certify::peer_certificate(&signer, subject, nobody, cluster, 1, valid)?;
     let key = Arc::new(key);
     let (host_key, peer_key) = (Arc::clone(&key), key);
     let keys = NodeKeys { host_key, host_certificate, peer_key, peer_certificate };
     let people = callers.iter().map(|line| {
-        let key = PublicKey::from_openssh(line.trim()).map_err(|error| error.to_string())?;
+        let key = PublicKey::from_openssh(line.trim())?;
         Ok(ListedKey { name: "check".to_owned(), rights: Rights::default(), key })
     });
     // Without CAs, every certificate is rejected.
@@ -141,7 +140,7 @@ fn options(
         ca_keys: Vec::new(),
         revocations: Vec::new(),
     };
-    let trust = Trust::new(bundle, people.collect::<Result<_, String>>()?);
+    let trust = Trust::new(bundle, people.collect::<Result<_, Box<dyn Error>>>()?);
     let options = ServerOptions {
         local: LocalNode { id: nobody, cluster: cluster.to_owned(), cluster_id: String::new() },
         settings: Settings { login_grace: DIAL_LIMIT, ..Settings::default() },

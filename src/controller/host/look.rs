@@ -14,6 +14,7 @@ use crate::controller::plan::FileState;
 use crate::transport::confined::Confined;
 use crate::transport::node_key;
 use std::collections::VecDeque;
+use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::time::Duration;
@@ -103,18 +104,16 @@ fn has_log(paths: &NodePaths, directory: &Confined) -> bool {
 
 /// The node's status, as its own JSON.
 pub(super) fn status(paths: &NodePaths) -> Result<String, HostError> {
-    let ask = || -> Result<String, String> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| error.to_string())?;
-        let socket = paths.open().and_then(|directory| directory.socket(names::SOCKET));
-        let (path, _held) = socket.map_err(|error| error.to_string())?;
+    let ask = || -> Result<String, Box<dyn Error>> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (path, _held) = paths.open()?.socket(names::SOCKET)?;
         let endpoint = NodeEndpoint::Socket(path);
         let said = runtime.block_on(say(&endpoint, "paxos status -o json", STATUS_LIMIT))?;
         Ok(String::from_utf8_lossy(&said.stdout).into_owned())
     };
     ask().map_err(|reason| {
         let hint = format!("see whether it runs, and its log: paxos-ctl logs {}", paths.node);
-        HostError::new(paths, "ask it how it is", reason, hint)
+        HostError::new(paths, "ask it how it is", reason.to_string(), hint)
     })
 }
 

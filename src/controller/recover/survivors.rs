@@ -19,6 +19,7 @@ use crate::wire::recovery_file::{decode_vote, encode_vote};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 
 /// An unsafe recovery, with the numbers to report of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +105,8 @@ pub fn decide(
         loses_nothing: loses_nothing(state, survivors),
         recovery: UnsafeRecovery {
             cluster: ClusterId(cluster),
-            configuration: configuration(state, survivors, lost, &best)?,
+            configuration: configuration(state, survivors, lost, &best)
+                .map_err(|error| error.to_string())?,
             last: Slot(last),
             votes: carried,
         },
@@ -212,8 +214,8 @@ fn configuration(
     survivors: &BTreeMap<String, Remains>,
     lost: &[String],
     best: &BTreeMap<Slot, Vote<Bytes>>,
-) -> Result<Configuration, String> {
-    let genesis = state.genesis().map_err(|error| error.to_string())?;
+) -> Result<Configuration, Box<dyn Error>> {
+    let genesis = state.genesis()?;
     let mut members = BTreeMap::new();
     for founder in state.members().filter(|founder| !lost.contains(&founder.name)) {
         let id = NodeId(founder.id);
@@ -224,8 +226,8 @@ fn configuration(
         members.insert(id, Member { roles, ..formed.clone() });
     }
     let acceptors = members.values().filter(|member| member.roles.acceptor.is_some()).count();
-    let acceptors = u16::try_from(acceptors).map_err(|error| error.to_string())?;
-    let quorums = QuorumSystem::majority(acceptors).map_err(|error| error.to_string())?;
+    let acceptors = u16::try_from(acceptors)?;
+    let quorums = QuorumSystem::majority(acceptors)?;
     // Also above one that was begun and that no survivor's log knows: its only copy may be lost.
     let known = survivors.values().map(|remains| remains.configuration);
     let known = known.chain(state.recoveries.iter().map(|recovery| recovery.configuration));
@@ -233,7 +235,7 @@ fn configuration(
     let open = best.values().filter_map(configuration_in).map(|open| open.number.0);
     let known = known.chain(open);
     let number = ConfigurationNumber(known.max().unwrap_or(0).saturating_add(1));
-    Configuration::new(number, members, quorums).map_err(|error| error.to_string())
+    Ok(Configuration::new(number, members, quorums)?)
 }
 
 /// How many of those that may vote are still there and can.

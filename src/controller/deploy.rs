@@ -7,12 +7,13 @@
 
 use super::cluster::{Cluster, Progress};
 use super::exclusive::Exclusive;
-use super::gather::{facts_for, settings};
+use super::gather::facts_for;
 use super::homes::note_directories;
 use super::host::{Layout, NodePaths, names};
 use super::host_notes::note_hosts;
 use super::inventory::NodeSpec;
 use super::keys::{Issuer, KeyManager};
+use super::node_settings::settings;
 use super::nodes::NodeManager;
 use super::plan::{Action, Blocker, Facts, FileState, NodeFacts, Plan, Step};
 use super::raise::first_version;

@@ -8,7 +8,8 @@
 //!   restarts them one at a time. [`stop`] stops them.
 //! * [`gather`] looks for [`facts`], [`plan`] makes the steps of a deployment of them, and
 //!   [`deploy`] takes one step after the other. `drift` tells where the cluster is another than the
-//!   wanted one; a [`blocker`] is what stands in the way.
+//!   wanted one; a [`blocker`] is what stands in the way. `node_settings` chooses the settings that
+//!   the program of a node knows.
 //! * [`member_plan`] has the steps that change the members of a running cluster, `member_steps`
 //!   takes them, and `member_requests` asks the nodes for that. `host_notes` knows the hosts of
 //!   nodes that the inventory does not name any more. [`scale`] chooses which nodes vote, where
@@ -55,6 +56,7 @@ pub(crate) mod member_plan;
 mod member_requests;
 mod member_steps;
 pub mod membership;
+mod node_settings;
 pub mod nodes;
 pub(crate) mod observe;
 pub(crate) mod overview;

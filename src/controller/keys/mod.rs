@@ -55,6 +55,7 @@ pub mod rotate;
 pub mod rotate_node;
 pub mod schedule;
 pub mod signers;
+mod test_cluster;
 
 use crate::paxos::ballot::ClusterId;
 use crate::transport::bundle::{Bundle, CaRole, Revocation};

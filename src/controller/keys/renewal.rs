@@ -195,3 +195,102 @@ impl KeyManager<'_> {
         Ok(Renewed { names: [certified.nodes, certified.people].concat(), delivered })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::keys::test_cluster::{TestCluster, file, silent};
+    use crate::transport::identity;
+    use crate::wire::failure::Code;
+
+    #[test]
+    fn one_whose_key_is_revoked_keeps_no_other_from_being_renewed() {
+        let scene = TestCluster::new();
+        scene.revoke("n1").unwrap();
+        std::fs::remove_file(scene.folder.path().join("nodes/n2/host-cert.pub")).unwrap();
+        assert_eq!(scene.renew(&[]).unwrap().renewed, ["n2"]);
+        let named = scene.renew(&["n1"]).unwrap_err();
+        assert!(named.message.contains("is revoked"), "{}", named.message);
+    }
+
+    #[test]
+    fn an_unreachable_node_keeps_no_other_from_being_renewed() {
+        let scene = TestCluster::new();
+        let serials = || scene.each(|host| host.active.1);
+        let nothing = scene.renew(&[]).unwrap();
+        assert!(nothing.renewed.is_empty() && nothing.failure().is_none(), "{nothing:?}");
+        // The operator's certificate is the first one: it is valid for 30 days.
+        let left = nothing.next_due.unwrap().duration_since(SystemTime::now()).unwrap();
+        let days = left.as_secs() / (24 * 3600);
+        assert!((21..=23).contains(&days), "{days}");
+        assert_eq!(scene.each(|host| host.reloads), [1, 1, 1]);
+
+        let before = serials();
+        for node in ["n1", "n2", "n3"] {
+            let path = scene.folder.path().join("nodes").join(node).join("host-cert.pub");
+            std::fs::remove_file(path).unwrap();
+        }
+        scene.at("n2", |host| host.away = true);
+        let renewal = scene.renew(&[]).unwrap();
+        assert_eq!(renewal.renewed, ["n1", "n3"]);
+        let missed: Vec<&str> = renewal.missed.iter().map(|one| one.name.as_str()).collect();
+        assert_eq!(missed, ["n2"]);
+        let failure = renewal.failure().unwrap();
+        assert!(failure.message.contains("n2: ") && !failure.message.contains("n3"), "{failure:?}");
+        assert!(renewal.next_due.unwrap() <= SystemTime::now(), "it is due still");
+        let after = serials();
+        assert_eq!([0, 1, 2].map(|node| after[node] > before[node]), [true, false, true]);
+
+        scene.at("n2", |host| host.away = false);
+        assert_eq!(scene.renew(&[]).unwrap().renewed, ["n2"]);
+        assert!(serials()[1] > before[1]);
+    }
+
+    #[test]
+    fn without_the_key_of_a_ca_each_node_is_named_and_the_rest_is_delivered() {
+        let scene = TestCluster::new();
+        let path = |name: &str| scene.folder.path().join(name);
+        std::fs::remove_file(path("nodes/n1/host-cert.pub")).unwrap();
+        std::fs::rename(path("host-authority"), path("aside")).unwrap();
+        let renewal = scene.renew(&[]).unwrap();
+        let missed: Vec<&str> = renewal.missed.iter().map(|one| one.name.as_str()).collect();
+        assert_eq!((missed, renewal.renewed.len()), (vec!["n1"], 0));
+        assert_eq!(renewal.failure().unwrap().code, Code::BadSettings);
+        assert_eq!(renewal.delivered.len(), 3);
+    }
+
+    #[test]
+    fn all_certificates_of_a_kind_are_renewed_and_no_others() {
+        let scene = TestCluster::new();
+        let serials = || [scene.each(|host| host.active.1), scene.each(|host| host.active.2)];
+        let renew = |role| scene.manager().renew_all(role, &mut silent);
+        let before = serials();
+        scene.revoke("n3").unwrap();
+        let mut said = Vec::new();
+        let mut say = |step: &str| {
+            said.push(step.to_owned());
+            Ok(())
+        };
+        let renewed = scene.manager().renew_all(CaRole::Host, &mut say).unwrap();
+        assert_eq!(renewed.names, ["n1", "n2"]);
+        assert!(said.contains(&"n3: its key is revoked, and stays so".to_owned()), "{said:?}");
+        let hosts = serials();
+        assert_eq!(hosts[1], before[1]);
+        assert!(hosts[0][0] > before[0][0] && hosts[0][1] > before[0][1]);
+        assert_eq!(hosts[0][2], before[0][2]);
+        renew(CaRole::Peer).unwrap();
+        let peers = serials();
+        assert_eq!(peers[0], hosts[0]);
+        assert!(peers[1][0] > before[1][0] && peers[1][1] > before[1][1]);
+        let [first, second, _] = scene.each(file(identity::MEMBERS));
+        assert_eq!(first, second, "all have the new certificates");
+        assert_eq!(renew(CaRole::Operator).unwrap().names, ["operator"]);
+        assert_eq!(serials(), peers);
+        scene.at("n1", |host| host.away = true);
+        let failure = renew(CaRole::Host).unwrap_err();
+        assert!(failure.message.contains("n1: ") && !failure.message.contains("n2: "));
+        let left_out = ["n1".to_owned()];
+        let without = scene.manager().leaving_out(&left_out).unwrap();
+        without.renew_all(CaRole::Host, &mut silent).unwrap();
+    }
+}

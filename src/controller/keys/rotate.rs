@@ -329,3 +329,62 @@ impl KeyManager<'_> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::keys::test_cluster::{TestCluster, silent};
+
+    #[test]
+    fn who_was_away_when_certificates_were_made_is_waited_for() {
+        let scene = TestCluster::new();
+        let mut say = |step: &str| {
+            if step.contains("peer CA sign") {
+                scene.at("n3", |host| host.misses = 1);
+            }
+            Ok(())
+        };
+        let rotated = scene.manager().rotate(CaRole::Peer, Goal::Switched, &mut say);
+        let failure = rotated.unwrap_err();
+        assert!(failure.message.contains("n3: ") && !failure.message.contains("n2: "));
+        let before = scene.each(|host| host.active.2);
+        let (rotated, _) = scene.manager().resume(Goal::Switched, false, &mut silent).unwrap();
+        assert_eq!(rotated.map(|rotated| rotated.phase), Some(Phase::Switched));
+        let after = scene.each(|host| host.active.2);
+        assert_eq!((&before[..2], before[2] < after[2]), (&after[..2], true));
+    }
+
+    #[test]
+    fn a_rotation_takes_the_steps_of_its_plan() {
+        let scene = TestCluster::new();
+        // No node answers an operator here, so no quorum can confirm the new keys.
+        scene.cluster.node_names().iter().for_each(|n| scene.at(n, |host| host.running = false));
+        for (role, goal) in [
+            (Some(CaRole::Peer), Goal::Learned),
+            (None, Goal::Switched),
+            (None, Goal::Done),
+            (Some(CaRole::Root), Goal::Switched),
+            (None, Goal::Undone),
+        ] {
+            let manager = scene.manager();
+            let planned = manager.plan_rotation(role, goal).unwrap();
+            let planned: Vec<String> = planned.iter().map(ToString::to_string).collect();
+            let mut taken = Vec::new();
+            let mut say = |step: &str| {
+                taken.push(step.to_owned());
+                Ok(())
+            };
+            match (role, goal) {
+                (Some(role), _) => _ = manager.rotate(role, goal, &mut say).unwrap(),
+                (None, Goal::Undone) => _ = manager.roll_back(&mut say).unwrap(),
+                (None, _) => _ = manager.resume(goal, false, &mut say).unwrap(),
+            }
+            assert_eq!(taken, planned, "{goal:?}");
+            assert!(planned.len() >= 3, "{planned:?}");
+        }
+        assert_eq!(scene.manager().plan_rotation(None, Goal::Done).unwrap(), []);
+        scene.manager().rotate(CaRole::Peer, Goal::Learned, &mut silent).unwrap();
+        let refused = scene.manager().plan_rotation(Some(CaRole::Host), Goal::Done).unwrap();
+        assert_eq!(refused, [], "the peer CA is being replaced");
+    }
+}

@@ -160,3 +160,66 @@ impl KeyManager<'_> {
         Ok(Replaced { key: certify::print(&key), revoked, delivered })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::keys::test_cluster::{TestCluster, silent};
+
+    /// Runs a controller that is killed at the step of this number. Returns whether it got that
+    /// far.
+    fn killed_at(step: usize, work: impl FnOnce(Progress<'_>)) -> bool {
+        let mut steps = 0;
+        let mut say = |_: &str| {
+            steps += 1;
+            // Like a kill: nothing more is done, and locks are released.
+            if steps == step {
+                std::panic::resume_unwind(Box::new("killed"));
+            }
+            Ok(())
+        };
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| work(&mut say))).is_err()
+    }
+
+    #[test]
+    fn the_key_of_a_node_is_replaced_wherever_it_was_cut_short() {
+        let mut step = 1;
+        loop {
+            let scene = TestCluster::new();
+            scene.at("n2", |host| host.running = false);
+            let key = || scene.at("n2", |host| host.key.clone()).unwrap();
+            let old = key();
+            if !killed_at(step, |say| _ = scene.manager().rotate_node("n2", say).unwrap()) {
+                break;
+            }
+            scene.resume().unwrap();
+            if step == 1 {
+                // Nothing was noted yet.
+                assert_eq!(key(), old);
+                scene.manager().rotate_node("n2", &mut silent).unwrap();
+            }
+            assert_ne!(key(), old, "killed at {step}");
+            let keys = scene.keys();
+            assert_eq!(keys.bundle().epoch, 2, "killed at {step}");
+            assert!(keys.is_revoked(&old) && !keys.is_revoked(&key()), "killed at {step}");
+            assert!(keys.node_serials("n2", &key()).unwrap().is_some(), "killed at {step}");
+            assert_eq!(keys.replaced("n2").unwrap(), None, "killed at {step}");
+            assert_eq!(scene.at("n2", |host| host.next.clone()), None, "killed at {step}");
+            step += 1;
+        }
+        assert!(step > 6, "it has more steps than {step}");
+    }
+
+    #[test]
+    fn who_is_revoked_while_its_key_is_replaced_keeps_neither() {
+        let scene = TestCluster::new();
+        scene.at("n2", |host| host.running = false);
+        let old = scene.at("n2", |host| host.key.clone()).unwrap();
+        assert!(killed_at(4, |say| _ = scene.manager().rotate_node("n2", say).unwrap()));
+        let next = scene.at("n2", |host| host.next.clone()).unwrap();
+        scene.revoke("n2").unwrap();
+        assert!(scene.keys().is_revoked(&old) && scene.keys().is_revoked(&next));
+        let failure = scene.resume().unwrap_err();
+        assert!(failure.message.contains("is revoked"), "{}", failure.message);
+    }
+}

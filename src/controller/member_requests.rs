@@ -7,7 +7,7 @@ use super::host::run::CommandOutput;
 use super::inventory::NodeSpec;
 use super::membership::{Membership, newest};
 use super::nodes::NodeManager;
-use super::observe::{ASK_LIMIT, Answer, ROUND_TRIP, leader, say};
+use super::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader, say};
 use super::wait::poll_until;
 use crate::paxos::member_change::{MemberChange, RoleSet};
 use crate::wire::failure::{Code, Failure};
@@ -124,7 +124,7 @@ impl NodeManager<'_> {
     }
 
     /// The leader, if the inventory names it, else a node that knows one.
-    fn best_to_ask(&self, answers: &BTreeMap<String, Answer>) -> Option<&NodeSpec> {
+    fn best_to_ask(&self, answers: &BTreeMap<String, NodeAnswer>) -> Option<&NodeSpec> {
         let rank = |node: &&NodeSpec| {
             let status = answers.get(&node.name)?.as_ref().ok()?;
             let leader = status.leader.as_ref()?;

@@ -2,7 +2,7 @@
 //! inventory wants them; and whether the cluster can do without one of them for a while.
 
 use super::inventory::{Inventory, NodeSpec};
-use super::observe::Answer;
+use super::observe::NodeAnswer;
 use super::state::{ClusterState, KnownMember, KnownMembers};
 use crate::paxos::member_change::RoleSet;
 use crate::wire::report::StatusReport;
@@ -96,14 +96,17 @@ impl From<&StatusReport> for Membership {
 }
 
 /// The answer of the node that knows most of the log, among those that report members.
-pub(super) fn newest(answers: &BTreeMap<String, Answer>) -> Option<&StatusReport> {
+pub(super) fn newest(answers: &BTreeMap<String, NodeAnswer>) -> Option<&StatusReport> {
     let knowing = answers.values().flatten().filter(|status| !status.members.is_empty());
     knowing.max_by_key(|status| status.chosen_slot)
 }
 
 /// The acceptors that have no vote. All of them answer to the leader, so its report counts before
 /// that of a node which knows more of the log.
-pub(super) fn voteless(answers: &BTreeMap<String, Answer>, leader: Option<&str>) -> Vec<String> {
+pub(super) fn voteless(
+    answers: &BTreeMap<String, NodeAnswer>,
+    leader: Option<&str>,
+) -> Vec<String> {
     let leader = leader.and_then(|leader| answers.get(leader)?.as_ref().ok());
     leader.or_else(|| newest(answers)).map_or_else(Vec::new, |status| status.voteless.clone())
 }
@@ -114,7 +117,7 @@ pub(super) type Difference<'a> = (Option<&'a MemberRoles>, Option<&'a MemberRole
 impl Membership {
     /// As the nodes have it that answered: of two that differ, the one that knows more of the log.
     /// None if no node reports members.
-    pub fn told(answers: &BTreeMap<String, Answer>) -> Option<Membership> {
+    pub fn told(answers: &BTreeMap<String, NodeAnswer>) -> Option<Membership> {
         newest(answers).map(Membership::from)
     }
 
@@ -247,7 +250,7 @@ mod tests {
             let voteless = voteless.iter().map(|name| (*name).to_owned()).collect();
             Ok(StatusReport { chosen_slot, voteless, ..sample() })
         };
-        let answers: BTreeMap<String, Answer> = [
+        let answers: BTreeMap<String, NodeAnswer> = [
             ("node1".to_owned(), status(7, &["node3"])),
             ("node2".to_owned(), status(8, &[])),
             ("node3".to_owned(), Err("gone".to_owned())),
@@ -264,7 +267,7 @@ mod tests {
         let mut old = sample();
         (old.chosen_slot, old.quorum.phase1, old.members[0].id) = (1, 9, JsonId(9));
         let blank = StatusReport { members: Vec::new(), ..sample() };
-        let answers: BTreeMap<String, Answer> = [
+        let answers: BTreeMap<String, NodeAnswer> = [
             ("node1".to_owned(), Ok(old)),
             ("node2".to_owned(), Ok(sample())),
             ("node3".to_owned(), Ok(blank.clone())),

@@ -8,7 +8,7 @@ use super::host::unit;
 use super::host::{Layout, NodePaths, names};
 use super::inventory::{Connection, NodeSpec};
 use super::membership::Membership;
-use super::observe::{ASK_LIMIT, Answer, Contact, NodeClient, leader};
+use super::observe::{ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader};
 use super::starting::is_progress;
 use super::stop::stop_node;
 use super::wait::poll_until;
@@ -90,7 +90,7 @@ impl<'a> NodeManager<'a> {
     }
 
     /// What all nodes answer.
-    pub(super) fn ask_all(&self) -> BTreeMap<String, Answer> {
+    pub(super) fn ask_all(&self) -> BTreeMap<String, NodeAnswer> {
         self.client.ask_all(&self.cluster.contacts(), ASK_LIMIT)
     }
 
@@ -160,7 +160,7 @@ impl<'a> NodeManager<'a> {
     /// they are reached from here.
     pub(super) fn ask_members(
         &self,
-    ) -> Result<(Option<Membership>, BTreeMap<String, Answer>), Failure> {
+    ) -> Result<(Option<Membership>, BTreeMap<String, NodeAnswer>), Failure> {
         let state = self.cluster.state()?;
         let mut contacts = self.cluster.contacts();
         let known = state.iter().flat_map(|state| state.known().members);

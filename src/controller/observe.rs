@@ -29,7 +29,7 @@ pub(super) const ROUND_TRIP: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 /// What a node said of itself, or why it did not.
-pub type Answer = Result<StatusReport, String>;
+pub type NodeAnswer = Result<StatusReport, String>;
 
 /// A node that can be asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,14 +137,14 @@ impl NodeClient {
     }
 
     /// Asks each of the nodes, at once, for no longer than `limit` in all.
-    pub fn ask(&self, nodes: &[&NodeSpec], limit: Duration) -> BTreeMap<String, Answer> {
+    pub fn ask(&self, nodes: &[&NodeSpec], limit: Duration) -> BTreeMap<String, NodeAnswer> {
         let contacts: Vec<Contact> = nodes.iter().map(|node| Contact::of(node)).collect();
         self.ask_all(&contacts, limit)
     }
 
     /// As [`NodeClient::ask`], for nodes that no inventory has to name. Of two contacts of one name
     /// that both answer, either's answer is kept; an answer counts more than none.
-    pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, Answer> {
+    pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeAnswer> {
         let ask = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
             async move {
@@ -208,7 +208,7 @@ pub(super) async fn say(
 }
 
 /// The exit status is not looked at: a node without a quorum answers, and exits with 69.
-fn read_status(said: CommandOutput) -> Answer {
+fn read_status(said: CommandOutput) -> NodeAnswer {
     serde_json::from_slice(&said.stdout).map_err(|error| {
         let told = if said.stdout.is_empty() { &said.stderr } else { &said.stdout };
         let told = String::from_utf8_lossy(&told[..told.len().min(300)]).trim().to_owned();
@@ -217,7 +217,7 @@ fn read_status(said: CommandOutput) -> Answer {
 }
 
 /// The leader: of those that nodes name, the one of the highest ballot.
-pub fn leader(answers: &BTreeMap<String, Answer>) -> Option<String> {
+pub fn leader(answers: &BTreeMap<String, NodeAnswer>) -> Option<String> {
     let mut votes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
     for status in answers.values().flatten() {
         if let Some(leader) = &status.leader {

@@ -5,7 +5,7 @@
 use super::homes::Elsewhere;
 use super::host::HostState;
 use super::inventory::{Inventory, NodeSpec};
-use super::observe::{Answer, leader};
+use super::observe::{NodeAnswer, leader};
 use super::plan::Blocker;
 use crate::wire::failure::Failure;
 use crate::wire::report::{JsonId, StatusReport, status_exit, table};
@@ -74,7 +74,7 @@ pub struct Observed {
     /// What lies and runs on each host, or why that is not known.
     pub found: BTreeMap<String, Result<HostState, String>>,
     /// What each node said.
-    pub answers: BTreeMap<String, Answer>,
+    pub answers: BTreeMap<String, NodeAnswer>,
     /// How far those have come that start and do not answer yet.
     pub starting: BTreeMap<String, String>,
     /// Nodes that are not where this program would act on them.
@@ -349,7 +349,7 @@ mod tests {
     use crate::wire::report::tests::sample;
 
     /// Three nodes with a log each, of which these run.
-    fn seen(running: &[&str], answers: impl IntoIterator<Item = (String, Answer)>) -> Observed {
+    fn seen(running: &[&str], answers: impl IntoIterator<Item = (String, NodeAnswer)>) -> Observed {
         let found = |name: &str| HostState {
             running: running.contains(&name).then_some(77),
             directory: true,
@@ -364,14 +364,14 @@ mod tests {
         }
     }
 
-    fn answer(health: &str) -> Answer {
+    fn answer(health: &str) -> NodeAnswer {
         let mut status = sample();
         status.health = health.to_owned();
         status.why = if health == "healthy" { String::new() } else { "n3 is gone".to_owned() };
         Ok(status)
     }
 
-    fn all_healthy() -> [(String, Answer); 3] {
+    fn all_healthy() -> [(String, NodeAnswer); 3] {
         ["n1", "n2", "n3"].map(|name| (name.to_owned(), answer("healthy")))
     }
 

@@ -13,7 +13,7 @@ use super::facts::{Facts, FileState, NodeFacts};
 use super::inventory::{Inventory, NodeSpec};
 use super::membership::Membership;
 use super::nodes::NodeManager;
-use super::observe::{ASK_LIMIT, Answer};
+use super::observe::{ASK_LIMIT, NodeAnswer};
 use super::state::{Founder, Handout};
 use super::told;
 use crate::wire::build::Build;
@@ -53,7 +53,7 @@ fn is_being_formed(facts: &Facts) -> bool {
 }
 
 /// The version that the cluster is at: the newest that a node reports.
-pub(super) fn cluster_version(answers: &BTreeMap<String, Answer>) -> Result<u16, Failure> {
+pub(super) fn cluster_version(answers: &BTreeMap<String, NodeAnswer>) -> Result<u16, Failure> {
     let version = |status: &StatusReport| status.cluster_version;
     answers.values().flatten().filter_map(version).max().ok_or_else(|| {
         let why = answers.iter().find_map(|(node, answer)| {

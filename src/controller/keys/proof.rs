@@ -10,7 +10,7 @@ use super::commands::KeyManager;
 use crate::controller::check::trial_login::{Dial, Outcome};
 use crate::controller::host::NodePaths;
 use crate::controller::inventory::NodeSpec;
-use crate::controller::observe::{ASK_LIMIT, Answer, NodeClient, leader};
+use crate::controller::observe::{ASK_LIMIT, NodeAnswer, NodeClient, leader};
 use crate::controller::wait::{in_parallel, poll_until};
 use crate::transport::bundle::CaRole;
 use crate::transport::certify;
@@ -114,7 +114,7 @@ impl KeyManager<'_> {
 fn missing_since(
     since: Instant,
     node: &str,
-    ask: impl FnOnce() -> BTreeMap<String, Answer>,
+    ask: impl FnOnce() -> BTreeMap<String, NodeAnswer>,
 ) -> Option<String> {
     // Before the nodes are asked: each report is of a moment after this one.
     let within = since.elapsed();
@@ -125,7 +125,7 @@ fn missing_since(
 /// leader from it; if `node` leads, it and each other node that answers. Two followers exchange few
 /// messages.
 fn missing_link(
-    answers: &BTreeMap<String, Answer>,
+    answers: &BTreeMap<String, NodeAnswer>,
     node: &str,
     within: Duration,
 ) -> Option<String> {
@@ -160,7 +160,7 @@ mod tests {
     use crate::wire::report::tests::sample;
 
     /// Three nodes that received their last messages from each other this long ago; n1 leads.
-    fn answers(seconds: f64) -> BTreeMap<String, Answer> {
+    fn answers(seconds: f64) -> BTreeMap<String, NodeAnswer> {
         let names = ["n1", "n2", "n3"];
         let answer = |name: &str| {
             let mut status = sample();
@@ -178,7 +178,7 @@ mod tests {
         names.into_iter().map(answer).collect()
     }
 
-    fn lose(answers: &mut BTreeMap<String, Answer>, at: &str, of: &str) {
+    fn lose(answers: &mut BTreeMap<String, NodeAnswer>, at: &str, of: &str) {
         let Some(Ok(status)) = answers.get_mut(at) else { panic!("{at} answers") };
         for member in status.members.iter_mut().filter(|member| member.name == of) {
             member.last_heard_seconds = None;

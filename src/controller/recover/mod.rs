@@ -32,7 +32,7 @@ use crate::controller::keys::issued::Target;
 use crate::controller::keys::{Issuer, KeyManager};
 use crate::controller::membership::{Membership, newest};
 use crate::controller::nodes::NodeManager;
-use crate::controller::observe::{ASK_LIMIT, Answer};
+use crate::controller::observe::{ASK_LIMIT, NodeAnswer};
 use crate::controller::state::{ClusterState, RecoveryRecord};
 use crate::controller::stop::halt;
 use crate::controller::wait::in_parallel;
@@ -515,7 +515,10 @@ fn give_up(
 
 /// The cluster with the members that a node reports; none if no node does. Which voter each log is
 /// does not matter for nodes that run.
-fn as_reported(state: &ClusterState, answers: &BTreeMap<String, Answer>) -> Option<ClusterState> {
+fn as_reported(
+    state: &ClusterState,
+    answers: &BTreeMap<String, NodeAnswer>,
+) -> Option<ClusterState> {
     let mut reported = state.clone();
     reported.follow(newest(answers)?);
     Some(reported.with_known_members())

@@ -17,7 +17,7 @@ pub mod verdict;
 pub use streams::verify_cluster;
 
 use crate::controller::membership::Membership;
-use crate::controller::observe::{ASK_LIMIT, Answer, ROUND_TRIP, leader};
+use crate::controller::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
 use crate::controller::wait::poll_until;
 use crate::wire::logs::LOG_LINES_MAX;
 use recorded::{Mark, Recording, after, mark, reaches, read};
@@ -249,7 +249,7 @@ impl Checks<'_> {
         asked.pop().unwrap_or_default()
     }
 
-    fn statuses(&self, names: &[&str]) -> BTreeMap<String, Answer> {
+    fn statuses(&self, names: &[&str]) -> BTreeMap<String, NodeAnswer> {
         let asked = self.each(names, "paxos status -o json");
         asked.into_iter().map(|(name, asked)| (name, status(&asked))).collect()
     }
@@ -581,7 +581,7 @@ impl Checks<'_> {
 }
 
 /// The exit status is not looked at: a node without a quorum answers, and exits with 69.
-fn status(asked: &NodeCommand) -> Answer {
+fn status(asked: &NodeCommand) -> NodeAnswer {
     serde_json::from_str(&asked.stdout).map_err(|_| asked.words())
 }
 

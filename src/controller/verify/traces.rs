@@ -8,7 +8,7 @@
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
 use crate::controller::membership::Membership;
-use crate::controller::observe::Answer;
+use crate::controller::observe::NodeAnswer;
 use crate::wire::event::{Direction, ProtocolEvent, What};
 use crate::wire::report::JsonId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub struct Campaigns {
     /// By proposer: what it recorded since then, or at all where no leader could resign.
     pub recordings: BTreeMap<String, Recording>,
     /// By node: its status afterwards.
-    pub statuses: BTreeMap<String, Answer>,
+    pub statuses: BTreeMap<String, NodeAnswer>,
 }
 
 /// What one proposer did in an election.
@@ -149,7 +149,7 @@ fn judge_candidate(
     }
 }
 
-fn judge_agreement(findings: &mut Findings, winner: &str, statuses: &BTreeMap<String, Answer>) {
+fn judge_agreement(findings: &mut Findings, winner: &str, statuses: &BTreeMap<String, NodeAnswer>) {
     let mut agreed = Vec::new();
     for (node, status) in statuses {
         match status {
@@ -180,7 +180,7 @@ pub struct Probe {
     /// By node: where its recorder ended before the write; none if it could not be read then.
     pub marks: BTreeMap<String, Option<Mark>>,
     /// By node: its status afterwards.
-    pub statuses: BTreeMap<String, Answer>,
+    pub statuses: BTreeMap<String, NodeAnswer>,
     /// By learner: a local read of the value.
     pub reads: BTreeMap<String, NodeCommand>,
     /// Whether an election was held just before, so that all of it must have been recorded.

@@ -5,7 +5,7 @@
 //! begins with "wrong: ". A check passes when no line does.
 
 use crate::controller::membership::{MemberRoles, Membership};
-use crate::controller::observe::Answer;
+use crate::controller::observe::NodeAnswer;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::report::{StatusReport, table};
 use serde::{Deserialize, Serialize};
@@ -231,7 +231,7 @@ pub(super) fn ms(span: Duration) -> String {
 #[derive(Debug, Clone)]
 pub(super) struct ProposerAnswers {
     pub node: String,
-    pub status: Answer,
+    pub status: NodeAnswer,
     /// Its health in one word.
     pub health: NodeCommand,
     pub log: NodeCommand,

@@ -16,7 +16,7 @@ use crate::wire::failure::{Code, Failure};
 use std::collections::BTreeMap;
 
 /// What was found on each host, or why nothing is known of it.
-type Found = BTreeMap<String, Result<HostState, String>>;
+type HostStates = BTreeMap<String, Result<HostState, String>>;
 
 fn runs(found: &Result<HostState, String>) -> bool {
     found.as_ref().is_ok_and(|found| found.running.is_some())
@@ -64,7 +64,7 @@ pub fn status(cluster: &Cluster) -> Result<Overview, Failure> {
     Ok(overview(&cluster.inventory, &seen))
 }
 
-fn look(cluster: &Cluster) -> Found {
+fn look(cluster: &Cluster) -> HostStates {
     let found = in_parallel(&cluster.inventory.nodes, |node| {
         cluster.look_at(node).map_err(|error| error.to_string())
     });
@@ -77,7 +77,7 @@ pub fn is_known(cluster: &Cluster) -> bool {
 }
 
 /// One that cannot be looked at may have something.
-fn exists(cluster: &Cluster, found: &Found) -> bool {
+fn exists(cluster: &Cluster, found: &HostStates) -> bool {
     let is_on = |found: &HostState| {
         let others = found.held.iter().filter_map(|holder| holder.node.as_ref());
         let mut others = others.map(|other| &other.cluster);

@@ -6,7 +6,7 @@ use super::disk::Disk;
 use super::examine::{FailedAt, Unexamined};
 use super::probe::Probed;
 use super::report::{Grade, Row, size, span};
-use crate::controller::host::mount::{Kind, Mount};
+use crate::controller::host::mount::{Mount, MountKind};
 use crate::controller::inventory::{Connection, NodeSpec};
 use std::time::Duration;
 
@@ -99,16 +99,16 @@ fn judge_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
 fn judge_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
     let (name, path) = (&mount.name, node.data_dir.display());
     let (detail, remedy) = match mount.kind {
-        Kind::Disk => return None,
-        Kind::Memory => (
+        MountKind::Disk => return None,
+        MountKind::Memory => (
             format!("{path} is on {name}, in memory: a reboot deletes the node's log"),
             "a node that loses its log cannot vote again",
         ),
-        Kind::Network => (
+        MountKind::Network => (
             format!("{path} is on {name}, on another host: every write waits for the network"),
             "a log on a network file system may lose writes that were reported as durable",
         ),
-        Kind::Program => (
+        MountKind::Program => (
             format!("{path} is on a file system of a program ({name})"),
             "such a file system may lose writes that were reported as durable",
         ),
@@ -179,7 +179,7 @@ pub(super) mod tests {
             memory: Some(8 << 30),
             open_files: Some(1 << 20),
             directory: DirectoryState::Free,
-            mount: Some(Mount { name: String::new(), kind: Kind::Disk, noexec: false }),
+            mount: Some(Mount { name: String::new(), kind: MountKind::Disk, noexec: false }),
             disk: Disk {
                 at: PathBuf::from("/var/lib"),
                 free_bytes: 100 << 30,
@@ -236,7 +236,7 @@ pub(super) mod tests {
                 p.mount = Some(Mount { name: "fs".to_owned(), kind, noexec: false });
             }
         };
-        for kind in [Kind::Memory, Kind::Network, Kind::Program] {
+        for kind in [MountKind::Memory, MountKind::Network, MountKind::Program] {
             let row = fault(on(kind));
             assert_eq!((row.check, row.verdict), ("mount", Grade::Warn));
         }

@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 const DIAL_WITHIN: Duration = LISTEN_LIMIT.saturating_sub(Duration::from_secs(15));
 
 /// A host that was examined.
-struct Subject<'a> {
+struct ExaminedHost<'a> {
     node: &'a NodeSpec,
     paths: NodePaths,
     examined: Examined,
@@ -53,9 +53,9 @@ pub fn check(cluster: &Cluster, say: Progress<'_>) -> Result<Report, Failure> {
         let paths = NodePaths::of(node);
         let executable = cluster.executable(state.as_ref(), node);
         let examined = cluster.host.examine(&paths, &executable);
-        examined.map(|examined| Subject { node, paths, examined })
+        examined.map(|examined| ExaminedHost { node, paths, examined })
     });
-    let subjects: Vec<&Subject<'_>> = examined.iter().flatten().collect();
+    let subjects: Vec<&ExaminedHost<'_>> = examined.iter().flatten().collect();
     let (refused, tried) = try_logins(cluster, &subjects, &ca_keys, say)?;
     let known = KnownCluster {
         cluster: &cluster.inventory.cluster,
@@ -70,7 +70,7 @@ pub fn check(cluster: &Cluster, say: Progress<'_>) -> Result<Report, Failure> {
 /// too.
 fn try_logins<'a>(
     cluster: &Cluster,
-    subjects: &[&Subject<'a>],
+    subjects: &[&ExaminedHost<'a>],
     ca_keys: &[String],
     say: Progress<'_>,
 ) -> Result<(Vec<HostError>, TriedFrom<'a>), Failure> {
@@ -109,7 +109,7 @@ fn try_logins<'a>(
 /// another process has its port.
 fn listening(
     cluster: &Cluster,
-    subject: &Subject<'_>,
+    subject: &ExaminedHost<'_>,
     ca_keys: &[String],
     callers: &[String],
 ) -> Result<Option<Dial>, HostError> {
@@ -135,12 +135,12 @@ fn listening(
 
 fn judge(
     cluster: &Cluster,
-    examined: &[Result<Subject<'_>, Unexamined>],
+    examined: &[Result<ExaminedHost<'_>, Unexamined>],
     refused: &[HostError],
     tried: &[(&str, Tried)],
     known: KnownCluster<'_>,
 ) -> Report {
-    let subjects: Vec<&Subject<'_>> = examined.iter().flatten().collect();
+    let subjects: Vec<&ExaminedHost<'_>> = examined.iter().flatten().collect();
     let offsets = subjects.iter().map(|subject| {
         let name = subject.node.name.as_str();
         (name, Offset::of(&subject.examined))
@@ -155,7 +155,7 @@ fn judge(
         let of_node = |row: &&Row| row.node == node.name;
         match examined {
             Err(unexamined) => rows.extend(judge_unexamined(node, unexamined)),
-            Ok(Subject { examined: Examined { probed, .. }, .. }) => {
+            Ok(ExaminedHost { examined: Examined { probed, .. }, .. }) => {
                 let refused = refused.iter().find(|error| error.node == node.name);
                 rows.extend(judge_host(node, probed));
                 rows.push(judge_port(node, &probed.found, refused));
@@ -185,7 +185,7 @@ fn counted(number: usize, what: &str) -> String {
     }
 }
 
-fn host_report(node: &NodeSpec, subject: Option<&Subject<'_>>) -> HostReport {
+fn host_report(node: &NodeSpec, subject: Option<&ExaminedHost<'_>>) -> HostReport {
     let probed = subject.map(|subject| &subject.examined.probed);
     let offset = subject.map(|subject| Offset::of(&subject.examined));
     let seconds = |micros: i64| micros as f64 / 1e6;

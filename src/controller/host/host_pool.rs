@@ -18,7 +18,7 @@ use super::local::LocalHost;
 use super::login;
 use super::pod_host::PodHost;
 use super::remote::RemoteHost;
-use super::remote_process::Target;
+use super::remote_process::Destination;
 use super::{Host, HostError, NodePaths};
 use crate::controller::check::examine::{Examined, Unexamined};
 use crate::controller::watch::Watched;
@@ -56,7 +56,7 @@ impl HostPool {
             match &paths.connection {
                 Connection::Local => Arc::new(LocalHost { watched, ..LocalHost::default() }),
                 Connection::Ssh(login) => {
-                    Arc::new(RemoteHost::new(Target::Host(login.clone()), watched))
+                    Arc::new(RemoteHost::new(Destination::Host(login.clone()), watched))
                 }
                 Connection::Kubectl(pod) => Arc::new(PodHost::new(pod.clone(), watched)),
             }

@@ -77,7 +77,7 @@ pub struct Busy {
 struct Content {
     /// The holder, if there is one.
     #[serde(flatten)]
-    line: Option<Line>,
+    line: Option<LockRecord>,
     /// The last holder, while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last: Option<Holder>,
@@ -90,7 +90,7 @@ impl Content {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Line {
+struct LockRecord {
     #[serde(flatten)]
     holder: Holder,
     /// Tells two locks of one run apart: a late release of the first must not release the second.
@@ -234,7 +234,7 @@ impl HostLock {
         // These two are about this attempt only.
         let holder = Holder { force: false, comes_again: false, ..holder.clone() };
         let run = holder.run.clone();
-        let line = Line { holder, token, process: Process::own() };
+        let line = LockRecord { holder, token, process: Process::own() };
         let content = Content { line: Some(line), last: None };
         file.set_permissions(PermissionsExt::from_mode(0o600))?;
         write(&mut file, &content)?;

@@ -7,24 +7,24 @@ use std::path::Path;
 
 /// File systems that an operator should know of before a node keeps its data there, by the numbers
 /// that the kernel has for them; see statfs(2).
-const KINDS: [(u32, &str, Kind); 12] = [
-    (0x0102_1994, "tmpfs", Kind::Memory),
-    (0x8584_58f6, "ramfs", Kind::Memory),
-    (0x0000_6969, "nfs", Kind::Network),
-    (0x0000_517b, "smb", Kind::Network),
-    (0xff53_4d42, "cifs", Kind::Network),
-    (0xfe53_4d42, "smb2", Kind::Network),
-    (0x0102_1997, "9p", Kind::Network),
-    (0x5346_414f, "afs", Kind::Network),
-    (0x6b41_4653, "afs", Kind::Network),
-    (0x00c3_6400, "ceph", Kind::Network),
-    (0x0bd0_0bd0, "lustre", Kind::Network),
-    (0x6573_5546, "fuse", Kind::Program),
+const KINDS: [(u32, &str, MountKind); 12] = [
+    (0x0102_1994, "tmpfs", MountKind::Memory),
+    (0x8584_58f6, "ramfs", MountKind::Memory),
+    (0x0000_6969, "nfs", MountKind::Network),
+    (0x0000_517b, "smb", MountKind::Network),
+    (0xff53_4d42, "cifs", MountKind::Network),
+    (0xfe53_4d42, "smb2", MountKind::Network),
+    (0x0102_1997, "9p", MountKind::Network),
+    (0x5346_414f, "afs", MountKind::Network),
+    (0x6b41_4653, "afs", MountKind::Network),
+    (0x00c3_6400, "ceph", MountKind::Network),
+    (0x0bd0_0bd0, "lustre", MountKind::Network),
+    (0x6573_5546, "fuse", MountKind::Program),
 ];
 
 /// Where the files of a file system are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
+pub enum MountKind {
     /// On a disk of the host, as far as is known.
     Disk,
     /// In memory, until the host is started again.
@@ -41,7 +41,7 @@ pub struct Mount {
     /// Such as `tmpfs`; empty for those that are like a disk.
     pub name: String,
     /// Where its files are.
-    pub kind: Kind,
+    pub kind: MountKind,
     /// Whether no program on it can be run.
     pub noexec: bool,
 }
@@ -56,7 +56,7 @@ impl Mount {
         // Its type differs between machines, and the numbers have 32 bits.
         let number = statfs(directory)?.f_type as u32;
         let known = KINDS.iter().find(|(known, _, _)| *known == number);
-        let (name, kind) = known.map_or(("", Kind::Disk), |(_, name, kind)| (name, *kind));
+        let (name, kind) = known.map_or(("", MountKind::Disk), |(_, name, kind)| (name, *kind));
         Ok(Mount { name: name.to_owned(), kind, noexec })
     }
 }
@@ -79,7 +79,11 @@ mod tests {
     #[test]
     fn the_kernels_own_file_systems_are_no_disks_of_ours() {
         let proc = Mount::of(Path::new("/proc")).unwrap();
-        assert_eq!((proc.name.as_str(), proc.kind), ("", Kind::Disk), "nobody keeps data there");
+        assert_eq!(
+            (proc.name.as_str(), proc.kind),
+            ("", MountKind::Disk),
+            "nobody keeps data there"
+        );
         let folder = tempfile::tempdir().unwrap();
         assert!(!Mount::of(folder.path()).unwrap().noexec);
         assert_eq!(noexec(folder.path()), None);

@@ -12,7 +12,7 @@ use super::look::last_lines;
 use super::operations::unexpected;
 use super::pod::{PROGRAM, Pod, SETTINGS};
 use super::remote::RemoteHost;
-use super::remote_process::{RemoteProcess, Target};
+use super::remote_process::{Destination, RemoteProcess};
 use super::{Halt, Halted, Host, HostError, HostState, NodePaths};
 use crate::controller::check::examine::{Examined, Unexamined};
 use crate::controller::wait::poll_until;
@@ -76,7 +76,7 @@ impl Host for PodHost {
 impl PodHost {
     /// Connects later.
     pub(super) fn new(pod: Pod, watched: Watched) -> PodHost {
-        PodHost { agent: RemoteHost::new(Target::Pod(pod.clone()), watched), pod }
+        PodHost { agent: RemoteHost::new(Destination::Pod(pod.clone()), watched), pod }
     }
 
     fn look(&self, paths: &NodePaths) -> Result<HostState, HostError> {

@@ -10,7 +10,7 @@ use super::agent_call::{Answer, Call};
 use super::connect_error::ConnectError;
 use super::lock::Holder;
 use super::operations::unexpected;
-use super::remote_process::Target;
+use super::remote_process::Destination;
 use super::session::Session;
 use super::{Halted, Host, HostError, HostState, Layout, NodePaths};
 use crate::controller::check::examine::{Examined, FailedAt, Unexamined};
@@ -34,7 +34,7 @@ const RELEASE_LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// A host over ssh, or a pod.
 pub struct RemoteHost {
-    target: Target,
+    target: Destination,
     watched: Watched,
     session: Mutex<Option<Session>>,
     /// The lock on each node's directory there, if this program holds it: a new connection takes
@@ -73,7 +73,7 @@ impl Host for RemoteHost {
 
 impl RemoteHost {
     /// Connects later.
-    pub(super) fn new(target: Target, watched: Watched) -> RemoteHost {
+    pub(super) fn new(target: Destination, watched: Watched) -> RemoteHost {
         let (session, holders, failed) = (Mutex::default(), Mutex::default(), Mutex::default());
         RemoteHost { target, watched, session, holders, failed }
     }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// What is connected to.
 #[derive(Debug, Clone)]
-pub(super) enum Target {
+pub(super) enum Destination {
     /// A host's sshd.
     Host(Login),
     /// A pod's container.
@@ -23,7 +23,7 @@ pub(super) enum Target {
 
 /// The process. It ends when this is dropped.
 pub(super) struct RemoteProcess {
-    target: Target,
+    target: Destination,
     child: Tethered,
     input: Option<ChildStdin>,
     pub(super) output: Inlet,
@@ -49,18 +49,18 @@ impl RemoteProcess {
     pub(super) fn over_ssh(login: &Login, command: &str) -> Result<RemoteProcess, ConnectError> {
         let mut ssh = child::deaf(SSH);
         ssh.arg("-T").args(login.words_of_master()).arg(command);
-        RemoteProcess::spawn(Target::Host(login.clone()), ssh, SSH, NO_CLIENT)
+        RemoteProcess::spawn(Destination::Host(login.clone()), ssh, SSH, NO_CLIENT)
     }
 
     /// Runs `kubectl` with these arguments, which are about this pod.
     pub(super) fn at_pod(pod: &Pod, words: &[String]) -> Result<RemoteProcess, ConnectError> {
         let mut kubectl = child::deaf(KUBECTL);
         kubectl.args(words);
-        RemoteProcess::spawn(Target::Pod(pod.clone()), kubectl, KUBECTL, NO_KUBECTL)
+        RemoteProcess::spawn(Destination::Pod(pod.clone()), kubectl, KUBECTL, NO_KUBECTL)
     }
 
     fn spawn(
-        target: Target,
+        target: Destination,
         mut command: Command,
         program: &str,
         hint: &str,
@@ -129,15 +129,15 @@ impl RemoteProcess {
         let said = self.complaints.text();
         if timed_out && said.is_empty() {
             let command = match &self.target {
-                Target::Host(login) => format!("{} true", login.to_command()),
-                Target::Pod(pod) => pod.to_command("get pod"),
+                Destination::Host(login) => format!("{} true", login.to_command()),
+                Destination::Pod(pod) => pod.to_command("get pod"),
             };
             let hint = format!("see whether it answers you: {command}");
             return ConnectError::new("it did not answer in time", hint);
         }
         match &self.target {
-            Target::Host(login) => ConnectError::explain(login, &said, error, self.answered),
-            Target::Pod(pod) => ConnectError::of_pod(pod, &said, error),
+            Destination::Host(login) => ConnectError::explain(login, &said, error, self.answered),
+            Destination::Pod(pod) => ConnectError::of_pod(pod, &said, error),
         }
     }
 
@@ -157,7 +157,8 @@ mod tests {
     fn a_write_that_is_not_read_has_an_end() {
         let mut sleep = Command::new("sleep");
         sleep.arg("600");
-        let mut process = RemoteProcess::spawn(Target::Pod(pod()), sleep, "sleep", "").unwrap();
+        let mut process =
+            RemoteProcess::spawn(Destination::Pod(pod()), sleep, "sleep", "").unwrap();
         // More than a pipe holds.
         let sent = process.send_within(&vec![0; 4 << 20], Duration::from_millis(50));
         assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::TimedOut);

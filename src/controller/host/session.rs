@@ -7,7 +7,7 @@ use super::connect_error::ConnectError;
 use super::executable::checked;
 use super::login::Login;
 use super::pod::Pod;
-use super::remote_process::{RemoteProcess, Target};
+use super::remote_process::{Destination, RemoteProcess};
 use super::{HostError, Layout, NodePaths, system};
 use crate::controller::wait::poll_until;
 use crate::controller::watch::Watched;
@@ -44,13 +44,13 @@ impl Session {
     /// Connects to the host of a node. `agents` are executables that may be the agent on a host
     /// over ssh, the best first.
     pub(super) fn open(
-        target: &Target,
+        target: &Destination,
         paths: &NodePaths,
         agents: &[PathBuf],
     ) -> Result<Session, ConnectError> {
         match target {
-            Target::Host(login) => Session::over_ssh(login, paths, agents),
-            Target::Pod(pod) => Session::in_pod(pod),
+            Destination::Host(login) => Session::over_ssh(login, paths, agents),
+            Destination::Pod(pod) => Session::in_pod(pod),
         }
     }
 
@@ -80,12 +80,12 @@ impl Session {
     /// Sends an executable to where a deployment puts it, makes it the agent and gives its path.
     pub(super) fn install(
         session: &mut Option<Session>,
-        target: &Target,
+        target: &Destination,
         paths: &NodePaths,
         source: &Path,
         watched: &Watched,
     ) -> Result<PathBuf, ConnectError> {
-        let Target::Host(login) = target else {
+        let Destination::Host(login) = target else {
             let reason = "the program there comes with the image";
             return Err(ConnectError::new(reason, "change the image of the pod"));
         };

@@ -333,14 +333,14 @@ refuse) echo "no such thing" >&2; exit 1 ;;
 esac
 "#;
 
-    struct Host {
+    struct FakeSystemd {
         folder: tempfile::TempDir,
         systemd: Systemd,
         identity: Identity,
         started: Cell<Option<u32>>,
     }
 
-    impl Drop for Host {
+    impl Drop for FakeSystemd {
         fn drop(&mut self) {
             let pid = self.started.get().and_then(|pid| i32::try_from(pid).ok());
             if let Some(pid) = pid.and_then(Pid::from_raw) {
@@ -349,8 +349,8 @@ esac
         }
     }
 
-    impl Host {
-        fn new() -> Host {
+    impl FakeSystemd {
+        fn new() -> FakeSystemd {
             let folder = tempfile::tempdir().unwrap();
             let path = |name: &str| folder.path().join(name);
             // By another process: what is open for writing here may be so in one that another test
@@ -373,7 +373,7 @@ esac
                 settings: PathBuf::from("600"),
                 pid_file: path("paxos.pid"),
             };
-            let host = Host { folder, systemd, identity, started: Cell::new(None) };
+            let host = FakeSystemd { folder, systemd, identity, started: Cell::new(None) };
             host.is(&["ActiveState=inactive", "InvocationID="]);
             host
         }
@@ -416,7 +416,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
 
     #[test]
     fn a_node_is_installed_enabled_and_started() {
-        let host = Host::new();
+        let host = FakeSystemd::new();
         host.on_start(RUNS);
         let pid = host.start("/var/lib/paxos/c").unwrap();
         host.started.set(Some(pid));
@@ -436,7 +436,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
             ("no", &["start --no-block paxos@c.service"][..]),
             ("yes", &["daemon-reload", "start --no-block paxos@c.service"][..]),
         ] {
-            let host = Host::new();
+            let host = FakeSystemd::new();
             fs::write(host.path("units/paxos@.service"), unit::template()).unwrap();
             host.on_start(RUNS);
             let stale = format!("NeedDaemonReload={stale}");
@@ -448,7 +448,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
 
     #[test]
     fn a_directory_elsewhere_has_a_drop_in_that_goes_when_it_comes_home() {
-        let host = Host::new();
+        let host = FakeSystemd::new();
         let path = host.path("units/paxos@c.service.d/10-paxos.conf");
         let ended = "printf 'ActiveState=failed\\nInvocationID=%s\\nExecMainPID=7\\n' $$ > \
                      \"$0.state\"";
@@ -463,7 +463,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
 
     #[test]
     fn a_program_that_systemd_could_not_run_is_no_node_that_ended() {
-        let host = Host::new();
+        let host = FakeSystemd::new();
         let state = "ActiveState=activating\\nSubState=auto-restart\\nInvocationID=2\\n\
                      ExecMainPID=7\\nExecMainCode=1\\nExecMainStatus=";
         for (status, runs) in [("203", false), ("226", false), ("78", true), ("1", true)] {
@@ -476,7 +476,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
 
     #[test]
     fn a_unit_is_stopped_if_there_is_anything_to_stop() {
-        let host = Host::new();
+        let host = FakeSystemd::new();
         for state in ["inactive", "failed"] {
             host.is(&[&format!("ActiveState={state}")]);
             assert!(!host.systemd.stop("c").unwrap());
@@ -491,7 +491,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
 
     #[test]
     fn the_end_of_a_cluster_takes_its_own_and_no_more() {
-        let host = Host::new();
+        let host = FakeSystemd::new();
         let drop_ins = host.path("units/paxos@c.service.d");
         fs::create_dir(&drop_ins).unwrap();
         fs::write(drop_ins.join(unit::DROP_IN), format!("{}.\n", unit::MARK)).unwrap();
@@ -512,7 +512,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
 
     #[test]
     fn somebody_elses_unit_is_not_touched() {
-        let host = Host::new();
+        let host = FakeSystemd::new();
         let theirs = "[Service]\nExecStart=/bin/true\n";
         fs::write(host.path("units/paxos@.service"), theirs).unwrap();
         let error = host.start("/var/lib/paxos/c").unwrap_err().to_string();
@@ -524,7 +524,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
 
     #[test]
     fn what_systemctl_complains_of_is_quoted() {
-        let host = Host::new();
+        let host = FakeSystemd::new();
         let error = host.systemd.ask(&["refuse"]).unwrap_err().to_string();
         assert_eq!(error, "systemctl refuse: no such thing");
         let nowhere = Systemd::new("/nowhere/systemctl", "/", "/");

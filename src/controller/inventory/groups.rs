@@ -9,7 +9,7 @@
 //! host in the inventory, `host_vars/`.
 
 use super::hosts::{self, HOSTS_MAX};
-use super::membership::{ALL, Disorder, GROUP_DEPTH_MAX, Membership, UNGROUPED};
+use super::membership::{ALL, Disorder, GROUP_DEPTH_MAX, HostGroups, UNGROUPED};
 use super::names;
 use super::problem::{Fault, Problem};
 use super::yaml::{self, Entry, Form, Node, Scalar, Value};
@@ -137,7 +137,7 @@ pub fn read(sources: &Sources) -> (Tree, Vec<Problem>) {
 /// The groups that have a host, and the hosts: the names that files beside the inventory can have.
 pub fn names_in(sources: &Sources) -> (Vec<String>, Vec<String>) {
     let mut reader = Reader::new(sources);
-    let membership = Membership::new(&mut reader.groups, &reader.order).unwrap_or_default();
+    let membership = HostGroups::new(&mut reader.groups, &reader.order).unwrap_or_default();
     (membership.inhabited().into_iter().map(str::to_owned).collect(), reader.order)
 }
 
@@ -354,7 +354,7 @@ impl Reader {
     }
 
     fn finish(mut self) -> (Tree, Vec<Problem>) {
-        let membership = match Membership::new(&mut self.groups, &self.order) {
+        let membership = match HostGroups::new(&mut self.groups, &self.order) {
             Ok(membership) => membership,
             Err(disorder) => {
                 let (name, fault) = match disorder {
@@ -374,7 +374,7 @@ impl Reader {
         (Tree { hosts, groups: lines.collect(), given: self.given }, self.problems)
     }
 
-    fn host(&self, name: &str, membership: &Membership) -> Host {
+    fn host(&self, name: &str, membership: &HostGroups) -> Host {
         let groups = membership.groups(name);
         let names = std::iter::once(ALL).chain(groups.iter().map(String::as_str));
         let groups_of_host: Vec<&Subject> =

@@ -19,7 +19,7 @@ const SSH_PORT: u16 = 22;
 
 /// A host as it was typed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Target {
+struct TypedHost {
     user: Option<String>,
     host: String,
     port: Option<u16>,
@@ -56,7 +56,7 @@ pub fn inventory_text(cluster: &str, words: &[String]) -> Result<String, Failure
     }
 }
 
-fn write(cluster: &str, targets: &[Target]) -> String {
+fn write(cluster: &str, targets: &[TypedHost]) -> String {
     let mut text = format!(
         "# Hosts of cluster {cluster}. Next: paxos-ctl plan FILE, then paxos-ctl deploy FILE.\n\
          all:\n  vars:\n    paxos_cluster: {cluster}\n    \
@@ -64,7 +64,7 @@ fn write(cluster: &str, targets: &[Target]) -> String {
          ansible_become: true\n  hosts:\n"
     );
     let names = names(targets);
-    for (place, (Target { user, host, port }, name)) in targets.iter().zip(&names).enumerate() {
+    for (place, (TypedHost { user, host, port }, name)) in targets.iter().zip(&names).enumerate() {
         let id = place + 1;
         text.push_str(&format!(
             "    {name}:\n      # Never change it, and never reuse it for another host.\n      \
@@ -93,7 +93,7 @@ fn write(cluster: &str, targets: &[Target]) -> String {
     text
 }
 
-fn is_at(target: &Target, host: &str) -> bool {
+fn is_at(target: &TypedHost, host: &str) -> bool {
     target.host.eq_ignore_ascii_case(host)
 }
 
@@ -104,12 +104,12 @@ fn is_plain_text(word: &str) -> bool {
 
 /// The nodes' names: those of their hosts, or `node1`, `node2` … by their ids, where several hosts
 /// have one address or the address cannot stand in a name.
-fn names(targets: &[Target]) -> Vec<String> {
-    let is_name = |target: &Target| {
+fn names(targets: &[TypedHost]) -> Vec<String> {
+    let is_name = |target: &TypedHost| {
         !target.host.contains(':')
             && targets.iter().filter(|other| is_at(other, &target.host)).count() == 1
     };
-    let own = |target: &Target| target.host.to_ascii_lowercase();
+    let own = |target: &TypedHost| target.host.to_ascii_lowercase();
     let mut taken: BTreeSet<String> = targets.iter().filter(|t| is_name(t)).map(own).collect();
     let mut names = Vec::new();
     for (target, id) in targets.iter().zip(1..) {
@@ -126,7 +126,7 @@ fn names(targets: &[Target]) -> Vec<String> {
     names
 }
 
-fn parse(word: &str) -> Option<Target> {
+fn parse(word: &str) -> Option<TypedHost> {
     let (user, rest) = match word.rsplit_once('@') {
         Some((user, rest)) => (Some(user.to_owned()), rest),
         None => (None, word),
@@ -160,7 +160,7 @@ fn parse(word: &str) -> Option<Target> {
         Some(_) => return None,
     };
     let is_host = is_word(host) || host.parse::<Ipv6Addr>().is_ok();
-    is_host.then(|| Target { user, host: host.to_owned(), port })
+    is_host.then(|| TypedHost { user, host: host.to_owned(), port })
 }
 
 #[cfg(test)]

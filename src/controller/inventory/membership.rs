@@ -27,13 +27,13 @@ pub enum Disorder {
 
 /// The groups of every host.
 #[derive(Debug, Default)]
-pub struct Membership {
+pub struct HostGroups {
     /// For each host its groups with their ancestors, without `all`, from the weakest to the
     /// strongest.
     of: BTreeMap<String, Vec<String>>,
 }
 
-impl Membership {
+impl HostGroups {
     /// Puts the hosts into `ungrouped` that belong there, then finds the groups of all hosts.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Membership {
     pub(super) fn new(
         groups: &mut BTreeMap<String, Group>,
         hosts: &[String],
-    ) -> Result<Membership, Disorder> {
+    ) -> Result<HostGroups, Disorder> {
         let mut direct: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for host in hosts {
             direct.insert(host, BTreeSet::new());
@@ -79,7 +79,7 @@ impl Membership {
             sorted
         };
         let of = direct.iter().map(|(host, direct)| ((*host).to_owned(), sorted(direct)));
-        Ok(Membership { of: of.collect() })
+        Ok(HostGroups { of: of.collect() })
     }
 
     /// The groups of a host, the strongest last.

@@ -13,7 +13,7 @@ use crate::wire::request::Format;
 use crate::wire::visible::harmless;
 use clap::Args;
 use serde_json::json;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Whose certificates are renewed beside those of nodes.
 #[derive(Args, Clone, Default)]
@@ -136,7 +136,7 @@ pub(super) fn schedule(
         Some(directory) => {
             let paths = install(&units, directory)?;
             let lines = paths.iter().map(|path| format!("wrote {}\n", path.display()));
-            format!("{}start it: systemctl enable --now {timer}\n", lines.collect::<String>())
+            lines.chain([how_to_start(directory, &paths, timer)]).collect()
         }
     };
     let units = units.iter().map(|unit| json!({"name": unit.name, "text": unit.text}));
@@ -144,9 +144,34 @@ pub(super) fn schedule(
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
+/// Where systemd looks for the units of an administrator.
+const UNIT_DIRECTORY: &str = "/etc/systemd/system";
+
+/// The commands that start a timer whose units were written into this directory.
+fn how_to_start(directory: &Path, units: &[PathBuf], timer: &str) -> String {
+    let start = format!("start it: sudo systemctl enable --now {timer}\n");
+    if directory.canonicalize().as_deref().unwrap_or(directory) == Path::new(UNIT_DIRECTORY) {
+        return start;
+    }
+    let units = shell_words::join(units.iter().map(|path| path.to_string_lossy()));
+    format!("install it: sudo cp {units} {UNIT_DIRECTORY}/\n{start}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn units_are_copied_to_where_systemd_finds_them_before_they_are_enabled() {
+        let hint = |directory: &str| {
+            let directory = Path::new(directory);
+            how_to_start(directory, &["r.service", "r.timer"].map(|n| directory.join(n)), "r.timer")
+        };
+        let start = "start it: sudo systemctl enable --now r.timer\n";
+        assert_eq!(hint("/etc/systemd/system/"), start);
+        let copy = "install it: sudo cp 'a b/r.service' 'a b/r.timer' /etc/systemd/system/\n";
+        assert_eq!(hint("a b"), format!("{copy}{start}"));
+    }
 
     #[test]
     fn a_journal_keeps_whose_certificates_were_to_be_renewed() {

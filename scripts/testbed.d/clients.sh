@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Clients that write and read for as long as the cluster lives, and the check of what they were
-# told (tests/clusters/testbed). Part of scripts/testbed.
+# told (tests/clusters/hosts). Part of scripts/testbed.
 
 # clients VERB-TEST: runs a test that is no test of its own.
 clients() {
@@ -13,9 +13,16 @@ clients() {
 # clients_begin: with keys of their own, for those of the controller are moved about.
 clients_begin() {
     cp -a "$KEYS" "$PLACE/operator/writer"
-    sed -i "s|$KEYS/|$PLACE/operator/writer/|g" "$PLACE/operator/writer/ssh_config"
+    clients_get_nodes
     clients hosts::clients_note_what_they_are_told >"$PLACE/operator/clients.log" 2>&1 &
     CLIENTS=$!
+}
+
+# clients_get_nodes: they get an ssh_config with the nodes of the last deployment.
+clients_get_nodes() {
+    local config=$PLACE/operator/writer/ssh_config
+    sed "s|$KEYS/|$PLACE/operator/writer/|g" "$KEYS/ssh_config" >"$config.new"
+    mv "$config.new" "$config"
 }
 
 # clients_get FILE…: somebody hands them new copies of these of the controller's files.

@@ -51,12 +51,15 @@ words_of() {
 # killed by this.
 work_begins() {
     BEFORE=$(last_run)
-    # shellcheck disable=SC2086
-    setsid ip netns exec "$NAMES-operator" env HOME="$PLACE/operator" \
-        XDG_RUNTIME_DIR="$PLACE/run" "$PAXOS_CTL" "$@" \
-        -i "$PLACE/operator/inventory.yaml" --keys-dir "$KEYS" \
-        >"$PLACE/operator/work.log" 2>&1 &
+    become_controller "$@" >"$PLACE/operator/work.log" 2>&1 &
     WORK=$!
+}
+
+# become_controller WORDS…: as `ctl`, in the place of this subshell and with its pid.
+become_controller() {
+    exec setsid ip netns exec "$NAMES-operator" env HOME="$PLACE/operator" \
+        XDG_RUNTIME_DIR="$PLACE/run" "$PAXOS_CTL" "$@" \
+        -i "$PLACE/operator/inventory.yaml" --keys-dir "$KEYS"
 }
 
 # work_comes_to TEXT COUNT: waits until its journal has so many lines with this text. Fails if it

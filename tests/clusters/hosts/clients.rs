@@ -6,7 +6,7 @@
 //! which nobody knows what became.
 
 use super::record::{Asked, Line};
-use super::ways::{Library, Program, Request, Session, Way};
+use super::ways::{Library, Nodes, Program, Request, Session, Way};
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -35,8 +35,7 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
 /// What all of them have in common.
 pub struct Clients {
-    /// The nodes, as the ssh_config names them.
-    pub nodes: Vec<String>,
+    /// The ssh_config, which is replaced when the members change.
     pub config: PathBuf,
     /// They end when this file is there.
     pub enough: PathBuf,
@@ -47,9 +46,9 @@ pub struct Clients {
 impl Clients {
     /// # Panics
     /// When the record cannot be made.
-    pub fn new(nodes: Vec<String>, config: PathBuf, enough: PathBuf, record: &Path) -> Clients {
+    pub fn new(config: PathBuf, enough: PathBuf, record: &Path) -> Clients {
         let record = File::create(record).expect("the record can be made");
-        Clients { nodes, config, enough, begun: Instant::now(), record: Mutex::new(record) }
+        Clients { config, enough, begun: Instant::now(), record: Mutex::new(record) }
     }
 
     /// Runs them until it is enough, and reads what each node holds in the end.
@@ -58,14 +57,10 @@ impl Clients {
         let runtime = runtime.worker_threads(1).enable_all().build();
         let runtime = Arc::new(runtime.expect("a thread can be started"));
         let library = |first| -> Box<dyn Way> {
-            Box::new(Library::new(Arc::clone(&runtime), self.config.clone(), self.from(first)))
+            Box::new(Library::new(Arc::clone(&runtime), self.from(first)))
         };
-        let session = |first| -> Box<dyn Way> {
-            Box::new(Session::new(self.config.clone(), self.from(first)))
-        };
-        let program = |first| -> Box<dyn Way> {
-            Box::new(Program { config: self.config.clone(), nodes: self.from(first) })
-        };
+        let session = |first| -> Box<dyn Way> { Box::new(Session::new(self.from(first))) };
+        let program = |first| -> Box<dyn Way> { Box::new(Program { nodes: self.from(first) }) };
         let ways = [
             ("library", EVERY, library(0)),
             ("library", EVERY, library(3)),
@@ -83,9 +78,9 @@ impl Clients {
             }
         });
         let rounds = self.round() + 1;
-        for (at, node) in self.nodes.iter().enumerate() {
-            let own = vec![self.nodes[at].clone()];
-            let mut way = Library::new(Arc::clone(&runtime), self.config.clone(), own);
+        for (at, node) in self.from(0).names().iter().enumerate() {
+            let own = Nodes { is_pinned: true, ..self.from(at) };
+            let mut way = Library::new(Arc::clone(&runtime), own);
             for key in (0..rounds).flat_map(|round| (0..KEYS).map(move |at| key(round, at))) {
                 let read = Request { key, asked: Asked::Get { found: None }, id: String::new() };
                 let line = self.until_answered(&format!("{node} in the end"), &read, &mut way);
@@ -96,11 +91,8 @@ impl Clients {
     }
 
     /// All nodes, this one first.
-    fn from(&self, first: usize) -> Vec<String> {
-        let mut nodes = self.nodes.clone();
-        let first = first % nodes.len();
-        nodes.rotate_left(first);
-        nodes
+    fn from(&self, first: usize) -> Nodes {
+        Nodes { config: self.config.clone(), first, is_pinned: false }
     }
 
     fn now(&self) -> u64 {

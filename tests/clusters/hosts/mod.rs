@@ -17,7 +17,6 @@ mod ways;
 
 use self::clients::Clients;
 use crate::{beside_others, linearizable};
-use paxos_ssh::client::ssh_config::SshConfig;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -109,9 +108,7 @@ fn path(variable: &str) -> PathBuf {
 #[ignore = "scripts/testbed runs it beside a cluster"]
 fn clients_note_what_they_are_told() {
     let config = path("PAXOS_TEST_SSH_CONFIG");
-    let hosts = SshConfig::load(&config).expect("paxos-ctl wrote it").hosts;
-    let nodes = hosts.into_iter().map(|host| host.name).collect();
-    Clients::new(nodes, config, path("PAXOS_TEST_ENOUGH"), &path("PAXOS_TEST_RECORD")).run();
+    Clients::new(config, path("PAXOS_TEST_ENOUGH"), &path("PAXOS_TEST_RECORD")).run();
 }
 
 /// Panics unless one store that does one thing at a time explains all that was told, and every

@@ -30,6 +30,27 @@ pub struct Request {
 /// What came of one try: an answer, or why there is none.
 pub type Told = Result<Asked, String>;
 
+/// The nodes that a client tries: those that its ssh_config names at the time.
+pub struct Nodes {
+    pub config: PathBuf,
+    /// The position of the one that is tried first.
+    pub first: usize,
+    /// Whether no other one is tried.
+    pub is_pinned: bool,
+}
+
+impl Nodes {
+    pub fn names(&self) -> Vec<String> {
+        let hosts = SshConfig::load(&self.config).expect("paxos-ctl wrote it").hosts;
+        let count = if self.is_pinned { 1 } else { hosts.len() };
+        hosts.iter().cycle().skip(self.first).take(count).map(|host| host.name.clone()).collect()
+    }
+
+    fn turn(&mut self) {
+        self.first += usize::from(!self.is_pinned);
+    }
+}
+
 /// A way to the cluster.
 pub trait Way: Send {
     /// Asks once.
@@ -42,20 +63,19 @@ pub trait Way: Send {
 /// By the library: one connection, to another node when it is gone.
 pub struct Library {
     runtime: Arc<Runtime>,
-    config: PathBuf,
-    nodes: Vec<String>,
+    nodes: Nodes,
     client: Option<Cluster<Node>>,
 }
 
 impl Library {
-    pub fn new(runtime: Arc<Runtime>, config: PathBuf, nodes: Vec<String>) -> Library {
-        Library { runtime, config, nodes, client: None }
+    pub fn new(runtime: Arc<Runtime>, nodes: Nodes) -> Library {
+        Library { runtime, nodes, client: None }
     }
 
     fn connect(&self) -> Result<Cluster<Node>, String> {
-        let config = SshConfig::load(&self.config).map_err(|error| error.to_string())?;
+        let config = SshConfig::load(&self.nodes.config).map_err(|error| error.to_string())?;
         let node = |name: &String| config.node(name, None).map_err(|error| error.to_string());
-        Ok(Cluster::new(self.nodes.iter().map(node).collect::<Result<_, _>>()?))
+        Ok(Cluster::new(self.nodes.names().iter().map(node).collect::<Result<_, _>>()?))
     }
 }
 
@@ -84,7 +104,7 @@ impl Way for Library {
 
     fn turn_away(&mut self) {
         self.client = None;
-        self.nodes.rotate_left(1);
+        self.nodes.turn();
     }
 }
 
@@ -146,15 +166,17 @@ fn judge(asked: &Asked, answer: &str) -> Told {
 
 /// By the program: a login for each request, at whichever node takes it.
 pub struct Program {
-    pub config: PathBuf,
-    pub nodes: Vec<String>,
+    pub nodes: Nodes,
 }
 
 impl Way for Program {
     fn ask(&mut self, request: &Request) -> Told {
         let mut program = Command::new(env!("CARGO_BIN_EXE_paxos"));
-        program.env_remove("SSH_AUTH_SOCK").arg("-F").arg(&self.config);
-        program.args(["--to", &self.nodes.join(",")]).args(words(request)).args(["-o", "json"]);
+        program.env_remove("SSH_AUTH_SOCK").arg("-F").arg(&self.nodes.config);
+        program
+            .args(["--to", &self.nodes.names().join(",")])
+            .args(words(request))
+            .args(["-o", "json"]);
         program.args(["--timeout", &format!("{}s", TRY_LIMIT.as_secs())]);
         let ran = program.stdin(Stdio::null()).output().map_err(|error| error.to_string())?;
         judge(&request.asked, &String::from_utf8_lossy(&ran.stdout))
@@ -165,19 +187,19 @@ impl Way for Program {
 
 /// Over `ssh NODE paxos batch`, for as long as that lasts.
 pub struct Session {
-    config: PathBuf,
-    nodes: Vec<String>,
+    nodes: Nodes,
     open: Option<Open>,
 }
 
 struct Open {
+    node: String,
     ssh: Child,
     lines: Option<(ChildStdin, Lines<BufReader<ChildStdout>>)>,
 }
 
 impl Session {
-    pub fn new(config: PathBuf, nodes: Vec<String>) -> Session {
-        Session { config, nodes, open: None }
+    pub fn new(nodes: Nodes) -> Session {
+        Session { nodes, open: None }
     }
 }
 
@@ -193,7 +215,11 @@ impl Open {
         let mut ssh = ssh.spawn().map_err(|error| format!("cannot run ssh: {error}"))?;
         let stdin = ssh.stdin.take().expect("it was piped");
         let stdout = ssh.stdout.take().expect("it was piped");
-        Ok(Open { ssh, lines: Some((stdin, BufReader::new(stdout).lines())) })
+        Ok(Open {
+            node: node.to_owned(),
+            ssh,
+            lines: Some((stdin, BufReader::new(stdout).lines())),
+        })
     }
 
     fn ask(&mut self, line: &str) -> Option<String> {
@@ -215,19 +241,18 @@ impl Drop for Open {
 
 impl Way for Session {
     fn ask(&mut self, request: &Request) -> Told {
-        let node = &self.nodes[0];
         let mut open = match self.open.take() {
             Some(open) => open,
-            None => Open::start(&self.config, node)?,
+            None => Open::start(&self.nodes.config, &self.nodes.names()[0])?,
         };
         let answer = open.ask(&words(request).join(" "));
-        let answer = answer.ok_or_else(|| format!("the session at {node} ended"))?;
+        let answer = answer.ok_or_else(|| format!("the session at {} ended", open.node))?;
         self.open = Some(open);
         judge(&request.asked, &answer)
     }
 
     fn turn_away(&mut self) {
         self.open = None;
-        self.nodes.rotate_left(1);
+        self.nodes.turn();
     }
 }

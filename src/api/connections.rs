@@ -12,13 +12,13 @@ use tokio_util::sync::CancellationToken;
 /// The open connections of one listener.
 #[derive(Debug)]
 pub struct Connections {
-    state: Mutex<State>,
+    state: Mutex<OpenConnections>,
     /// Wakes the listener's task, which waits for a place or for the end of all connections.
     changed: Notify,
 }
 
 #[derive(Debug)]
-struct State {
+struct OpenConnections {
     max: usize,
     /// Numbers arrivals and the beginnings of idle times, in their order.
     next: u64,
@@ -44,11 +44,11 @@ pub struct Place {
 impl Connections {
     /// Room for so many.
     pub fn new(max: usize) -> Arc<Connections> {
-        let state = State { max, next: 0, open: BTreeMap::new() };
+        let state = OpenConnections { max, next: 0, open: BTreeMap::new() };
         Arc::new(Connections { state: Mutex::new(state), changed: Notify::new() })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, OpenConnections> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -91,7 +91,7 @@ impl Connections {
     }
 }
 
-impl State {
+impl OpenConnections {
     fn count(&mut self) -> u64 {
         self.next += 1;
         self.next

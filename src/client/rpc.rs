@@ -70,7 +70,7 @@ impl Receives for ChannelReceiver {
 type Answer = Result<Reply, CallError>;
 
 #[derive(Debug, Default)]
-struct State {
+struct RpcState {
     next_id: u64,
     waiting: HashMap<u64, oneshot::Sender<Answer>>,
     /// Why nothing is answered any more.
@@ -79,12 +79,12 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<RpcState>,
     over: CancellationToken,
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RpcState> {
         self.state.lock().expect("no holder of this lock panics")
     }
 

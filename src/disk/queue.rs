@@ -19,7 +19,7 @@ const RECORD_OVERHEAD_BYTES: usize = 128;
 
 /// What the node's thread and the writer share. No lock is held during a system call.
 pub(super) struct Shared {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     /// Records wait, or the log is to stop.
     wake: Condvar,
     /// Whether the disk had no room when the next segment was to be made.
@@ -29,7 +29,7 @@ pub(super) struct Shared {
     pub beat: Beat,
 }
 
-struct State {
+struct QueueState {
     queue: VecDeque<Record<Bytes>>,
     /// Of records handed over and not yet durable.
     waiting_bytes: usize,
@@ -59,7 +59,7 @@ impl Shared {
     pub(super) fn new(index: SlotIndex<Place>, metrics: LogMetrics, beat: Beat) -> Shared {
         let books = Books { index, waiting: BTreeMap::new() };
         let queue = VecDeque::new();
-        let state = State {
+        let state = QueueState {
             queue,
             waiting_bytes: 0,
             wanted: false,
@@ -71,7 +71,7 @@ impl Shared {
         Shared { state, wake, lacks_room, metrics, beat }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().expect("a thread that panics with the log in hand ends the process")
     }
 
@@ -88,7 +88,7 @@ impl Shared {
         end
     }
 
-    fn count_queue(&self, state: &State) {
+    fn count_queue(&self, state: &QueueState) {
         self.metrics.queued_bytes.set(i64::try_from(state.waiting_bytes).unwrap_or(i64::MAX));
     }
 
@@ -154,7 +154,7 @@ impl Shared {
     pub(super) fn wait_for_work(&self) -> bool {
         loop {
             self.beat.busy(Work::Waiting);
-            let idle = |state: &mut State| !state.wanted && !state.stopping;
+            let idle = |state: &mut QueueState| !state.wanted && !state.stopping;
             let mut state = self.state();
             state.is_asleep = true;
             let waited = self.wake.wait_timeout_while(state, LAZY_SYNC, idle);
@@ -173,7 +173,7 @@ impl Shared {
     /// Waits before another try; says whether the log is to end instead.
     pub(super) fn wait_for_room(&self, retry: Duration) -> bool {
         self.beat.busy(Work::NoRoom);
-        let going_on = |state: &mut State| !state.stopping;
+        let going_on = |state: &mut QueueState| !state.stopping;
         let waited = self.wake.wait_timeout_while(self.state(), retry, going_on);
         waited.expect("see state()").0.stopping
     }

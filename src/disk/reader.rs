@@ -35,19 +35,19 @@ const END_MAX: Duration = Duration::from_secs(1);
 /// What peers want, in the order in which they first asked.
 #[derive(Default)]
 pub(super) struct Requests {
-    state: Mutex<State>,
+    state: Mutex<ReaderState>,
     /// Something is wanted, or the log ends.
     wake: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct ReaderState {
     waiting: VecDeque<LogRead>,
     stopping: bool,
 }
 
 impl Requests {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ReaderState> {
         self.state.lock().expect("a thread that panics with the log in hand ends the process")
     }
 
@@ -74,7 +74,7 @@ impl Requests {
 
     /// Waits until something is wanted; answers false if the reader is to end instead.
     fn wait(&self) -> bool {
-        let idle = |state: &mut State| state.waiting.is_empty() && !state.stopping;
+        let idle = |state: &mut ReaderState| state.waiting.is_empty() && !state.stopping;
         let waited = self.wake.wait_while(self.state(), idle);
         !waited.expect("see state()").stopping
     }

@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const REST_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-struct State {
+struct SnapshotQueueState {
     snapshots: Vec<Snapshot>,
     wanted: VecDeque<PieceWanted>,
     pieces: VecDeque<SnapshotPiece>,
@@ -40,7 +40,7 @@ struct State {
     is_ending: bool,
 }
 
-impl State {
+impl SnapshotQueueState {
     fn is_idle(&self) -> bool {
         let has_work = !self.snapshots.is_empty() || self.has_peers() || self.has_risen;
         !has_work && self.rebuild.is_empty() && !self.is_ending
@@ -55,13 +55,13 @@ impl State {
 /// See the module's documentation.
 #[derive(Default)]
 pub(super) struct Requests {
-    state: Mutex<State>,
+    state: Mutex<SnapshotQueueState>,
     /// There is something to do, or the thread is to end.
     wake: Condvar,
 }
 
 impl Requests {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SnapshotQueueState> {
         self.state.lock().expect("a thread that panics with the queue in hand ends the process")
     }
 
@@ -146,7 +146,7 @@ impl Requests {
     /// Waits until there is something to do, or for [`LOOK_EVERY`]; answers false if the thread is
     /// to end instead.
     pub(super) fn wait(&self) -> bool {
-        let idle = |state: &mut State| state.is_idle();
+        let idle = |state: &mut SnapshotQueueState| state.is_idle();
         let waited = self.wake.wait_timeout_while(self.state(), LOOK_EVERY, idle);
         !waited.expect("see state()").0.is_ending
     }
@@ -154,7 +154,7 @@ impl Requests {
     /// Waits for as long as the last part of a new snapshot took, unless something more urgent
     /// comes; answers false if the thread is to end.
     pub(super) fn rest(&self, took: Duration) -> bool {
-        let quiet = |state: &mut State| !state.has_peers() && !state.is_ending;
+        let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_ending;
         let waited = self.wake.wait_timeout_while(self.state(), took.min(REST_MAX), quiet);
         !waited.expect("see state()").0.is_ending
     }

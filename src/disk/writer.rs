@@ -86,7 +86,7 @@ pub struct Writer {
     batch: VecDeque<Record<Bytes>>,
     /// What the block holds, until it is durable.
     written: Vec<Written>,
-    state: State,
+    state: WriterState,
     spare: Option<Spare>,
     /// Whether the node was told that there is no room.
     full: bool,
@@ -94,7 +94,7 @@ pub struct Writer {
 
 /// What the next step does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum WriterState {
     /// Fill a block.
     Between,
     /// Write the block that is filled.
@@ -126,7 +126,7 @@ impl Writer {
             block: BlockBuilder::default(),
             batch: VecDeque::new(),
             written: Vec::new(),
-            state: State::Between,
+            state: WriterState::Between,
             spare: None,
             full: false,
         }
@@ -134,7 +134,7 @@ impl Writer {
 
     /// Whether all that was taken from the queue is durable, so that a step would take more.
     pub fn is_at_rest(&self) -> bool {
-        self.state == State::Between && self.batch.is_empty()
+        self.state == WriterState::Between && self.batch.is_empty()
     }
 
     /// Whether a sync was requested for records that were not taken yet.
@@ -148,7 +148,7 @@ impl Writer {
     /// When the disk failed; the log is then at its end.
     pub fn step(&mut self) -> Result<Step, Failure> {
         match self.state {
-            State::Between => {
+            WriterState::Between => {
                 if self.batch.is_empty() {
                     self.batch = self.shared.take_queue();
                 }
@@ -157,14 +157,14 @@ impl Writer {
                 }
                 self.fill_block();
                 if self.written.is_empty() {
-                    self.state = State::SegmentFull;
+                    self.state = WriterState::SegmentFull;
                     return Ok(Step::SegmentFull);
                 }
                 self.write_block()
             }
-            State::Filled => self.write_block(),
-            State::Unsynced => self.sync_block(),
-            State::SegmentFull => self.rotate(),
+            WriterState::Filled => self.write_block(),
+            WriterState::Unsynced => self.sync_block(),
+            WriterState::SegmentFull => self.rotate(),
         }
     }
 
@@ -252,15 +252,15 @@ impl Writer {
 
     fn write_block(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::Writing);
-        self.state = State::Filled;
+        self.state = WriterState::Filled;
         let Segment { file, offset, path, .. } = &self.segment;
         match file.write(self.block.bytes(), *offset) {
             Ok(()) => {
-                self.state = State::Unsynced;
+                self.state = WriterState::Unsynced;
                 Ok(Step::Written)
             }
             Err(error) if is_no_room(&error) && planted!(FullIsWritten) => {
-                self.state = State::Unsynced;
+                self.state = WriterState::Unsynced;
                 Ok(Step::Written)
             }
             Err(error) if is_no_room(&error) => Ok(Step::NoRoom),
@@ -284,7 +284,7 @@ impl Writer {
         *offset += block_bytes;
         self.position = LogPosition(self.position.0 + self.written.len() as u64);
         self.retention.settle();
-        self.state = State::Between;
+        self.state = WriterState::Between;
         if planted!(PositionOffByOne) {
             return Ok(Step::Durable(LogPosition(self.position.0 + 1)));
         }
@@ -315,7 +315,7 @@ impl Writer {
                 self.shared.metrics.segments.inc();
                 self.shared.metrics.bytes.inc_by(bytes);
                 self.shared.found_room(true);
-                self.state = State::Between;
+                self.state = WriterState::Between;
                 Ok(Step::Rotated)
             }
             Err(error) if is_no_room(&error) => Ok(Step::NoRoom),

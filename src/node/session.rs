@@ -18,7 +18,7 @@ const DOUBTFUL_AFTER: Duration = Duration::from_nanos(SESSION_TTL / 2);
 
 /// Where the node's session stands.
 #[derive(Debug)]
-enum State {
+enum SessionState {
     Closed,
     Opening { nonce: u128 },
     Open { nonce: u128, id: SessionId },
@@ -28,7 +28,7 @@ enum State {
 #[derive(Debug)]
 pub(super) struct NodeSession {
     principal: String,
-    state: State,
+    state: SessionState,
     next: u64,
     waiting: BTreeSet<u64>,
     /// When a session was asked for last.
@@ -39,7 +39,7 @@ pub(super) struct NodeSession {
 
 impl NodeSession {
     pub(super) fn new(principal: String) -> NodeSession {
-        let (state, waiting, proven) = (State::Closed, BTreeSet::new(), Duration::ZERO);
+        let (state, waiting, proven) = (SessionState::Closed, BTreeSet::new(), Duration::ZERO);
         NodeSession { principal, state, next: 1, waiting, tried: None, proven }
     }
 
@@ -51,8 +51,8 @@ impl NodeSession {
     /// The open session.
     pub(super) fn id(&self) -> Option<SessionId> {
         match self.state {
-            State::Open { id, .. } => Some(id),
-            State::Closed | State::Opening { .. } => None,
+            SessionState::Open { id, .. } => Some(id),
+            SessionState::Closed | SessionState::Opening { .. } => None,
         }
     }
 
@@ -60,10 +60,10 @@ impl NodeSession {
     pub(super) fn open(&mut self, nonce: u128, now: Duration) -> Command {
         self.tried = Some(now);
         let nonce = match self.state {
-            State::Opening { nonce } => nonce,
-            State::Closed | State::Open { .. } => nonce,
+            SessionState::Opening { nonce } => nonce,
+            SessionState::Closed | SessionState::Open { .. } => nonce,
         };
-        self.state = State::Opening { nonce };
+        self.state = SessionState::Opening { nonce };
         Command {
             session: SessionId::NONE,
             sequence: 0,
@@ -87,8 +87,8 @@ impl NodeSession {
     /// Under which the session was opened, or is being opened; 0 while there is none.
     pub(super) fn nonce(&self) -> u128 {
         match self.state {
-            State::Closed => 0,
-            State::Opening { nonce } | State::Open { nonce, .. } => nonce,
+            SessionState::Closed => 0,
+            SessionState::Opening { nonce } | SessionState::Open { nonce, .. } => nonce,
         }
     }
 
@@ -100,11 +100,12 @@ impl NodeSession {
     /// A session was opened under this nonce. If it is the one that the node waits for, numbers
     /// start over.
     pub(super) fn opened(&mut self, id: SessionId, nonce: u128) -> bool {
-        let is_awaited = matches!(self.state, State::Opening { nonce: mine } if mine == nonce);
+        let is_awaited =
+            matches!(self.state, SessionState::Opening { nonce: mine } if mine == nonce);
         if id == SessionId::NONE || !is_awaited {
             return false;
         }
-        self.state = State::Open { nonce, id };
+        self.state = SessionState::Open { nonce, id };
         self.proven = self.tried.unwrap_or_default();
         self.next = 1;
         self.waiting.clear();
@@ -124,7 +125,7 @@ impl NodeSession {
 
     /// The session is gone; whatever waits needs a number in the next one.
     pub(super) fn lost(&mut self) {
-        self.state = State::Closed;
+        self.state = SessionState::Closed;
         self.waiting.clear();
     }
 

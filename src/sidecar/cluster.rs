@@ -42,7 +42,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 pub struct Cluster {
     ssh_config: PathBuf,
     login: ArcSwap<Login>,
-    state: Mutex<State>,
+    state: Mutex<ClusterHealth>,
     metrics: Arc<Metrics>,
 }
 
@@ -61,14 +61,14 @@ type Stamp = (PathBuf, Option<(u64, u64, u64, i64, i64)>);
 
 /// What the last look at the cluster found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct State {
+pub struct ClusterHealth {
     /// Whether a node was ever reached.
     pub has_connected: bool,
     /// Why the cluster serves no requests, if it does not.
     pub trouble: Option<String>,
 }
 
-impl State {
+impl ClusterHealth {
     /// The answer to a probe. Whether the process works does not depend on the cluster: a restart
     /// would not bring a node back.
     pub fn report(self, probe: Probe) -> ProbeReport {
@@ -163,7 +163,7 @@ impl Cluster {
         let login = Login::open(ssh_config)?;
         metrics.keys_in_use(login.dates);
         let trouble = Some("no node was asked yet".to_owned());
-        let state = Mutex::new(State { has_connected: false, trouble });
+        let state = Mutex::new(ClusterHealth { has_connected: false, trouble });
         let ssh_config = ssh_config.to_owned();
         Ok(Cluster { ssh_config, login: ArcSwap::from_pointee(login), state, metrics })
     }
@@ -174,11 +174,11 @@ impl Cluster {
     }
 
     /// What the last look found.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ClusterHealth {
         self.lock().clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ClusterHealth> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn only_readiness_depends_on_the_cluster_once_it_was_reached() {
         let passed = |has_connected, trouble: Option<&str>| {
-            let state = State { has_connected, trouble: trouble.map(str::to_owned) };
+            let state = ClusterHealth { has_connected, trouble: trouble.map(str::to_owned) };
             Probe::ALL.map(|probe| state.clone().report(probe).passed())
         };
         // Live, ready, startup.

@@ -204,7 +204,7 @@ enum Change {
 }
 
 #[derive(Default)]
-struct State {
+struct WatchdogState {
     loops: Vec<Arc<Loop>>,
     standing: Vec<Standing>,
     looked: Option<Duration>,
@@ -214,7 +214,7 @@ struct State {
 
 struct Shared {
     clock: Box<dyn Fn() -> Duration + Send + Sync>,
-    state: Mutex<State>,
+    state: Mutex<WatchdogState>,
     metrics: LoopMetrics,
 }
 
@@ -295,7 +295,7 @@ impl Watchdog {
         (self.shared.clock)()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, WatchdogState> {
         // A watchdog that fell silent because of a panic elsewhere would be of no use.
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -327,7 +327,7 @@ impl Watchdog {
             changes.push(Change::Turns { name, stood: now.saturating_sub(standing.since) });
             false
         });
-        let State { loops, standing, awake_since, .. } = &mut *state;
+        let WatchdogState { loops, standing, awake_since, .. } = &mut *state;
         for looped in loops {
             let (since, work) = looped.turn();
             let known = standing.iter().any(|standing| Arc::ptr_eq(&standing.looped, looped));

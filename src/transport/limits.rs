@@ -34,11 +34,11 @@ pub(super) struct Admission {
     settings: Arc<ArcSwap<Settings>>,
     /// What the system lets this process have.
     possible: usize,
-    state: Mutex<State>,
+    state: Mutex<AdmissionState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct AdmissionState {
     next: u64,
     connections: usize,
     /// In order of arrival.
@@ -74,7 +74,7 @@ impl Admission {
         Arc::new(Admission { settings, possible, state: Mutex::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, AdmissionState> {
         self.state.lock().expect("no holder of this lock panics")
     }
 
@@ -115,7 +115,7 @@ impl Admission {
     }
 }
 
-impl State {
+impl AdmissionState {
     fn cut_oldest(&mut self, eligible: impl Fn(&Stranger) -> bool) -> usize {
         let oldest = self.strangers.iter().find(|(_, stranger)| eligible(stranger));
         let Some(number) = oldest.map(|(number, _)| *number) else { return 0 };

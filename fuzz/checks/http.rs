@@ -5,7 +5,7 @@
 //! What is refused is told in words that leave the reader's terminal alone.
 
 use paxos_ssh::sidecar::ask::{Action, Ask, Headers, about_key, about_keys};
-use paxos_ssh::sidecar::target::{Place, place};
+use paxos_ssh::sidecar::target::{Resource, place};
 use paxos_ssh::wire::failure::Failure;
 use paxos_ssh::wire::request::{Request, parse};
 use std::time::Duration;
@@ -26,14 +26,14 @@ pub fn check(data: &[u8]) {
         Headers { if_match: header(), if_none_match: header(), idempotency_key: header() };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     match place(path) {
-        Ok(Place::Key(key)) => {
+        Ok(Resource::Key(key)) => {
             let encoded: String = key.iter().map(|byte| format!("%{byte:02X}")).collect();
-            assert_eq!(place(&format!("/v1/kv/{encoded}")), Ok(Place::Key(key.clone())));
+            assert_eq!(place(&format!("/v1/kv/{encoded}")), Ok(Resource::Key(key.clone())));
             for action in [Action::Read, Action::Delete] {
                 check_ask(about_key(key.clone(), action, query, headers, TIMEOUT));
             }
         }
-        Ok(Place::Keys) => check_ask(about_keys(query, TIMEOUT)),
+        Ok(Resource::Keys) => check_ask(about_keys(query, TIMEOUT)),
         Ok(_) => {}
         Err(failure) => check_failure(&failure),
     }

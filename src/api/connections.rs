@@ -35,7 +35,7 @@ struct Open {
 
 /// The place of one connection, which counts as in use at first. Dropping it gives the place back.
 #[derive(Debug)]
-pub struct Place {
+pub struct HttpPermit {
     connections: Arc<Connections>,
     number: u64,
     lost: CancellationToken,
@@ -59,7 +59,7 @@ impl Connections {
     }
 
     /// Waits for a place. For the listener's task only.
-    pub async fn enter(self: &Arc<Connections>) -> Place {
+    pub async fn enter(self: &Arc<Connections>) -> HttpPermit {
         loop {
             if let Some(place) = self.try_enter() {
                 return place;
@@ -68,7 +68,7 @@ impl Connections {
         }
     }
 
-    fn try_enter(self: &Arc<Connections>) -> Option<Place> {
+    fn try_enter(self: &Arc<Connections>) -> Option<HttpPermit> {
         let mut state = self.state();
         while state.open.len() >= state.max {
             let idle = state.open.iter();
@@ -80,7 +80,7 @@ impl Connections {
         }
         let (number, lost) = (state.count(), CancellationToken::new());
         state.open.insert(number, Open { idle_since: None, lost: lost.clone() });
-        Some(Place { connections: Arc::clone(self), number, lost })
+        Some(HttpPermit { connections: Arc::clone(self), number, lost })
     }
 
     /// Waits until no connection has a place. For the listener's task only.
@@ -98,7 +98,7 @@ impl OpenConnections {
     }
 }
 
-impl Place {
+impl HttpPermit {
     /// From now on the connection is in use and keeps its place. False if it has lost the place
     /// already: then nothing must be begun on it.
     pub fn set_used(&self) -> bool {
@@ -128,7 +128,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for HttpPermit {
     fn drop(&mut self) {
         self.connections.state().open.remove(&self.number);
         self.connections.changed.notify_one();

@@ -4,7 +4,7 @@
 //! The number of connections, the size of a request and the time that each step may take are
 //! bounded here. How long an answer takes is the service's part: it has the request's deadline.
 
-use super::connections::{Connections, Place};
+use super::connections::{Connections, HttpPermit};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -145,7 +145,7 @@ pub async fn serve(
 async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     limits: Limits,
-    place: &Place,
+    place: &HttpPermit,
     service: Arc<dyn Service>,
     stop: CancellationToken,
 ) {
@@ -181,7 +181,7 @@ async fn ends(stop: &CancellationToken) -> Duration {
 async fn answer(
     service: &dyn Service,
     limits: Limits,
-    place: &Place,
+    place: &HttpPermit,
     request: hyper::Request<Incoming>,
 ) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
     // A client that sends its body too slowly counts as idle since now.

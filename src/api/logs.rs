@@ -165,7 +165,7 @@ impl Lines<'_> {
 
 /// How far a log file was read: which file, and up to which byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct ReadPosition {
     file: u64,
     offset: u64,
 }
@@ -182,13 +182,16 @@ impl LogFile {
 
     /// The last lines that are wanted, and where to go on. A line that is still being written shows
     /// only where nothing follows.
-    pub(super) async fn last(&self, query: &LogQuery) -> Result<(Vec<String>, Place), Failure> {
+    pub(super) async fn last(
+        &self,
+        query: &LogQuery,
+    ) -> Result<(Vec<String>, ReadPosition), Failure> {
         let (path, query) = (self.path.clone(), query.clone());
         blocking(move || tail(&path, &query)).await
     }
 
     /// Whole lines behind that place, and the place behind them.
-    async fn new_lines(&self, place: Place) -> Result<(Vec<String>, Place), Failure> {
+    async fn new_lines(&self, place: ReadPosition) -> Result<(Vec<String>, ReadPosition), Failure> {
         let path = self.path.clone();
         blocking(move || read_on(&path, place).map_err(|error| unreadable(&path, &error))).await
     }
@@ -219,7 +222,7 @@ fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
 ///
 /// # Errors
 /// `not_found` when there is no such file, `internal` when it cannot be read.
-fn tail(path: &Path, query: &LogQuery) -> Result<(Vec<String>, Place), Failure> {
+fn tail(path: &Path, query: &LogQuery) -> Result<(Vec<String>, ReadPosition), Failure> {
     let read = read_end(path).map_err(|error| unreadable(path, &error));
     let (mut bytes, mut place) = read?;
     if query.follow {
@@ -239,7 +242,7 @@ fn whole_lines(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1)
 }
 
-fn read_end(path: &Path) -> std::io::Result<(Vec<u8>, Place)> {
+fn read_end(path: &Path) -> std::io::Result<(Vec<u8>, ReadPosition)> {
     let mut file = File::open(path)?;
     let metadata = file.metadata()?;
     let start = metadata.len().saturating_sub(LOG_BYTES_MAX);
@@ -247,7 +250,7 @@ fn read_end(path: &Path) -> std::io::Result<(Vec<u8>, Place)> {
     let mut bytes = Vec::new();
     // The file may grow meanwhile.
     file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
-    let place = Place { file: metadata.ino(), offset: start + bytes.len() as u64 };
+    let place = ReadPosition { file: metadata.ino(), offset: start + bytes.len() as u64 };
     if start > 0 {
         // The first line is a part of one.
         let end = bytes.iter().position(|&byte| byte == b'\n').map_or(bytes.len(), |at| at + 1);
@@ -256,7 +259,7 @@ fn read_end(path: &Path) -> std::io::Result<(Vec<u8>, Place)> {
     Ok((bytes, place))
 }
 
-fn read_on(path: &Path, place: Place) -> std::io::Result<(Vec<String>, Place)> {
+fn read_on(path: &Path, place: ReadPosition) -> std::io::Result<(Vec<String>, ReadPosition)> {
     let mut file = match File::open(path) {
         Ok(file) => file,
         // Between an old file and a new one there is none for a moment.
@@ -278,7 +281,7 @@ fn read_on(path: &Path, place: Place) -> std::io::Result<(Vec<String>, Place)> {
         whole => whole,
     };
     let text = String::from_utf8_lossy(&bytes[..whole]);
-    let place = Place { file: metadata.ino(), offset: start + whole as u64 };
+    let place = ReadPosition { file: metadata.ino(), offset: start + whole as u64 };
     Ok((text.lines().map(str::to_owned).collect(), place))
 }
 
@@ -346,7 +349,7 @@ mod tests {
         let path = directory.path().join("paxos.log");
         let length = usize::try_from(FOLLOW_BYTES_MAX).unwrap();
         std::fs::write(&path, "x".repeat(length + 1)).unwrap();
-        let place = Place { file: 0, offset: 0 };
+        let place = ReadPosition { file: 0, offset: 0 };
         let (shown, place) = read_on(&path, place).unwrap();
         assert_eq!((shown.len(), shown[0].len()), (1, length));
         assert_eq!(read_on(&path, place).unwrap(), (vec![], place));

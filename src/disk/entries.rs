@@ -4,7 +4,7 @@
 //! This waits for the disk. [`super::reader`] does it for peers, on a thread of its own.
 
 use super::files::{Handle, Storage};
-use super::log::{Found, Place};
+use super::log::{Found, FrameLocation};
 use super::queue::Shared;
 use super::segment::{FRAME_HEADER_BYTES, claimed_frame_bytes, read_frame, segment_path};
 use super::{LogError, command_bytes};
@@ -123,7 +123,7 @@ impl Entries {
     fn read_entry(
         &self,
         slot: Slot,
-        place: Place,
+        place: FrameLocation,
         chunk: &mut Chunk,
     ) -> Result<Arc<Entry<Bytes>>, LogError> {
         let (segment, offset) = place.in_file();

@@ -74,19 +74,19 @@ impl Default for LogSettings {
 /// Where a value is, in eight bytes: the position of its record while that waits to be written,
 /// then the segment and the offset of its frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place(u64);
+pub(super) struct FrameLocation(u64);
 
-impl Place {
+impl FrameLocation {
     const WAITING: u64 = 1 << 63;
 
-    pub(super) fn waiting(position: LogPosition) -> Place {
-        assert!(position.0 < Place::WAITING, "2⁶³ records are never written");
-        Place(position.0 | Place::WAITING)
+    pub(super) fn waiting(position: LogPosition) -> FrameLocation {
+        assert!(position.0 < FrameLocation::WAITING, "2⁶³ records are never written");
+        FrameLocation(position.0 | FrameLocation::WAITING)
     }
 
-    pub(super) fn on_disk(segment: u64, offset: u64) -> Place {
+    pub(super) fn on_disk(segment: u64, offset: u64) -> FrameLocation {
         assert!(segment < 1 << 31 && offset < 1 << 32, "a log has under 2³¹ segments of 1 GiB");
-        Place(segment << 32 | offset)
+        FrameLocation(segment << 32 | offset)
     }
 
     /// The segment and the offset in it, of a record that was written.
@@ -95,7 +95,8 @@ impl Place {
     }
 
     fn position(self) -> Option<LogPosition> {
-        (self.0 & Place::WAITING != 0).then_some(LogPosition(self.0 & !Place::WAITING))
+        (self.0 & FrameLocation::WAITING != 0)
+            .then_some(LogPosition(self.0 & !FrameLocation::WAITING))
     }
 }
 
@@ -327,7 +328,7 @@ pub(super) enum Found {
     /// It waits to be written.
     Waiting(Arc<Entry<Bytes>>),
     /// It is in a file.
-    OnDisk(Place),
+    OnDisk(FrameLocation),
 }
 
 impl DiskLog {
@@ -358,7 +359,7 @@ impl Drop for DiskLog {
 
 /// The state that both ends share.
 pub(super) struct Books {
-    pub index: SlotIndex<Place>,
+    pub index: SlotIndex<FrameLocation>,
     /// Values of records that wait to be written, by position.
     pub waiting: std::collections::BTreeMap<LogPosition, Arc<Entry<Bytes>>>,
 }
@@ -369,18 +370,18 @@ impl Books {
         let Books { index, waiting } = self;
         index.note(record, |entry| {
             waiting.insert(position, entry.clone());
-            Place::waiting(position)
+            FrameLocation::waiting(position)
         });
     }
 
     /// Notes that the record of `slot` at `position` is in a file now.
-    pub(super) fn settle(&mut self, slot: Slot, position: LogPosition, place: Place) {
+    pub(super) fn settle(&mut self, slot: Slot, position: LogPosition, place: FrameLocation) {
         if self.waiting.remove(&position).is_none() {
             return;
         }
         // A later record of the slot may have taken its place meanwhile.
         if let Some(current) = self.index.get_mut(slot)
-            && *current == Place::waiting(position)
+            && *current == FrameLocation::waiting(position)
         {
             *current = place;
         }

@@ -2,7 +2,7 @@
 //! writer's share.
 
 use super::index::SlotIndex;
-use super::log::{Books, Found, Place};
+use super::log::{Books, Found, FrameLocation};
 use super::{LAZY_SYNC, command_bytes};
 use crate::paxos::ballot::Slot;
 use crate::paxos::record::{LogPosition, Record};
@@ -56,7 +56,7 @@ impl Written {
 }
 
 impl Shared {
-    pub(super) fn new(index: SlotIndex<Place>, metrics: LogMetrics, beat: Beat) -> Shared {
+    pub(super) fn new(index: SlotIndex<FrameLocation>, metrics: LogMetrics, beat: Beat) -> Shared {
         let books = Books { index, waiting: BTreeMap::new() };
         let queue = VecDeque::new();
         let state = QueueState {
@@ -184,7 +184,7 @@ impl Shared {
         for record in written {
             state.waiting_bytes -= record.bytes;
             if let Some(slot) = record.slot {
-                let place = Place::on_disk(segment, block_offset + record.frame_at as u64);
+                let place = FrameLocation::on_disk(segment, block_offset + record.frame_at as u64);
                 state.books.settle(slot, record.position, place);
             }
         }

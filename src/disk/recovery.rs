@@ -10,7 +10,7 @@
 
 use super::files::Storage;
 use super::index::SlotIndex;
-use super::log::Place;
+use super::log::FrameLocation;
 use super::retention::{Held, Retention};
 use super::segment::{SegmentHeader, segment_number, segment_path};
 use super::segment_reader::{Block, Segment, SegmentReader};
@@ -27,7 +27,7 @@ use std::sync::Arc;
 /// What the directory says.
 pub(super) struct Replayed {
     pub recovered: Recovered<Bytes>,
-    pub index: SlotIndex<Place>,
+    pub index: SlotIndex<FrameLocation>,
     /// The files of the directory.
     pub retention: Retention,
     /// The last segment, to be continued; none in a fresh directory.
@@ -185,7 +185,7 @@ impl Replayed {
                 // Its value was in a segment that is gone: a snapshot holds it.
                 self.index.drop_below(missing.next());
             }
-            self.index.note(&record, |_| Place::on_disk(reader.header.number, offset));
+            self.index.note(&record, |_| FrameLocation::on_disk(reader.header.number, offset));
             self.retention.note(&record);
         }
         Ok(())

@@ -70,14 +70,14 @@ struct Kept {
 
 /// Which page of which of the downstream node's views.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct PagePosition {
     token: u64,
     page: u64,
 }
 
-impl Place {
+impl PagePosition {
     fn unreadable(self, busy: bool, why: &str) -> StoreAnswer {
-        let Place { token, page } = self;
+        let PagePosition { token, page } = self;
         StoreAnswer::Unreadable { token, page, busy, why: why.to_owned() }
     }
 }
@@ -85,7 +85,7 @@ impl Place {
 /// A look-up that waits for its round.
 struct Awaited {
     from: NodeId,
-    place: Place,
+    place: PagePosition,
     query: Query,
     allowed: Result<(), RequestError>,
 }
@@ -174,7 +174,7 @@ impl Downstreams {
                 Some(self.outcomes(from, nonce, session, &sequences, store, now))
             }
             StoreCall::Read { token, page, linearizable, patience, query } => {
-                let place = Place { token, page };
+                let place = PagePosition { token, page };
                 if node.applied.store().is_none() {
                     // It is no learner any more. The node that asks turns to the next one.
                     None
@@ -276,12 +276,12 @@ impl Downstreams {
     fn answer_lookup(
         &mut self,
         to: NodeId,
-        place: Place,
+        place: PagePosition,
         query: &Query,
         view: &Arc<StoreView>,
         now: Duration,
     ) -> StoreAnswer {
-        let Place { token, page } = place;
+        let PagePosition { token, page } = place;
         let found = look_up(view, query);
         let is_list = matches!(query, Query::List { .. });
         if is_list && !found.ended {

@@ -7,7 +7,7 @@ use super::cluster::ask;
 use super::metrics::Way;
 use super::pages::Pages;
 use super::room::Room;
-use super::target::{Place, place};
+use super::target::{Resource, place};
 use super::{keys, token};
 use crate::api::http::{
     self, Answer as Answering, HeaderMap, Method, Request, Response, StatusCode,
@@ -68,7 +68,7 @@ impl Service for Http {
         Box::pin(async move {
             let started = Instant::now();
             let answered = match place(request.uri().path()) {
-                Ok(Place::Observed(what)) => return self.pages.page(what, &request),
+                Ok(Resource::Observed(what)) => return self.pages.page(what, &request),
                 Ok(place) => self.admit(place, request).await,
                 Err(failure) => Err(failure.into()),
             };
@@ -91,7 +91,7 @@ impl Service for Http {
 
 impl Http {
     /// Lets a request in and answers it.
-    async fn admit(&self, place: Place, request: Request) -> Result<Response, Refusal> {
+    async fn admit(&self, place: Resource, request: Request) -> Result<Response, Refusal> {
         if let Some(file) = &self.token_file {
             let given = text_of(request.headers(), &header::AUTHORIZATION);
             token::check(file, given).await.map_err(|failure| match failure.code {
@@ -104,16 +104,16 @@ impl Http {
         }
         let _place = self.room.enter()?;
         match place {
-            Place::Key(key) => self.key(key, request).await,
-            Place::Keys => {
+            Resource::Key(key) => self.key(key, request).await,
+            Resource::Keys => {
                 allow(&request, READING)?;
                 let ask = about_keys(query_of(&request), self.timeout)?;
                 let page = keys::run(&self.pages.cluster.client(), ask.verb, ask.timeout).await?;
                 Ok(json(&page))
             }
-            Place::Leader => self.told(Verb::Leader, &request).await,
-            Place::Members => self.told(Verb::Members, &request).await,
-            Place::Observed(_) => unreachable!("it is answered before"),
+            Resource::Leader => self.told(Verb::Leader, &request).await,
+            Resource::Members => self.told(Verb::Members, &request).await,
+            Resource::Observed(_) => unreachable!("it is answered before"),
         }
     }
 

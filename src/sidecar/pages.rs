@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::http::{READING, allow};
 use super::metrics::Metrics;
-use super::target::{Observed, Place, place};
+use super::target::{Observed, Resource, place};
 use crate::api::health_http::{metrics_page, probe_page};
 use crate::api::http::{self, Answer, Request, Response, Service, StatusCode};
 use std::future::ready;
@@ -23,7 +23,7 @@ pub struct Pages {
 impl Service for Pages {
     fn answer(&self, request: Request) -> Answer<'_> {
         Box::pin(ready(match place(request.uri().path()) {
-            Ok(Place::Observed(what)) => self.page(what, &request),
+            Ok(Resource::Observed(what)) => self.page(what, &request),
             _ => {
                 let pages = "the pages are /livez, /readyz, /startupz and /metrics\n";
                 http::text(StatusCode::NOT_FOUND, pages)

@@ -14,7 +14,7 @@ pub struct Room {
 
 /// A place; free again when it is dropped.
 #[derive(Debug)]
-pub struct Place<'a> {
+pub struct RoomPermit<'a> {
     _permit: SemaphorePermit<'a>,
     taken: &'a Gauge,
 }
@@ -31,7 +31,7 @@ impl Room {
     ///
     /// # Errors
     /// `busy` if there is none.
-    pub fn enter(&self) -> Result<Place<'_>, Failure> {
+    pub fn enter(&self) -> Result<RoomPermit<'_>, Failure> {
         let permit = self.places.try_acquire().map_err(|_| {
             Failure::new(
                 Code::Busy,
@@ -40,7 +40,7 @@ impl Room {
             )
         })?;
         self.taken.inc();
-        Ok(Place { _permit: permit, taken: &self.taken })
+        Ok(RoomPermit { _permit: permit, taken: &self.taken })
     }
 
     /// Waits until no request is in progress.
@@ -49,7 +49,7 @@ impl Room {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for RoomPermit<'_> {
     fn drop(&mut self) {
         self.taken.dec();
     }

@@ -15,7 +15,7 @@ const KEYS: &str = "/v1/kv";
 
 /// What a path names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum Resource {
     /// A key.
     Key(Vec<u8>),
     /// All keys.
@@ -38,26 +38,26 @@ pub enum Observed {
 }
 
 /// Places that have one name.
-const PLACES: [(&str, Place); 6] = [
-    ("/v1/cluster/leader", Place::Leader),
-    ("/v1/cluster/members", Place::Members),
-    ("/livez", Place::Observed(Observed::Probe(Probe::Live))),
-    ("/readyz", Place::Observed(Observed::Probe(Probe::Ready))),
-    ("/startupz", Place::Observed(Observed::Probe(Probe::Startup))),
-    ("/metrics", Place::Observed(Observed::Metrics)),
+const PLACES: [(&str, Resource); 6] = [
+    ("/v1/cluster/leader", Resource::Leader),
+    ("/v1/cluster/members", Resource::Members),
+    ("/livez", Resource::Observed(Observed::Probe(Probe::Live))),
+    ("/readyz", Resource::Observed(Observed::Probe(Probe::Ready))),
+    ("/startupz", Resource::Observed(Observed::Probe(Probe::Startup))),
+    ("/metrics", Resource::Observed(Observed::Metrics)),
 ];
 
 /// The place that a path names.
 ///
 /// # Errors
 /// `not_found` for a path of nothing, `usage` for a key that is not percent-encoded rightly.
-pub fn place(path: &str) -> Result<Place, Failure> {
+pub fn place(path: &str) -> Result<Resource, Failure> {
     if let Some((_, place)) = PLACES.iter().find(|(name, _)| *name == path) {
         return Ok(place.clone());
     }
     match path.strip_prefix(KEYS) {
-        Some("" | "/") => Ok(Place::Keys),
-        Some(rest) if rest.starts_with('/') => Ok(Place::Key(decode(&rest[1..], false)?)),
+        Some("" | "/") => Ok(Resource::Keys),
+        Some(rest) if rest.starts_with('/') => Ok(Resource::Key(decode(&rest[1..], false)?)),
         _ => Err(Failure::new(
             Code::NotFound,
             format!("there is nothing at {}", printable(path.as_bytes())),
@@ -157,9 +157,9 @@ mod tests {
             ("/v1/kv/../x/./%2e%2E", b"../x/./.."),
             ("/v1/kv/a+b%0a%FF", b"a+b\n\xFF"),
         ] {
-            assert_eq!(place(path), Ok(Place::Key(key.to_vec())), "{path}");
+            assert_eq!(place(path), Ok(Resource::Key(key.to_vec())), "{path}");
         }
-        assert_eq!(place("/v1/kv/"), Ok(Place::Keys));
+        assert_eq!(place("/v1/kv/"), Ok(Resource::Keys));
         assert_eq!(place("/v1/kvx").unwrap_err().code, Code::NotFound);
         for path in ["/v1/kv/%", "/v1/kv/%4", "/v1/kv/%zz", "/v1/kv/%+1"] {
             assert_eq!(place(path).unwrap_err().code, Code::Usage, "{path}");
@@ -185,7 +185,7 @@ mod tests {
         ) {
             let is_plain = |byte: u8| !escape_all && byte.is_ascii_graphic() && byte != b'%';
             let key = encoded(&bytes, is_plain);
-            prop_assert_eq!(place(&format!("/v1/kv/{key}")), Ok(Place::Key(bytes.clone())));
+            prop_assert_eq!(place(&format!("/v1/kv/{key}")), Ok(Resource::Key(bytes.clone())));
             let value = encoded(&bytes, |byte| is_plain(byte) && !b"&+#=".contains(&byte));
             let query = Query::parse(&format!("after={value}"), &["after"]).unwrap();
             prop_assert_eq!(query.get("after"), Some(&bytes[..]));

@@ -21,7 +21,7 @@ use super::counters::Counters;
 use super::gossip::GOSSIP_SUBSYSTEM;
 use super::identity::{Principal, Refusal, Trust};
 use super::inbound::{Link, shown};
-use super::limits::Place;
+use super::limits::ConnectionPermit;
 use super::live::{LiveTrust, Proof, Visitor};
 use super::outbound::write_output;
 use super::server::{PeerEvents, Sessions};
@@ -64,7 +64,7 @@ pub(super) struct GuestContext {
 pub(super) struct Guest {
     context: Arc<GuestContext>,
     source: SocketAddr,
-    place: Place,
+    place: ConnectionPermit,
     control: SocketControl,
     /// Set once, when the client has authenticated.
     known: Arc<SetOnce<Visitor>>,
@@ -95,7 +95,7 @@ impl Guest {
     pub(super) fn new(
         context: Arc<GuestContext>,
         source: SocketAddr,
-        place: Place,
+        place: ConnectionPermit,
         control: SocketControl,
         known: Arc<SetOnce<Visitor>>,
     ) -> Guest {

@@ -54,7 +54,7 @@ struct Stranger {
 
 /// One connection's place. Dropping it gives the place back.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ConnectionPermit {
     admission: Arc<Admission>,
     number: u64,
     cut: CancellationToken,
@@ -66,7 +66,7 @@ pub(super) enum Entry {
     /// There are too many altogether.
     Full,
     /// It may go on; `cut` strangers had to go for it.
-    Place { place: Place, cut: usize },
+    ConnectionPermit { place: ConnectionPermit, cut: usize },
 }
 
 impl Admission {
@@ -105,7 +105,10 @@ impl Admission {
         state.strangers.insert(number, Stranger { source, cut: token.clone() });
         *state.per_source.entry(source).or_default() += 1;
         drop(state);
-        Entry::Place { place: Place { admission: self.clone(), number, cut: token }, cut }
+        Entry::ConnectionPermit {
+            place: ConnectionPermit { admission: self.clone(), number, cut: token },
+            cut,
+        }
     }
 
     /// Connections, and those among them that have not authenticated.
@@ -137,7 +140,7 @@ impl AdmissionState {
     }
 }
 
-impl Place {
+impl ConnectionPermit {
     /// The connection has authenticated: it is no stranger any more, and cannot be cut as one.
     pub(super) fn authenticated(&self) {
         self.admission.lock().forget(self.number);
@@ -149,7 +152,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut state = self.admission.lock();
         state.forget(self.number);
@@ -186,9 +189,9 @@ mod tests {
         Admission::new(Arc::new(ArcSwap::from_pointee(settings)), usize::MAX)
     }
 
-    fn enter(admission: &Arc<Admission>, from: IpAddr) -> (Place, usize) {
+    fn enter(admission: &Arc<Admission>, from: IpAddr) -> (ConnectionPermit, usize) {
         match admission.enter(from) {
-            Entry::Place { place, cut } => (place, cut),
+            Entry::ConnectionPermit { place, cut } => (place, cut),
             Entry::Full => panic!("full"),
         }
     }

@@ -13,7 +13,7 @@ use super::farewell::Farewell;
 use super::gossip::GossipArrival;
 use super::identity::NodeKeys;
 use super::lifesign;
-use super::limits::{Admission, Entry, Place, connections_possible};
+use super::limits::{Admission, ConnectionPermit, Entry, connections_possible};
 use super::live::{Changes, LiveTrust, Visitor};
 use super::session::ExecSession;
 use super::settings::{Settings, VERSION_LINE};
@@ -319,7 +319,7 @@ fn admit(
             );
             shared.farewell.send(stream, VERSION_LINE, &reason);
         }
-        Entry::Place { place, cut } => {
+        Entry::ConnectionPermit { place, cut } => {
             if cut > 0 {
                 counters.unauthenticated_cut.add(cut as u64);
                 warn!(%source, cut, "too many unauthenticated connections: cut the oldest");
@@ -341,7 +341,7 @@ fn prepare(stream: &TcpStream, settings: &Settings) -> io::Result<()> {
 async fn serve(
     stream: TcpStream,
     source: SocketAddr,
-    place: Place,
+    place: ConnectionPermit,
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) {

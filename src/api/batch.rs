@@ -111,7 +111,7 @@ struct Job {
 
 impl Job {
     /// None for lines that want no answer.
-    fn new(line: Line, way: Way) -> Option<Job> {
+    fn new(line: InputLine, way: Way) -> Option<Job> {
         let number = LineId::Number(line.number);
         let bytes = line.bytes.len();
         if line.is_cut {
@@ -168,7 +168,7 @@ impl Job {
 
 /// A line of input.
 #[derive(Debug, PartialEq, Eq)]
-struct Line {
+struct InputLine {
     /// From 1.
     number: u64,
     /// Without the line feed; the beginning only, if it was too long.
@@ -213,7 +213,7 @@ impl Lines {
     }
 
     /// The next line; a last one without a line feed counts.
-    async fn next(&mut self) -> Option<Line> {
+    async fn next(&mut self) -> Option<InputLine> {
         loop {
             if let Some(line) = self.cut() {
                 return Some(line);
@@ -231,13 +231,13 @@ impl Lines {
         }
     }
 
-    fn line(&mut self, bytes: Vec<u8>, is_cut: bool) -> Line {
+    fn line(&mut self, bytes: Vec<u8>, is_cut: bool) -> InputLine {
         self.number += 1;
-        Line { number: self.number, bytes, is_cut, is_text: self.decoder.is_text() }
+        InputLine { number: self.number, bytes, is_cut, is_text: self.decoder.is_text() }
     }
 
     /// The first whole line in the buffer.
-    fn cut(&mut self) -> Option<Line> {
+    fn cut(&mut self) -> Option<InputLine> {
         let found = self.buffer[self.searched..].iter().position(|&byte| byte == b'\n');
         let Some(end) = found.map(|at| self.searched + at) else {
             self.searched = self.buffer.len();
@@ -266,7 +266,7 @@ impl Lines {
     }
 
     /// Keeps the beginning of a line that is too long, and throws the rest of it away as it comes.
-    async fn skip(&mut self) -> Line {
+    async fn skip(&mut self) -> InputLine {
         let head = self.buffer[self.given..self.given + HEAD_BYTES].to_vec();
         self.buffer.clear();
         (self.given, self.searched) = (0, 0);

@@ -113,24 +113,24 @@ fn by_program(program: &OsString, question: &str) -> Result<Passphrase, Unasked>
     let mut child = Tethered::new(child);
     let mut output = output.ok_or_else(|| failed(&"has no output"))?;
     let said = line_of(&mut output, |_| Key::Other, || Ok(()));
-    if let Ok(Line::Typed(_)) = said {
+    if let Ok(TypedLine::Typed(_)) = said {
         // What it writes after its first line is ignored, but it may yet fail.
-        while let Ok(Line::Typed(_)) = line_of(&mut output, |_| Key::Other, || Ok(())) {}
+        while let Ok(TypedLine::Typed(_)) = line_of(&mut output, |_| Key::Other, || Ok(())) {}
         match interrupt::is_asked_for() {
             true => return Err(Unasked::Interrupted),
             false => child.must_have_succeeded().map_err(|error| failed(&error))?,
         }
     }
     match said {
-        Ok(Line::Typed(line)) => Ok(line),
-        Ok(Line::GivenUp) => Err(Unasked::Interrupted),
-        Ok(Line::None) => Err(failed(&"gave none")),
+        Ok(TypedLine::Typed(line)) => Ok(line),
+        Ok(TypedLine::GivenUp) => Err(Unasked::Interrupted),
+        Ok(TypedLine::None) => Err(failed(&"gave none")),
         Err(error) => Err(failed(&format!("gave none: {error}"))),
     }
 }
 
 fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked> {
-    let typed = foot::beside(|| -> io::Result<Line> {
+    let typed = foot::beside(|| -> io::Result<TypedLine> {
         let quiet = be_quiet(&terminal)?;
         terminal.write_all(question.as_bytes())?;
         let codes = quiet.special_codes.clone();
@@ -166,8 +166,8 @@ fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked
     leave_terminal();
     wait_if_over();
     match typed {
-        Ok(Line::Typed(line)) => Ok(line),
-        Ok(Line::GivenUp | Line::None) => Err(Unasked::Interrupted),
+        Ok(TypedLine::Typed(line)) => Ok(line),
+        Ok(TypedLine::GivenUp | TypedLine::None) => Err(Unasked::Interrupted),
         // The terminal is gone, and its user with it.
         Err(error) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
             Err(Unasked::Interrupted)
@@ -236,7 +236,7 @@ enum Key {
     Other,
 }
 
-enum Line {
+enum TypedLine {
     Typed(Passphrase),
     GivenUp,
     /// It ended before there was a line.
@@ -254,14 +254,14 @@ fn line_of(
     source: &mut (impl Read + AsFd),
     key: impl Fn(u8) -> Key,
     mut look: impl FnMut() -> io::Result<()>,
-) -> io::Result<Line> {
+) -> io::Result<TypedLine> {
     // In one piece, for what is moved to make room leaves itself behind.
     let mut line = Zeroizing::new(vec![0; PASSPHRASE_BYTES_MAX]);
     let mut length: usize = 0;
     loop {
         let ready = poll(&mut [PollFd::new(source, PollFlags::IN)], Some(&LOOK_EVERY));
         if interrupt::is_asked_for() {
-            return Ok(Line::GivenUp);
+            return Ok(TypedLine::GivenUp);
         }
         match look() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
@@ -277,10 +277,10 @@ fn line_of(
         let mut byte = Zeroizing::new([0]);
         let ended = source.read(&mut *byte)? == 0;
         match (byte[0], key(byte[0])) {
-            (_, _) if ended && length == 0 => return Ok(Line::None),
+            (_, _) if ended && length == 0 => return Ok(TypedLine::None),
             (b'\n' | b'\r', _) => break,
             (_, _) if ended => break,
-            (_, Key::GiveUp) => return Ok(Line::GivenUp),
+            (_, Key::GiveUp) => return Ok(TypedLine::GivenUp),
             (_, Key::Erase) => length = before_last(&line[..length.min(PASSPHRASE_BYTES_MAX)]),
             (_, Key::Anew) => length = 0,
             (_, Key::Nothing) => {}
@@ -294,5 +294,5 @@ fn line_of(
         }
     }
     line.truncate(if length > PASSPHRASE_BYTES_MAX { 0 } else { length });
-    Ok(Line::Typed(line))
+    Ok(TypedLine::Typed(line))
 }

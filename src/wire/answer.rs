@@ -216,7 +216,7 @@ pub fn write_row(out: &mut Vec<u8>, record: &Record) {
 
 /// One JSON object and a newline: an answer or a failure, with its id if it is one of a batch.
 pub fn write_line(out: &mut Vec<u8>, id: Option<&LineId>, result: Result<&Answer, &Failure>) {
-    let line = Line { id, result };
+    let line = AnswerLine { id, result };
     serde_json::to_writer(&mut *out, &line).expect("strings and numbers into memory cannot fail");
     out.push(b'\n');
 }
@@ -238,12 +238,12 @@ pub fn write_record(out: &mut Vec<u8>, record: &Record) {
     serde_json::to_writer(out, record).expect("strings and numbers into memory cannot fail");
 }
 
-struct Line<'a> {
+struct AnswerLine<'a> {
     id: Option<&'a LineId>,
     result: Result<&'a Answer, &'a Failure>,
 }
 
-impl Serialize for Line<'_> {
+impl Serialize for AnswerLine<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         match self.id {

@@ -44,18 +44,16 @@ impl Access {
     /// # Errors
     /// `denied`.
     pub fn read(&self, key: &[u8]) -> Result<(), Failure> {
-        match self.may_read(key) {
-            true => Ok(()),
-            false => Err(self.denied("read", key)),
-        }
+        if self.may_read(key) { Ok(()) } else { Err(self.denied("read", key)) }
     }
 
     /// # Errors
     /// `denied`, unless every key under the prefix may be read.
     pub fn list(&self, prefix: &[u8]) -> Result<(), Failure> {
-        match self.may(|rights| rights.may_list(prefix)) {
-            true => Ok(()),
-            false => Err(self.denied("list", prefix)),
+        if self.may(|rights| rights.may_list(prefix)) {
+            Ok(())
+        } else {
+            Err(self.denied("list", prefix))
         }
     }
 
@@ -67,9 +65,10 @@ impl Access {
     /// # Errors
     /// `denied`.
     pub fn write(&self, key: &[u8]) -> Result<(), Failure> {
-        match self.may(|rights| rights.may_write(key)) {
-            true => Ok(()),
-            false => Err(self.denied("write", key)),
+        if self.may(|rights| rights.may_write(key)) {
+            Ok(())
+        } else {
+            Err(self.denied("write", key))
         }
     }
 

@@ -370,9 +370,10 @@ impl<B: Backend> Executor<B> {
         let status = self.backend.status();
         let report =
             TraceReport::new(slot, traced.events, (traced.silent, traced.forgotten), status.phase2);
-        match report.is_empty() {
-            true => Err(protocol::not_traced(&report, &status)),
-            false => Ok(Answer::Trace(Box::new(report))),
+        if report.is_empty() {
+            Err(protocol::not_traced(&report, &status))
+        } else {
+            Ok(Answer::Trace(Box::new(report)))
         }
     }
 

@@ -38,10 +38,7 @@ pub struct Pages {
 
 /// The answer to a probe: a word, and with `?verbose` a line for each check before it.
 pub fn probe_page(report: &ProbeReport, request: &Request) -> Response {
-    let status = match report.passed() {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
-    };
+    let status = if report.passed() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let mut parameters = request.uri().query().unwrap_or_default().split('&');
     let is_verbose = parameters.any(|name| name == "verbose" || name.starts_with("verbose="));
     let body = if is_verbose { report.lines() } else { format!("{}\n", report.word()) };

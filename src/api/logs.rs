@@ -48,9 +48,10 @@ pub(super) async fn serve<B: Backend>(
     if let Err(failure) = executor.may_read_logs(access, query) {
         return Ok(Err(failure));
     }
-    match query.protocol {
-        true => serve_events(executor.backend(), query, format, deadline, output).await,
-        false => serve_file(executor.log_file(), query, format, output).await,
+    if query.protocol {
+        serve_events(executor.backend(), query, format, deadline, output).await
+    } else {
+        serve_file(executor.log_file(), query, format, output).await
     }
 }
 
@@ -149,16 +150,14 @@ impl Lines<'_> {
 
     async fn add(&mut self, line: &str) -> Result<(), Gone> {
         self.waiting.extend_from_slice(line.as_bytes());
-        match self.waiting.len() >= OUTPUT_BYTES {
-            true => self.flush().await,
-            false => Ok(()),
-        }
+        if self.waiting.len() >= OUTPUT_BYTES { self.flush().await } else { Ok(()) }
     }
 
     async fn flush(&mut self) -> Result<(), Gone> {
-        match self.waiting.is_empty() {
-            true => Ok(()),
-            false => send(self.output, std::mem::take(&mut self.waiting).into()).await,
+        if self.waiting.is_empty() {
+            Ok(())
+        } else {
+            send(self.output, std::mem::take(&mut self.waiting).into()).await
         }
     }
 }

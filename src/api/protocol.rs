@@ -130,17 +130,19 @@ impl Show {
 /// The failure for a slot of which nothing is recorded.
 pub(super) fn not_traced(report: &TraceReport, status: &NodeStatus) -> Failure {
     let (slot, chosen) = (report.slot, status.chosen.0);
-    let silent = match report.silent.is_empty() {
-        true => String::new(),
-        false => format!(" ({} did not answer)", report.silent.join(", ")),
+    let silent = if report.silent.is_empty() {
+        String::new()
+    } else {
+        format!(" ({} did not answer)", report.silent.join(", "))
     };
     let message = format!("no member recorded anything of slot {slot}{silent}");
-    let hint = match slot > chosen {
-        true => format!("slots up to {chosen} are chosen so far: name one of those"),
-        false => format!(
+    let hint = if slot > chosen {
+        format!("slots up to {chosen} are chosen so far: name one of those")
+    } else {
+        format!(
             "the slot is older than what the recorders keep, each node its newest {EVENTS_MAX} \
              events since it started: name a newer one; slots up to {chosen} are chosen"
-        ),
+        )
     };
     Failure::new(Code::NotFound, message, hint)
 }

@@ -46,10 +46,8 @@ pub(super) fn is_about(inventory: &Path, whole: &Path, keys_dir: Option<&Path>) 
     let quoted = |path: &Path| shell_words::quote(&path.to_string_lossy()).into_owned();
     let by_environment =
         std::env::var_os("PAXOS_INVENTORY").is_some_and(|named| Path::new(&named) == inventory);
-    let inventory_flag = match by_environment {
-        true => String::new(),
-        false => format!(" -i {}", quoted(inventory)),
-    };
+    let inventory_flag =
+        if by_environment { String::new() } else { format!(" -i {}", quoted(inventory)) };
     let given = ClusterFlags {
         inventory: [quoted(inventory), quoted(whole)],
         inventory_flag,

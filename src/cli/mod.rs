@@ -63,8 +63,5 @@ pub fn main() -> u8 {
         let name = Path::new(name).file_name().unwrap_or(name.as_os_str());
         name.to_string_lossy().starts_with("paxos-ctl")
     });
-    match is_controller {
-        true => ctl::run(args),
-        false => paxos::run(args),
-    }
+    if is_controller { ctl::run(args) } else { paxos::run(args) }
 }

@@ -116,9 +116,10 @@ fn by_program(program: &OsString, question: &str) -> Result<Passphrase, Unasked>
     if let Ok(TypedLine::Typed(_)) = said {
         // What it writes after its first line is ignored, but it may yet fail.
         while let Ok(TypedLine::Typed(_)) = line_of(&mut output, |_| Key::Other, || Ok(())) {}
-        match interrupt::is_asked_for() {
-            true => return Err(Unasked::Interrupted),
-            false => child.must_have_succeeded().map_err(|error| failed(&error))?,
+        if interrupt::is_asked_for() {
+            return Err(Unasked::Interrupted);
+        } else {
+            child.must_have_succeeded().map_err(|error| failed(&error))?
         }
     }
     match said {

@@ -58,10 +58,7 @@ struct Way {
 /// Runs `paxos` with the whole argument list, and answers the exit status.
 pub fn run(args: Vec<OsString>) -> u8 {
     let words: Vec<Vec<u8>> = args.into_iter().skip(1).map(OsStringExt::into_vec).collect();
-    let format = match asks_for_json(&words) {
-        true => Format::Json,
-        false => Format::Table,
-    };
+    let format = if asks_for_json(&words) { Format::Json } else { Format::Table };
     if words.first().is_some_and(|word| word == b"node") {
         return run_node(&words[1..]);
     }

@@ -218,9 +218,10 @@ impl Trouble {
 
     /// The result after an interrupt.
     fn interrupted(self) -> Result<u8, Failure> {
-        match self.may_be_applied {
-            true => Err(lost(&self.reasons.join("; "), true)),
-            false => Ok(Code::Interrupted.exit()),
+        if self.may_be_applied {
+            Err(lost(&self.reasons.join("; "), true))
+        } else {
+            Ok(Code::Interrupted.exit())
         }
     }
 
@@ -246,18 +247,19 @@ impl Trouble {
 }
 
 fn lost(reason: &str, is_write: bool) -> Failure {
-    match is_write {
-        true => Failure::new(
+    if is_write {
+        Failure::new(
             Code::UnknownOutcome,
             format!("the connection was lost before the answer: {reason}"),
             "it may have happened: look before you repeat it; \
              with --request-id it can be repeated safely",
-        ),
-        false => Failure::new(
+        )
+    } else {
+        Failure::new(
             Code::NoQuorum,
             format!("the connection was lost before the answer: {reason}"),
             "ask again",
-        ),
+        )
     }
 }
 

@@ -303,29 +303,31 @@ fn given_up(last: Option<Refusal>, may_be_applied: bool) -> Failure {
 
 /// The failure of a call when every node refused the key.
 fn denied(reason: &str, may_be_applied: bool) -> Failure {
-    match may_be_applied {
-        true => out_of_time(reason, true),
-        false => Failure::new(
+    if may_be_applied {
+        out_of_time(reason, true)
+    } else {
+        Failure::new(
             Code::Denied,
             format!("no node accepts this key: {reason}"),
             "\"paxos-ctl keys diagnose KEYFILE\" explains why, and \"paxos-ctl keys issue NAME\" \
              makes a new certificate",
-        ),
+        )
     }
 }
 
 fn out_of_time(last: &str, may_be_applied: bool) -> Failure {
-    match may_be_applied {
-        true => Failure::new(
+    if may_be_applied {
+        Failure::new(
             Code::UnknownOutcome,
             format!("the outcome of the write is not known: {last}"),
             "read the key before writing again, or write under a request id",
-        ),
-        false => Failure::new(
+        )
+    } else {
+        Failure::new(
             Code::NoQuorum,
             format!("no node answered in time: {last}"),
             "nothing was changed; \"paxos status\" shows what is missing",
-        ),
+        )
     }
 }
 

@@ -108,9 +108,10 @@ impl Retention {
 
     /// Whether the log could begin with this segment.
     fn may_begin(&self, held: &Held) -> bool {
-        let needed_from = match planted!(SegmentDeletedEarly) {
-            true => Slot(self.truncation_point.0.saturating_mul(2)),
-            false => self.truncation_point,
+        let needed_from = if planted!(SegmentDeletedEarly) {
+            Slot(self.truncation_point.0.saturating_mul(2))
+        } else {
+            self.truncation_point
         };
         held.highest_before.is_some_and(|highest| highest < needed_from)
     }

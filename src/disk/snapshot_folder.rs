@@ -114,12 +114,12 @@ impl SnapshotFolder {
             let path = self.path(*later);
             self.storage.remove(&path).map_err(failed("remove", &path))?;
         }
-        match later.is_empty() {
-            true => Ok(()),
-            false => self
-                .storage
+        if later.is_empty() {
+            Ok(())
+        } else {
+            self.storage
                 .sync_directory(&self.directory)
-                .map_err(failed("make durable", &self.directory)),
+                .map_err(failed("make durable", &self.directory))
         }
     }
 

@@ -175,9 +175,10 @@ impl Autopilot {
                 votes: is_here
                     || peer.and_then(|peer| peer.votes_as).is_none_or(|told| told == due),
                 lacks: if is_here { 0 } else { chosen.0.saturating_sub(known.0) },
-                keeps_store: match is_here {
-                    true => node.applied.store().is_some(),
-                    false => peer.is_some_and(|peer| peer.keeps_store != Some(false)),
+                keeps_store: if is_here {
+                    node.applied.store().is_some()
+                } else {
+                    peer.is_some_and(|peer| peer.keeps_store != Some(false))
                 },
             }
         };

@@ -189,10 +189,7 @@ pub(super) fn append(
         LogEvent::Full | LogEvent::Room | LogEvent::ReadBack(_) => false,
     };
     let mut events = std::iter::from_fn(|| durable.recv_timeout(FIRST_SYNC_MAX).ok());
-    match events.any(is_durable) {
-        true => Ok(()),
-        false => Err(FoundingError::Slow(FIRST_SYNC_MAX)),
-    }
+    if events.any(is_durable) { Ok(()) } else { Err(FoundingError::Slow(FIRST_SYNC_MAX)) }
 }
 
 /// Removes a file that was taken up; one that is gone already is as good.

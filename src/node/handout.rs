@@ -348,9 +348,10 @@ impl Handout {
             if let Some(sequence) = waiting.sequence {
                 self.session.settle(sequence);
             }
-            let limit = match waiting.write.deadline <= now {
-                true => "before its deadline",
-                false => "within a minute, the most that a write with a request id may wait",
+            let limit = if waiting.write.deadline <= now {
+                "before its deadline"
+            } else {
+                "within a minute, the most that a write with a request id may wait"
             };
             let error = if waiting.handed_out == 0 {
                 RequestError::NoQuorum(format!(

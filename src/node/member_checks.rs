@@ -66,12 +66,13 @@ fn unready(
     let is_client = now.member(id).is_none_or(|member| member.roles.is_client());
     Some(refused(
         message,
-        match is_client {
-            true => format!(
+        if is_client {
+            format!(
                 "a client reads no log: paxos members promote {name} --to learner, and repeat this \
                  when \"paxos members\" shows that it has caught up"
-            ),
-            false => "repeat this when \"paxos members\" shows that it has caught up".to_owned(),
+            )
+        } else {
+            "repeat this when \"paxos members\" shows that it has caught up".to_owned()
         },
     ))
 }
@@ -125,9 +126,12 @@ fn no_store(
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
-    let keeps_store = |id: NodeId| match id == node.id() {
-        true => node.applied.store().is_some(),
-        false => network.outlook.peer(id).is_none_or(|peer| peer.keeps_store != Some(false)),
+    let keeps_store = |id: NodeId| {
+        if id == node.id() {
+            node.applied.store().is_some()
+        } else {
+            network.outlook.peer(id).is_none_or(|peer| peer.keeps_store != Some(false))
+        }
     };
     let is_served =
         |members: &Configuration| members.learners().any(|id| answers(id) && keeps_store(id));

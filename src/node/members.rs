@@ -156,9 +156,10 @@ impl Members {
         let Some(waiting) = self.waiting.get_mut(&token) else { return };
         waiting.tried = Some(node.now());
         let Some(leader) = leader.filter(|_| may_change) else {
-            waiting.why = match may_change {
-                true => "no leader is known".to_owned(),
-                false => "this node does not know the cluster's version yet".to_owned(),
+            waiting.why = if may_change {
+                "no leader is known".to_owned()
+            } else {
+                "this node does not know the cluster's version yet".to_owned()
             };
             return;
         };
@@ -247,9 +248,10 @@ impl Members {
         };
         if replica.is_changing() {
             let is_this = self.proposed.as_ref() == Some(&(next.number, change.clone()));
-            return Some(match is_this {
-                true => waits("the acceptors vote on the new members"),
-                false => ChangeProgress::Refused(overtaken("another change is under way")),
+            return Some(if is_this {
+                waits("the acceptors vote on the new members")
+            } else {
+                ChangeProgress::Refused(overtaken("another change is under way"))
             });
         }
         if follows.is_some_and(|before| before != number) {

@@ -236,9 +236,10 @@ impl SnapshotTransfer {
     fn begin(&mut self, hint: NodeId, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         // The members that this node knows may all be gone.
         let sources = self.sources(node, network);
-        let from = match sources.is_empty() || sources.contains(&hint) {
-            true => hint,
-            false => self.quickest(&sources).unwrap_or(hint),
+        let from = if sources.is_empty() || sources.contains(&hint) {
+            hint
+        } else {
+            self.quickest(&sources).unwrap_or(hint)
         };
         let now = node.now();
         let mut incoming = Incoming {

@@ -230,10 +230,8 @@ impl NodeSnapshots {
         let followers = replica.followed_by();
         let governing = replica.governing();
         // A node that became a learner while it ran may keep no store yet.
-        let keeps_store = |id: &NodeId| match *id == me {
-            true => has_store,
-            false => !lacks_store(*id, network),
-        };
+        let keeps_store =
+            |id: &NodeId| if *id == me { has_store } else { !lacks_store(*id, network) };
         let mut stores: BTreeSet<NodeId> = governing.learners().filter(keeps_store).collect();
         let waits = governing.participants().any(|id| !stores.contains(&id));
         stores.retain(|id| *id == me || followers.contains(id));

@@ -351,9 +351,10 @@ impl NodeStatus {
         let left = keys.host.remaining_seconds.min(keys.peer.remaining_seconds);
         if left < CERTIFICATE_LEFT_MIN_SECONDS {
             let hours = left.unsigned_abs() / 3600;
-            let why = match left > 0 {
-                true => format!("a certificate of this node runs out in {hours} hours"),
-                false => format!("a certificate of this node ran out {hours} hours ago"),
+            let why = if left > 0 {
+                format!("a certificate of this node runs out in {hours} hours")
+            } else {
+                format!("a certificate of this node ran out {hours} hours ago")
             };
             self.ails(&why, &format!("renew it: paxos-ctl keys renew {}", self.node));
         }

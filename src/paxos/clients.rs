@@ -52,9 +52,10 @@ impl<V: Value> Replica<V> {
     pub(super) fn on_client_ack(&mut self, from: NodeId, ballot: Ballot, hears: Option<Ballot>) {
         let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
         let Some(leading) = leading.filter(|leading| leading.ballot == ballot) else { return };
-        match hears == Some(ballot) {
-            true => leading.following_clients.insert(from),
-            false => leading.following_clients.remove(&from),
+        if hears == Some(ballot) {
+            leading.following_clients.insert(from)
+        } else {
+            leading.following_clients.remove(&from)
         };
     }
 

@@ -181,10 +181,7 @@ impl<V: Value> Replica<V> {
     pub(super) fn check_plausible(&self, ballot: Ballot) -> Result<(), Offence> {
         let seen = self.promised().max(self.hears().unwrap_or(Ballot::ZERO));
         let seen = seen.max(self.proposer.as_ref().map_or(Ballot::ZERO, |p| p.highest()));
-        match ballot.is_plausible_after(seen) {
-            true => Ok(()),
-            false => Err(Offence::ImplausibleBallot),
-        }
+        if ballot.is_plausible_after(seen) { Ok(()) } else { Err(Offence::ImplausibleBallot) }
     }
 
     /// A vote counts only in the life of the log that a configuration names; in which slots, the

@@ -199,9 +199,10 @@ impl Election {
         self.leader = None;
         // Hundreds of clients may have lost it in this moment. They leave the acceptors the time to
         // elect the next one, which makes itself known.
-        self.phase = Phase::Waiting(match self.is_client {
-            true => self.long_wait(),
-            false => self.jitter.up_to(self.timing.heartbeat),
+        self.phase = Phase::Waiting(if self.is_client {
+            self.long_wait()
+        } else {
+            self.jitter.up_to(self.timing.heartbeat)
         });
         true
     }

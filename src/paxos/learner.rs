@@ -46,13 +46,17 @@ struct Tally {
 impl Tally {
     fn is_quorum(&self, governing: &Configuration) -> bool {
         let is_any_life = planted!(VotesCountedByName) || planted!(StaleGenerationCounts);
-        let counts = |voter: &(NodeId, VoterGeneration)| match is_any_life {
-            true => self.voters.iter().any(|(id, _)| *id == voter.0),
-            false => self.voters.contains(voter),
+        let counts = |voter: &(NodeId, VoterGeneration)| {
+            if is_any_life {
+                self.voters.iter().any(|(id, _)| *id == voter.0)
+            } else {
+                self.voters.contains(voter)
+            }
         };
-        let counted = match planted!(AnyVoteCounts) {
-            true => self.voters.len(),
-            false => governing.voters().filter(counts).count(),
+        let counted = if planted!(AnyVoteCounts) {
+            self.voters.len()
+        } else {
+            governing.voters().filter(counts).count()
         };
         counted + usize::from(planted!(Phase2OffByOne)) >= governing.quorums().phase2()
     }

@@ -238,9 +238,10 @@ fn addresses(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<Vec<String>
         host_port(text).ok_or_else(|| misfit(text))
     };
     let addresses: Vec<String> = items(node).into_iter().map(read).collect::<Result<_, _>>()?;
-    match addresses.is_empty() {
-        true => Err("is empty; give at least one HOST:PORT".to_owned()),
-        false => Ok(addresses),
+    if addresses.is_empty() {
+        Err("is empty; give at least one HOST:PORT".to_owned())
+    } else {
+        Ok(addresses)
     }
 }
 

@@ -58,12 +58,11 @@ impl Loaded {
         reader.find_itself(environment.host.as_deref());
         reader.compare();
         let Reader { finder, settings } = reader;
-        match finder.problems.is_empty() {
-            true => {
-                let sources = finder.given.iter().map(|(key, given)| (*key, given.source));
-                Ok(Loaded { settings, sources: sources.collect() })
-            }
-            false => Err(finder.problems),
+        if finder.problems.is_empty() {
+            let sources = finder.given.iter().map(|(key, given)| (*key, given.source));
+            Ok(Loaded { settings, sources: sources.collect() })
+        } else {
+            Err(finder.problems)
         }
     }
 

@@ -89,9 +89,6 @@ pub fn explain(key: &str) -> Result<SettingHelp, Failure> {
 pub fn check(path: &Path) -> Result<String, SettingsError> {
     let settings = Loaded::read(path, &Environment::of_no_host())?.settings;
     let members: Vec<&str> = settings.members.iter().map(|member| member.name.as_str()).collect();
-    let nodes = match members.is_empty() {
-        true => settings.node.clone(),
-        false => members.join(", "),
-    };
+    let nodes = if members.is_empty() { settings.node.clone() } else { members.join(", ") };
     Ok(format!("{} is in order; it is for {nodes} of cluster {}", path.display(), settings.cluster))
 }

@@ -128,9 +128,10 @@ impl Values {
             Failure::new(Code::BadSettings, message, hint)
         };
         let text = encoding::read_to_string(path).map_err(|error| unusable(&error))?;
-        let values: BTreeMap<String, String> = match text.trim().is_empty() {
-            true => BTreeMap::new(),
-            false => serde_saphyr::from_str(&text).map_err(|error| unusable(&error))?,
+        let values: BTreeMap<String, String> = if text.trim().is_empty() {
+            BTreeMap::new()
+        } else {
+            serde_saphyr::from_str(&text).map_err(|error| unusable(&error))?
         };
         for (key, text) in values {
             self.add(&key, text, format!("{key} in {}", path.display()))?;
@@ -236,11 +237,10 @@ fn address(given: &Given) -> Result<SocketAddr, Failure> {
 
 fn loopback(given: &Given) -> Result<SocketAddr, Failure> {
     let address = address(given)?;
-    match address.ip().is_loopback() {
-        true => Ok(address),
-        false => {
-            Err(given.wrong("use a loopback address, as 127.0.0.1:7080: HTTP is not encrypted"))
-        }
+    if address.ip().is_loopback() {
+        Ok(address)
+    } else {
+        Err(given.wrong("use a loopback address, as 127.0.0.1:7080: HTTP is not encrypted"))
     }
 }
 

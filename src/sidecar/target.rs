@@ -141,9 +141,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn encoded(bytes: &[u8], is_plain: impl Fn(u8) -> bool) -> String {
-        let one = |byte: &u8| match is_plain(*byte) {
-            true => char::from(*byte).to_string(),
-            false => format!("%{byte:02x}"),
+        let one = |byte: &u8| {
+            if is_plain(*byte) { char::from(*byte).to_string() } else { format!("%{byte:02x}") }
         };
         bytes.iter().map(one).collect()
     }

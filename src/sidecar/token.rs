@@ -28,13 +28,14 @@ pub async fn check(file: &Path, authorization: Option<&[u8]>) -> Result<(), Fail
         let (scheme, token) = given.split_at_checked(SCHEME.len())?;
         scheme.eq_ignore_ascii_case(SCHEME.as_bytes()).then(|| token.trim_ascii())
     });
-    match given.is_some_and(|given| given.ct_eq(expected).into()) {
-        true => Ok(()),
-        false => Err(Failure::new(
+    if given.is_some_and(|given| given.ct_eq(expected).into()) {
+        Ok(())
+    } else {
+        Err(Failure::new(
             Code::Denied,
             "the request does not carry the sidecar's token",
             "send the header Authorization: Bearer TOKEN, with the token from the token file",
-        )),
+        ))
     }
 }
 

@@ -174,12 +174,11 @@ impl<E: ReadEngine> Draft<'_, E> {
         if planted!(RequestIdNotKept) {
             return outcome;
         }
-        let age = match is_timed {
-            true => pair_key(slot.0, self.meta.time.0),
-            false => {
-                self.drop_oldest_id_if_full();
-                number_key(slot.0)
-            }
+        let age = if is_timed {
+            pair_key(slot.0, self.meta.time.0)
+        } else {
+            self.drop_oldest_id_if_full();
+            number_key(slot.0)
         };
         self.put(Space::RequestAges, age, key.clone());
         let named = NamedRequest { operation, outcome };

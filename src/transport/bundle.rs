@@ -264,9 +264,10 @@ impl Bundle {
             return Err(Replay::Older { epoch, active });
         }
         // Comments of keys are not part of a bundle, but take part in the comparison of keys.
-        match epoch > active || other.to_text() == self.to_text() {
-            true => Ok(()),
-            false => Err(Replay::Twice { epoch }),
+        if epoch > active || other.to_text() == self.to_text() {
+            Ok(())
+        } else {
+            Err(Replay::Twice { epoch })
         }
     }
 

@@ -83,9 +83,10 @@ impl Subject {
     }
 
     fn check(self, text: &str) -> Result<(), Unwritable> {
-        match text.contains(char::is_control) {
-            true => Err(self.refuse(text, "a line end or another control character")),
-            false => Ok(()),
+        if text.contains(char::is_control) {
+            Err(self.refuse(text, "a line end or another control character"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -182,13 +182,12 @@ impl Confined {
         let mode = Mode::from_raw_mode(fs::fstat(&file)?.st_mode).bits();
         let mut bytes = Vec::new();
         // It may grow while it is read.
-        match file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-            true => {
-                let message =
-                    format!("it has more than {FILE_BYTES_MAX} bytes, so paxos did not write it");
-                Err(io::Error::new(io::ErrorKind::FileTooLarge, message))
-            }
-            false => Ok((bytes, mode & 0o777)),
+        if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+            let message =
+                format!("it has more than {FILE_BYTES_MAX} bytes, so paxos did not write it");
+            Err(io::Error::new(io::ErrorKind::FileTooLarge, message))
+        } else {
+            Ok((bytes, mode & 0o777))
         }
     }
 
@@ -341,9 +340,10 @@ pub fn split(path: &Path) -> io::Result<(&Path, &str)> {
 
 /// One name, and not a way to somewhere.
 fn one(name: &str) -> io::Result<&Path> {
-    match name.is_empty() || name.contains('/') || name == ".." || name == "." {
-        false => Ok(Path::new(name)),
-        true => Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is no name"))),
+    if name.is_empty() || name.contains('/') || name == ".." || name == "." {
+        Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is no name")))
+    } else {
+        Ok(Path::new(name))
     }
 }
 
@@ -380,9 +380,10 @@ mod tests {
     /// Another user's, where the tests may give something away.
     fn account(folder: &Path) -> Account {
         let own = std_fs::metadata(folder).unwrap();
-        match rustix::process::geteuid().is_root() {
-            true => Account { user: 4_242, group: 4_242 },
-            false => Account { user: own.uid(), group: own.gid() },
+        if rustix::process::geteuid().is_root() {
+            Account { user: 4_242, group: 4_242 }
+        } else {
+            Account { user: own.uid(), group: own.gid() }
         }
     }
 

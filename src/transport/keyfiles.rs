@@ -273,10 +273,7 @@ fn any_private_key_of((text, mode): (String, u32)) -> Result<PrivateKey, Private
 
 fn private_key_of(file: (String, u32)) -> Result<PrivateKey, PrivateKeyFault> {
     let key = any_private_key_of(file)?;
-    match key.is_encrypted() {
-        true => Err(PrivateKeyFault::Encrypted),
-        false => Ok(key),
-    }
+    if key.is_encrypted() { Err(PrivateKeyFault::Encrypted) } else { Ok(key) }
 }
 
 fn text_and_mode(path: &Path) -> io::Result<(String, u32)> {

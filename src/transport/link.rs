@@ -385,12 +385,13 @@ impl LinkContext {
         let keys = self.keys.load_full();
         // russh turns an expired certificate away before the other side's own checks see it. They
         // know the bare key of a member, and whether to bear with it is theirs to say.
-        let identity = match keys.peer_certificate_expired(SystemTime::now()) {
-            true => ClientIdentity::Key(keys.peer_key.clone()),
-            false => ClientIdentity::Certificate {
+        let identity = if keys.peer_certificate_expired(SystemTime::now()) {
+            ClientIdentity::Key(keys.peer_key.clone())
+        } else {
+            ClientIdentity::Certificate {
                 key: keys.peer_key.clone(),
                 certificate: Box::new(keys.peer_certificate.clone()),
-            },
+            }
         };
         let connection = client::dial_as(Dialler::Peer, &endpoint, &identity, settings)
             .await

@@ -62,10 +62,8 @@ pub fn line_in_use(directory: &Confined) -> io::Result<Option<String>> {
         Ok(directory.read_optional(name)?.and_then(|bytes| String::from_utf8(bytes).ok()))
     };
     // A public half alone is no key: the node could not prove that it is its own.
-    let line = |name: &str| match directory.has(name)? {
-        true => text(&format!("{name}.pub")),
-        false => Ok(None),
-    };
+    let line =
+        |name: &str| if directory.has(name)? { text(&format!("{name}.pub")) } else { Ok(None) };
     let (line, next) = (line(NODE_KEY)?, line(NEXT_NODE_KEY)?);
     let certificate = text(HOST_CERTIFICATE)?;
     let certificate = certificate.and_then(|text| Certificate::from_openssh(text.trim()).ok());

@@ -118,9 +118,12 @@ fn recognise(head: &[u8], ended: bool) -> Option<(Form, usize)> {
 
 /// Appends the characters of UTF-16, and says how many bytes they took.
 fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) -> usize {
-    let unit = |pair: &[u8]| match big_endian {
-        true => u16::from_be_bytes([pair[0], pair[1]]),
-        false => u16::from_le_bytes([pair[0], pair[1]]),
+    let unit = |pair: &[u8]| {
+        if big_endian {
+            u16::from_be_bytes([pair[0], pair[1]])
+        } else {
+            u16::from_le_bytes([pair[0], pair[1]])
+        }
     };
     let mut units: Vec<u16> = bytes.chunks_exact(2).map(unit).collect();
     // The first half of a character waits for the other.

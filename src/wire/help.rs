@@ -78,8 +78,9 @@ fn flags(text: &mut String, specs: &[FlagSpec]) {
 /// A name and what it is, in two columns; a name too long for its column gets a line of its own.
 fn line(text: &mut String, name: &str, summary: &str) {
     const NAME_WIDTH: usize = 20;
-    let _ = match name.len() <= NAME_WIDTH {
-        true => writeln!(text, "  {name:NAME_WIDTH$}  {summary}"),
-        false => writeln!(text, "  {name}\n  {:NAME_WIDTH$}  {summary}", ""),
+    let _ = if name.len() <= NAME_WIDTH {
+        writeln!(text, "  {name:NAME_WIDTH$}  {summary}")
+    } else {
+        writeln!(text, "  {name}\n  {:NAME_WIDTH$}  {summary}", "")
     };
 }

@@ -167,11 +167,10 @@ fn bits(roles: RoleSet) -> u64 {
 
 fn roles(bits: u64) -> Result<RoleSet, DecodeError> {
     let has = |bit: u64| bits & bit != 0;
-    match bits <= LEARNER | ACCEPTOR | PROPOSER {
-        true => {
-            Ok(RoleSet { learner: has(LEARNER), acceptor: has(ACCEPTOR), proposer: has(PROPOSER) })
-        }
-        false => Err(DecodeError::invalid(MEMBERS, "it names a role that does not exist")),
+    if bits <= LEARNER | ACCEPTOR | PROPOSER {
+        Ok(RoleSet { learner: has(LEARNER), acceptor: has(ACCEPTOR), proposer: has(PROPOSER) })
+    } else {
+        Err(DecodeError::invalid(MEMBERS, "it names a role that does not exist"))
     }
 }
 

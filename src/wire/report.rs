@@ -421,18 +421,12 @@ fn keys(bundle: &BundleReport, certificates: &CertificatesReport) -> String {
     };
     let left = certificates.host.remaining_seconds.min(certificates.peer.remaining_seconds);
     let time = span(left.unsigned_abs() as f64);
-    let end = match left > 0 {
-        true => format!("expire in {time}"),
-        false => format!("expired {time} ago"),
-    };
+    let end = if left > 0 { format!("expire in {time}") } else { format!("expired {time} ago") };
     format!("trust bundle {epoch}, {revocations}; this node's certificates {end}")
 }
 
 pub(super) fn roles(roles: &[String]) -> String {
-    match roles.is_empty() {
-        true => "client".to_owned(),
-        false => roles.join(","),
-    }
+    if roles.is_empty() { "client".to_owned() } else { roles.join(",") }
 }
 
 #[cfg(test)]

@@ -100,10 +100,7 @@ pub fn parse_command(line: &[u8]) -> Result<Request, (Failure, Format)> {
         let hint = "close it, or put a backslash before it";
         (Failure::usage(format!("cannot cut the command into words: {error}"), hint), Format::Table)
     })?;
-    let format = match grammar::asks_for_json(&words) {
-        true => Format::Json,
-        false => Format::Table,
-    };
+    let format = if grammar::asks_for_json(&words) { Format::Json } else { Format::Table };
     match words.split_first() {
         Some((program, words)) if names_program(program) => {
             parse(words).map_err(|failure| (failure, format))
@@ -248,10 +245,7 @@ fn parse_health(sorted: &Sorted) -> Result<Verb, Failure> {
 fn parse_list(sorted: &Sorted) -> Result<Verb, Failure> {
     let prefix = sorted.operands.first().map_or(&[][..], Vec::as_slice);
     Ok(Verb::List {
-        prefix: match prefix.is_empty() {
-            true => Bytes::new(),
-            false => parse_key(prefix)?,
-        },
+        prefix: if prefix.is_empty() { Bytes::new() } else { parse_key(prefix)? },
         after: sorted.value("--after").map(parse_key).transpose()?,
         limit: parse_number(sorted, "--limit", 1, LIST_LIMIT_MAX)?,
         keys_only: sorted.has("--keys-only"),
@@ -311,9 +305,10 @@ fn parse_snapshot(spec: &VerbSpec, sorted: &Sorted) -> Result<SnapshotVerb, Fail
         [word, ..] => return Err(not_so(spec, word)),
         [] => unreachable!("the table asks for an operand"),
     };
-    match sorted.has("--consistency") {
-        true => Err(Failure::usage("--consistency is for snapshot save", "leave it out")),
-        false => Ok(verb),
+    if sorted.has("--consistency") {
+        Err(Failure::usage("--consistency is for snapshot save", "leave it out"))
+    } else {
+        Ok(verb)
     }
 }
 
@@ -366,10 +361,7 @@ fn parse_value(word: &[u8]) -> Result<Bytes, Failure> {
 /// # Errors
 /// `too_large`.
 pub fn check_value_length(bytes: usize) -> Result<(), Failure> {
-    match bytes <= VALUE_BYTES_MAX {
-        true => Ok(()),
-        false => Err(value_too_large(&bytes.to_string())),
-    }
+    if bytes <= VALUE_BYTES_MAX { Ok(()) } else { Err(value_too_large(&bytes.to_string())) }
 }
 
 /// The failure for a value over its limit; `bytes` is its size as text.
@@ -472,9 +464,10 @@ fn parse_format(sorted: &Sorted) -> Result<Option<Format>, Failure> {
 pub fn parse_timeout(word: &[u8]) -> Result<Duration, Failure> {
     let text = std::str::from_utf8(word).unwrap_or_default();
     let plain_seconds = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let span = match plain_seconds {
-        true => text.parse().ok().and_then(|s: f64| Duration::try_from_secs_f64(s).ok()),
-        false => humantime::parse_duration(text).ok(),
+    let span = if plain_seconds {
+        text.parse().ok().and_then(|s: f64| Duration::try_from_secs_f64(s).ok())
+    } else {
+        humantime::parse_duration(text).ok()
     };
     match span {
         Some(span) if !span.is_zero() && span <= TIMEOUT_MAX => Ok(span),

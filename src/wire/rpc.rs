@@ -312,10 +312,7 @@ pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
 }
 
 fn consistency(local: bool) -> Consistency {
-    match local {
-        true => Consistency::Local,
-        false => Consistency::Linearizable,
-    }
+    if local { Consistency::Local } else { Consistency::Linearizable }
 }
 
 /// Appends an answer's body.

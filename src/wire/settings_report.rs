@@ -114,10 +114,7 @@ impl SettingHelp {
             _ => String::new(),
         };
         let default = self.default.as_deref().unwrap_or("none: it must be given");
-        let reloads = match self.reloads {
-            true => "while the node runs",
-            false => "at the node's next start",
-        };
+        let reloads = if self.reloads { "while the node runs" } else { "at the node's next start" };
         for (name, value) in [
             ("value", self.value.as_str()),
             ("bounds", &bounds),

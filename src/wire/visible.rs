@@ -44,9 +44,10 @@ pub fn one_line(text: &str) -> String {
 fn without_control(text: &str, kept: &[char]) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        match character.is_control() && !kept.contains(&character) {
-            true => escape(character.encode_utf8(&mut [0; 4]).as_bytes(), &mut shown),
-            false => shown.push(character),
+        if character.is_control() && !kept.contains(&character) {
+            escape(character.encode_utf8(&mut [0; 4]).as_bytes(), &mut shown)
+        } else {
+            shown.push(character)
         }
     }
     shown
@@ -60,9 +61,10 @@ fn shown(bytes: &[u8], shows: impl Fn(char) -> bool) -> String {
     escape(&bytes[..first], &mut shown);
     for chunk in inner.utf8_chunks() {
         for character in chunk.valid().chars() {
-            match character != '\\' && shows(character) {
-                true => shown.push(character),
-                false => escape(character.encode_utf8(&mut [0; 4]).as_bytes(), &mut shown),
+            if character != '\\' && shows(character) {
+                shown.push(character)
+            } else {
+                escape(character.encode_utf8(&mut [0; 4]).as_bytes(), &mut shown)
             }
         }
         escape(chunk.invalid(), &mut shown);

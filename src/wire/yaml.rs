@@ -204,9 +204,10 @@ impl Composer {
 
     fn count(&mut self, nodes: usize) -> Result<(), YamlFault> {
         self.nodes += nodes;
-        match self.nodes + self.copies > NODES_MAX {
-            true => Err(YamlFault::Limit { what: "keys and values in one file", max: NODES_MAX }),
-            false => Ok(()),
+        if self.nodes + self.copies > NODES_MAX {
+            Err(YamlFault::Limit { what: "keys and values in one file", max: NODES_MAX })
+        } else {
+            Ok(())
         }
     }
 
@@ -214,9 +215,10 @@ impl Composer {
         let nodes_before = self.nodes;
         self.count(1)?;
         self.open.push(Open { line, anchor, nodes_before, content });
-        match self.open.len() > DEPTH_MAX {
-            true => Err(YamlFault::Limit { what: "levels of nesting", max: DEPTH_MAX }),
-            false => Ok(()),
+        if self.open.len() > DEPTH_MAX {
+            Err(YamlFault::Limit { what: "levels of nesting", max: DEPTH_MAX })
+        } else {
+            Ok(())
         }
     }
 

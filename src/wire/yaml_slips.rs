@@ -18,9 +18,10 @@ pub fn find(text: &str, line: u64) -> Option<(u64, String)> {
 
 /// Any blank may stand in a comment.
 fn without_comment(line: &str) -> &str {
-    match line.trim_start().starts_with('#') {
-        true => "",
-        false => line.split(" #").next().unwrap_or_default(),
+    if line.trim_start().starts_with('#') {
+        ""
+    } else {
+        line.split(" #").next().unwrap_or_default()
     }
 }
 

@@ -260,9 +260,10 @@ mod tests {
     impl Client for Stalling {
         async fn request(&mut self, kind: Kind, key: u64) -> Result<(), Failure> {
             assert!(key < 10);
-            match (self.from..self.to).contains(&Instant::now()) {
-                true => tokio::time::sleep_until(self.to.into()).await,
-                false => tokio::task::yield_now().await,
+            if (self.from..self.to).contains(&Instant::now()) {
+                tokio::time::sleep_until(self.to.into()).await
+            } else {
+                tokio::task::yield_now().await
             }
             match kind {
                 Kind::Put => Ok(()),

@@ -133,9 +133,8 @@ pub(super) async fn assemble(
     let gossip = GossipTask::new(metrics.gossip.clone());
     let arrivals = Arc::new(Arrivals::new(inbox.clone(), gossip.inbox(), metrics.clone()));
     let cluster_id = recovered.genesis.as_ref().map(|genesis| genesis.cluster);
-    let local = local_node(settings, cluster_id);
     let options = PeersOptions {
-        local: local.clone(),
+        local: local_node(settings, cluster_id),
         settings: transport(settings),
         trust: Arc::clone(keyring.trust()),
         keys: Arc::clone(keyring.keys()),
@@ -178,7 +177,7 @@ pub(super) async fn assemble(
     let log_path = settings.data_dir.join("paxos.log");
     let api: Arc<dyn Sessions> = Arc::new(Api::new(handle.clone(), Arc::clone(&metrics), log_path));
     let options = ServerOptions {
-        local,
+        local: local_node(settings, cluster_id),
         settings: transport(settings),
         trust: Arc::clone(keyring.trust()),
         keys: Arc::clone(keyring.keys()),

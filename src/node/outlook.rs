@@ -347,7 +347,7 @@ mod tests {
 
     fn heartbeat(table: &mut PeerTable, round: u64, now: Duration) {
         let (ballot, chosen) = (Ballot::ZERO, Slot(0));
-        let configuration = crate::paxos::configuration::ConfigurationNumber(1);
+        let configuration = ConfigurationNumber(1);
         let statement = Statement::Heartbeat { ballot, round, chosen, configuration };
         table.said(&Outgoing { to: vec![PEER], statement }, now);
     }

@@ -250,7 +250,7 @@ impl Clients {
     /// Who has not got so far, and what they do.
     pub fn stuck(&self, goal: &BTreeMap<u64, Done>) -> Vec<String> {
         let behind = self.clients.iter().filter(|(id, client)| !client.done.reaches(&goal[id]));
-        let tell = |(id, client): (&u64, &Box<Client>)| {
+        let tell = |(id, client): (&u64, &Client)| {
             let what = match &client.waiting {
                 None => "asks nobody".to_owned(),
                 Some(Waiting::Write { request, .. }) => format!("writes {:?}", request.key),
@@ -260,7 +260,7 @@ impl Clients {
             };
             format!("client {id} did {:?} of {:?}, {what}", client.done, goal[id])
         };
-        behind.map(tell).collect()
+        behind.map(|(id, client)| tell((id, client))).collect()
     }
 
     /// All clients go home; what they wait for stays unknown.

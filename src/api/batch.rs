@@ -205,6 +205,8 @@ impl Lines {
     /// The next line that wants an answer.
     async fn next_job(&mut self, way: Way) -> Option<Job> {
         loop {
+            // The driver may share this thread, and buffered lines come without a wait.
+            tokio::task::coop::consume_budget().await;
             let line = self.next().await?;
             if let Some(job) = Job::new(line, way) {
                 return Some(job);

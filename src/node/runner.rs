@@ -105,16 +105,17 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 () = &mut timer => {}
             }
             let open = self.inbox.take(&mut batch);
-            self.beat.busy(Work::News);
-            for event in batch.drain(..) {
-                self.beat.goes_on(work(&event));
-                self.driver.handle(event);
-            }
-            self.beat.goes_on(Work::Ticking);
+            // Before the events: a tick looks which links are backlogged, and links cannot send
+            // what this batch gives them until it ends.
+            self.beat.busy(Work::Ticking);
             let ticked = self.tick(&mut next_tick);
             if ticked || timer.is_elapsed() {
                 let left = next_tick.saturating_sub(self.driver.now());
                 timer.as_mut().reset(tokio::time::Instant::now() + left);
+            }
+            for event in batch.drain(..) {
+                self.beat.goes_on(work(&event));
+                self.driver.handle(event);
             }
             self.beat.goes_on(Work::Answering);
             self.driver.finish();

@@ -34,6 +34,7 @@ mod revocation;
 mod rotation;
 mod sidecar;
 mod terminal;
+mod threads;
 mod verify;
 mod wall_clock;
 mod workload;

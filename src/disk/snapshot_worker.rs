@@ -251,6 +251,9 @@ impl SnapshotWorker {
                 for held in self.held.extract_if(.., is_between) {
                     self.folder.remove(&self.folder.path(held.slot));
                 }
+                if let Err(error) = self.folder.storage.sync_directory(&self.folder.directory) {
+                    tracing::warn!(%error, "after a power cut the store may be built again");
+                }
             }
             RebuildStep::Cancel => {}
         }

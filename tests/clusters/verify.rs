@@ -140,7 +140,7 @@ fn separate_roles_pass() {
 }
 
 #[test]
-fn nodes_that_do_not_answer_are_named() {
+fn a_frozen_or_dead_node_is_named() {
     let _beside_others = beside_others();
     let cluster = Cluster::found_with(&APART, Quorums::Majority);
     let frozen = follower(&cluster);

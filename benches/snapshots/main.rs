@@ -9,7 +9,7 @@
 //! | `PAXOS_BENCH_WRITES` | 20000000 | writes over them |
 //! | `PAXOS_BENCH_BEHIND` | 1000000 | writes that a node misses; more, until a snapshot is taken |
 //! | `PAXOS_BENCH_RATE` | 500 | writes a second while their latency is measured |
-//! | `PAXOS_BENCH_CTL` | this build's | the `paxos-ctl` that is deployed |
+//! | `PAXOS_TEST_CTL` | this build's | the `paxos-ctl` that is deployed |
 //! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
 
 #[allow(dead_code, reason = "the tests use more of it")]
@@ -18,13 +18,12 @@ mod harness;
 mod load;
 mod relay;
 
-use harness::{Cluster, NODES, Quorums, free_port, inventory, poll_until, run};
+use harness::{Cluster, NODES, Quorums, free_port, inventory, poll_until};
 use load::{DATA_BYTES, Load, key};
 use relay::Relay;
 use std::cell::Cell;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -112,21 +111,7 @@ fn found() -> (Cluster, Arc<Relay>) {
     node3: {{paxos_id: 3, paxos_port: {outer}, paxos_listen: '127.0.0.1:{inner}'}}\n",
         inventory(&[], &[], Quorums::Majority)
     );
-    fs::write(cluster.path("inventory.yaml"), text).expect("the directory is writable");
-    let own = cluster.ctl_command(&["deploy", "--yes"]);
-    let program = std::env::var_os("PAXOS_BENCH_CTL");
-    let mut deploy = Command::new(program.as_deref().unwrap_or(own.get_program()));
-    deploy.args(own.get_args());
-    for (name, value) in own.get_envs() {
-        match value {
-            Some(value) => deploy.env(name, value),
-            None => deploy.env_remove(name),
-        };
-    }
-    run(&mut deploy, b"").expect(0);
-    let config = cluster.ctl(&["ssh-config"]).expect(0).stdout;
-    fs::write(cluster.ssh_config(), config).expect("the directory is writable");
-    cluster.wait_healthy();
+    cluster.found_by(&text);
     cluster.ssh(LEADER, &format!("paxos leader transfer {LEADER}")).expect(0);
     (cluster, relay)
 }

@@ -74,14 +74,24 @@ fn check(seed: u64, sync: Duration, tape: &Tape) -> u64 {
 #[cfg(not(feature = "planted"))]
 #[test]
 fn a_slow_disk_delays_a_leader_and_prevents_none() {
+    check_seeds("a_slow_disk_delays", &[10, 100, 250, 400, 2_000]);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn syncs_of_a_second_delay_a_write_by_five_at_most() {
+    check_seeds("syncs_of_a_second", &[1_000]);
+}
+
+#[cfg(not(feature = "planted"))]
+fn check_seeds(name: &str, sync_millis: &[u64]) {
     use crate::runner::{for_each_seed, seeds};
     use crate::stats::distribution;
     /// For each speed.
     const SEEDS: u64 = 12;
-    for millis in [10, 100, 250, 400, 1_000, 2_000] {
+    for &millis in sync_millis {
         let sync = Duration::from_millis(millis);
-        let took =
-            for_each_seed("a_slow_disk_delays", seeds(SEEDS), |seed, tape| check(seed, sync, tape));
+        let took = for_each_seed(name, seeds(SEEDS), |seed, tape| check(seed, sync, tape));
         println!("syncs of {sync:?}, milliseconds until a write: {}", distribution(&took));
     }
 }

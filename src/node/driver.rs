@@ -533,21 +533,31 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// than what is known here. Nothing chosen may be applied between the first step and the last:
     /// writes of this node may have been executed in slots that it never applies.
     fn install(&mut self, loaded: Loaded, now: Duration) {
+        let source = self.snapshots.progress().map(|progress| progress.from);
         // A node without a store keeps the head alone.
         let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
         let newest = Newest::of(&loaded.head, bytes);
         if self.snapshots.rebuild.is_none() {
-            return self.go_on_from(newest, loaded, now);
+            return self.go_on_from(newest, loaded, source, now);
         }
         let head = Loaded { head: loaded.head.clone(), store: None, digest: 0 };
-        self.go_on_from(newest, head, now);
+        self.go_on_from(newest, head, source, now);
         self.snapshots.rebuild_from(newest, loaded, &mut self.node);
     }
 
-    fn go_on_from(&mut self, newest: Newest, loaded: Loaded, now: Duration) {
+    fn go_on_from(
+        &mut self,
+        newest: Newest,
+        loaded: Loaded,
+        source: Option<NodeId>,
+        now: Duration,
+    ) {
         let Some((replica, effects)) = self.node.protocol() else { return };
         if !replica.install(loaded.head.point.clone(), effects) {
             return free_elsewhere(loaded);
+        }
+        if let Some(source) = source {
+            replica.fetch_after_snapshot(source, effects);
         }
         self.snapshots.installed(newest, effects.end());
         self.recorder.skipped(newest.slot);

@@ -133,6 +133,15 @@ impl<V: Value> Replica<V> {
         self.newest_told > self.configurations.newest().number
     }
 
+    /// Asks the peer whose snapshot was installed for what follows. It alone kept those entries:
+    /// any other may have dropped them during the transfer, and would cause the next one.
+    pub fn fetch_after_snapshot(&mut self, source: NodeId, effects: &mut Effects<V>) {
+        if self.learner.behind().is_some() && (!self.is_client() || self.is_outdated()) {
+            self.catch_up.from = None;
+            self.fetch(source, self.learner.chosen().next(), effects);
+        }
+    }
+
     /// Asks `source` for what is chosen from `first` on. If a peer was asked for just that and
     /// nothing came, the next peer is asked instead: the first one may be gone, or cannot read
     /// those entries back from its disk and still reports the highest chosen slot.

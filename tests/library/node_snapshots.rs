@@ -764,6 +764,21 @@ fn a_transfer_goes_on_at_another_peer_where_the_first_left_off() {
 
 /// It would wait for ever otherwise.
 #[test]
+fn what_follows_a_snapshot_is_fetched_at_once_from_its_sender() {
+    let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
+    chosen.raise();
+    chosen.fill(10);
+    let slot = chosen.last();
+    node.fetched(&[], Slot(slot.0 + 5), slot.next());
+    node.pass(2 * SECOND);
+    let (sender, ..) = asked(&mut node)[0];
+    piece(&mut node, sender, slot, 0, b"ab");
+    node.go_on_from(chosen.snapshot(slot));
+    let fetch = PeerMessage::Paxos(Statement::Fetch { first: slot.next() }.into());
+    assert!(node.sent().contains(&(vec![sender], fetch)));
+}
+
+#[test]
 fn a_silent_peer_is_given_up_when_the_others_have_newer_snapshots_only() {
     let (mut node, slot) = (Node::start(ME), Slot(100));
     node.pass(TICK);

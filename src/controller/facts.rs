@@ -184,7 +184,9 @@ impl Facts {
         let Some(members) = self.members() else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
         let is_founded = founder.is_some_and(|founder| founder.genesis == Handout::Pending);
-        let has_log = found.log || found.genesis_waiting;
+        // A node that joined later stays new until it has taken its genesis up.
+        let joined = self.state.is_some() && founder.is_none();
+        let has_log = found.log || (found.genesis_waiting && !joined);
         members.member(node).is_none() || !(has_log || is_founded)
     }
 

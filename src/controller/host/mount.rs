@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(
             (proc.name.as_str(), proc.kind),
             ("", MountKind::Disk),
-            "nobody keeps data there"
+            "procfs is not in KINDS"
         );
         let folder = tempfile::tempdir().unwrap();
         assert!(!Mount::of(folder.path()).unwrap().noexec);

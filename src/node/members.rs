@@ -246,7 +246,7 @@ impl Members {
             Err(ChangeError::NoVoter(id)) => return Some(make_voter(id, node, network)),
             Err(error) => return Some(ChangeProgress::Refused(refusal(&error))),
         };
-        if replica.is_changing() {
+        if replica.is_changing() && !planted!(TwoChangesAtOnce) {
             let is_this = self.proposed.as_ref() == Some(&(next.number, change.clone()));
             return Some(if is_this {
                 waits("the acceptors vote on the new members")

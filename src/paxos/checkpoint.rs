@@ -45,6 +45,13 @@ impl Checkpoint {
     }
 }
 
+/// Adds a configuration that governs from `first` on, if it [succeeds](Configuration::succeeds).
+pub(super) fn add_chosen(known: &mut Vec<(Slot, Configuration)>, first: Slot, next: Configuration) {
+    if known.last().is_none_or(|(_, newest)| next.succeeds(newest)) {
+        known.push((first, next));
+    }
+}
+
 /// Leaves out the configurations that govern nothing above `chosen` any more.
 pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen: Slot) {
     let is_past = |(first, _): &(Slot, Configuration)| *first <= chosen.next();
@@ -150,7 +157,7 @@ impl Summary {
         for (slot, open) in std::mem::replace(&mut self.open, left) {
             if let Some(configuration) = open.configuration {
                 let first = Slot(slot.0.saturating_add(window));
-                checkpoint.configurations.push((first, configuration));
+                add_chosen(&mut checkpoint.configurations, first, configuration);
             }
         }
         checkpoint.chosen = up_to;

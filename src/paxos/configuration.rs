@@ -157,6 +157,13 @@ impl Configuration {
         Ok(Configuration { number, members, participants, quorums })
     }
 
+    /// Whether this one takes effect if it is chosen while `newest` is the newest. A change that a
+    /// lost leader proposed can be found in phase 1, and chosen, after another change has taken its
+    /// number. It then changes nothing: ballots tell configurations apart by their numbers.
+    pub fn succeeds(&self, newest: &Configuration) -> bool {
+        self.number > newest.number || planted!(OvertakenChangeCounts)
+    }
+
     /// Every registered node, by id.
     pub fn members(&self) -> &BTreeMap<NodeId, Member> {
         &self.members
@@ -346,6 +353,9 @@ impl Configurations {
     /// Takes note of a configuration that was chosen at `slot`. Of those before, the one that
     /// governs until then stays.
     pub fn chosen(&mut self, slot: Slot, configuration: Configuration) {
+        if !configuration.succeeds(self.newest()) {
+            return;
+        }
         let first = Slot(slot.0.saturating_add(self.window()));
         let before = self.by_first_slot.range(..=slot.next()).next_back();
         if let Some(governing) = before.map(|(first, _)| *first) {

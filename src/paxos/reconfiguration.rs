@@ -123,10 +123,11 @@ impl<V: Value> Replica<V> {
     }
 
     /// The configuration in which this node leads, once its first no-op is chosen. Whatever earlier
-    /// leaders proposed is chosen by then, or lost.
+    /// leaders got chosen is known by then.
     pub fn leads_in(&self) -> Option<ConfigurationNumber> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
-        (self.learner.chosen() >= leading.first_noop).then_some(leading.configuration)
+        let is_open = self.learner.chosen() >= leading.first_noop;
+        (is_open || planted!(ChangeBeforeFirstNoop)).then_some(leading.configuration)
     }
 
     /// The life of its log in which a node votes, or could if it were to: what it said last to this

@@ -5,7 +5,7 @@
 //! record that contradicts what came before it is an error, for no other program writes this log.
 
 use super::ballot::{Ballot, Slot, VoterGeneration};
-use super::checkpoint::{Checkpoint, drop_past};
+use super::checkpoint::{Checkpoint, add_chosen, drop_past};
 use super::configuration::{Configuration, Genesis};
 use super::message::{Entry, Payload, Vote};
 use super::snapshot::SnapshotPoint;
@@ -181,7 +181,7 @@ impl<V: Clone> Recovered<V> {
         if let Payload::Configuration(configuration) = &entry.payload {
             let window = self.genesis.as_ref().map_or(0, |genesis| u64::from(genesis.window));
             let first = Slot(slot.0.saturating_add(window));
-            self.configurations.push((first, configuration.clone()));
+            add_chosen(&mut self.configurations, first, configuration.clone());
         }
     }
 

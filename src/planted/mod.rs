@@ -193,6 +193,8 @@ mod switch {
         TwoChangesAtOnce = "two-changes-at-once",
         /// A new leader changes the members before its first no-op is chosen.
         ChangeBeforeFirstNoop = "change-before-first-noop",
+        /// A change of the members takes effect though another one has taken its number.
+        OvertakenChangeCounts = "overtaken-change-counts",
         /// A leader confirms reads while the members change.
         ReadsDuringChange = "reads-during-change",
         /// A checkpoint of the log does not say what was promised.

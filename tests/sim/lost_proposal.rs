@@ -30,17 +30,17 @@ const SEEDS: u64 = 30;
 const LOST: u64 = 4;
 
 /// Long enough for a message and its answer, and too short for a leader to repeat itself.
-const MOMENT: Duration = Duration::from_millis(15);
+pub const MOMENT: Duration = Duration::from_millis(15);
 
 /// How long a read may take that finds no leader: an election, and the usual wait before a request
 /// is repeated.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
-const FOREVER_MICROS: u64 = 3_600_000_000;
+pub const FOREVER_MICROS: u64 = 3_600_000_000;
 
 /// Who reads, and how.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reader {
+pub enum Reader {
     /// A client of a node with a store.
     Own,
     /// A client of a node without one, which another node serves.
@@ -52,12 +52,12 @@ enum Reader {
 /// What became of a read.
 type Answer = Arc<Mutex<Option<Result<(), RequestError>>>>;
 
-fn rest(world: &mut World, length: Duration) {
+pub fn rest(world: &mut World, length: Duration) {
     let end = world.now() + length;
     world.run(end, |_| false);
 }
 
-fn write(world: &mut World, at: NodeId, number: u64) {
+pub fn write(world: &mut World, at: NodeId, number: u64) {
     let key = Bytes::from(format!("lost{number}"));
     let value = Bytes::from_static(b"value");
     let operation = Operation::Put { key, value, condition: Condition::Always };
@@ -68,7 +68,7 @@ fn write(world: &mut World, at: NodeId, number: u64) {
     world.event(at, Event::Write(write));
 }
 
-fn read(world: &mut World, at: NodeId, reader: Reader) -> Answer {
+pub fn read(world: &mut World, at: NodeId, reader: Reader) -> Answer {
     let answer = Answer::default();
     let slot = Arc::clone(&answer);
     let deadline = world.deadline(at) + ANSWERED_WITHIN;

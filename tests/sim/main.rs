@@ -22,6 +22,7 @@ mod atlas;
 mod bad_hub;
 #[cfg(not(feature = "planted"))]
 mod bounds;
+mod changes;
 mod checks;
 mod clients;
 mod connectivity;

@@ -119,9 +119,13 @@ impl World {
 
     fn change_members(&mut self, change: MemberChange) {
         let machine = self.any_machine();
-        if !self.is_up(machine) {
-            return;
+        if self.is_up(machine) {
+            self.ask_for(machine, change);
         }
+    }
+
+    /// Asks this node for a change, and does not wait for it.
+    pub fn ask_for(&mut self, machine: Machine, change: MemberChange) {
         self.note(&format!("an operator asks {machine}: {change:?}"));
         let deadline = self.deadline(machine);
         let asked = ChangeMembers { change, deadline, reply: Box::new(|_| ()) };

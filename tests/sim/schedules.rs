@@ -3,7 +3,7 @@
 
 use crate::tape::Tape;
 use crate::{
-    bad_hub, full_votes, laggard, log_reads, lossy_links, lost_proposal, replicated_time,
+    bad_hub, changes, full_votes, laggard, log_reads, lossy_links, lost_proposal, replicated_time,
     request_ids, slow_disk, slow_links, snapshot_installs, survivors, voters,
 };
 use paxos_ssh::planted::Bug;
@@ -12,7 +12,16 @@ use paxos_ssh::planted::Bug;
 type Schedule = fn(u64, &Tape);
 
 /// Each of them, and the planted bugs that it was written for.
-pub const ALL: [(Schedule, &[Bug]); 13] = [
+pub const ALL: [(Schedule, &[Bug]); 14] = [
+    (
+        changes::schedule,
+        &[
+            Bug::OvertakenChangeCounts,
+            Bug::TwoChangesAtOnce,
+            Bug::ChangeBeforeFirstNoop,
+            Bug::ReadsDuringChange,
+        ],
+    ),
     (
         voters::schedule,
         &[Bug::PromiseNotInCheckpoint, Bug::VoterToldTooEarly, Bug::VotesCountedByName],

@@ -46,14 +46,14 @@ const DOWN_MICROS: u64 = 100_000;
 const NONE: RoleSet = RoleSet { proposer: false, acceptor: false, learner: false };
 const ACCEPTOR: RoleSet = RoleSet { acceptor: true, ..NONE };
 
-fn shape(others: &[Mix]) -> Shape {
+pub fn shape(others: &[Mix]) -> Shape {
     let mut shape = Shape::calm(3);
     shape.roles.extend(others);
     (shape.version, shape.window, shape.snapshot_after) = (SNAPSHOTS_VERSION, WINDOW, SELDOM);
     shape
 }
 
-fn name(id: NodeId) -> String {
+pub fn name(id: NodeId) -> String {
     format!("node{}", id.0)
 }
 

@@ -39,9 +39,17 @@ impl Members {
 
     /// A node learned that the slot holds this.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
-        if let Payload::Configuration(configuration) = &entry.payload {
-            self.by_first_slot.insert(Slot(slot.0 + self.window), configuration.clone());
+        let Payload::Configuration(configuration) = &entry.payload else { return };
+        let first = Slot(slot.0 + self.window);
+        let (governs, before) = self.by_first_slot.range(..first).next_back().expect("the genesis");
+        if configuration.number <= before.number {
+            // Another change came first.
+            return;
         }
+        if slot < *governs {
+            violated("members", &format!("slot {slot} changes them while a change is under way"));
+        }
+        self.by_first_slot.insert(first, configuration.clone());
     }
 
     /// A node proposes these members.

@@ -3,7 +3,7 @@
 
 use super::words;
 use paxos_ssh::paxos::ballot::{
-    ClusterId, ClusterTime, Incarnation, NodeId, ProposerId, VoterGeneration,
+    ClusterId, ClusterTime, Incarnation, NodeId, ProposerId, Slot, VoterGeneration,
 };
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use paxos_ssh::paxos::effects::{Effects, Held, Token};
@@ -19,6 +19,9 @@ const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };
 
 /// Steps after which messages that cause messages are taken for an endless exchange.
 const STEPS_MAX: usize = 10_000;
+
+/// The voter that a node is after it lost its disk.
+const SECOND_LIFE: VoterGeneration = VoterGeneration(1000);
 
 struct Process {
     id: NodeId,
@@ -49,6 +52,7 @@ pub struct Cluster {
     wire: VecDeque<Letter>,
     cut: BTreeSet<(String, String)>,
     lives: u64,
+    wiped: BTreeSet<NodeId>,
     /// The last configuration that was proposed.
     newest: Configuration,
     /// Heartbeats and their answers are not worth a line.
@@ -67,12 +71,17 @@ fn configuration(
     number: u64,
     nodes: u64,
     has_roles: impl Fn(NodeId) -> bool,
+    wiped: &BTreeSet<NodeId>,
     quorums: QuorumSystem,
 ) -> Configuration {
     let member = |id| {
         let all = Roles {
             proposer: Some(ProposerId::new(id).unwrap()),
-            acceptor: Some(VoterGeneration(id)),
+            acceptor: Some(if wiped.contains(&NodeId(id)) {
+                SECOND_LIFE
+            } else {
+                VoterGeneration(id)
+            }),
             learner: true,
         };
         let roles = if has_roles(NodeId(id)) { all } else { Roles::default() };
@@ -86,7 +95,7 @@ impl Cluster {
     /// So many nodes with all roles, and so many without any.
     pub fn new(nodes: u64, clients: u64, quorums: QuorumSystem, window: u32) -> Cluster {
         let all = nodes + clients;
-        let newest = configuration(1, all, |id| id.0 <= nodes, quorums);
+        let newest = configuration(1, all, |id| id.0 <= nodes, &BTreeSet::new(), quorums);
         let genesis = Genesis { cluster: ClusterId(1), configuration: newest.clone(), window };
         let mut cluster = Cluster {
             processes: BTreeMap::new(),
@@ -94,6 +103,7 @@ impl Cluster {
             wire: VecDeque::new(),
             cut: BTreeSet::new(),
             lives: 0,
+            wiped: BTreeSet::new(),
             newest,
             quiet: false,
             story: Vec::new(),
@@ -149,6 +159,18 @@ impl Cluster {
         let lost = disk.records.split_off(disk.synced).len();
         self.wire.retain(|letter| letter.to != name);
         self.tell(format!("{name} crashes; {lost} records were not synced"));
+    }
+
+    pub fn wipe(&mut self, name: &str) {
+        self.crash(name);
+        let records = vec![self.disks[name].records[0].clone(), Record::Voter(SECOND_LIFE)];
+        self.disks.insert(name.to_owned(), Disk { records, synced: 2 });
+        self.wiped.insert(id_of(name));
+        self.start(name);
+    }
+
+    pub fn truncate(&mut self, name: &str, slot: u64) {
+        self.input(name, |replica, effects| replica.truncate(Slot(slot), effects));
     }
 
     fn process(&mut self, name: &str) -> &mut Process {
@@ -333,7 +355,7 @@ impl Cluster {
         let ids: BTreeSet<NodeId> = nodes.iter().map(|name| id_of(name)).collect();
         let quorums = QuorumSystem::majority(u16::try_from(ids.len()).unwrap()).unwrap();
         let (number, all) = (self.newest.number.0 + 1, self.newest.members().len() as u64);
-        let next = configuration(number, all, |id| ids.contains(&id), quorums);
+        let next = configuration(number, all, |id| ids.contains(&id), &self.wiped, quorums);
         let mut answer = Ok(());
         let proposed = next.clone();
         self.input(leader, |replica, effects| {

@@ -17,7 +17,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// All scenarios, so that none can go missing unnoticed, and none lies there unplayed.
-const SCENARIOS: [&str; 15] = [
+const SCENARIOS: [&str; 17] = [
     "chained_election",
     "constrained_election",
     "duelling_proposers",
@@ -28,11 +28,13 @@ const SCENARIOS: [&str; 15] = [
     "members_change",
     "members_change_unheard",
     "no_successor_possible",
+    "promise_after_truncation",
     "promise_to_a_dead_candidate",
     "quorum_loss",
     "slow_disk",
     "step_down",
     "tie_of_proposer_ids",
+    "vote_after_a_wipe",
 ];
 
 fn scenarios() -> Vec<PathBuf> {

@@ -15,6 +15,8 @@
 //! | `cut FROM TO`, `mend` | what goes from one to the other is lost from now on; until `mend` |
 //! | `stall NODE`, `free NODE` | its disk does not sync when things settle; it does again |
 //! | `crash NODE`, `start NODE` | a power cut; a start from what the disk holds |
+//! | `wipe NODE` | it loses its disk, and starts as another voter, which later changes name |
+//! | `truncate NODE SLOT` | a snapshot holds everything up to the slot |
 //! | `twin NODE NEW` | a second process with its identity and a copy of its disk |
 //! | `suspect NODE PEER` | evidence that the peer is dead |
 //! | `transfer NODE TO` | the leader passes leadership on |
@@ -72,6 +74,8 @@ fn obey(cluster: &mut Option<Cluster>, words: &[&str]) -> Vec<String> {
         ["suspect", node, peer] => cluster.suspect(node, peer),
         ["transfer", node, to] => cluster.transfer_leadership(node, to),
         ["change", leader, nodes @ ..] => cluster.change(leader, nodes),
+        ["wipe", node] => cluster.wipe(node),
+        ["truncate", node, slot] => cluster.truncate(node, number(slot)),
         ["status"] => cluster.status(),
         _ => panic!("no such command: {}", words.join(" ")),
     }

@@ -88,10 +88,6 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         match verb {
-            Verb::Status => Ok(Answer::Status(Box::new(status::report(&self.backend.status())))),
-            Verb::Health => Ok(Answer::Health(status::health_report(&self.backend.status()))),
-            Verb::Probe(probe) => Ok(Answer::Probed(health::report(probe, &self.backend.status()))),
-            Verb::Members => Ok(Answer::Members(status::members(&self.backend.status()))),
             Verb::Put { key, value: ValueSource::Given(value), condition, request_id } => {
                 access.write(&key)?;
                 let operation = Operation::Put { key: key.clone(), value, condition };
@@ -109,6 +105,22 @@ impl<B: Backend> Executor<B> {
                 let record = record.ok_or_else(|| not_found(&key))?;
                 Ok(Answer::Value { record, raw })
             }
+            // Boxed, or each put and get would carry the state of the largest of them.
+            verb => Box::pin(self.answer_rare(access, verb, deadline)).await,
+        }
+    }
+
+    async fn answer_rare(
+        &self,
+        access: &Access,
+        verb: Verb,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        match verb {
+            Verb::Status => Ok(Answer::Status(Box::new(status::report(&self.backend.status())))),
+            Verb::Health => Ok(Answer::Health(status::health_report(&self.backend.status()))),
+            Verb::Probe(probe) => Ok(Answer::Probed(health::report(probe, &self.backend.status()))),
+            Verb::Members => Ok(Answer::Members(status::members(&self.backend.status()))),
             list @ Verb::List { .. } => {
                 let listing = list::open(self, access, list, deadline).await?;
                 Ok(Answer::Listed(listing.collect().await?))
@@ -132,8 +144,8 @@ impl<B: Backend> Executor<B> {
             }
             Verb::PublishTrust => self.publish_trust(access, deadline).await,
             Verb::Help(about) => Ok(help_answer(about)),
-            Verb::Batch { .. } | Verb::Put { value: ValueSource::Stdin, .. } => {
-                unreachable!("whoever has a standard input reads it first")
+            Verb::Batch { .. } | Verb::Put { .. } | Verb::Delete { .. } | Verb::Get { .. } => {
+                unreachable!("answered above, or by the caller that has the standard input")
             }
         }
     }

@@ -30,6 +30,9 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// Answers that are ready go out together, up to about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
 
+/// Most answers fit in this.
+const SMALL_ANSWER_BYTES: usize = 512;
+
 /// An answer, and how many bytes of requests it sets free.
 struct Done {
     id: u64,
@@ -77,6 +80,8 @@ pub(super) async fn serve<B: Backend>(
     let mut running = FuturesUnordered::new();
     let mut running_bytes = 0;
     let mut out = BytesMut::new();
+    let watched = output.clone();
+    let mut gone = std::pin::pin!(watched.gone());
     loop {
         let has_room =
             |running: usize, bytes| running < IN_FLIGHT_MAX && bytes < IN_FLIGHT_BYTES_MAX;
@@ -97,10 +102,13 @@ pub(super) async fn serve<B: Backend>(
             put_answer(&mut out, &done);
         }
         if !out.is_empty() {
+            let was_full = out.len() >= OUTPUT_BYTES;
             if send(&output, out.split().freeze()).await.is_err() {
                 return;
             }
-            continue;
+            if was_full || !inbox.piece.is_empty() {
+                continue;
+            }
         }
         if inbox.ended && running.is_empty() {
             return finish(output, 0).await;
@@ -110,7 +118,7 @@ pub(super) async fn serve<B: Backend>(
         // this ends.
         tokio::select! {
             biased;
-            () = output.gone() => return finish(output, Code::Interrupted.exit()).await,
+            () = &mut gone => return finish(output, Code::Interrupted.exit()).await,
             Some(done) = running.next(), if !running.is_empty() => {
                 running_bytes -= done.bytes;
                 put_answer(&mut out, &done);
@@ -152,7 +160,7 @@ fn reply(answer: Answer) -> Reply {
 }
 
 fn put_answer(out: &mut BytesMut, done: &Done) {
-    let mut body = Vec::new();
+    let mut body = Vec::with_capacity(SMALL_ANSWER_BYTES);
     rpc::encode_answer(done.id, done.result.as_ref(), &mut body);
     put_frame(out, FrameKind::Answer, &body);
 }

@@ -257,7 +257,7 @@ impl<N: Opens> Cluster<N> {
         current.open = None;
         let left = left_until(deadline);
         let ways: Vec<_> = in_turn.iter().map(|at| self.nodes[*at].open(left)).collect();
-        let First { opened, closed } = first(ways).await;
+        let First { opened, closed } = Box::pin(first(ways)).await;
         let Some((place, open)) = opened else {
             current.index = (current.index + 1) % count;
             let why = |(place, why): (usize, String)| {

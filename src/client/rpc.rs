@@ -4,7 +4,9 @@
 //! one piece, so callers that are busy at once share packets. When the channel breaks, every call
 //! under way ends with [`CallError::Lost`], which says that it may have been heard.
 
-use crate::transport::client::{ChannelEvent, ChannelReceiver, ChannelSender, Connection};
+use crate::transport::client::{
+    ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
+};
 use crate::transport::{RPC_SUBSYSTEM, client::ChannelError};
 use crate::wire::failure::Failure;
 use crate::wire::frame::{FrameDecoder, FrameKind, put_frame};
@@ -58,6 +60,12 @@ pub trait Receives: Send + 'static {
 impl Sends for ChannelSender {
     async fn send(&mut self, bytes: Bytes) -> bool {
         ChannelSender::send(self, bytes).await.is_ok()
+    }
+}
+
+impl Sends for DirectChannel {
+    async fn send(&mut self, bytes: Bytes) -> bool {
+        DirectChannel::send(self, bytes).await.is_ok()
     }
 }
 
@@ -116,18 +124,37 @@ impl RpcClient {
     /// # Errors
     /// When the node refuses it or the connection is gone.
     pub async fn open(connection: &Connection) -> Result<RpcClient, ChannelError> {
-        let channel = connection.subsystem(RPC_SUBSYSTEM).await?;
-        Ok(RpcClient::start(channel.sender, channel.receiver))
+        let mut channel = connection.direct_subsystem(RPC_SUBSYSTEM).await?;
+        let (client, requests) = RpcClient::unconnected();
+        let (mut decoder, shared) = (FrameDecoder::new(), Arc::clone(&client.shared));
+        let receiver = channel.receive(move |bytes| {
+            if let Err(reason) = answer(&mut decoder, bytes, &shared) {
+                shared.finish(&reason);
+            }
+        });
+        let shared = Arc::clone(&client.shared);
+        tokio::spawn(read(receiver, Arc::clone(&shared)));
+        tokio::spawn(async move {
+            write(&mut channel, requests, &shared).await;
+            channel.close().await;
+        });
+        Ok(client)
     }
 
     /// Speaks over any pair of streams.
-    pub fn start(sender: impl Sends, receiver: impl Receives) -> RpcClient {
+    pub fn start(mut sender: impl Sends, receiver: impl Receives) -> RpcClient {
+        let (client, requests) = RpcClient::unconnected();
+        let shared = Arc::clone(&client.shared);
+        tokio::spawn(read(receiver, Arc::clone(&shared)));
+        tokio::spawn(async move { write(&mut sender, requests, &shared).await });
+        client
+    }
+
+    fn unconnected() -> (RpcClient, mpsc::Receiver<Request>) {
         let shared = Arc::new(Shared::default());
         let (queue, requests) = mpsc::channel(CALLS_WAITING);
         let open = shared.over.clone().drop_guard();
-        tokio::spawn(write(sender, requests, Arc::clone(&shared)));
-        tokio::spawn(read(receiver, Arc::clone(&shared)));
-        RpcClient { shared, queue, _open: Arc::new(open) }
+        (RpcClient { shared, queue, _open: Arc::new(open) }, requests)
     }
 
     /// Whether the channel is still good for calls.
@@ -182,7 +209,7 @@ impl Drop for Entry<'_> {
     }
 }
 
-async fn write(mut sender: impl Sends, mut requests: mpsc::Receiver<Request>, shared: Arc<Shared>) {
+async fn write(sender: &mut impl Sends, mut requests: mpsc::Receiver<Request>, shared: &Shared) {
     let writing = async {
         let mut out = BytesMut::new();
         let mut body = Vec::new();

@@ -47,7 +47,11 @@ struct InboxState {
     /// The answer to the one request of this channel.
     accepted: Option<bool>,
     closed: Option<String>,
+    /// Takes standard output in place of `events`.
+    sink: Option<Sink>,
 }
+
+type Sink = Box<dyn FnMut(&Bytes) + Send>;
 
 impl Inbox {
     fn lock(&self) -> MutexGuard<'_, InboxState> {
@@ -58,6 +62,10 @@ impl Inbox {
     pub(super) fn push(&self, event: ChannelEvent, bytes: usize) -> bool {
         let mut state = self.lock();
         if state.closed.is_some() {
+            return true;
+        }
+        if let (Some(sink), ChannelEvent::Stdout(bytes)) = (&mut state.sink, &event) {
+            sink(bytes);
             return true;
         }
         if state.bytes + bytes > INBOX_BYTES_MAX {
@@ -132,6 +140,28 @@ impl RawChannel {
     }
 }
 
+/// A channel without tasks and queues of its own, for many small requests.
+pub(crate) struct DirectChannel(pub(super) RawChannel);
+
+impl DirectChannel {
+    /// Has the connection's task call `sink` with standard output; it must not wait. Everything
+    /// else comes from the receiver.
+    pub(crate) fn receive(&self, sink: impl FnMut(&Bytes) + Send + 'static) -> ChannelReceiver {
+        self.0.inbox.lock().sink = Some(Box::new(sink));
+        ChannelReceiver { inbox: Arc::clone(&self.0.inbox), _open: None }
+    }
+
+    /// Sends input. A caller that cancels this must close the channel, and one whose receiver
+    /// reports the end must cancel it.
+    pub(crate) async fn send(&self, bytes: Bytes) -> Result<(), ChannelGone> {
+        self.0.write.data_bytes(bytes).await.map_err(|_| ChannelGone)
+    }
+
+    pub(crate) async fn close(self) {
+        let _gone = self.0.write.close().await;
+    }
+}
+
 /// A running command or subsystem. Dropping its receiver closes it.
 pub struct ExecChannel {
     /// Towards the node.
@@ -150,7 +180,7 @@ pub struct ChannelSender {
 /// The output of a running command.
 pub struct ChannelReceiver {
     inbox: Arc<Inbox>,
-    _open: DropGuard,
+    _open: Option<DropGuard>,
 }
 
 enum Input {
@@ -165,7 +195,7 @@ impl ExecChannel {
         let (queue, input) = mpsc::channel(SEND_QUEUE);
         let unread = CancellationToken::new();
         tokio::spawn(write_input(write, input, inbox.clone(), unread.clone()));
-        let receiver = ChannelReceiver { inbox, _open: unread.drop_guard() };
+        let receiver = ChannelReceiver { inbox, _open: Some(unread.drop_guard()) };
         ExecChannel { sender: ChannelSender { queue }, receiver }
     }
 

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
+pub(crate) use super::channel::DirectChannel;
 pub use super::channel::{
     ChannelEvent, ChannelGone, ChannelReceiver, ChannelSender, ExecChannel, INBOX_BYTES_MAX,
 };
@@ -478,6 +479,11 @@ impl Connection {
     pub async fn subsystem(&self, name: &str) -> Result<ExecChannel, ChannelError> {
         let raw = self.open(Request::Subsystem(name)).await?;
         Ok(ExecChannel::new(raw))
+    }
+
+    /// The same, for a caller that has tasks of its own.
+    pub(crate) async fn direct_subsystem(&self, name: &str) -> Result<DirectChannel, ChannelError> {
+        self.open(Request::Subsystem(name)).await.map(DirectChannel)
     }
 
     /// Says goodbye. Without it, the connection ends when it and its channels are dropped.

@@ -275,10 +275,14 @@ impl Output {
     }
 
     async fn put(&self, event: OutputEvent) -> Result<(), Gone> {
+        if self.life.is_closed() {
+            return Err(Gone);
+        }
+        let Err(refused) = self.queue.try_send(event) else { return Ok(()) };
         tokio::select! {
             biased;
             () = self.life.closed.cancelled() => Err(Gone),
-            sent = self.queue.send(event) => sent.map_err(|_| Gone),
+            sent = self.queue.send(refused.into_inner()) => sent.map_err(|_| Gone),
         }
     }
 }

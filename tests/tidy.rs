@@ -60,7 +60,7 @@ const TABLE: &[(&str, &[&str])] = &[
 
 /// Folders whose code gives the same answer to the same question, for ever, and the crates that
 /// they may use nevertheless: containers, which are functions of what was put in.
-const PURE: &[(&str, &[&str])] = &[("paxos", &[]), ("gossip", &[]), ("store", &["bytes", "imbl"])];
+const PURE: &[(&str, &[&str])] = &[("paxos", &[]), ("gossip", &[]), ("store", &["bytes"])];
 
 /// What pure folders may not call.
 const PATHS_NOT_PURE: &[(&str, &str)] = &[

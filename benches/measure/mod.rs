@@ -1,7 +1,7 @@
 //! One row of a table: clients that send their next request when the last is answered, and the
 //! processor time that the nodes need meanwhile.
 
-use crate::harness::{Cluster, NODES};
+use crate::harness::Cluster;
 use bytes::Bytes;
 use paxos_ssh::client::rpc::{CallError, RpcClient};
 use paxos_ssh::client::ssh_config::SshConfig;
@@ -11,8 +11,13 @@ use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::wire::failure::{Code, Failure};
 use paxos_ssh::wire::request::Consistency;
 use paxos_ssh::wire::rpc::Call;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
+
+/// That of the programs.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Bytes of each value.
 pub const VALUE: &[u8] = &[b'v'; 256];
@@ -60,19 +65,22 @@ pub fn key(number: u64) -> String {
     format!("bench/{number:08}")
 }
 
-/// A client of our nodes: one connection to one of them.
+/// A client of our nodes: one connection to one of them, which its clones share.
+#[derive(Clone)]
 pub struct NodeClient {
+    /// What it puts.
+    pub value: Bytes,
     client: RpcClient,
     consistency: Consistency,
     /// Kept for as long as the client is used.
-    _connection: Connection,
+    _connection: Arc<Connection>,
 }
 
 impl Client for NodeClient {
     async fn request(&mut self, kind: Kind, number: u64) -> Result<(), Failure> {
         let key = Bytes::from(key(number));
         let call = match kind {
-            Kind::Put => Call::put(key, Bytes::from_static(VALUE)),
+            Kind::Put => Call::put(key, self.value.clone()),
             Kind::Get => Call::Get { key, consistency: self.consistency },
         };
         match self.client.call(call, TIMEOUT).await {
@@ -91,7 +99,7 @@ pub async fn connect(
     consistency: Consistency,
 ) -> Vec<NodeClient> {
     let leader = tokio::task::block_in_place(|| cluster.leader());
-    let nodes = NODES.into_iter().filter(|node| match to {
+    let nodes = cluster.nodes.iter().copied().filter(|node| match to {
         To::All => true,
         To::Leader => *node == leader,
         To::Follower => *node != leader,
@@ -108,7 +116,8 @@ pub async fn connect(
                 let dialled = client::dial(&node.endpoint, &node.identity, settings).await;
                 let connection = dialled.unwrap_or_else(|error| panic!("{}: {error}", node.name));
                 let client = RpcClient::open(&connection).await.expect("the channel opens");
-                NodeClient { client, consistency, _connection: connection }
+                let value = Bytes::from_static(VALUE);
+                NodeClient { value, client, consistency, _connection: Arc::new(connection) }
             }
         });
         open.extend(futures::future::join_all(dials).await);
@@ -118,13 +127,18 @@ pub async fn connect(
 
 /// Writes every key once.
 pub async fn fill<C: Client>(clients: Vec<C>) {
+    fill_keys(clients, 0, KEYS).await;
+}
+
+/// Writes the keys from `start` to below `end`.
+pub async fn fill_keys<C: Client>(clients: Vec<C>, start: u64, end: u64) {
     let count = clients.len();
     let share = |(first, mut client): (u64, C)| async move {
-        for number in (first..KEYS).step_by(count) {
+        for number in (first..end).step_by(count) {
             client.request(Kind::Put, number).await.expect("the cluster is healthy");
         }
     };
-    (0..).zip(clients).map(share).collect::<JoinSet<()>>().join_all().await;
+    (start..).zip(clients).map(share).collect::<JoinSet<()>>().join_all().await;
 }
 
 /// Has the clients send requests of one kind; `pids` are the processes of all nodes.
@@ -134,9 +148,20 @@ pub async fn measure<C: Client>(
     pids: &[u32],
     length: Duration,
 ) -> Row {
+    measure_keys(clients, kind, KEYS, pids, length).await
+}
+
+/// The same, over so many keys.
+pub async fn measure_keys<C: Client>(
+    clients: Vec<C>,
+    kind: Kind,
+    keys: u64,
+    pids: &[u32],
+    length: Duration,
+) -> Row {
     let puts_percent = if kind == Kind::Put { 100 } else { 0 };
     let from = Instant::now() + WARM_UP;
-    let load = Load { puts_percent, keys: KEYS, from, length, is_stopped: || false };
+    let load = Load { puts_percent, keys, from, length, is_stopped: || false };
     let spent = async {
         tokio::time::sleep_until(from.into()).await;
         let before = processor_time(pids);
@@ -172,7 +197,7 @@ fn processor_time(pids: &[u32]) -> Duration {
 
 /// The processes of our nodes.
 pub fn pids(cluster: &Cluster) -> Vec<u32> {
-    NODES.iter().map(|node| cluster.pid(node).expect("it runs")).collect()
+    cluster.nodes.iter().map(|node| cluster.pid(node).expect("it runs")).collect()
 }
 
 pub fn from_environment(name: &str, default: u64) -> u64 {

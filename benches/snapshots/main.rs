@@ -16,6 +16,7 @@
 #[path = "../../tests/clusters/harness.rs"]
 mod harness;
 mod load;
+#[path = "../measure/relay.rs"]
 mod relay;
 
 use harness::{Cluster, NODES, Quorums, free_port, inventory, poll_until};
@@ -26,6 +27,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// That of the programs.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const LEADER: &str = "node1";
 
@@ -104,7 +109,7 @@ fn main() {
 fn found() -> (Cluster, Arc<Relay>) {
     let cluster = Cluster::planned(NODES.to_vec());
     let [first, second, outer, inner] = [(); 4].map(|()| free_port());
-    let relay = Relay::start(outer, inner);
+    let relay = Relay::start(outer, inner, Duration::ZERO);
     let text = format!(
         "{}    node1: {{paxos_id: 1, paxos_port: {first}}}
     node2: {{paxos_id: 2, paxos_port: {second}}}

@@ -3,6 +3,10 @@
 
 use std::process::ExitCode;
 
+/// See `docs/decisions/0002-engine.md`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     ExitCode::from(paxos_ssh::cli::main())
 }

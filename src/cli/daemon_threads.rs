@@ -2,8 +2,7 @@
 //!
 //! Waking another thread costs about as much as serving a small request. So the *node's thread*,
 //! the first one of the process, runs the driver and the links to peers as tasks, and on a small
-//! machine the SSH server as well. It also loads the store: the allocator reuses memory only for
-//! the thread that allocated it.
+//! machine the SSH server as well.
 //!
 //! *Workers*, one for each processor, handle signals and the local socket, which must be answered
 //! when the node's thread is blocked. With processors to spare they run the SSH server, so that

@@ -4,110 +4,22 @@
 //! copied when one of the two changes, so a snapshot is a handful of reference counts. Why this
 //! one, with figures: `docs/decisions/0002-engine.md`.
 //!
-//! A row is one allocation that holds key and value; that is less memory than two, and one
-//! reference to count when a node is copied. A row looks the same in a snapshot's file, so that a
-//! start copies it once. The cost: everything must fit in memory.
+//! The cost: everything must fit in memory.
 
+use super::tree::{Tree, Value};
 use crate::paxos::ballot::Slot;
 use crate::store::engine::{Batch, Engine, ReadEngine, Space};
-use bytes::{Buf, Bytes};
-use imbl::OrdSet;
-use std::borrow::Borrow;
-use std::cmp::Ordering;
+use bytes::Bytes;
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// All data, and what a snapshot of it is.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryEngine {
-    spaces: [OrdSet<Row>; Space::COUNT],
+    spaces: [Tree; Space::COUNT],
     applied: Slot,
     /// Of all keys and values.
     bytes: u64,
-}
-
-/// Bytes of the number at the start of a row that says how long its key is.
-const KEY_LENGTH_BYTES: usize = 4;
-
-/// The key's length, the key, the value. Compared by key alone.
-#[derive(Debug, Clone)]
-struct Row(Arc<[u8]>);
-
-/// Takes a row apart into key and value; none if it is shorter than it says.
-pub(super) fn split_row(row: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = row.split_first_chunk::<KEY_LENGTH_BYTES>()?;
-    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
-}
-
-impl Row {
-    fn new(key: &[u8], value: &[u8]) -> Row {
-        let length = u32::try_from(key.len()).expect("keys are far shorter than 4 GiB");
-        let key_end = KEY_LENGTH_BYTES + key.len();
-        // Made in its place: from a vector it would be allocated and copied twice.
-        let mut row: Arc<[u8]> = std::iter::repeat_n(0, key_end + value.len()).collect();
-        let bytes = Arc::get_mut(&mut row).expect("it is not shared yet");
-        bytes[..KEY_LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
-        bytes[KEY_LENGTH_BYTES..key_end].copy_from_slice(key);
-        bytes[key_end..].copy_from_slice(value);
-        Row(row)
-    }
-
-    fn key_end(&self) -> usize {
-        let length = self.0.first_chunk().expect("every row begins with its key's length");
-        KEY_LENGTH_BYTES + u32::from_le_bytes(*length) as usize
-    }
-
-    fn key(&self) -> &[u8] {
-        &self.0[KEY_LENGTH_BYTES..self.key_end()]
-    }
-
-    /// Of key and value.
-    fn bytes(&self) -> u64 {
-        (self.0.len() - KEY_LENGTH_BYTES) as u64
-    }
-
-    fn shared(&self) -> (Bytes, Bytes) {
-        let mut row = self.shared_from(KEY_LENGTH_BYTES);
-        (row.split_to(self.key().len()), row)
-    }
-
-    fn shared_from(&self, start: usize) -> Bytes {
-        let mut row = Bytes::from_owner(self.clone());
-        row.advance(start);
-        row
-    }
-}
-
-impl AsRef<[u8]> for Row {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl Borrow<[u8]> for Row {
-    fn borrow(&self) -> &[u8] {
-        self.key()
-    }
-}
-
-impl PartialEq for Row {
-    fn eq(&self, other: &Row) -> bool {
-        self.key() == other.key()
-    }
-}
-
-impl Eq for Row {}
-
-impl PartialOrd for Row {
-    fn partial_cmp(&self, other: &Row) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Row {
-    fn cmp(&self, other: &Row) -> Ordering {
-        self.key().cmp(other.key())
-    }
+    rows: u64,
 }
 
 impl MemoryEngine {
@@ -116,33 +28,20 @@ impl MemoryEngine {
         MemoryEngine::default()
     }
 
-    fn space(&self, space: Space) -> &OrdSet<Row> {
+    fn space(&self, space: Space) -> &Tree {
         &self.spaces[space as usize]
     }
 
-    fn insert(&mut self, space: Space, row: Row) {
-        self.bytes += row.bytes();
-        let before = self.spaces[space as usize].insert(row);
-        self.bytes -= before.map_or(0, |before| before.bytes());
+    /// Its spaces, by their numbers.
+    pub(super) fn into_spaces(self) -> [Tree; Space::COUNT] {
+        self.spaces
     }
 
-    fn remove(&mut self, space: Space, key: &[u8]) {
-        let before = self.spaces[space as usize].remove(key);
-        self.bytes -= before.map_or(0, |before| before.bytes());
-    }
-
-    /// The rows from `from` on in the order of their keys, each in one piece; see [`split_row`].
-    pub(super) fn rows(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = &[u8]> {
-        self.space(space).range::<_, [u8]>((from, Bound::Unbounded)).map(|row| &*row.0)
-    }
-
-    /// Adds a row that a snapshot holds. Rows that come in the order of their keys are quickest.
-    ///
-    /// # Panics
-    /// When [`split_row`] cannot take it apart.
-    pub(super) fn load(&mut self, space: Space, row: &[u8]) {
-        assert!(split_row(row).is_some(), "a row is shorter than it says");
-        self.insert(space, Row(row.into()));
+    /// Adds keys and values of a snapshot. They must come in the order of their keys.
+    pub(super) fn load(&mut self, space: Space, rows: &[(&[u8], &[u8])]) {
+        self.rows += rows.len() as u64;
+        self.bytes += rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
+        self.spaces[space as usize].append(rows);
     }
 
     /// All rows of a snapshot that ends with this slot are loaded.
@@ -153,28 +52,27 @@ impl MemoryEngine {
 
 impl ReadEngine for MemoryEngine {
     fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
-        self.space(space).get(key).map(|row| row.shared_from(row.key_end()))
+        self.space(space).get(key).cloned().map(Bytes::from_owner)
     }
 
     fn peek<T>(&self, space: Space, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        self.space(space).get(key).map(|row| look(&row.0[row.key_end()..]))
+        self.space(space).get(key).map(|value| look(value))
     }
 
     fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        self.space(space).get_min().map(|row| look(row.key()))
+        self.space(space).range(Bound::Unbounded).next().map(|(key, _)| look(key))
     }
 
     fn range(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
-        self.space(space).range::<_, [u8]>((from, Bound::Unbounded)).map(Row::shared)
+        self.space(space).range(from).map(|(key, value)| {
+            (Bytes::copy_from_slice(key), Bytes::from_owner(Value::clone(value)))
+        })
     }
 }
 
 impl Engine for MemoryEngine {
-    /// One million keys of 24 bytes with values of 256, written in random order, take 440 bytes
-    /// each (`cargo bench --bench store`), of which their rows have 304. The types account for some
-    /// 75 bytes of the rest: two counters and a length, a place in a node of the tree that is two
-    /// thirds full, and what the allocator adds. The others are gaps in memory that many changes
-    /// leave behind; a store that was loaded from a snapshot has none.
+    /// Two reference counts, a place in a node of the tree, and what the allocator adds and leaves
+    /// unused after many changes; `cargo bench --bench snapshots` measures it.
     const ROW_OVERHEAD: u64 = 136;
 
     type Snapshot = MemoryEngine;
@@ -188,14 +86,23 @@ impl Engine for MemoryEngine {
     }
 
     fn count(&self) -> u64 {
-        self.spaces.iter().map(|space| space.len() as u64).sum()
+        self.rows
     }
 
     fn commit(&mut self, batch: Batch) {
         for change in batch.changes {
-            match change.value {
-                Some(value) => self.insert(change.space, Row::new(&change.key, &value)),
-                None => self.remove(change.space, &change.key),
+            let (tree, key) = (&mut self.spaces[change.space as usize], &change.key);
+            let before = match &change.value {
+                Some(value) => {
+                    self.rows += 1;
+                    self.bytes += (key.len() + value.len()) as u64;
+                    tree.insert(key, value[..].into())
+                }
+                None => tree.remove(key),
+            };
+            if let Some(before) = before {
+                self.rows -= 1;
+                self.bytes -= (key.len() + before.len()) as u64;
             }
         }
         self.applied = batch.applied;

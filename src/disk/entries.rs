@@ -134,13 +134,12 @@ impl Entries {
                 self.read_chunk(chunk, segment, offset, claimed)?;
             }
         }
-        let path = segment_path(&self.directory, segment);
-        let damaged =
-            |why: &str| LogError::Corrupt { path: path.clone(), offset, why: why.to_owned() };
+        let path = || segment_path(&self.directory, segment);
+        let damaged = |why: &str| LogError::Corrupt { path: path(), offset, why: why.to_owned() };
         let at = chunk.find(segment, offset).ok_or_else(|| damaged("the record is cut short"))?;
         let bytes = read_frame(&chunk.bytes, at).map_err(damaged)?;
         let record = decode_record(&bytes).map_err(|error| LogError::Record {
-            path: path.clone(),
+            path: path(),
             offset,
             error,
         })?;

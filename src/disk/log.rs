@@ -37,9 +37,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-/// A segment's length unless set otherwise: a new one every 200,000 writes of 256 bytes, whose
-/// preparation then costs little, and small enough that a node with little data fits anywhere.
-const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
+/// A segment's length unless set otherwise: a new one every 40,000 writes of 256 bytes. The log
+/// takes up to three segments more than it needs, and a start reads two of them.
+const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Offsets are kept in 32 bits, and a segment's tail is read whole when it is judged.
 const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;

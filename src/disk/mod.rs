@@ -33,6 +33,7 @@ pub mod snapshot_worker;
 pub mod snapshots;
 mod spare;
 mod thread;
+mod tree;
 pub mod writer;
 
 use crate::paxos::ballot::{NodeId, Slot};

@@ -15,8 +15,9 @@
 //! A node without a store writes the same file with trust bundles as its only rows. They come first
 //! in every file, so such a node needs no more than the beginning of another node's snapshot.
 
-use super::engine::{MemoryEngine, split_row};
+use super::engine::MemoryEngine;
 use super::snapshots::Snapshot;
+use super::tree::{Tree, put_key, split_key};
 use crate::store::RowsDigest;
 use crate::store::bundles::rows_of;
 use crate::store::engine::{Batch, Engine, Space};
@@ -83,7 +84,7 @@ impl Totals {
     pub(super) fn add(&mut self, space: Space, row: &[u8]) {
         self.rows += 1;
         self.keys += u64::from(space == Space::Keys);
-        self.bytes += split_row(row).map_or(0, |(key, value)| key.len() + value.len()) as u64;
+        self.bytes += split_key(row).map_or(0, |(key, value)| key.len() + value.len()) as u64;
         self.digest.add(space, row);
     }
 
@@ -97,7 +98,9 @@ impl Totals {
 /// Makes a snapshot's file, part by part.
 pub(super) struct Encoder {
     head: FileHead,
-    rows: MemoryEngine,
+    /// What is still to be written. Rows that the store replaces meanwhile take memory while they
+    /// are in here.
+    rows: [Tree; Space::COUNT],
     next: Next,
     totals: Totals,
     part: Vec<u8>,
@@ -134,7 +137,7 @@ impl Encoder {
             point: head.point,
         };
         let (next, totals, part) = (Next::Head, Totals::default(), Vec::new());
-        Encoder { head, rows, next, totals, part, block_bytes }
+        Encoder { head, rows: rows.into_spaces(), next, totals, part, block_bytes }
     }
 
     /// The next bytes of the file, about a mebibyte; none when it is complete.
@@ -166,18 +169,24 @@ impl Encoder {
             let from = key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             let mut last = None;
             let begin = begin_block(space as u8, part);
-            for row in rows.rows(space, from) {
-                part.extend((row.len() as u32).to_le_bytes());
-                part.extend_from_slice(row);
-                totals.add(space, row);
-                last = Some(row);
+            let tree = &mut rows[space as usize];
+            for (key, value) in tree.range(from) {
+                part.extend([0; ROW_LENGTH_BYTES]);
+                let row = part.len();
+                put_key(key, part);
+                part.extend_from_slice(value);
+                let length = (part.len() - row) as u32;
+                part[row - ROW_LENGTH_BYTES..row].copy_from_slice(&length.to_le_bytes());
+                totals.add(space, &part[row..]);
+                last = Some(key);
                 if part.len() >= *block_bytes {
                     break;
                 }
             }
-            if let Some((key, _)) = last.and_then(split_row) {
+            if let Some(key) = last.map(<[u8]>::to_vec) {
+                tree.release_before(&key);
                 finish_block(begin, part);
-                self.next = Next::Rows(place, Some(key.to_vec()));
+                self.next = Next::Rows(place, Some(key));
                 return;
             }
             part.clear();
@@ -191,6 +200,11 @@ impl Encoder {
     pub(super) fn digest(&self) -> u64 {
         self.totals.digest.value()
     }
+}
+
+/// The file of these rows is longer than this only by its head, and nine bytes for each block.
+pub(super) fn bytes_min(rows: &MemoryEngine) -> u64 {
+    rows.bytes() + rows.count() * 2 * ROW_LENGTH_BYTES as u64
 }
 
 /// Leaves room for length and checksum.

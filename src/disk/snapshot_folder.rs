@@ -3,6 +3,7 @@
 //! ```text
 //! <directory>/00000000000000012345.snapshot   everything up to that slot
 //! <directory>/00000000000000012345.damaged    one that was damaged, for inspection
+//! <directory>/discarded                       the last one of a store that was discarded
 //! <directory>/snapshot-written                a snapshot while it is written
 //! <directory>/snapshot-received               a peer's while it comes in
 //! ```
@@ -25,6 +26,9 @@ pub(super) const RECEIVED: &str = "snapshot-received";
 
 const SNAPSHOT: &str = "snapshot";
 const DAMAGED: &str = "damaged";
+
+/// It stays until a snapshot needs its room.
+pub(super) const DISCARDED: &str = "discarded";
 
 /// See the module's documentation.
 #[derive(Clone)]
@@ -99,6 +103,15 @@ impl SnapshotFolder {
                 tracing::warn!(path = %path.display(), %error, "could not remove a snapshot");
             }
             _ => {}
+        }
+    }
+
+    /// Keeps this snapshot under a second name, in place of the one that was kept before.
+    pub(super) fn keep_for_inspection(&self, slot: Slot) {
+        let kept = self.directory.join(DISCARDED);
+        self.remove(&kept);
+        if let Err(error) = self.storage.link(&self.path(slot), &kept) {
+            tracing::warn!(%error, "no copy of the damaged store is kept");
         }
     }
 

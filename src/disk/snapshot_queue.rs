@@ -35,7 +35,7 @@ struct SnapshotQueueState {
     needed: Slot,
     /// That slot rose, so older snapshots may go.
     has_risen: bool,
-    /// They come before all else. Two at most: the node waits for the answer to each beginning.
+    /// They come before all else. Three at most: the node waits for the answer to each beginning.
     rebuild: VecDeque<RebuildStep>,
     is_ending: bool,
 }

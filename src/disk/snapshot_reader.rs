@@ -5,13 +5,14 @@
 //! is wrong is an error that names the byte. No more than one block is in memory beside the rows.
 
 use super::LogError;
-use super::engine::{MemoryEngine, split_row};
+use super::engine::MemoryEngine;
 use super::files::Handle;
 use super::snapshot_file::{
     BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, LAYOUT_VERSION, MAGIC, ROW_LENGTH_BYTES,
     SPACES, START_BYTES, Totals, file_start,
 };
 use super::snapshots::{Loaded, SnapshotHead};
+use super::tree::split_key;
 use crate::paxos::ballot::{ClusterId, Slot};
 use crate::store::bundles::published;
 use crate::store::engine::Space;
@@ -294,14 +295,14 @@ impl SnapshotReader {
             self.purpose == Purpose::Load || matches!(space, Space::Bundles | Space::Meta);
         let before = self.last_key.take().filter(|_| is_same_space);
         let mut last = before.as_deref();
-        let mut left = rows;
+        let (mut left, mut kept) = (rows, Vec::new());
         while !left.is_empty() {
             let row_at = at + (rows.len() - left.len()) as u64;
             let Some((row, rest)) = split_first_row(left) else {
                 return Err(self.damaged(row_at, "a row is longer than what is left"));
             };
-            let key = split_row(row).filter(|(key, value)| has_layout(space, key, value));
-            let Some((key, _)) = key else {
+            let key = split_key(row).filter(|(key, value)| has_layout(space, key, value));
+            let Some((key, value)) = key else {
                 return Err(self.damaged(row_at, "this is no row of a store"));
             };
             if last.is_some_and(|last| last >= key) {
@@ -309,10 +310,11 @@ impl SnapshotReader {
             }
             self.totals.add(space, row);
             if is_kept {
-                self.rows.load(space, row);
+                kept.push((key, value));
             }
             (last, left) = (Some(key), rest);
         }
+        self.rows.load(space, &kept);
         (self.place, self.last_key) = (place, last.map(<[u8]>::to_vec));
         Ok(())
     }
@@ -327,6 +329,15 @@ impl SnapshotReader {
         self.is_complete = true;
         Ok(())
     }
+}
+
+/// Whether the first bytes of a file say that it comes from a node without a store.
+pub fn lacks_rows(start: &[u8]) -> bool {
+    let head = || {
+        let (header, content) = start.get(START_BYTES..)?.split_at_checked(BLOCK_HEADER_BYTES)?;
+        decode_head(content.get(1..read_u32(header, 0) as usize)?).ok()
+    };
+    head().is_some_and(|head| !head.has_store)
 }
 
 /// The first row, and what follows it.

@@ -8,9 +8,9 @@
 //! of a snapshot before it is complete and durable. Each part is synced before the next is written,
 //! so that the log's own syncs never wait behind more than one.
 
-use super::files::Handle;
-use super::snapshot_file::Encoder;
-use super::snapshot_folder::{RECEIVED, SnapshotFolder, WRITTEN, failed};
+use super::files::{Handle, is_no_room};
+use super::snapshot_file::{Encoder, bytes_min};
+use super::snapshot_folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};
 use super::snapshot_queue::Requests;
 use super::snapshot_reader::{SnapshotError, SnapshotReader};
 use super::snapshots::{
@@ -34,6 +34,10 @@ const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// want of room, most likely: a person takes longer to make some, and a quiet cluster has no newer
 /// snapshot for days.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// A snapshot of this size reserves its room first, and then lets go of each row that is written.
+/// If it fails after that, the next one takes its place.
+const RESERVED_FROM_BYTES: u64 = 64 << 20;
 
 /// The end of the snapshots that has the files.
 pub struct SnapshotWorker {
@@ -66,7 +70,8 @@ struct Held {
 /// A snapshot that is being written.
 pub(super) struct Writing {
     slot: Slot,
-    snapshot: Snapshot,
+    /// For another try; see [`RESERVED_FROM_BYTES`].
+    snapshot: Option<Snapshot>,
     encoder: Encoder,
     name: &'static str,
     file: Option<Arc<dyn Handle>>,
@@ -85,6 +90,7 @@ impl Writing {
     ) -> Writing {
         let slot = snapshot.head.point.slot;
         let encoder = Encoder::new(snapshot.clone(), part_bytes);
+        let snapshot = Some(snapshot);
         Writing { slot, snapshot, encoder, name, file: None, bytes: 0, begun, replaces: false }
     }
 
@@ -94,6 +100,13 @@ impl Writing {
             Some(file) => file,
             None => self.file.insert(folder.create(self.name)?),
         };
+        let store = self.snapshot.as_ref().and_then(|snapshot| snapshot.store.as_ref());
+        if let Some(bytes @ RESERVED_FROM_BYTES..) = store.map(|view| bytes_min(view.rows())) {
+            file.allocate(bytes)
+                .map_err(failed("make room for", &folder.directory.join(self.name)))?;
+            // Not every file system can reserve.
+            self.snapshot.take_if(|_| file.length().is_ok_and(|length| length >= bytes));
+        }
         let Some(part) = self.encoder.next() else {
             folder.take_into_use(self.name, self.slot, self.replaces)?;
             return Ok(true);
@@ -230,7 +243,8 @@ impl SnapshotWorker {
     }
 
     fn rebuild(&mut self, step: RebuildStep, now: Duration) -> Option<SnapshotEvent> {
-        self.is_rebuilding = matches!(step, RebuildStep::Begin { .. });
+        self.is_rebuilding =
+            matches!(step, RebuildStep::Begin { .. } | RebuildStep::LoadOwn { .. });
         self.folder.keeps_store = step != RebuildStep::Cancel;
         match step {
             RebuildStep::Begin { was_damaged } => {
@@ -255,6 +269,12 @@ impl SnapshotWorker {
                     tracing::warn!(%error, "after a power cut the store may be built again");
                 }
             }
+            RebuildStep::LoadOwn { from } => {
+                let held = self.held.iter().rev().take_while(|held| held.slot >= from);
+                let mut sound = held.filter_map(|held| self.folder.load(held.slot).ok());
+                let loaded = sound.find(|loaded| loaded.store.is_some())?;
+                return Some(SnapshotEvent::Loaded(Box::new(loaded)));
+            }
             RebuildStep::Cancel => {}
         }
         None
@@ -263,6 +283,9 @@ impl SnapshotWorker {
     /// Replaces each snapshot by its head, with which the node can start and vote.
     fn drop_rows(&mut self, now: Duration) -> Result<(), SnapshotError> {
         let heads = SnapshotFolder { keeps_store: false, ..self.folder.clone() };
+        if let Some(newest) = self.held.last() {
+            self.folder.keep_for_inspection(newest.slot);
+        }
         for slot in heads.slots()?.into_iter().rev() {
             let snapshot = Snapshot { head: heads.load(slot)?.head, store: None };
             let mut writing = Writing::new(snapshot, self.part_bytes, WRITTEN, now);
@@ -297,7 +320,10 @@ impl SnapshotWorker {
             }
             Err(error) => {
                 self.folder.remove_unfinished(WRITTEN);
-                self.failed = Some((writing.snapshot, now));
+                if matches!(&error, SnapshotError::Io { source, .. } if is_no_room(source)) {
+                    self.folder.remove_unfinished(DISCARDED);
+                }
+                self.failed = writing.snapshot.map(|snapshot| (snapshot, now));
                 Some(SnapshotEvent::Failed { slot, why: error.to_string() })
             }
         }

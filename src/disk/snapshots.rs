@@ -140,8 +140,14 @@ pub enum RebuildStep {
     /// Drops what is being written or received. From now on snapshots of peers come with their
     /// rows, and none is removed.
     Begin {
-        /// The store was damaged: all snapshots lose their rows, and keep their heads.
+        /// The store was damaged: all snapshots lose their rows, and keep their heads. A copy of
+        /// the newest stays for inspection.
         was_damaged: bool,
+    },
+    /// Has the newest snapshot with rows come as [`SnapshotEvent::Loaded`], if this node has one.
+    LoadOwn {
+        /// Of this slot or a later one.
+        from: Slot,
     },
     /// The store is in use. Snapshots between the two slots go, or the next start would load one
     /// without rows.

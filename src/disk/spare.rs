@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 const SPARE_NAME: &str = "spare";
 
 /// A new segment is filled in pieces of this size, each synced, so that the log's own sync never
-/// waits behind 64 MiB of it.
+/// waits behind all of it.
 const FILL_BYTES: usize = 1024 * 1024;
 
 /// And each piece in writes of this size. Linux may cache a file in units as large as its first

@@ -36,9 +36,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The next segment is prepared once one part in so many of the current one is used. If the disk
-/// has no room for it then, the node takes no more data, and the rest of the segment (32 MiB unless
-/// set otherwise) is for some hundred thousand deletions. They make the next snapshot smaller, and
-/// once that is written old segments can go.
+/// has no room for it then, the node takes no more data, and the rest of the segment (8 MiB unless
+/// set otherwise) is for some fifty thousand deletions. They make the next snapshot smaller.
 const PREPARED_AT_PART: u64 = 2;
 
 /// What came of one step.

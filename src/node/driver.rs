@@ -379,6 +379,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return;
         }
         if let Message::Statement(Statement::Forward { commands, .. }) = &mut message {
+            if self.snapshots.dispute.stops_writes() {
+                return;
+            }
             self.admission.hold_back(commands, &self.node, &self.network.outlook);
         }
         self.recorder.received(self.node.wall(), from, &message);
@@ -407,6 +410,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn on_write(&mut self, write: Write, now: Duration) {
         if self.node.replica().is_none() {
             (write.reply)(Err(RequestError::no_genesis()));
+        } else if self.snapshots.dispute.stops_writes() {
+            (write.reply)(Err(RequestError::stores_differ()));
         } else if self.log.is_full() {
             (write.reply)(Err(RequestError::Busy(
                 "the log of this node has more to write than its disk can keep up with; nothing \

@@ -26,10 +26,10 @@ use std::collections::VecDeque;
 /// and again, and a node applies so many in less than a second when it starts.
 pub const SNAPSHOT_AFTER: u64 = 64 << 20;
 
-/// And of at least one part in so many of what the store takes. Then log and snapshots stay below
-/// three times the data, even while the next snapshot is written, and snapshots write at most twice
-/// as much as the log.
-const STORE_PARTS: u64 = 2;
+/// And of one part in so many of what the store takes, rounded down to a multiple of the above, so
+/// that a store which lost a few bytes is still compared at the same slots. Two snapshots and the
+/// log then stay below three times the data, and a start replays little.
+const STORE_PARTS: u64 = 4;
 
 /// Counted for each slot beside its command. All nodes must count alike, so this never changes.
 const SLOT_BYTES: u64 = 64;
@@ -125,7 +125,8 @@ impl DueSnapshots {
             (Some(_), _) if before < SNAPSHOTS_VERSION => {}
             (Some(store), payload) => {
                 self.counted += SLOT_BYTES + command_bytes(payload);
-                if self.counted >= self.counted_min.max(store.bytes() / STORE_PARTS) {
+                let times = store.bytes() / STORE_PARTS / self.counted_min.max(1);
+                if self.counted >= self.counted_min * times.max(1) {
                     self.counted = 0;
                     self.due =
                         Some(Due { snapshot: self.snapshot(slot, Some(store)), covers: slot });

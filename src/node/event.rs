@@ -43,6 +43,13 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    /// No majority says which of two stores is right.
+    pub(super) fn stores_differ() -> RequestError {
+        let why = "the stores of two nodes differ, and no majority says which is right; nothing \
+                   was written: see PaxosStoresDiffer in docs/runbooks.md";
+        RequestError::Busy(why.to_owned())
+    }
+
     /// Of a node that takes part in nothing.
     pub(super) fn no_genesis() -> RequestError {
         RequestError::NoQuorum(

@@ -6,6 +6,7 @@
 //! majority of the stores rebuilds its own. Votes do not depend on a store.
 
 use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::configuration::Configuration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// So many of this node's own digests are remembered, for peers that write their snapshots more
@@ -60,6 +61,27 @@ impl HeldSnapshots {
     pub(super) fn outvoted_at(&self, stores: &BTreeSet<NodeId>) -> Option<Slot> {
         let mut own = self.own.iter().chain(&self.loaded);
         own.find(|held| self.is_outvoted(**held, stores)).map(|(slot, _)| *slot)
+    }
+
+    /// Whether two learners hold different snapshots of one slot, and no majority holds an equal
+    /// one of that slot or a later one.
+    pub(super) fn is_disputed(
+        &self,
+        me: NodeId,
+        members: &Configuration,
+        is_current: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let of = |id| if id == me { self.newest() } else { self.peers.get(&id).copied() };
+        let all = || members.learners().filter_map(|id| Some((id, of(id)?)));
+        let has_majority = |held| {
+            all().filter(|(_, other)| *other == held).count() > members.learners().count() / 2
+        };
+        let counts = |id| id == me || is_current(id);
+        all().any(|(one, (slot, digest))| {
+            all().any(|(other, held)| held.0 == slot && held.1 != digest && counts(other))
+                && counts(one)
+                && !all().any(|(_, held)| held.0 >= slot && has_majority(held))
+        })
     }
 
     /// The peers that differ from a majority of these stores.

@@ -26,7 +26,6 @@ pub(super) fn objection(
     let mut anew = next.members().iter().filter(takes_part_anew);
     anew.find_map(|(id, member)| unready(*id, member, answers(*id), now, node, network))
         .or_else(|| no_quorum(next, &answers, node, network))
-        .or_else(|| no_store(now, next, &answers, node, network))
         .or_else(|| last_store(now, next, node, network))
         .or_else(|| no_successor(next, &answers))
 }
@@ -42,6 +41,15 @@ pub(super) fn silent(name: &str, leader: &Node<impl World>) -> Failure {
     refused(message, format!("{hint} HOST:PORT"))
 }
 
+/// How many entries a node lacks and may lack, if they are too many.
+fn lag(id: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> Option<(u64, u64)> {
+    let replica = node.replica()?;
+    let (chosen, window) = (replica.status().chosen, replica.configurations().window());
+    let known = network.outlook.peer(id).and_then(|peer| peer.chosen).unwrap_or(Slot(0));
+    let lacks = chosen.0.saturating_sub(known.0);
+    (id != node.id() && lacks > window).then_some((lacks, window))
+}
+
 /// A node that is to vote or propose must answer, and know nearly all that is chosen.
 fn unready(
     id: NodeId,
@@ -55,13 +63,7 @@ fn unready(
     if !answers {
         return Some(silent(name, node));
     }
-    let replica = node.replica()?;
-    let (chosen, window) = (replica.status().chosen, replica.configurations().window());
-    let known = network.outlook.peer(id).and_then(|peer| peer.chosen).unwrap_or(Slot(0));
-    let lacks = chosen.0.saturating_sub(known.0);
-    if id == node.id() || lacks <= window {
-        return None;
-    }
+    let (lacks, window) = lag(id, node, network)?;
     let message = format!("{name} lacks {lacks} entries, and may lack {window} at most");
     let is_client = now.member(id).is_none_or(|member| member.roles.is_client());
     Some(refused(
@@ -118,32 +120,8 @@ fn no_quorum(
     })
 }
 
-/// A learner with a store must be among those that answer, if there is one now.
-fn no_store(
-    now: &Configuration,
-    next: &Configuration,
-    answers: &impl Fn(NodeId) -> bool,
-    node: &Node<impl World>,
-    network: &Network<impl Peers>,
-) -> Option<Failure> {
-    let keeps_store = |id: NodeId| {
-        if id == node.id() {
-            node.applied.store().is_some()
-        } else {
-            network.outlook.peer(id).is_none_or(|peer| peer.keeps_store != Some(false))
-        }
-    };
-    let is_served =
-        |members: &Configuration| members.learners().any(|id| answers(id) && keeps_store(id));
-    (is_served(now) && !is_served(next)).then(|| {
-        let message = "no learner that answers would have a store, so nothing could be read";
-        let hint = "wait until a new learner has its store, or promote another member to learner";
-        refused(message.to_owned(), hint)
-    })
-}
-
 /// A learner drops its store when it leaves, and logs may no longer hold the data. So one that
-/// stays must be known to have a store, whether or not any of them answers now.
+/// stays must answer, have a store, and have caught up.
 fn last_store(
     now: &Configuration,
     next: &Configuration,
@@ -157,11 +135,13 @@ fn last_store(
         }
         // The founding learners begin with one.
         let is_silent = network.outlook.peer(id).is_none_or(|peer| peer.keeps_store.is_none());
-        network.outlook.has_reported_store(id) || (is_silent && now.number.0 == 1)
+        let has_one = network.outlook.has_reported_store(id) || (is_silent && now.number.0 == 1);
+        has_one && network.answers(id, node.now()) && lag(id, node, network).is_none()
     };
     (!next.learners().any(|id| now.keeps_store(id) && has_store(id))).then(|| {
         let name = node.name(leaves);
-        let message = format!("{name} may have the only store: no other learner has reported one");
+        let message =
+            format!("{name} may have the only store: no other learner answers with a current one");
         refused(message, "repeat this when another learner runs and has caught up")
     })
 }

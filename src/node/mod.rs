@@ -32,6 +32,7 @@ mod campaigns;
 pub mod clock;
 mod cluster_clock;
 pub mod contacts;
+mod dispute;
 mod downstream;
 pub mod driver;
 pub mod due_snapshots;

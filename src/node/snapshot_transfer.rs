@@ -13,9 +13,10 @@
 use super::network::Network;
 use super::this_node::Node;
 use super::world::{Peers, World};
+use crate::disk::snapshot_reader::lacks_rows;
 use crate::disk::snapshots::SnapshotPiece;
 use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::configuration::{Configuration, Roles};
+
 use crate::paxos::replica::Replica;
 use crate::wire::peer::PeerMessage;
 use crate::wire::snapshot_call::SnapshotMessage;
@@ -204,11 +205,8 @@ impl SnapshotTransfer {
             self.applied = (applied, now);
         }
         self.rows = rows;
-        let for_rows = || {
-            // Each in turn: the file of one may be damaged.
-            let sources = self.rows.as_ref().map(|_| self.sources(node, network))?;
-            sources.get(self.failed as usize % sources.len().max(1)).copied()
-        };
+        let for_rows =
+            || self.rows.as_ref().and_then(|_| self.sources(node, network).first().copied());
         let Some(hint) = node.replica().and_then(Replica::needs_snapshot).or_else(for_rows) else {
             (self.current, self.failed) = (None, 0);
             self.paces.clear();
@@ -227,8 +225,11 @@ impl SnapshotTransfer {
                 self.fail(now);
             }
         } else if waited > incoming.patience || network.outlook.link(incoming.from) == Some(false) {
-            let pace = incoming.patience;
-            incoming.patience = (pace * 2).min(PATIENCE_MAX);
+            let is_guess = needs_rows(node)
+                && incoming.slot.is_none()
+                && !has_store(incoming.from, node, network);
+            let pace = if is_guess { Duration::MAX } else { incoming.patience };
+            incoming.patience = (incoming.patience * 2).min(PATIENCE_MAX);
             self.change_source(pace, node, network);
         }
     }
@@ -236,11 +237,13 @@ impl SnapshotTransfer {
     fn begin(&mut self, hint: NodeId, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         // The members that this node knows may all be gone.
         let sources = self.sources(node, network);
-        let from = if sources.is_empty() || sources.contains(&hint) {
-            hint
-        } else {
-            self.quickest(&sources).unwrap_or(hint)
-        };
+        // After a store's head, this node's log fits a snapshot with rows, should it be promoted.
+        let stores = || sources.iter().copied().filter(|id| has_store(*id, node, network));
+        let store = stores().find(|id| *id == hint).or_else(|| stores().next());
+        let first = sources.iter().position(|id| *id == store.unwrap_or(hint)).unwrap_or(0);
+        // Each in turn: the file of one may be damaged.
+        let turn = (first + self.failed.div_ceil(2) as usize) % sources.len().max(1);
+        let from = sources.get(turn).copied().unwrap_or(hint);
         let now = node.now();
         let mut incoming = Incoming {
             from,
@@ -311,7 +314,8 @@ impl SnapshotTransfer {
         let is_first = is_asked && incoming.slot.is_none() && piece.offset == 0;
         let rows = self.rows.as_ref().filter(|_| !node.lacks_entries());
         let oldest = rows.map_or(node.applied.slot().next(), |rows| rows.from);
-        if piece.bytes.is_empty() || piece.slot < oldest {
+        let is_head = is_first && needs_rows(node) && lacks_rows(&piece.bytes);
+        if piece.bytes.is_empty() || piece.slot < oldest || is_head {
             if is_asked {
                 self.change_source(Duration::MAX, node, network);
             }
@@ -377,16 +381,28 @@ impl SnapshotTransfer {
 
     /// The peers that may have a snapshot which is of use here.
     fn sources(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> Vec<NodeId> {
-        let needs_rows = node.applied.store().is_some() || node.lacks_store();
         let is_shunned = |id| self.rows.as_ref().is_some_and(|rows| rows.shunned.contains(&id));
-        let may_help = |id: NodeId, roles: Roles| {
-            // It may have become a learner in slots that this node lacks.
-            let reported =
-                network.outlook.peer(id).is_some_and(|peer| peer.keeps_store == Some(true));
-            let fits = roles.learner || reported || !(needs_rows || roles.is_client());
-            fits && id != node.id() && network.outlook.link(id) != Some(false) && !is_shunned(id)
-        };
-        let members = node.newest().into_iter().flat_map(Configuration::members);
-        members.filter(|(id, member)| may_help(**id, member.roles)).map(|(id, _)| *id).collect()
+        let Some(newest) = node.newest() else { return Vec::new() };
+        let peers = newest.members().keys().copied().filter(|id| {
+            *id != node.id() && network.outlook.link(*id) != Some(false) && !is_shunned(*id)
+        });
+        let (mut sources, others): (Vec<NodeId>, Vec<NodeId>) = peers.partition(|id| {
+            has_store(*id, node, network) || (!needs_rows(node) && newest.takes_part(*id))
+        });
+        // A former learner keeps its last snapshot, and the present ones may have none as new.
+        if needs_rows(node) && (sources.is_empty() || self.failed % 2 == 1) {
+            sources.extend(others.into_iter().filter(|id| network.outlook.link(*id) == Some(true)));
+        }
+        sources
     }
+}
+
+fn needs_rows(node: &Node<impl World>) -> bool {
+    node.applied.store().is_some() || node.lacks_store()
+}
+
+/// Whether a peer is a learner. It may have become one in slots that this node lacks.
+fn has_store(peer: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
+    node.newest().is_some_and(|newest| newest.learners().any(|id| id == peer))
+        || network.outlook.peer(peer).is_some_and(|peer| peer.keeps_store == Some(true))
 }

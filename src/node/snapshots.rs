@@ -10,6 +10,7 @@
 //! after that snapshot stay in the log, or the next truncation would make the transfer useless.
 
 use super::applied::free_elsewhere;
+use super::dispute::Dispute;
 use super::due_snapshots::Due;
 use super::held_snapshots::HeldSnapshots;
 use super::network::Network;
@@ -34,14 +35,14 @@ use tracing::{error, info, warn};
 
 /// How often other nodes are told again which snapshot this one holds. They may have missed it, or
 /// started since.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+pub(super) const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// Snapshots that are remembered while they are written: the disk writes one, and a newer one takes
 /// the place of one that waits.
 const WRITING_MAX: usize = 8;
 
 /// So many snapshots are left out while a peer reads an earlier one. The log then holds what came
-/// since, at most two and a half times the store, and a peer may be five times as slow as one that
+/// since, at most 1.25 times the store, and a peer may be five times as slow as one that
 /// gets a snapshot between two.
 const LEFT_OUT_MAX: u32 = 4;
 
@@ -86,6 +87,10 @@ pub(super) struct NodeSnapshots {
     held: HeldSnapshots,
     /// While this node is a learner without a store.
     pub(super) rebuild: Option<StoreRebuild>,
+    /// Its snapshots are those of a store that it discarded.
+    is_damaged: bool,
+    /// The disk may still refuse snapshots without rows.
+    wants_rows: bool,
     writing: BTreeMap<Slot, Writing>,
     newest: Option<Newest>,
     truncation: Option<Truncation>,
@@ -96,6 +101,7 @@ pub(super) struct NodeSnapshots {
     durable: LogPosition,
     /// When the other nodes were last told again what this one holds.
     told: Duration,
+    pub(super) dispute: Dispute,
     /// Why the last snapshot was not written, or not taken over from a peer.
     problem: Option<String>,
     numbers: SnapshotMetrics,
@@ -126,6 +132,8 @@ impl NodeSnapshots {
             readers: Readers::default(),
             held,
             rebuild: None,
+            is_damaged: false,
+            wants_rows: true,
             writing: BTreeMap::new(),
             newest: loaded.map(|loaded| Newest::of(&loaded.head, None)),
             truncation,
@@ -133,6 +141,7 @@ impl NodeSnapshots {
             obsolete: None,
             durable: end,
             told: Duration::ZERO,
+            dispute: Dispute::default(),
             problem: None,
             numbers,
         }
@@ -170,6 +179,9 @@ impl NodeSnapshots {
             // The new store needs the entries.
             return;
         }
+        if snapshot.store.is_none() && self.may_hold_rows_after(covers) {
+            return;
+        }
         if self.readers.oldest(now).is_some() && self.left_out < LEFT_OUT_MAX {
             self.left_out += 1;
             return;
@@ -186,6 +198,12 @@ impl NodeSnapshots {
         self.disk.take(snapshot);
     }
 
+    /// Whether the snapshot of a former learner may be the only one of its slot. It then stays, and
+    /// no head takes its place.
+    fn may_hold_rows_after(&self, covered: Slot) -> bool {
+        self.newest.is_some_and(|newest| covered <= newest.slot)
+    }
+
     /// The log is durable up to the position.
     pub(super) fn persisted(&mut self, position: LogPosition) {
         self.durable = self.durable.max(position);
@@ -198,12 +216,13 @@ impl NodeSnapshots {
     pub(super) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         let now = node.now();
         self.follow_role(node);
+        self.dispute.tick(&self.held, node);
         self.held.forget_discarded(|id| lacks_store(id, network));
         self.readers.serve(&mut *self.disk, now);
         self.truncate(node);
         self.persisted(self.durable);
         match self.rebuild {
-            Some(StoreRebuild::Clearing { .. }) => {}
+            Some(StoreRebuild::Clearing) => {}
             Some(StoreRebuild::Fetching(from)) => {
                 let shunned = self.held.outvoted_peers(&learners(node));
                 self.transfer.tick(Some(RowsWanted { from, shunned }), node, network);
@@ -213,6 +232,7 @@ impl NodeSnapshots {
         // New snapshots do not put this off: under load they come more often than this.
         if now.saturating_sub(self.told) >= TELL_EVERY {
             self.told = now;
+
             self.tell(node, network);
             self.release_entries(node, network);
         }
@@ -297,6 +317,7 @@ impl NodeSnapshots {
                 {
                     differs(&node.name(from), slot);
                 }
+                self.dispute.heard(from, node.now());
                 self.discard_if_outvoted(node);
             }
         }
@@ -328,8 +349,8 @@ impl NodeSnapshots {
                 self.fail(format!("the snapshot of slot {slot} was not written: {why}"));
             }
             SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes }) => {
-                if self.rebuild.is_some() {
-                    // It is damaged, or has no rows. The peer turns to another node.
+                if self.is_damaged {
+                    // The peer turns to another node.
                     bytes.clear();
                 }
                 if !bytes.is_empty() {
@@ -393,7 +414,11 @@ impl NodeSnapshots {
     fn follow_role(&mut self, node: &Node<impl World>) {
         match (&self.rebuild, node.lacks_store()) {
             (None, true) => self.begin_rebuild(false),
-            (Some(StoreRebuild::Fetching(_) | StoreRebuild::Replaying(_)), false) => {
+            (Some(StoreRebuild::Clearing), _) => {}
+            // From now on a peer's snapshot without rows will do.
+            (_, false) if self.wants_rows && node.applied.store().is_none() => {
+                self.wants_rows = false;
+                self.is_damaged |= self.dispute.stops_writes();
                 self.set_rebuild(None);
                 self.held.forget_own();
                 self.disk.rebuild(RebuildStep::Cancel);
@@ -409,6 +434,7 @@ impl NodeSnapshots {
     }
 
     fn discard_if_outvoted(&mut self, node: &mut Node<impl World>) {
+        self.dispute.look(&self.held, node);
         let stores = learners(node);
         let outvoted = self.held.outvoted_at(&stores).filter(|_| stores.contains(&node.id()));
         let Some(slot) = outvoted else { return };
@@ -424,7 +450,9 @@ impl NodeSnapshots {
 
     fn begin_rebuild(&mut self, was_damaged: bool) {
         info!("builds a store, and serves its clients from that of a peer meanwhile");
-        self.set_rebuild(Some(StoreRebuild::Clearing { was_damaged }));
+        self.is_damaged |= was_damaged;
+        self.wants_rows = true;
+        self.set_rebuild(Some(StoreRebuild::Clearing));
         self.held.forget_own();
         self.writing.clear();
         (self.transfer, self.truncation) = (SnapshotTransfer::default(), None);
@@ -438,9 +466,13 @@ impl NodeSnapshots {
     }
 
     fn cleared(&mut self, node: &Node<impl World>) {
-        let Some(StoreRebuild::Clearing { was_damaged }) = self.rebuild else { return };
+        let Some(StoreRebuild::Clearing) = self.rebuild else { return };
+        // A store that was damaged never comes from this node alone: the damage might come again.
+        if !self.is_damaged && dropped(node) > Slot(0) {
+            self.disk.rebuild(RebuildStep::LoadOwn { from: dropped(node) });
+        }
         self.rebuild = Some(match dropped(node) {
-            Slot(0) if !was_damaged => StoreRebuild::replaying(node, None),
+            Slot(0) if !self.is_damaged => StoreRebuild::replaying(node, None),
             slot => StoreRebuild::Fetching(slot),
         });
     }
@@ -452,7 +484,7 @@ impl NodeSnapshots {
         loaded: Loaded,
         node: &mut Node<impl World>,
     ) {
-        let is_early = matches!(self.rebuild, Some(StoreRebuild::Clearing { .. }));
+        let is_early = matches!(self.rebuild, Some(StoreRebuild::Clearing));
         if is_early || loaded.store.is_none() || newest.slot < dropped(node) {
             return free_elsewhere(loaded);
         }
@@ -470,10 +502,14 @@ impl NodeSnapshots {
         };
         info!(slot = %applied, "the new store is in use");
         node.applied.adopt(replay.applied);
+        let was_damaged = std::mem::take(&mut self.is_damaged);
         (self.newest, self.obsolete, self.problem) = (None, None, None);
         if let Some((newest @ Newest { slot, .. }, digest)) = replay.base {
             self.newest = Some(newest);
-            self.held.taken(slot, digest);
+            if was_damaged {
+                // It ends the alarm. Any other copy would count as a second vote for its source.
+                self.held.taken(slot, digest);
+            }
             self.truncation = Some(Truncation { snapshot: slot, covers: slot, is_overdue: true });
         }
         let base = self.newest.map_or(Slot(0), |newest| newest.slot);

@@ -3,7 +3,8 @@
 //!
 //! Meanwhile it is a node without a store like any other: it votes, and serves its clients from the
 //! store of a peer. The new store grows beside that. It begins empty if the log is whole, and else
-//! with a peer's snapshot; the rest comes from this node's own log, which drops nothing meanwhile.
+//! with a snapshot: a peer's, or one from this node's earlier time as a learner. The rest comes
+//! from its own log, which drops nothing meanwhile.
 //! Once the store has reached the last applied slot, the node takes it into use.
 //!
 //! Nothing here is durable. After a crash the newest snapshot either has rows, and the node starts
@@ -34,9 +35,8 @@ const RECENT_MAX: usize = 16 * 1024;
 
 /// How far it is.
 pub(super) enum StoreRebuild {
-    /// The disk ends its work on earlier snapshots. A store that was damaged never comes from the
-    /// log alone: the damage might come again.
-    Clearing { was_damaged: bool },
+    /// The disk ends its work on earlier snapshots.
+    Clearing,
     /// It waits for a peer's snapshot of this slot or a later one.
     Fetching(Slot),
     /// It applies the entries after that.
@@ -71,7 +71,7 @@ impl StoreRebuild {
     pub(super) fn slot(&self) -> Option<Slot> {
         match self {
             StoreRebuild::Replaying(replay) => Some(replay.applied.slot()),
-            StoreRebuild::Clearing { .. } | StoreRebuild::Fetching(_) => None,
+            StoreRebuild::Clearing | StoreRebuild::Fetching(_) => None,
         }
     }
 

@@ -259,7 +259,7 @@ pub static DEFINITIONS: &[Definition] = &[
                 "a file of the log holds the largest command, and offsets in it have 32 bits",
             ),
         ),
-        otherwise: Otherwise::Is("64MiB"),
+        otherwise: Otherwise::Is("16MiB"),
         reloads: false,
         meaning: "The size of new files of the log, which is taken from the disk at once.",
     },

@@ -322,14 +322,14 @@ mod tests {
         let refused = live.standing().refused.clone().unwrap();
         assert!(refused.contains("config.yaml:7: connections_max is \"none\""), "{refused}");
 
-        fs::write(&path, format!("{NEEDED}log_level: debug\nlog_segment: 16MiB\n")).unwrap();
+        fs::write(&path, format!("{NEEDED}log_level: debug\nlog_segment: 32MiB\n")).unwrap();
         let changes = live.reload_after(|| ()).unwrap();
         let changed: Vec<&str> = changes.iter().map(|change| change.definition.key).collect();
         assert_eq!(changed, ["log_level", "log_segment"]);
         let standing = live.standing();
         assert_eq!((level(&live).as_str(), told.load(Ordering::Relaxed)), ("debug", 2));
-        assert_eq!(standing.loaded.settings.log_segment, 64 << 20, "it waits for a restart");
-        assert_eq!(standing.waiting[0].after, "16MiB");
+        assert_eq!(standing.loaded.settings.log_segment, 16 << 20, "it waits for a restart");
+        assert_eq!(standing.waiting[0].after, "32MiB");
         assert_eq!(standing.refused, None);
         let left = live.compare().unwrap();
         assert_eq!(left.len(), 1, "what waits is still another value: {left:?}");

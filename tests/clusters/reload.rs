@@ -53,12 +53,12 @@ fn a_hundred_reloads_under_load_change_no_leader_and_take_effect() {
     assert!(metrics.contains("\npaxos_config_last_reload_successful 0\n"), "{metrics}");
 
     // A file that is in order again is found without a word.
-    fs::write(file("node1"), format!("{}log_segment: 16MiB\n", before[0])).unwrap();
+    fs::write(file("node1"), format!("{}log_segment: 32MiB\n", before[0])).unwrap();
     poll_until("the file is taken up", || {
         cluster.status("node1").filter(|status| status["health"] == "healthy")
     });
     let diff = paxos(&cluster, "node1", "config diff").expect(2).out();
-    assert!(diff.contains("64MiB") && diff.contains("after a restart"), "{diff}");
+    assert!(diff.contains("16MiB") && diff.contains("after a restart"), "{diff}");
 
     // Of several files within a second the last one holds, whatever was half written before it.
     let whole = format!("{}log_level: debug\n", before[1]);
@@ -100,7 +100,7 @@ fn a_deployment_restarts_no_node_for_what_it_can_reload() {
     }
     cluster.ctl(&["plan"]).expect(0);
 
-    change("paxos_id: 2,", "paxos_id: 2, paxos_settings: {log_segment: 16MiB},");
+    change("paxos_id: 2,", "paxos_id: 2, paxos_settings: {log_segment: 32MiB},");
     let plan = cluster.ctl(&["plan"]).expect(2).out();
     assert!(plan.contains("node2: restart") && !plan.contains("node1"), "{plan}");
     cluster.deploy().expect(0);

@@ -162,8 +162,8 @@ mod tests {
         note(&paths).unwrap();
         for (more, expected) in [
             ("log_level: debug\n", false),
-            ("log_segment: 64MiB # the default\n", false),
-            ("log_segment: 16MiB\n", true),
+            ("log_segment: 16MiB # the default\n", false),
+            ("log_segment: 32MiB\n", true),
             ("log_level: nonsense\n", true),
         ] {
             write(more);

@@ -7,6 +7,7 @@ use paxos_ssh::disk::snapshots::Loaded;
 use paxos_ssh::node::event::{Event, Transfer};
 use paxos_ssh::node::world::TICK;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
+use paxos_ssh::paxos::member_change::MemberChange;
 use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
 use paxos_ssh::store::{KeyValue, Store};
 
@@ -81,7 +82,9 @@ impl Cluster {
     /// The slot and the digest of the newest file.
     fn snapshot(&self, id: u64) -> (Slot, u64) {
         let files = std::fs::read_dir(self.folders[&id].path()).unwrap();
-        let newest = check(&files.map(|file| file.unwrap().path()).max().unwrap()).unwrap();
+        let files =
+            files.map(|file| file.unwrap().path()).filter(|file| file.extension().is_some());
+        let newest = check(&files.max().unwrap()).unwrap();
         (newest.head.point.slot, newest.digest)
     }
 }
@@ -93,6 +96,9 @@ fn a_damaged_node_votes_and_serves_until_its_store_is_rebuilt() {
     cluster.damage_until_snapshot(damaged);
     cluster.settle();
     assert_eq!(cluster.keys(damaged), None, "clients read damaged data");
+    let kept = check(&cluster.folders[&damaged].path().join("discarded")).unwrap();
+    let (slot, digest) = cluster.snapshot(leader);
+    assert!(kept.keys > 0 && kept.head.point.slot == slot && kept.digest != digest, "{kept:?}");
     cluster.stalled = Some(damaged);
     cluster.stop(6 - leader - damaged);
     (0..50).for_each(|_| cluster.put(damaged));
@@ -155,4 +161,21 @@ fn a_running_node_with_a_cut_log_gets_a_store_when_it_becomes_a_learner() {
         cluster.make(leader, promote(node, LEARNER));
         cluster.is_rebuilt(node);
     }
+}
+
+#[test]
+fn a_former_learner_catches_up_from_a_snapshot_without_rows() {
+    let (mut cluster, witness) = Cluster::with_snapshots();
+    let leader = cluster.leader();
+    let former = 6 - leader - witness;
+    cluster.make(leader, demote(witness, ACCEPTOR));
+    cluster.make(leader, demote(former, NONE));
+    (0..50).for_each(|_| cluster.put(leader));
+    cluster.pass(1_100);
+    let before = cluster.log_begins_at(former);
+    // The only store sends no snapshot.
+    cluster.stalled = Some(leader);
+    cluster.make(leader, MemberChange::Quorums { phase1: 2, phase2: 1 });
+    cluster.pass(1_100);
+    assert!(cluster.log_begins_at(former) > before);
 }

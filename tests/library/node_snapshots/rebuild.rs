@@ -140,3 +140,20 @@ fn an_upstream_that_is_ahead_of_the_new_store_neither_fails_a_write_nor_repeats_
     node.learn(&chosen, 1);
     assert!(is_done(&write), "{:?}", told(&write));
 }
+
+#[test]
+fn nothing_is_written_while_no_majority_says_which_store_is_right() {
+    let ends: [fn(&mut Node); 2] = [|node| node.is_told(PEER, 6), |node| node.pass(31 * SECOND)];
+    for end in ends {
+        let (mut node, _) = started();
+        node.taken(AT, 6);
+        node.is_told(LEADER, 5);
+        node.pass(11 * SECOND);
+        let refused = format!("{:?}", told(&node.write("a")));
+        assert!(refused.contains("no majority says which is right"), "{refused}");
+        assert_eq!(node.forwarded(), []);
+        end(&mut node);
+        node.pass(TICK);
+        assert!(told(&node.write("a")).is_none(), "it waits for its outcome");
+    }
+}

@@ -1,9 +1,13 @@
-//! A port on the loopback interface in front of a node, whose connections can be cut.
+//! A port on the loopback interface in front of a node, whose connections can be delayed and cut.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::{Duration, Instant};
+
+/// Reads that may be under way in one direction: more than a window of SSH.
+const UNDER_WAY_MAX: usize = 4096;
 
 /// Its threads end with the process.
 #[derive(Default)]
@@ -13,7 +17,8 @@ pub struct Relay {
 }
 
 impl Relay {
-    pub fn start(port: u16, to: u16) -> Arc<Relay> {
+    /// `delay` is added in each direction.
+    pub fn start(port: u16, to: u16, delay: Duration) -> Arc<Relay> {
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("the port is free");
         let relay = Arc::<Relay>::default();
         let shared = Arc::clone(&relay);
@@ -24,22 +29,32 @@ impl Relay {
                 shared.connections.lock().expect("no thread panics").push(copy(&outer));
                 for (from, to) in [(copy(&outer), copy(&inner)), (inner, outer)] {
                     let relay = Arc::clone(&shared);
-                    std::thread::spawn(move || relay.carry(from, to));
+                    std::thread::spawn(move || relay.carry(from, to, delay));
                 }
             }
         });
         relay
     }
 
-    fn carry(&self, mut from: TcpStream, mut to: TcpStream) {
+    #[expect(clippy::disallowed_methods, reason = "the delay of the link")]
+    fn carry(&self, mut from: TcpStream, mut to: TcpStream, delay: Duration) {
         let _closed = to.set_nodelay(true);
+        let (sent, arriving) = mpsc::sync_channel::<(Instant, Vec<u8>)>(UNDER_WAY_MAX);
+        std::thread::spawn(move || {
+            for (due, bytes) in arriving {
+                std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                if to.write_all(&bytes).is_err() {
+                    break;
+                }
+            }
+            let _closed = to.shutdown(Shutdown::Both);
+        });
         let mut buffer = vec![0; 1 << 16];
         while let Ok(read @ 1..) = from.read(&mut buffer)
-            && to.write_all(&buffer[..read]).is_ok()
+            && sent.send((Instant::now() + delay, buffer[..read].to_vec())).is_ok()
         {
             self.bytes.fetch_add(read as u64, Ordering::Relaxed);
         }
-        let _closed = to.shutdown(Shutdown::Both);
     }
 
     /// What went through so far.

@@ -1,0 +1,151 @@
+//! How puts depend on the size of values, the number of nodes and of keys, the length of links, and
+//! connections that do nothing. Real nodes and their clients on this machine.
+//!
+//! `cargo bench --bench scale`, or `cargo bench --bench scale -- values nodes keys links idle` for
+//! some of the parts.
+//!
+//! | variable | default | |
+//! |---|---|---|
+//! | `PAXOS_BENCH_SECONDS` | 5 | how long each row is measured |
+//! | `PAXOS_BENCH_KEYS` | 1000000 | the most keys; ten million take 13 GiB of memory |
+//! | `PAXOS_BENCH_IDLE` | 10000 | idle connections |
+
+#[allow(dead_code, reason = "the tests use more of it")]
+#[path = "../tests/clusters/harness.rs"]
+mod harness;
+#[allow(dead_code, reason = "other benches use more of it")]
+mod measure;
+#[allow(dead_code, reason = "other benches use more of it")]
+#[path = "measure/relay.rs"]
+mod relay;
+
+use harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory};
+use measure::{NodeClient, To, connect, fill_keys, from_environment, measure_keys, pids};
+use paxos_ssh::controller::bench::load::Kind;
+use paxos_ssh::wire::request::Consistency;
+use relay::Relay;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::time::Duration;
+
+const CLIENTS: usize = 64;
+
+/// Few, so that the largest values fit into memory.
+const KEYS: u64 = 100;
+
+/// Half of the round trip between two nodes that are far apart.
+const ONE_WAY: Duration = Duration::from_millis(25);
+
+/// Requests under way on one connection: what a node takes.
+const WINDOW_MAX: usize = 1024;
+
+#[tokio::main]
+async fn main() {
+    let named: Vec<String> = std::env::args().skip(1).filter(|word| word != "--bench").collect();
+    let all = ["values", "nodes", "keys", "links", "idle"].map(str::to_owned).to_vec();
+    println!("| puts | per second | p50 ms | p99 ms | CPU µs each |\n|---|---|---|---|---|");
+    for part in if named.is_empty() { &all } else { &named } {
+        match part.as_str() {
+            "values" => values().await,
+            "nodes" => nodes().await,
+            "keys" => keys().await,
+            "links" => links().await,
+            "idle" => idle().await,
+            _ => panic!("no part is named {part}; there are: {}", all.join(", ")),
+        }
+    }
+}
+
+async fn clients(cluster: &Cluster, count: usize, to: To) -> Vec<NodeClient> {
+    connect(cluster, count, to, Consistency::Linearizable).await
+}
+
+/// So many requests under way at the leader, over as few connections as it takes.
+async fn window(cluster: &Cluster, requests: usize) -> Vec<NodeClient> {
+    let open = clients(cluster, requests.div_ceil(WINDOW_MAX), To::Leader).await;
+    open.iter().cycle().take(requests).cloned().collect()
+}
+
+async fn row(what: &str, cluster: &Cluster, clients: Vec<NodeClient>, keys: u64) {
+    let length = Duration::from_secs(from_environment("PAXOS_BENCH_SECONDS", 5));
+    let row = measure_keys(clients, Kind::Put, keys, &pids(cluster), length).await;
+    assert_eq!(row.failed, 0, "{what}: puts failed");
+    println!(
+        "| {what} | {:.0} | {:.1} | {:.1} | {:.0} |",
+        row.per_second, row.p50_ms, row.p99_ms, row.cpu_micros
+    );
+}
+
+async fn values() {
+    let cluster = Cluster::found();
+    for kibibytes in [1, 16, 256, 1024] {
+        let mut open = clients(&cluster, CLIENTS / 4, To::All).await;
+        open.iter_mut().for_each(|client| client.value = vec![b'v'; kibibytes << 10].into());
+        row(&format!("{kibibytes} KiB, {} clients", open.len()), &cluster, open, KEYS).await;
+    }
+}
+
+async fn nodes() {
+    let all = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"].map(|name| (name, ALL_ROLES));
+    for count in [3, 5, 7] {
+        let cluster = Cluster::found_with(&all[..count], Quorums::Majority);
+        let open = clients(&cluster, CLIENTS, To::All).await;
+        row(&format!("{count} nodes"), &cluster, open, KEYS).await;
+    }
+}
+
+async fn keys() {
+    let cluster = Cluster::found();
+    let (mut written, mut keys) = (0, 1000);
+    while keys <= from_environment("PAXOS_BENCH_KEYS", 1_000_000) {
+        fill_keys(window(&cluster, WINDOW_MAX).await, written, keys).await;
+        let open = clients(&cluster, CLIENTS, To::All).await;
+        row(&format!("{keys} keys"), &cluster, open, keys).await;
+        (written, keys) = (keys, keys * 10);
+    }
+}
+
+/// Three nodes, each with these variables beside its id.
+fn found_with(variables: impl Fn() -> String) -> Cluster {
+    let host = |(id, node)| format!("    {node}: {{paxos_id: {id}, {}}}\n", variables());
+    let hosts: String = (1..).zip(NODES).map(host).collect();
+    let cluster = Cluster::planned(NODES.to_vec());
+    cluster.found_by(&(inventory(&[], &[], Quorums::Majority) + &hosts));
+    cluster
+}
+
+/// The client is as far from the leader as the nodes are from each other.
+async fn links() {
+    let cluster = found_with(|| {
+        let (outer, inner) = (free_port(), free_port());
+        Relay::start(outer, inner, ONE_WAY);
+        format!("paxos_port: {outer}, paxos_listen: '127.0.0.1:{inner}'")
+    });
+    for requests in [1, 16, 256, 1024, 4096] {
+        let what = format!("round trips of {:?}, {requests} under way", 2 * ONE_WAY);
+        row(&what, &cluster, window(&cluster, requests).await, KEYS).await;
+    }
+}
+
+async fn idle() {
+    let count = from_environment("PAXOS_BENCH_IDLE", 10_000);
+    // The nodes inherit it.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("it is allowed");
+    let most = count + 1000;
+    let cluster =
+        found_with(|| format!("paxos_port: {}, paxos_connections_max: {most}", free_port()));
+    let leader = cluster.pid(cluster.leader()).expect("it runs");
+    let memory = || {
+        let status = std::fs::read_to_string(format!("/proc/{leader}/status")).expect("it runs");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+        kibibytes.expect("the kernel tells it") << 10
+    };
+    let busy = clients(&cluster, CLIENTS, To::All).await;
+    row("no idle connections", &cluster, busy.clone(), KEYS).await;
+    let before = memory();
+    let _idle = clients(&cluster, count as usize, To::Leader).await;
+    let each = memory().saturating_sub(before) / count / 1000;
+    row(&format!("{count} idle connections at the leader, {each} kB each"), &cluster, busy, KEYS)
+        .await;
+}

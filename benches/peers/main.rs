@@ -17,6 +17,7 @@
 //! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
 
 mod etcd;
+mod floor;
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../../tests/clusters/harness.rs"]
 mod harness;
@@ -27,6 +28,7 @@ mod processes;
 mod zookeeper;
 
 use etcd::EtcdClient;
+use floor::FloorClient;
 use harness::Cluster;
 use measure::{FILLING, Row, To, connect, fill, from_environment, measure, pids};
 use paxos_ssh::controller::bench::load::{Client, Kind};
@@ -42,11 +44,16 @@ enum System {
     This,
     Etcd,
     Zookeeper,
+    Floor,
 }
 
 /// The systems, as the table names them.
-const SYSTEMS: [(&str, System); 3] =
-    [("this", System::This), ("etcd", System::Etcd), ("ZooKeeper", System::Zookeeper)];
+const SYSTEMS: [(&str, System); 4] = [
+    ("this", System::This),
+    ("etcd", System::Etcd),
+    ("ZooKeeper", System::Zookeeper),
+    ("floor", System::Floor),
+];
 
 /// What is measured in each run: requests of one kind by so many clients.
 const WORKS: [(Kind, usize); 5] =
@@ -60,7 +67,7 @@ struct Line {
     more_is_better: bool,
 }
 
-const LINES: [Line; 7] = [
+const LINES: [Line; 8] = [
     Line {
         what: "put, 1 client at the leader, p50 ms",
         work: (Kind::Put, 1),
@@ -103,21 +110,31 @@ const LINES: [Line; 7] = [
         figure: |row| row.cpu_micros,
         more_is_better: false,
     },
+    Line {
+        what: "CPU of all nodes per get, 64 clients, µs",
+        work: (Kind::Get, 64),
+        figure: |row| row.cpu_micros,
+        more_is_better: false,
+    },
 ];
 
 /// The rows of one work: for each system, those of all runs.
-type Runs = [Vec<Row>; 3];
+type Runs = [Vec<Row>; SYSTEMS.len()];
 
 /// All systems, with their nodes.
 struct Bench {
     // Ends before the directory goes that all of it lies in.
     etcd: Peer,
     zookeeper: Peer,
+    floor: Peer,
     cluster: Cluster,
     length: Duration,
 }
 
 fn main() {
+    if let Ok(ports) = std::env::var(floor::PORTS) {
+        return floor::serve(&ports);
+    }
     let variable = |name: &str| {
         std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; start scripts/peers"))
     };
@@ -128,7 +145,7 @@ fn main() {
     let cluster = Cluster::found();
     let etcd = etcd::start(&cluster, &program);
     let zookeeper = zookeeper::start(&cluster, &class_path);
-    let bench = Bench { etcd, zookeeper, cluster, length };
+    let bench = Bench { etcd, zookeeper, floor: floor::start(&cluster), cluster, length };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let measured = runtime.expect("threads can be started").block_on(async {
         tokio::select! {
@@ -137,7 +154,7 @@ fn main() {
         }
     });
     let Some(measured) = measured else { return eprintln!("interrupted") };
-    let table: Vec<[String; 5]> = LINES.iter().map(|line| cells(line, &measured)).collect();
+    let table: Vec<[String; 7]> = LINES.iter().map(|line| cells(line, &measured)).collect();
     print(&table);
     if let Some(file) = std::env::var_os("PAXOS_BENCH_JSON") {
         std::fs::write(&file, format!("{:#}\n", figures(&measured, &table, length)))
@@ -168,7 +185,7 @@ impl Bench {
 
     /// Writes every key once, everywhere.
     async fn fill(&self) {
-        tokio::task::block_in_place(|| [&self.etcd, &self.zookeeper].map(Peer::wait));
+        tokio::task::block_in_place(|| [&self.etcd, &self.zookeeper, &self.floor].map(Peer::wait));
         let (cluster, all) = (&self.cluster, To::All);
         fill(connect(cluster, FILLING, all, Consistency::Linearizable).await).await;
         fill(open(&self.etcd, FILLING, EtcdClient::connect).await).await;
@@ -184,6 +201,10 @@ impl Bench {
             System::Zookeeper => {
                 let open = open(&self.zookeeper, clients, ZookeeperClient::connect).await;
                 measure(open, kind, &self.zookeeper.pids(), self.length).await
+            }
+            System::Floor => {
+                let open = open(&self.floor, clients, FloorClient::connect).await;
+                measure(open, kind, &self.floor.pids(), self.length).await
             }
             System::This => {
                 let to = if clients == 1 { To::Leader } else { To::All };
@@ -212,29 +233,34 @@ fn median(rows: &[Row], figure: fn(&Row) -> f64) -> f64 {
     figures[figures.len() / 2]
 }
 
-/// What was measured, each system's median, and the first as a ratio to the better of the others.
-fn cells(line: &Line, measured: &[Runs; WORKS.len()]) -> [String; 5] {
+/// What was measured, each system's median, and ours and the floor as ratios to the better peer.
+fn cells(line: &Line, measured: &[Runs; WORKS.len()]) -> [String; 7] {
     let at = WORKS.iter().position(|work| *work == line.work).expect("it is measured");
-    let [ours, etcd, zookeeper] = measured[at].each_ref().map(|rows| median(rows, line.figure));
+    let [ours, etcd, zookeeper, floor] =
+        measured[at].each_ref().map(|rows| median(rows, line.figure));
     let better = if line.more_is_better { etcd.max(zookeeper) } else { etcd.min(zookeeper) };
-    let [ours_text, etcd, zookeeper] = [ours, etcd, zookeeper].map(|figure| match figure {
+    let text = |figure| match figure {
         ..10.0 => format!("{figure:.2}"),
         _ => format!("{figure:.0}"),
-    });
-    [line.what.to_owned(), ours_text, etcd, zookeeper, format!("{:.2}", ours / better)]
+    };
+    let ratio = |figure: f64| format!("{:.2}", figure / better);
+    let what = line.what.to_owned();
+    [what, text(ours), text(etcd), text(zookeeper), ratio(ours), text(floor), ratio(floor)]
 }
 
-fn print(table: &[[String; 5]]) {
-    let [this, etcd, zookeeper] = SYSTEMS.map(|(name, _)| name);
-    println!("| work | {this} | {etcd} | {zookeeper} | ratio to the better |");
-    println!("|---|---|---|---|---|");
+fn print(table: &[[String; 7]]) {
+    let [this, etcd, zookeeper, floor] = SYSTEMS.map(|(name, _)| name);
+    println!(
+        "| work | {this} | {etcd} | {zookeeper} | ratio to the better | {floor} | its ratio |"
+    );
+    println!("|---|---|---|---|---|---|---|");
     for cells in table {
         println!("| {} |", cells.join(" | "));
     }
 }
 
 /// The table, and the rows of all runs.
-fn figures(measured: &[Runs; WORKS.len()], table: &[[String; 5]], length: Duration) -> Value {
+fn figures(measured: &[Runs; WORKS.len()], table: &[[String; 7]], length: Duration) -> Value {
     let row = |row: &Row| {
         json!({
             "p50_seconds": row.p50_ms / 1e3,

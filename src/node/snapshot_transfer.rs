@@ -229,7 +229,10 @@ impl SnapshotTransfer {
                 && incoming.slot.is_none()
                 && !has_store(incoming.from, node, network);
             let pace = if is_guess { Duration::MAX } else { incoming.patience };
-            incoming.patience = (incoming.patience * 2).min(PATIENCE_MAX);
+            // A broken link says nothing of how long a piece takes.
+            if waited > incoming.patience {
+                incoming.patience = (incoming.patience * 2).min(PATIENCE_MAX);
+            }
             self.change_source(pace, node, network);
         }
     }
@@ -288,7 +291,13 @@ impl SnapshotTransfer {
             sources.iter().any(has_none) && sources.iter().all(|id| *id == from || has_none(id));
         let next = next.filter(|_| !others_have_none);
         match (&mut self.current, next) {
-            (Some(incoming), Some(next)) => incoming.ask_at(next, node.now(), network),
+            (Some(incoming), Some(next)) => {
+                if !self.paces.contains_key(&next) {
+                    // It may never answer.
+                    incoming.patience = PATIENCE_MIN;
+                }
+                incoming.ask_at(next, node.now(), network);
+            }
             _ => self.fail(node.now()),
         }
     }

@@ -29,6 +29,7 @@ use crate::paxos::record::LogPosition;
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
 use crate::wire::peer::PeerMessage;
 use crate::wire::snapshot_call::SnapshotMessage;
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tracing::{error, info, warn};
@@ -295,6 +296,11 @@ impl NodeSnapshots {
         network: &mut Network<impl Peers>,
     ) {
         match message {
+            SnapshotMessage::Ask { offset, .. } if node.replica().is_none() => {
+                let none =
+                    SnapshotPiece { slot: Slot(0), file_bytes: 0, offset, bytes: Bytes::new() };
+                self.on_event(SnapshotEvent::Piece(from, none), node, network);
+            }
             SnapshotMessage::Ask { slot, offset } => {
                 let takes_part = node.newest().is_some_and(|newest| newest.takes_part(from));
                 self.readers.ask(PieceWanted { to: from, slot, offset }, takes_part);

@@ -779,6 +779,23 @@ fn what_follows_a_snapshot_is_fetched_at_once_from_its_sender() {
 }
 
 #[test]
+fn broken_links_do_not_lengthen_the_wait_for_a_silent_peer() {
+    let mut node = Node::start(ME);
+    node.pass(TICK);
+    node.missed(Slot(100));
+    node.pass(SECOND + TICK);
+    for _ in 0..5 {
+        let (peer, ..) = asked(&mut node)[0];
+        node.hear(Event::LinkDown { peer, refused: false, error: "reset".to_owned() });
+        node.pass(TICK);
+        node.hear(Event::LinkUp(peer));
+    }
+    assert_eq!(asked(&mut node).len(), 1);
+    node.pass(3 * SECOND);
+    assert_eq!(asked(&mut node).len(), 1, "it asks again");
+}
+
+#[test]
 fn a_silent_peer_is_given_up_when_the_others_have_newer_snapshots_only() {
     let (mut node, slot) = (Node::start(ME), Slot(100));
     node.pass(TICK);

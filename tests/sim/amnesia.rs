@@ -47,6 +47,7 @@ impl Old {
     /// The machine is down, and its disk holds what it held 300 ms before that.
     fn put_back(seed: u64, count: u64, tape: &Tape) -> Old {
         let mut world = World::new(seed, Shape::calm(count), tape);
+        world.clients.are_light = true;
         world.run_until_stable_leader();
         let (leader, _) = world.common_leader().expect("it is stable");
         for id in 1..=count {

@@ -38,6 +38,7 @@ const CLIENT_PATIENCE: Duration = Duration::from_secs(1);
 /// From one look at an answer to the next.
 const PAUSE_MICROS: (u64, u64) = (500, 4_000);
 const CALM_PAUSE_MICROS: (u64, u64) = (20_000, 200_000);
+const LIGHT_PAUSE_MICROS: (u64, u64) = (2_000, 16_000);
 
 /// Registers that all clients share.
 const REGISTERS: u64 = 3;
@@ -225,6 +226,8 @@ impl Waiting {
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Clients {
+    /// They ask a quarter as often: for tests that need some load, and are not about it.
+    pub are_light: bool,
     clients: BTreeMap<u64, Box<Client>>,
     /// Makes values and names unique.
     next: u64,
@@ -337,7 +340,13 @@ impl World {
         let line = if is_bounded { 0 } else { sent / LINE_BYTES_PER_MICRO };
         // Once all is well, snapshots must last for as long as a node needs to get one.
         let is_calm = !self.faulty && self.shape.version >= SNAPSHOTS_VERSION;
-        let (least, most) = if is_calm { CALM_PAUSE_MICROS } else { PAUSE_MICROS };
+        let (least, most) = if is_calm {
+            CALM_PAUSE_MICROS
+        } else if self.clients.are_light {
+            LIGHT_PAUSE_MICROS
+        } else {
+            PAUSE_MICROS
+        };
         let pause = self.random.between(least, most) + line;
         self.after(pause, Action::Client(id));
     }

@@ -83,6 +83,7 @@ struct Recovery {
 fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
     let Cell { partition, count } = cell;
     let mut world = World::new(seed, Shape::calm(count), tape);
+    world.clients.are_light = true;
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let order = order(&mut world, leader);

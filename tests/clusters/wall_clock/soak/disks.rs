@@ -25,7 +25,7 @@ pub const NODES: usize = 2;
 const ROOM: &str = "size=8g";
 
 /// A segment of the log, and half of the next one that may be prepared already.
-const BALLAST_BYTES: usize = 112 << 20;
+const BALLAST_BYTES: usize = 28 << 20;
 
 /// What one write of the ballast holds: as large as the store takes.
 const PIECE_BYTES: usize = 1 << 20;

@@ -89,6 +89,11 @@ impl<L: Log> AcceptorLog<L> {
         }
     }
 
+    /// Has all records made durable now, though no pledge waits for them.
+    pub(super) fn sync(&mut self) {
+        self.log.sync();
+    }
+
     /// Takes pledges in; they come out of [`AcceptorLog::next_due`].
     pub(super) fn hold(&mut self, pledges: Vec<Held<Bytes>>) {
         let room = PLEDGES_WAITING_MAX.saturating_sub(self.held.len());

@@ -131,7 +131,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let network = Network::new(peers, bounds.into());
         let mut node = Node::start(id, world, recovered, network.timing(), foundation, &mut log)?;
         if let Some(due) = node.applied.take_due_snapshot() {
-            snapshots.take(due, node.now());
+            snapshots.take(due, &node);
         }
         let members = Members::new(&node);
         let upstream = Upstream::new(node.random());
@@ -497,7 +497,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 self.apply(slot, &entry);
             }
             if let Some(due) = self.node.applied.take_due_snapshot() {
-                self.snapshots.take(due, self.node.now());
+                self.snapshots.take(due, &self.node);
+                self.log.sync();
             }
             self.measures.applied(self.now());
             self.handout.answer(&self.node.applied);

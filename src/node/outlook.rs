@@ -23,9 +23,10 @@ const PRE_VOTES_REMEMBERED: usize = 64;
 /// all it missed at once, and only the quickest of those answers says anything about the network.
 const BURST: Duration = Duration::from_millis(40);
 
-/// How long it counts what a peer said of its space. It repeats that every five seconds, so two
-/// messages may get lost.
-const SPACE_COUNTS: Duration = Duration::from_secs(16);
+/// How long it counts what a peer said of its space. It repeats that every five seconds, so one
+/// message may get lost. If its last one is, which says that it has room again, writes are refused
+/// in vain for this long.
+const SPACE_COUNTS: Duration = Duration::from_secs(11);
 
 /// What it means that a peer says nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -37,6 +37,9 @@ const PATIENCE_MIN: Duration = Duration::from_secs(2);
 /// And no peer has longer than this. A megabit link takes eight seconds for a piece.
 const PATIENCE_MAX: Duration = Duration::from_secs(64);
 
+/// Added to the pace of a peer that sent nothing at all, so that it comes after all that did.
+const MUTE: Duration = PATIENCE_MAX;
+
 /// How many times its usual piece a peer may take.
 const PIECES_PER_PATIENCE: u32 = 4;
 
@@ -111,6 +114,8 @@ struct Incoming {
     patience: Duration,
     /// Since when the peer's pace is measured, and `kept` at that time.
     measured: (Duration, u64),
+    /// The peer whose piece came last.
+    sender: Option<NodeId>,
 }
 
 impl Incoming {
@@ -228,7 +233,12 @@ impl SnapshotTransfer {
             let is_guess = needs_rows(node)
                 && incoming.slot.is_none()
                 && !has_store(incoming.from, node, network);
-            let pace = if is_guess { Duration::MAX } else { incoming.patience };
+            let is_mute = waited > incoming.patience && incoming.sender != Some(incoming.from);
+            let pace = match (is_guess, is_mute) {
+                (true, _) => Duration::MAX,
+                (false, true) => MUTE + incoming.patience,
+                (false, false) => incoming.patience,
+            };
             // A broken link says nothing of how long a piece takes.
             if waited > incoming.patience {
                 incoming.patience = (incoming.patience * 2).min(PATIENCE_MAX);
@@ -260,6 +270,7 @@ impl SnapshotTransfer {
             since: now,
             patience: PATIENCE_MIN,
             measured: (now, 0),
+            sender: None,
         };
         incoming.ask_at(from, now, network);
         self.current = Some(incoming);
@@ -286,9 +297,9 @@ impl SnapshotTransfer {
         let sources = self.sources(node, network);
         let has_none = |id: &NodeId| self.pace(*id) == Duration::MAX;
         let next = self.quickest(&sources).filter(|next| !has_none(next));
-        // A dead peer would be asked for ever if it were the only one that may have this snapshot.
-        let others_have_none =
-            sources.iter().any(has_none) && sources.iter().all(|id| *id == from || has_none(id));
+        // Dead peers would be asked for ever if they alone may have this snapshot.
+        let others_have_none = sources.iter().any(has_none)
+            && sources.iter().all(|id| *id == from || self.pace(*id) > MUTE);
         let next = next.filter(|_| !others_have_none);
         match (&mut self.current, next) {
             (Some(incoming), Some(next)) => {
@@ -333,6 +344,7 @@ impl SnapshotTransfer {
         if is_first {
             incoming.begins_with(&piece);
         }
+        incoming.sender = Some(from);
         let next = incoming.take_in(piece, network);
         incoming.ask_on(network);
         next

@@ -20,7 +20,8 @@ use super::store_rebuild::StoreRebuild;
 use super::this_node::Node;
 use super::world::{Peers, World};
 use crate::disk::snapshots::{
-    Loaded, PieceWanted, RebuildStep, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
+    Loaded, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece,
+    Snapshots,
 };
 use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
 use crate::paxos::configuration::Configuration;
@@ -30,7 +31,7 @@ use crate::telemetry::snapshot_metrics::SnapshotMetrics;
 use crate::wire::peer::PeerMessage;
 use crate::wire::snapshot_call::SnapshotMessage;
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tracing::{error, info, warn};
 
@@ -92,6 +93,9 @@ pub(super) struct NodeSnapshots {
     is_damaged: bool,
     /// The disk may still refuse snapshots without rows.
     wants_rows: bool,
+    /// They wait until the log is durable up to the position. A start removes a snapshot of slots
+    /// that its log does not know, and other nodes might have dropped them by then.
+    unlogged: VecDeque<(LogPosition, Snapshot)>,
     writing: BTreeMap<Slot, Writing>,
     newest: Option<Newest>,
     truncation: Option<Truncation>,
@@ -135,6 +139,7 @@ impl NodeSnapshots {
             rebuild: None,
             is_damaged: false,
             wants_rows: true,
+            unlogged: VecDeque::new(),
             writing: BTreeMap::new(),
             newest: loaded.map(|loaded| Newest::of(&loaded.head, None)),
             truncation,
@@ -174,7 +179,7 @@ impl NodeSnapshots {
 
     /// Has a snapshot written, unless a peer reads one: the log would drop the entries that the
     /// peer needs next.
-    pub(super) fn take(&mut self, due: Due, now: Duration) {
+    pub(super) fn take(&mut self, due: Due, node: &Node<impl World>) {
         let Due { snapshot, covers } = due;
         if self.rebuild.is_some() {
             // The new store needs the entries.
@@ -183,7 +188,7 @@ impl NodeSnapshots {
         if snapshot.store.is_none() && self.may_hold_rows_after(covers) {
             return;
         }
-        if self.readers.oldest(now).is_some() && self.left_out < LEFT_OUT_MAX {
+        if self.readers.oldest(node.now()).is_some() && self.left_out < LEFT_OUT_MAX {
             self.left_out += 1;
             return;
         }
@@ -196,7 +201,12 @@ impl NodeSnapshots {
         if planted!(TruncatedBeforeSnapshot) {
             self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue: true });
         }
-        self.disk.take(snapshot);
+        // The first stays, or a slow log would let none through.
+        if self.unlogged.len() > 1 {
+            self.unlogged.pop_back();
+        }
+        self.unlogged.push_back((node.effects.end(), snapshot));
+        self.persisted(self.durable);
     }
 
     /// Whether the snapshot of a former learner may be the only one of its slot. It then stays, and
@@ -208,6 +218,9 @@ impl NodeSnapshots {
     /// The log is durable up to the position.
     pub(super) fn persisted(&mut self, position: LogPosition) {
         self.durable = self.durable.max(position);
+        while let Some((_, due)) = self.unlogged.pop_front_if(|(after, _)| *after <= self.durable) {
+            self.disk.take(due);
+        }
         if let Some((_, slot)) = self.obsolete.take_if(|(after, _)| *after <= self.durable) {
             self.disk.keep_from(slot);
         }
@@ -461,6 +474,7 @@ impl NodeSnapshots {
         self.set_rebuild(Some(StoreRebuild::Clearing));
         self.held.forget_own();
         self.writing.clear();
+        self.unlogged.clear();
         (self.transfer, self.truncation) = (SnapshotTransfer::default(), None);
         self.disk.rebuild(RebuildStep::Begin { was_damaged });
     }
@@ -521,7 +535,7 @@ impl NodeSnapshots {
         let base = self.newest.map_or(Slot(0), |newest| newest.slot);
         self.disk.rebuild(RebuildStep::Done { base, applied });
         if let Some(due) = node.applied.take_due_snapshot() {
-            self.take(due, node.now());
+            self.take(due, node);
         }
         true
     }

@@ -303,6 +303,7 @@ impl Node {
             let from = usize::try_from(self.driver.applied().0).unwrap();
             let to = chosen.entries.len().min(from + at_once);
             self.fetched(&chosen.entries[from..to], chosen.last(), Slot(1));
+            self.sync();
         }
     }
 
@@ -569,6 +570,18 @@ fn all_stores_take_their_snapshots_at_the_same_slots() {
     // Of a batch only the newest is written.
     assert!(!after.is_empty());
     assert!(after.iter().all(|slot| snapshots.iter().any(|head| head.point.slot == *slot)));
+}
+
+/// After a crash the only store would lack slots that others dropped for the sake of its snapshot.
+#[test]
+fn a_snapshot_waits_until_the_log_knows_its_slots_durably() {
+    let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
+    chosen.raise();
+    chosen.fill(200);
+    node.fetched(&chosen.entries, chosen.last(), Slot(1));
+    assert_eq!(node.snapshots(), []);
+    node.sync();
+    assert_eq!(node.snapshots().len(), 1);
 }
 
 #[test]

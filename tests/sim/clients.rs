@@ -335,9 +335,16 @@ impl World {
             self.ask(id, &mut client);
             sent = client.waiting.as_ref().map_or(0, Waiting::value_bytes);
         }
+        let is_served = client.is_probe && client.done.lists > 0;
         self.clients.clients.insert(id, client);
-        let is_bounded = self.shape.bytes_per_second.is_some();
-        let line = if is_bounded { 0 } else { sent / LINE_BYTES_PER_MICRO };
+        let line = match self.shape.bytes_per_second {
+            None => sent / LINE_BYTES_PER_MICRO,
+            // A leader that is a quorum alone would take more than any peer can be sent.
+            Some(rate) if is_served && self.shape.large_every.is_some() => {
+                sent * 1_000_000 / rate * 2 * self.nodes.len() as u64
+            }
+            Some(_) => 0,
+        };
         // Once all is well, snapshots must last for as long as a node needs to get one.
         let is_calm = !self.faulty && self.shape.version >= SNAPSHOTS_VERSION;
         let (least, most) = if is_calm {

@@ -225,6 +225,7 @@ impl SimNode {
         let opened =
             snapshot_thread::open_stepped(directory, genesis.cluster, keeps_store, storage);
         let (snapshots, worker) = opened.map_err(StartError::Snapshots)?;
+        snapshots.remove_after(recovered.chosen).map_err(StartError::Snapshots)?;
         let loaded = match snapshots.load_newest(recovered.chosen) {
             // All of it is in the log still.
             Err(_) if recovered.truncation_point <= Slot(1) => None,

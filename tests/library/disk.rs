@@ -635,7 +635,7 @@ impl Faults for Hasty {
 fn a_torn_repair_of_a_tear_leaves_a_tear() {
     let earlier = vec![genesis()];
     let case = with_last_block(earlier.clone(), vec![accepted(1, &[7; 100])]);
-    let file = std::fs::File::options().write(true).open(&case.segment).unwrap();
+    let file = File::options().write(true).open(&case.segment).unwrap();
     for cut in case.start + 1..case.end {
         let mut torn = case.after.clone();
         torn[cut..case.end].copy_from_slice(&case.before[cut..case.end]);
@@ -654,7 +654,7 @@ fn a_torn_repair_of_a_tear_leaves_a_tear() {
                     }
                 }
                 // In place: ext4 flushes a file that was truncated and written again.
-                std::os::unix::fs::FileExt::write_all_at(&file, &disk, 0).unwrap();
+                file.write_all_at(&disk, 0).unwrap();
                 let again = try_open(case.directory.path(), owner(), faulty(Arc::new(Hasty)));
                 let again = again.unwrap();
                 assert_eq!(again.recovered, replayed(&earlier), "cut at {cut}, then {kept}");

@@ -766,7 +766,7 @@ fn a_transfer_goes_on_at_another_peer_where_the_first_left_off() {
     assert_eq!(asked(&mut node).first(), Some(&(LEADER, Some(slot), 20)));
     piece(&mut node, LEADER, Slot(200), 20, &[]);
     node.pass(2 * SECOND);
-    assert_eq!(asked(&mut node), [(LEADER, None, 0)]);
+    assert_eq!(asked(&mut node), [(PEER, None, 0)]);
     // A peer with the entries was found after all.
     let mut chosen = Chosen::default();
     chosen.fill(120);
@@ -823,7 +823,7 @@ fn a_silent_peer_is_given_up_when_the_others_have_newer_snapshots_only() {
     assert_eq!(asked(&mut node).first(), Some(&(LEADER, Some(slot), 10)));
     node.pass(MINUTE);
     node.pass(2 * SECOND);
-    assert_eq!(asked(&mut node), [(LEADER, None, 0)], "any snapshot will do");
+    assert_eq!(asked(&mut node), [(PEER, None, 0)], "any snapshot will do");
 }
 
 #[test]

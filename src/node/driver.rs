@@ -18,9 +18,9 @@ use super::handout::Handout;
 use super::measures::Measures;
 use super::members::Members;
 use super::network::Network;
+pub use super::parts::Parts;
 use super::recorder::Recorder;
 use super::report::{self, Identity};
-use super::settings::TimeoutBounds;
 use super::snapshots::{Newest, NodeSnapshots};
 use super::status::NodeStatus;
 use super::this_node::Node;
@@ -29,18 +29,17 @@ use super::transfer::Transfers;
 use super::upstream::Upstream;
 use super::world::{Peers, World};
 use crate::disk::engine::MemoryEngine;
-use crate::disk::snapshots::{Loaded, SnapshotEvent, Snapshots};
+use crate::disk::snapshots::{Loaded, SnapshotEvent};
 use crate::disk::{Log, ReadBack};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::{Note, Token};
 use crate::paxos::message::{Entry, Message, RequestNumber, Statement, Value};
-use crate::paxos::record::{LogPosition, Recovered};
+use crate::paxos::record::LogPosition;
 use crate::paxos::replica::Replica;
 use crate::paxos::rollback::{HighestPledge, Memory};
 use crate::paxos::timing::Timing;
 use crate::store::Store;
-use crate::telemetry::metrics::ConsensusMetrics;
 use crate::transport::identity::node_principal;
 use crate::transport::succession::Published;
 use crate::wire::command::request_number;
@@ -63,36 +62,6 @@ impl Value for Bytes {
     fn request(&self) -> Option<RequestNumber> {
         request_number(self)
     }
-}
-
-/// What a driver is made of.
-pub struct Parts<L, P, W> {
-    /// Which node this is.
-    pub id: NodeId,
-    /// The cluster's name; with the id it makes the principal of the node's session.
-    pub cluster: String,
-    /// The acceptor's log.
-    pub log: L,
-    /// What the log held.
-    pub recovered: Recovered<Bytes>,
-    /// The way to other nodes.
-    pub peers: P,
-    /// Clock and randomness.
-    pub world: W,
-    /// Between which bounds the election timeout moves, until [`Event::Timeouts`] says otherwise.
-    pub bounds: TimeoutBounds,
-    /// Where it counts what it does.
-    pub metrics: ConsensusMetrics,
-    /// Decides which trust bundles of the log are valid.
-    pub judge: Judge,
-    /// Where snapshots are written, and come from.
-    pub snapshots: Box<dyn Snapshots>,
-    /// The newest of them that the log goes on from, if there is one.
-    pub loaded: Option<Loaded>,
-    /// A snapshot covers entries of at least so many bytes:
-    /// [`SNAPSHOT_AFTER`](super::due_snapshots::SNAPSHOT_AFTER), the same on all nodes of a
-    /// cluster.
-    pub snapshot_after: u64,
 }
 
 /// See the module's documentation. Each part owns its state; what one needs of another it is given.

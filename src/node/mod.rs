@@ -17,6 +17,7 @@
 //! * `upstream` and `downstream`: what nodes without a store ask of those with one;
 //! * `snapshots`: those of this node (`due_snapshots`), what becomes of the log after them, and, in
 //!   `snapshot_transfer` and `snapshot_readers`, those that nodes get from one another;
+//!   `store_changes` and `store_rebuild` replace the store while the node runs;
 //! * `transfer`, `trace`: requests for another leader, and for how a slot was chosen;
 //! * `members` (with `member_checks` and `contacts`): requests for other members, and what follows
 //!   the members while the node runs; `autopilot` replaces dead acceptors by `autopilot_rules`;
@@ -51,6 +52,7 @@ mod member_checks;
 mod members;
 mod network;
 mod outlook;
+mod parts;
 pub mod recorder;
 pub mod report;
 mod requests;
@@ -62,6 +64,7 @@ mod snapshot_readers;
 mod snapshot_transfer;
 mod snapshots;
 pub mod status;
+mod store_changes;
 mod store_rebuild;
 pub mod story;
 mod this_node;

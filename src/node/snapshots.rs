@@ -9,19 +9,18 @@
 //! their own, and get the snapshot from here if they lack entries. While one does, the entries
 //! after that snapshot stay in the log, or the next truncation would make the transfer useless.
 
-use super::applied::free_elsewhere;
 use super::dispute::Dispute;
 use super::due_snapshots::Due;
 use super::held_snapshots::HeldSnapshots;
 use super::network::Network;
 use super::snapshot_readers::Readers;
 use super::snapshot_transfer::{Progress, RowsWanted, SnapshotTransfer};
+use super::store_changes::learners;
 use super::store_rebuild::StoreRebuild;
 use super::this_node::Node;
 use super::world::{Peers, World};
 use crate::disk::snapshots::{
-    Loaded, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece,
-    Snapshots,
+    Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
 };
 use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
 use crate::paxos::configuration::Configuration;
@@ -50,7 +49,7 @@ const LEFT_OUT_MAX: u32 = 4;
 
 /// A snapshot that is being written.
 #[derive(Debug, Clone, Copy)]
-struct Writing {
+pub(super) struct Writing {
     time: ClusterTime,
     /// Once it is durable, the log needs no entry up to this slot.
     covers: Slot,
@@ -74,42 +73,42 @@ impl Newest {
 
 /// What the log is to drop.
 #[derive(Debug, Clone, Copy)]
-struct Truncation {
-    snapshot: Slot,
-    covers: Slot,
+pub(super) struct Truncation {
+    pub(super) snapshot: Slot,
+    pub(super) covers: Slot,
     /// It waits for no peer any longer.
-    is_overdue: bool,
+    pub(super) is_overdue: bool,
 }
 
 /// See the module's documentation.
 pub(super) struct NodeSnapshots {
-    disk: Box<dyn Snapshots>,
-    transfer: SnapshotTransfer,
+    pub(super) disk: Box<dyn Snapshots>,
+    pub(super) transfer: SnapshotTransfer,
     readers: Readers,
-    held: HeldSnapshots,
+    pub(super) held: HeldSnapshots,
     /// While this node is a learner without a store.
     pub(super) rebuild: Option<StoreRebuild>,
     /// Its snapshots are those of a store that it discarded.
-    is_damaged: bool,
+    pub(super) is_damaged: bool,
     /// The disk may still refuse snapshots without rows.
-    wants_rows: bool,
+    pub(super) wants_rows: bool,
     /// They wait until the log is durable up to the position. A start removes a snapshot of slots
     /// that its log does not know, and other nodes might have dropped them by then.
-    unlogged: VecDeque<(LogPosition, Snapshot)>,
-    writing: BTreeMap<Slot, Writing>,
-    newest: Option<Newest>,
-    truncation: Option<Truncation>,
+    pub(super) unlogged: VecDeque<(LogPosition, Snapshot)>,
+    pub(super) writing: BTreeMap<Slot, Writing>,
+    pub(super) newest: Option<Newest>,
+    pub(super) truncation: Option<Truncation>,
     /// How many snapshots were left out, one after the other.
     left_out: u32,
     /// Once the log is durable up to the position, snapshots before this one may go.
-    obsolete: Option<(LogPosition, Slot)>,
+    pub(super) obsolete: Option<(LogPosition, Slot)>,
     durable: LogPosition,
     /// When the other nodes were last told again what this one holds.
     told: Duration,
     pub(super) dispute: Dispute,
     /// Why the last snapshot was not written, or not taken over from a peer.
-    problem: Option<String>,
-    numbers: SnapshotMetrics,
+    pub(super) problem: Option<String>,
+    pub(super) numbers: SnapshotMetrics,
 }
 
 impl NodeSnapshots {
@@ -427,132 +426,9 @@ impl NodeSnapshots {
     }
 }
 
-/// See [`super::store_rebuild`].
-impl NodeSnapshots {
-    /// Builds a store for as long as the node is a learner without one.
-    fn follow_role(&mut self, node: &Node<impl World>) {
-        match (&self.rebuild, node.lacks_store()) {
-            (None, true) => self.begin_rebuild(false),
-            (Some(StoreRebuild::Clearing), _) => {}
-            // From now on a peer's snapshot without rows will do.
-            (_, false) if self.wants_rows && node.applied.store().is_none() => {
-                self.wants_rows = false;
-                self.is_damaged |= self.dispute.stops_writes();
-                self.set_rebuild(None);
-                self.held.forget_own();
-                self.disk.rebuild(RebuildStep::Cancel);
-            }
-            _ => {}
-        }
-    }
-
-    /// A store is loaded from this snapshot of a peer, whose damage may not have been known yet.
-    pub(super) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
-        self.held.loaded(slot, digest);
-        self.discard_if_outvoted(node);
-    }
-
-    fn discard_if_outvoted(&mut self, node: &mut Node<impl World>) {
-        self.dispute.look(&self.held, node);
-        let stores = learners(node);
-        let outvoted = self.held.outvoted_at(&stores).filter(|_| stores.contains(&node.id()));
-        let Some(slot) = outvoted else { return };
-        error!(
-            %slot,
-            "the store of this node differs from those of a majority, and is rebuilt from a peer's \
-             snapshot; have this machine's memory and disk checked"
-        );
-        self.numbers.stores_discarded.inc();
-        node.applied.drop_store();
-        self.begin_rebuild(true);
-    }
-
-    fn begin_rebuild(&mut self, was_damaged: bool) {
-        info!("builds a store, and serves its clients from that of a peer meanwhile");
-        self.is_damaged |= was_damaged;
-        self.wants_rows = true;
-        self.set_rebuild(Some(StoreRebuild::Clearing));
-        self.held.forget_own();
-        self.writing.clear();
-        self.unlogged.clear();
-        (self.transfer, self.truncation) = (SnapshotTransfer::default(), None);
-        self.disk.rebuild(RebuildStep::Begin { was_damaged });
-    }
-
-    fn set_rebuild(&mut self, next: Option<StoreRebuild>) {
-        if let Some(StoreRebuild::Replaying(replay)) = std::mem::replace(&mut self.rebuild, next) {
-            free_elsewhere(replay);
-        }
-    }
-
-    fn cleared(&mut self, node: &Node<impl World>) {
-        let Some(StoreRebuild::Clearing) = self.rebuild else { return };
-        // A store that was damaged never comes from this node alone: the damage might come again.
-        if !self.is_damaged && dropped(node) > Slot(0) {
-            self.disk.rebuild(RebuildStep::LoadOwn { from: dropped(node) });
-        }
-        self.rebuild = Some(match dropped(node) {
-            Slot(0) if !self.is_damaged => StoreRebuild::replaying(node, None),
-            slot => StoreRebuild::Fetching(slot),
-        });
-    }
-
-    /// The new store begins with this snapshot of a peer, if the log goes on from there.
-    pub(super) fn rebuild_from(
-        &mut self,
-        newest: Newest,
-        loaded: Loaded,
-        node: &mut Node<impl World>,
-    ) {
-        let is_early = matches!(self.rebuild, Some(StoreRebuild::Clearing));
-        if is_early || loaded.store.is_none() || newest.slot < dropped(node) {
-            return free_elsewhere(loaded);
-        }
-        let digest = loaded.digest;
-        self.set_rebuild(Some(StoreRebuild::replaying(node, Some((newest, loaded)))));
-        self.compare(newest.slot, digest, node);
-    }
-
-    /// Takes the new store into use if it has caught up, and answers whether it did.
-    pub(super) fn finish_rebuild(&mut self, node: &mut Node<impl World>) -> bool {
-        let applied = node.applied.slot();
-        let is_done = |new: &mut StoreRebuild| new.slot() == Some(applied) && node.lacks_store();
-        let Some(StoreRebuild::Replaying(replay)) = self.rebuild.take_if(is_done) else {
-            return false;
-        };
-        info!(slot = %applied, "the new store is in use");
-        node.applied.adopt(replay.applied);
-        let was_damaged = std::mem::take(&mut self.is_damaged);
-        (self.newest, self.obsolete, self.problem) = (None, None, None);
-        if let Some((newest @ Newest { slot, .. }, digest)) = replay.base {
-            self.newest = Some(newest);
-            if was_damaged {
-                // It ends the alarm. Any other copy would count as a second vote for its source.
-                self.held.taken(slot, digest);
-            }
-            self.truncation = Some(Truncation { snapshot: slot, covers: slot, is_overdue: true });
-        }
-        let base = self.newest.map_or(Slot(0), |newest| newest.slot);
-        self.disk.rebuild(RebuildStep::Done { base, applied });
-        if let Some(due) = node.applied.take_due_snapshot() {
-            self.take(due, node);
-        }
-        true
-    }
-}
-
-fn learners(node: &Node<impl World>) -> BTreeSet<NodeId> {
-    node.newest().into_iter().flat_map(Configuration::learners).collect()
-}
-
 /// Whether a peer said that it keeps no store.
 fn lacks_store(peer: NodeId, network: &Network<impl Peers>) -> bool {
     network.outlook.peer(peer).is_some_and(|peer| peer.keeps_store == Some(false))
-}
-
-/// The last slot that the log no longer holds.
-fn dropped(node: &Node<impl World>) -> Slot {
-    node.replica().map_or(Slot(0), |replica| replica.truncation_point().previous())
 }
 
 fn differs(peer: &str, slot: Slot) {

@@ -1,0 +1,136 @@
+//! When a node gives its store up and when it builds another, and what becomes of its snapshots
+//! then. [`super::store_rebuild`] does the building.
+
+use super::applied::free_elsewhere;
+use super::snapshot_transfer::SnapshotTransfer;
+use super::snapshots::{Newest, NodeSnapshots, Truncation};
+use super::store_rebuild::StoreRebuild;
+use super::this_node::Node;
+use super::world::World;
+use crate::disk::snapshots::{Loaded, RebuildStep};
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::configuration::Configuration;
+use std::collections::BTreeSet;
+use tracing::{error, info};
+
+impl NodeSnapshots {
+    /// Builds a store for as long as the node is a learner without one.
+    pub(super) fn follow_role(&mut self, node: &Node<impl World>) {
+        match (&self.rebuild, node.lacks_store()) {
+            (None, true) => self.begin_rebuild(false),
+            (Some(StoreRebuild::Clearing), _) => {}
+            // From now on a peer's snapshot without rows will do.
+            (_, false) if self.wants_rows && node.applied.store().is_none() => {
+                self.wants_rows = false;
+                self.is_damaged |= self.dispute.stops_writes();
+                self.set_rebuild(None);
+                self.held.forget_own();
+                self.disk.rebuild(RebuildStep::Cancel);
+            }
+            _ => {}
+        }
+    }
+
+    /// A store is loaded from this snapshot of a peer, whose damage may not have been known yet.
+    pub(super) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
+        self.held.loaded(slot, digest);
+        self.discard_if_outvoted(node);
+    }
+
+    pub(super) fn discard_if_outvoted(&mut self, node: &mut Node<impl World>) {
+        self.dispute.look(&self.held, node);
+        let stores = learners(node);
+        let outvoted = self.held.outvoted_at(&stores).filter(|_| stores.contains(&node.id()));
+        let Some(slot) = outvoted else { return };
+        error!(
+            %slot,
+            "the store of this node differs from those of a majority, and is rebuilt from a peer's \
+             snapshot; have this machine's memory and disk checked"
+        );
+        self.numbers.stores_discarded.inc();
+        node.applied.drop_store();
+        self.begin_rebuild(true);
+    }
+
+    fn begin_rebuild(&mut self, was_damaged: bool) {
+        info!("builds a store, and serves its clients from that of a peer meanwhile");
+        self.is_damaged |= was_damaged;
+        self.wants_rows = true;
+        self.set_rebuild(Some(StoreRebuild::Clearing));
+        self.held.forget_own();
+        self.writing.clear();
+        self.unlogged.clear();
+        (self.transfer, self.truncation) = (SnapshotTransfer::default(), None);
+        self.disk.rebuild(RebuildStep::Begin { was_damaged });
+    }
+
+    fn set_rebuild(&mut self, next: Option<StoreRebuild>) {
+        if let Some(StoreRebuild::Replaying(replay)) = std::mem::replace(&mut self.rebuild, next) {
+            free_elsewhere(replay);
+        }
+    }
+
+    pub(super) fn cleared(&mut self, node: &Node<impl World>) {
+        let Some(StoreRebuild::Clearing) = self.rebuild else { return };
+        // A store that was damaged never comes from this node alone: the damage might come again.
+        if !self.is_damaged && dropped(node) > Slot(0) {
+            self.disk.rebuild(RebuildStep::LoadOwn { from: dropped(node) });
+        }
+        self.rebuild = Some(match dropped(node) {
+            Slot(0) if !self.is_damaged => StoreRebuild::replaying(node, None),
+            slot => StoreRebuild::Fetching(slot),
+        });
+    }
+
+    /// The new store begins with this snapshot of a peer, if the log goes on from there.
+    pub(super) fn rebuild_from(
+        &mut self,
+        newest: Newest,
+        loaded: Loaded,
+        node: &mut Node<impl World>,
+    ) {
+        let is_early = matches!(self.rebuild, Some(StoreRebuild::Clearing));
+        if is_early || loaded.store.is_none() || newest.slot < dropped(node) {
+            return free_elsewhere(loaded);
+        }
+        let digest = loaded.digest;
+        self.set_rebuild(Some(StoreRebuild::replaying(node, Some((newest, loaded)))));
+        self.compare(newest.slot, digest, node);
+    }
+
+    /// Takes the new store into use if it has caught up, and answers whether it did.
+    pub(super) fn finish_rebuild(&mut self, node: &mut Node<impl World>) -> bool {
+        let applied = node.applied.slot();
+        let is_done = |new: &mut StoreRebuild| new.slot() == Some(applied) && node.lacks_store();
+        let Some(StoreRebuild::Replaying(replay)) = self.rebuild.take_if(is_done) else {
+            return false;
+        };
+        info!(slot = %applied, "the new store is in use");
+        node.applied.adopt(replay.applied);
+        let was_damaged = std::mem::take(&mut self.is_damaged);
+        (self.newest, self.obsolete, self.problem) = (None, None, None);
+        if let Some((newest @ Newest { slot, .. }, digest)) = replay.base {
+            self.newest = Some(newest);
+            if was_damaged {
+                // It ends the alarm. Any other copy would count as a second vote for its source.
+                self.held.taken(slot, digest);
+            }
+            self.truncation = Some(Truncation { snapshot: slot, covers: slot, is_overdue: true });
+        }
+        let base = self.newest.map_or(Slot(0), |newest| newest.slot);
+        self.disk.rebuild(RebuildStep::Done { base, applied });
+        if let Some(due) = node.applied.take_due_snapshot() {
+            self.take(due, node);
+        }
+        true
+    }
+}
+
+pub(super) fn learners(node: &Node<impl World>) -> BTreeSet<NodeId> {
+    node.newest().into_iter().flat_map(Configuration::learners).collect()
+}
+
+/// The last slot that the log no longer holds.
+fn dropped(node: &Node<impl World>) -> Slot {
+    node.replica().map_or(Slot(0), |replica| replica.truncation_point().previous())
+}

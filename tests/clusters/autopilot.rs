@@ -1,7 +1,6 @@
 //! The autopilot of real processes: a learner takes the place of an acceptor that was killed, while
 //! clients write.
 
-use crate::alone;
 use crate::harness::{ALL_ROLES, Cluster, Quorums, free_port, inventory, poll_until};
 use crate::workload::{self, Workload};
 use serde_json::{Value, json};
@@ -21,9 +20,7 @@ fn roles(status: &Value, member: &str) -> Value {
     members.find(|other| other["name"] == member).map_or(Value::Null, |m| m["roles"].clone())
 }
 
-#[test]
-fn a_learner_takes_the_place_of_a_killed_acceptor_while_clients_write() {
-    let _alone = alone();
+pub fn a_learner_takes_the_place_of_a_killed_acceptor_while_clients_write() {
     let voters = ["node1", "node2", "node3"];
     let [a, b, c] = voters.map(|node| (node, ALL_ROLES));
     let nodes = [a, b, c, ("node4", "learner")];

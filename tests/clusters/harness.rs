@@ -33,6 +33,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// Longer than anything that works takes here, on a machine that does other things as well.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
+/// For a whole run of a program. `paxos-ctl` itself allows each node that it restarts a minute, and
+/// it copies and hashes programs while other tests use both processors.
+pub const RUN_LIMIT: Duration = Duration::from_secs(180);
+
 /// Ports are taken from here up to the range out of which the kernel gives ports to outgoing
 /// connections: one of those could take a node's port while the node is down.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
@@ -44,13 +48,18 @@ pub fn pause() {
 }
 
 /// Looks until there is an answer, or panics after [`PATIENCE`].
-pub fn poll_until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+pub fn poll_until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
+    poll_within(PATIENCE, what, look)
+}
+
+/// The same, with another limit.
+pub fn poll_within<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + limit;
     loop {
         if let Some(found) = look() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {PATIENCE:?} in vain until {what}");
+        assert!(Instant::now() < deadline, "waited {limit:?} in vain until {what}");
         pause();
     }
 }
@@ -111,7 +120,7 @@ impl Ran {
     }
 }
 
-/// Runs a program to its end with this standard input; kills it after [`PATIENCE`].
+/// Runs a program to its end with this standard input; kills it after [`RUN_LIMIT`].
 #[track_caller]
 pub fn run(command: &mut Command, input: &[u8]) -> Ran {
     let begun = Instant::now();
@@ -133,7 +142,7 @@ pub fn run(command: &mut Command, input: &[u8]) -> Ran {
         let mut bytes = Vec::new();
         stderr.read_to_end(&mut bytes).map(|_| bytes).expect("a pipe can be read")
     });
-    let status = poll_until(&format!("{command:?} ends"), || {
+    let status = poll_within(RUN_LIMIT, &format!("{command:?} ends"), || {
         child.0.try_wait().expect("a child can be waited for")
     });
     let took = begun.elapsed();
@@ -154,7 +163,7 @@ impl Drop for Guarded {
     }
 }
 
-/// `paxos-ctl` without the line numbers for backtraces, which are two thirds of it: it is copied to
+/// `paxos-ctl` without names and lines for backtraces, which are most of it: it is copied to
 /// every node. Where there is no `strip`, the program as it was built. `PAXOS_TEST_CTL` names
 /// another build, to compare two with the same clients.
 pub fn paxos_ctl() -> &'static Path {
@@ -165,7 +174,7 @@ pub fn paxos_ctl() -> &'static Path {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let (light, stripped) = (folder.join("paxos-ctl"), std::process::id().to_string());
         let mut strip = Command::new("strip");
-        strip.current_dir(folder).args(["--strip-debug", "-o", &stripped]).arg(&built);
+        strip.current_dir(folder).args(["--strip-all", "-o", &stripped]).arg(&built);
         let done = strip.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
         // Another program of tests may run the one that lies there.
         match done && fs::rename(folder.join(stripped), &light).is_ok() {

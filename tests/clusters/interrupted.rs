@@ -5,8 +5,8 @@
 //! the step's beginning or within it. `KILL_POINTS=all` goes through every line; otherwise every
 //! sixth is taken, from another first one each time.
 
+use crate::beside_others;
 use crate::harness::{self, CLUSTER, Cluster, Guarded, NODES, Ran, poll_until, run};
-use crate::{alone, beside_others};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 use std::fs;
@@ -54,7 +54,7 @@ fn kill_at(cluster: &Cluster, keys: &Path, words: &[&str], step: usize) -> bool 
     let mut command = ctl(cluster, keys, words);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = Guarded(command.spawn().expect("the program is built"));
-    poll_until("the controller comes to its step, or its end", || {
+    harness::poll_within(harness::RUN_LIMIT, "the controller comes to its step, or its end", || {
         if runs(keys) > before && lines(keys, "step") >= step {
             child.0.kill().expect("it is our child");
             let killed = child.0.wait().expect("it is our child").code().is_none();
@@ -276,6 +276,17 @@ fn an_upgrade_that_was_killed_is_resumed_and_taken_back() {
     println!("an upgrade was killed at {killed} of its steps");
 }
 
+/// A controller that was killed may have left a node stopping or starting. Meanwhile the next one
+/// refuses to stop another node.
+fn wait_until_nodes_rest(cluster: &Cluster) {
+    for node in NODES {
+        let has_leader = || cluster.status(node).is_some_and(|status| status["leader"].is_string());
+        poll_until(&format!("{node} is down or takes part"), || {
+            (cluster.pid(node).is_none() || has_leader()).then_some(())
+        });
+    }
+}
+
 #[test]
 fn a_rollback_that_is_given_again_is_finished_and_never_goes_forward() {
     let _share = beside_others();
@@ -285,12 +296,14 @@ fn a_rollback_that_is_given_again_is_finished_and_never_goes_forward() {
     let upgrade = ["upgrade", "--binary", second.to_str().unwrap(), "--yes"];
     ctl_now(&cluster, &keys, &upgrade).expect(0);
     assert!(kill_at(&cluster, &keys, &["rollback", "--yes"], 3), "a rollback has more steps");
+    wait_until_nodes_rest(&cluster);
     for _twice in 0..2 {
         ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(0);
         is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
     }
     // The next upgrade has a way back of its own, also before it is done.
     assert!(kill_at(&cluster, &keys, &upgrade, 3), "an upgrade has more steps");
+    wait_until_nodes_rest(&cluster);
     ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(0);
     is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
 }
@@ -683,9 +696,7 @@ fn an_interrupt_before_a_run_ends_the_program() {
     assert_eq!((runs(&keys), NODES.map(|node| cluster.pid(node))), before);
 }
 
-#[test]
-fn a_second_interrupt_ends_it_at_once() {
-    let _alone = alone();
+pub fn a_second_interrupt_ends_it_at_once() {
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
     // A node that is frozen does not end for a long time, and its step does not either.

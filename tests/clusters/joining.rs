@@ -1,11 +1,11 @@
 //! Inventories that change: nodes join, leave and are replaced by `paxos-ctl deploy`, while clients
 //! write.
 
+use crate::beside_others;
 use crate::harness::{
     ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, free_port, inventory, poll_until,
 };
 use crate::workload::{Workload, lies, stored};
-use crate::{alone, beside_others};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
@@ -51,9 +51,7 @@ pub fn has_acceptors(cluster: &Cluster, count: usize) {
     }
 }
 
-#[test]
-fn a_cluster_grows_and_shrinks_with_its_inventory() {
-    let _alone = alone();
+pub fn a_cluster_grows_and_shrinks_with_its_inventory() {
     let ports: [u16; 5] = std::array::from_fn(|_| free_port());
     let mut cluster = Cluster::planned(NAMES[..3].to_vec());
     write_inventory(&cluster, &ports, &NAMES[..3]);
@@ -154,9 +152,7 @@ fn deployments_that_were_killed_are_continued_and_nodes_move() {
     has_acceptors(&cluster, 2);
 }
 
-#[test]
-fn a_wiped_node_begins_with_an_empty_log() {
-    let _alone = alone();
+pub fn a_wiped_node_begins_with_an_empty_log() {
     let cluster = Cluster::found();
     let work = Workload::start(&cluster);
     cluster.kill("node2");

@@ -1,7 +1,7 @@
 //! Whole clusters of real processes, founded by `paxos-ctl deploy` and put under load and faults.
 //!
-//! Each test begins with [`alone`] if it measures how long elections, pauses or answers take, and
-//! otherwise with [`beside_others`].
+//! A test that measures how long elections, pauses or answers take belongs in [`wall_clock`] and
+//! begins with [`alone`]. Any other begins with [`beside_others`].
 //!
 //! `harness` founds and removes clusters; `workload`, `history` and `linearizable` find out whether
 //! clients were told the truth.

@@ -1,6 +1,5 @@
 //! Members that change while real processes run and clients write.
 
-use crate::alone;
 use crate::harness::{ALL_ROLES, Cluster, Quorums, poll_until};
 use crate::workload::{Workload, lies, stored};
 use rustix::process::Signal;
@@ -9,9 +8,7 @@ use std::time::{Duration, Instant};
 /// No change may keep writers waiting for longer, if no node dies.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-#[test]
-fn a_client_takes_the_place_of_the_leader_under_load() {
-    let _alone = alone();
+pub fn a_client_takes_the_place_of_the_leader_under_load() {
     let [a, b, c] = ["node1", "node2", "node3"].map(|node| (node, ALL_ROLES));
     let cluster = Cluster::found_with(&[a, b, c, ("node4", "")], Quorums::Majority);
     let work = Workload::start(&cluster);

@@ -1,8 +1,8 @@
 //! Keys that are taken away and renewed while a cluster of real processes runs, by the controller's
 //! own program and seen through the stock `ssh`: no process is restarted for it.
 
+use crate::beside_others;
 use crate::harness::{CLUSTER, Cluster, Guarded, NODES, poll_until, run};
-use crate::{alone, beside_others};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::certify::{
     self, Certificate, PersonGrant, PublicKey, Validity, certificate_line,
@@ -80,9 +80,7 @@ fn epochs(cluster: &Cluster) -> Vec<Value> {
     cluster.nodes.iter().map(|node| epoch(node).unwrap_or_default()).collect()
 }
 
-#[test]
-fn a_revoked_operator_is_gone_from_every_node_and_nobody_else_notices() {
-    let _alone = alone();
+pub fn a_revoked_operator_is_gone_from_every_node_and_nobody_else_notices() {
     let cluster = Cluster::found();
     for person in ["alice", "bob"] {
         cluster.keys(&["issue", person, "--role", "write"]).expect(0);

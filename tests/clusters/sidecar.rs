@@ -1,7 +1,7 @@
 //! A sidecar with a Secret as Kubernetes mounts it, in front of a cluster of real processes.
 
+use crate::beside_others;
 use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, Ran, free_port, poll_until, run};
-use crate::{alone, beside_others};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::ffi::OsStr;
@@ -386,9 +386,7 @@ fn wait_for_writes(count: &AtomicU64, more: u64) {
     poll_until("writes go on", || (count.load(Ordering::Relaxed) >= goal).then_some(()));
 }
 
-#[test]
-fn no_write_is_lost_or_doubled_when_leader_or_keys_go() {
-    let _turn = alone();
+pub fn no_write_is_lost_or_doubled_when_leader_or_keys_go() {
     let cluster = Cluster::found();
     let sidecar = Sidecar::start(&cluster, &[]);
     let acknowledged = write_during(&sidecar, |count| {
@@ -439,9 +437,7 @@ fn no_write_is_lost_or_doubled_when_leader_or_keys_go() {
     assert_eq!(again["revision"].as_u64(), Some(*revision));
 }
 
-#[test]
-fn without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers() {
-    let _turn = alone();
+pub fn without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers() {
     let cluster = Cluster::found();
     let mut sidecar = Sidecar::start(&cluster, &["--requests-max", "2"]);
     sidecar.ask_with("PUT /v1/kv/k", "", b"1").expect(200);

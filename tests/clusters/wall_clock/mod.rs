@@ -3,6 +3,7 @@
 
 mod gossip;
 mod health;
+mod of_other_modules;
 mod roles;
 mod soak;
 mod three_nodes;

@@ -89,6 +89,10 @@ impl Engine for MemoryEngine {
         self.rows
     }
 
+    fn prefetch(&self, space: Space, keys: &[&[u8]]) {
+        self.space(space).prefetch(keys);
+    }
+
     fn commit(&mut self, batch: Batch) {
         for change in batch.changes {
             let (tree, key) = (&mut self.spaces[change.space as usize], &change.key);
@@ -96,13 +100,13 @@ impl Engine for MemoryEngine {
                 Some(value) => {
                     self.rows += 1;
                     self.bytes += (key.len() + value.len()) as u64;
-                    tree.insert(key, value[..].into())
+                    tree.insert(key, value)
                 }
-                None => tree.remove(key),
+                None => tree.remove(key).map(|value| value.len()),
             };
             if let Some(before) = before {
                 self.rows -= 1;
-                self.bytes -= (key.len() + before.len()) as u64;
+                self.bytes -= (key.len() + before) as u64;
             }
         }
         self.applied = batch.applied;

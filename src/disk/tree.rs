@@ -5,6 +5,7 @@
 //! of memory, which its copies share, and a search reads no value.
 
 use std::cmp::Ordering;
+use std::hint::black_box;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -16,6 +17,9 @@ const MERGED_KEYS_MAX: usize = NODE_KEYS_MAX * 3 / 4;
 
 /// Bytes of the number before each key that says how long it is.
 const KEY_LENGTH_BYTES: usize = 4;
+
+/// The processor reads memory in lines of this length.
+const CACHE_LINE_BYTES: usize = 64;
 
 pub(super) type Value = Arc<[u8]>;
 
@@ -48,8 +52,24 @@ pub(super) fn put_key(key: &[u8], out: &mut Vec<u8>) {
 
 /// Reads all counts before it raises any: reads wait for memory together, atomic writes in turn.
 fn share<T: ?Sized>(items: &[Arc<T>]) -> Vec<Arc<T>> {
-    std::hint::black_box(items.iter().map(Arc::strong_count).max());
+    black_box(items.iter().map(Arc::strong_count).max());
     items.to_vec()
+}
+
+/// Reads a word from each cache line of the items, and answers something that depends on all.
+fn touch<T>(items: &[T], word: impl Fn(&T) -> usize) -> usize {
+    let each_line = items.iter().step_by(CACHE_LINE_BYTES / size_of::<T>());
+    each_line.chain(items.last()).fold(0, |all, item| all ^ word(item))
+}
+
+/// Uses the old value's memory if it fits and nothing else holds it. Answers the old length.
+fn replace(old: &mut Value, new: &[u8]) -> usize {
+    let length = old.len();
+    match Arc::get_mut(old).filter(|_| length == new.len()) {
+        Some(bytes) => bytes.copy_from_slice(new),
+        None => *old = new.into(),
+    }
+    length
 }
 
 /// Vectors that double would leave a third of their memory unused.
@@ -78,6 +98,13 @@ impl TreeNode {
 
     fn is_leaf(&self) -> bool {
         self.children.is_empty()
+    }
+
+    /// Reads all that a search of this node may read.
+    fn touch(&self) -> usize {
+        touch(&self.keys, |byte| usize::from(*byte))
+            ^ touch(&self.values, |value| value.len())
+            ^ touch(&self.children, |child| Arc::as_ptr(child).addr())
     }
 
     /// The bytes of the keys before this place, and of the others.
@@ -160,7 +187,7 @@ impl TreeNode {
         left.children.append(&mut right.children);
     }
 
-    fn insert(&mut self, key: &[u8], value: Value) -> Option<Value> {
+    fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
         if !self.is_leaf() {
             let at = self.child_for(key);
             let before = Arc::make_mut(&mut self.children[at]).insert(key, value);
@@ -168,10 +195,10 @@ impl TreeNode {
             return before;
         }
         match self.search(0, key) {
-            Ok(at) => Some(std::mem::replace(&mut self.values[at], value)),
+            Ok(at) => Some(replace(&mut self.values[at], value)),
             Err(at) => {
                 self.splice_keys(at, at, Some(key));
-                insert_exactly(&mut self.values, at, value);
+                insert_exactly(&mut self.values, at, value.into());
                 None
             }
         }
@@ -213,8 +240,28 @@ impl Tree {
         node.search(0, key).ok().map(|at| &node.values[at])
     }
 
-    /// Answers the value that it replaces.
-    pub(super) fn insert(&mut self, key: &[u8], value: Value) -> Option<Value> {
+    /// Has the processor fetch what lookups of these keys will read. All go down one level at a
+    /// time, so they wait for memory together.
+    pub(super) fn prefetch(&self, keys: &[&[u8]]) {
+        let mut nodes = vec![&self.0; keys.len()];
+        loop {
+            black_box(nodes.iter().map(|node| Arc::strong_count(node) ^ node.len()).max());
+            black_box(nodes.iter().map(|node| node.touch()).max());
+            if nodes.iter().all(|node| node.is_leaf()) {
+                break;
+            }
+            for (node, key) in nodes.iter_mut().zip(keys) {
+                *node = &node.children[node.child_for(key)];
+            }
+        }
+        let found = nodes.iter().zip(keys);
+        let found = found.filter_map(|(leaf, key)| Some(&leaf.values[leaf.search(0, key).ok()?]));
+        let values: Vec<&Value> = found.collect();
+        black_box(values.into_iter().map(Arc::strong_count).max());
+    }
+
+    /// Answers the length of the value that it replaces.
+    pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
         let before = Arc::make_mut(&mut self.0).insert(key, value);
         self.split_root_if_large();
         before
@@ -316,7 +363,7 @@ impl<'a> Iterator for TreeRows<'a> {
             }
             // A long scan: has the processor fetch the values of the leaf together.
             let values = self.values.clone();
-            std::hint::black_box(values.map(|v| v.first().max(v.last()).copied()).max());
+            black_box(values.map(|v| v.first().max(v.last()).copied()).max());
         }
         let (key, rest) = split_key(self.keys)?;
         self.keys = rest;
@@ -368,11 +415,13 @@ mod tests {
                     // Runs of neighbours empty whole leaves.
                     number = if step % 40 == 0 { random.random_range(0..keys) } else { number + 1 };
                     let (key, value) = (key(number % keys), Value::from(key(step)));
+                    tree.prefetch(&[&key, b"", b"no such key"]);
                     assert_eq!(tree.get(&key), model.get(&key));
                     assert_equal(&tree, &model, Bound::Included(&key), 2);
                     assert_equal(&tree, &model, Bound::Excluded(&key), 2);
                     if random.random_bool(inserts) {
-                        assert_eq!(tree.insert(&key, value.clone()), model.insert(key, value));
+                        let before = tree.insert(&key, &value);
+                        assert_eq!(before, model.insert(key, value).map(|value| value.len()));
                     } else {
                         assert_eq!(tree.remove(&key), model.remove(&key));
                     }

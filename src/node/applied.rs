@@ -24,7 +24,7 @@ use crate::store::command::{Command, Operation, Outcome};
 use crate::store::engine::Engine;
 use crate::transport::succession::Published;
 use crate::wire::build::Build;
-use crate::wire::command::{decode_command, publishes_bundle};
+use crate::wire::command::{decode_command, publishes_bundle, written_key};
 use crate::wire::failure::Code;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -37,6 +37,12 @@ pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
 
 /// Bytes of log read at once while a store is rebuilt.
 const LOG_READ_BYTES: usize = 1 << 20;
+
+/// Entries whose rows are fetched together: about as many reads as a processor has under way.
+pub(super) const PREFETCHED_MAX: usize = 32;
+
+/// A store that takes less memory lies in the processor's caches.
+const PREFETCHED_FROM_BYTES: u64 = 8 << 20;
 
 /// The store cannot be rebuilt from the log.
 #[derive(Debug, thiserror::Error)]
@@ -216,10 +222,13 @@ impl Applied {
             if entries.is_empty() {
                 return Err(RebuildError::Log(format!("slot {next} is chosen but missing")));
             }
-            for entry in entries {
+            for (at, entry) in entries.iter().enumerate() {
+                if at % PREFETCHED_MAX == 0 {
+                    self.prefetch(entries[at..].iter().take(PREFETCHED_MAX));
+                }
                 let next = self.slot.next();
                 time = time.max(entry.stamp);
-                self.take_in(next, &entry);
+                self.take_in(next, entry);
                 if let Some(version) = self.too_new() {
                     let runs = Build::own().cluster_versions;
                     return Err(RebuildError::Version { version, runs });
@@ -229,6 +238,17 @@ impl Applied {
         self.clock = ClusterClock::new(time, world.now());
         self.publish();
         Ok(())
+    }
+
+    /// These entries come next: has the processor fetch the rows that they write.
+    pub(super) fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a Arc<Entry<Bytes>>>) {
+        let store = self.store.as_ref().filter(|store| store.memory() >= PREFETCHED_FROM_BYTES);
+        let Some(store) = store else { return };
+        let keys = entries.filter_map(|entry| match &entry.payload {
+            Payload::Command(command) => written_key(command),
+            _ => None,
+        });
+        store.prefetch(&keys.collect::<Vec<_>>());
     }
 
     /// The version that the cluster is at, if this program does not know it yet. A log begins at

@@ -8,7 +8,7 @@
 
 use super::acceptor_log::AcceptorLog;
 use super::admission::Admission;
-use super::applied::{Foundation, free_elsewhere};
+use super::applied::{Foundation, PREFETCHED_MAX, free_elsewhere};
 pub use super::applied::{Judge, RebuildError, StoreView};
 use super::autopilot::Autopilot;
 use super::contacts::Contacts;
@@ -462,8 +462,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 self.recorder.learned(self.node.wall(), *first, *last);
                 self.measures.chosen(*last, self.now());
             }
-            for (slot, entry) in chosen {
-                self.apply(slot, &entry);
+            for group in chosen.chunks(PREFETCHED_MAX) {
+                self.node.applied.prefetch(group.iter().map(|(_, entry)| entry));
+                group.iter().for_each(|(slot, entry)| self.apply(*slot, entry));
             }
             if let Some(due) = self.node.applied.take_due_snapshot() {
                 self.snapshots.take(due, &self.node);

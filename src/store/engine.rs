@@ -113,6 +113,9 @@ pub trait Engine: ReadEngine {
     /// How many rows there are.
     fn count(&self) -> u64;
 
+    /// A hint that these rows are needed next. It changes nothing.
+    fn prefetch(&self, _space: Space, _keys: &[&[u8]]) {}
+
     /// Makes all changes of the batch, or, if the process ends meanwhile, none. Keys and values may
     /// share memory with larger buffers: an engine that keeps them copies them.
     fn commit(&mut self, batch: Batch);

@@ -138,6 +138,11 @@ impl<E: Engine> Store<E> {
         Self::memory_of(key, value).saturating_sub(before)
     }
 
+    /// A hint that these keys are written next.
+    pub fn prefetch(&self, keys: &[&[u8]]) {
+        self.engine.prefetch(Space::Keys, keys);
+    }
+
     /// The largest stamp so far.
     pub fn time(&self) -> ClusterTime {
         self.meta.time

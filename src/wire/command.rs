@@ -117,6 +117,15 @@ pub fn publishes_bundle(input: &Bytes) -> bool {
     matches!(split(COMMAND, COMMAND_VERSION, input), Ok((PUBLISH_BUNDLE, _)))
 }
 
+/// The key that a command puts or deletes. Limits are not checked.
+pub fn written_key(input: &[u8]) -> Option<&[u8]> {
+    match split(COMMAND, COMMAND_VERSION, input).ok()? {
+        (PUT, fields) => decode(COMMAND, fields).ok().map(|Put(_, key, ..)| key),
+        (DELETE, fields) => decode(COMMAND, fields).ok().map(|Delete(_, key, _)| key),
+        _ => None,
+    }
+}
+
 /// The session and the number under which a command goes, without reading the rest of it; none of
 /// one that opens a session, or of what is no command.
 pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {

@@ -12,7 +12,7 @@
 //! no leader.
 
 use crate::node::handle::NodeHandle;
-use crate::node::status::{Health as Word, NODE_LOOP, NodeStatus, RUNTIME_LOOP};
+use crate::node::status::{Health as Word, NODE_LOOP, NodeStatus, RUNTIME_LOOP, RoleName};
 use crate::paxos::message::DiskHealth;
 use crate::wire::probe::{Check, Probe, ProbeReport};
 use arc_swap::ArcSwap;
@@ -113,9 +113,10 @@ fn space(status: &NodeStatus) -> Check {
     Check { why: why.unwrap_or_default(), ..Check::new("space", None) }
 }
 
-/// Only a node with a store is behind; the others ask one that has a store.
+/// Only a node that has a store, or builds one, is behind; the others ask one that has a store.
 fn caught_up(status: &NodeStatus) -> Check {
-    let lag = status.revision.map_or(0, |_| status.lag());
+    let is_learner = status.revision.is_some() || status.roles.contains(&RoleName::Learner);
+    let lag = if is_learner { status.lag() } else { 0 };
     let problem = (lag > LAG_MAX).then(|| format!("{lag} slots behind the other nodes"));
     Check::new("caught_up", problem)
 }
@@ -200,7 +201,9 @@ mod tests {
             error: None,
         });
         assert_eq!(failed(Probe::Ready, &status), ["caught_up"]);
-        status.revision = None;
+        (status.revision, status.roles) = (None, vec![RoleName::Learner]);
+        assert_eq!(failed(Probe::Ready, &status), ["caught_up"], "it builds a store");
+        status.roles = vec![RoleName::Acceptor];
         assert_eq!(failed(Probe::Ready, &status), [""; 0], "it has no store");
     }
 

@@ -25,7 +25,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// timeout.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long a node may take to catch up with what it missed while it was restarted.
+/// How long a node that catches up after its restart may stand still.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 
 /// Between two looks at a node that does not answer yet.
@@ -138,19 +138,28 @@ impl<'a> NodeManager<'a> {
         let everybody = self.cluster.named(&[])?;
         let chosen = |status: &StatusReport| status.chosen_slot;
         let target = self.client.ask(&everybody, LOOK_LIMIT).values().flatten().map(chosen).max();
-        let mut applied = None;
-        let look = || -> Result<Option<()>, Failure> {
-            let answers = self.client.ask(&[node], LOOK_LIMIT);
-            applied = answers.values().flatten().map(|status| status.applied_slot).next();
-            Ok((target.is_some() && applied >= target).then_some(()))
-        };
-        if poll_until(CATCH_UP_LIMIT, LOOK_EVERY, look)?.is_some() {
-            return Ok(());
+        // The last applied slot, and how much of a peer's snapshot has come.
+        let (mut applied, mut received, mut before) = (None, None, None);
+        // A large store takes minutes. Both numbers have an end, so this has one too.
+        while before.is_none() || (target.is_some() && before < Some((applied, received))) {
+            before = Some((applied, received));
+            let look = || -> Result<Option<()>, Failure> {
+                let answers = self.client.ask(&[node], LOOK_LIMIT);
+                let status = answers.values().flatten().next();
+                applied = status.map(|status| status.applied_slot);
+                let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
+                received = transfer.map(|transfer| transfer.received_bytes);
+                Ok((target.is_some() && applied >= target).then_some(()))
+            };
+            if poll_until(CATCH_UP_LIMIT, LOOK_EVERY, look)?.is_some() {
+                return Ok(());
+            }
         }
         let message = format!(
-            "{} takes part again, but has applied {applied:?} of {target:?} slots after \
-             {CATCH_UP_LIMIT:?}",
-            node.name
+            "{} takes part again, but has stood at slot {} of {} for {CATCH_UP_LIMIT:?}",
+            node.name,
+            applied.unwrap_or(0),
+            target.unwrap_or(0)
         );
         let hint = "wait until paxos-ctl status shows that it caught up, and do this again";
         Err(Failure::new(Code::Busy, message, hint))

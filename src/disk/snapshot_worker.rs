@@ -270,8 +270,16 @@ impl SnapshotWorker {
                 }
             }
             RebuildStep::LoadOwn { from } => {
+                // Its rows would take the memory of a second store.
+                if self.receiving.take().is_some() {
+                    self.folder.remove_unfinished(RECEIVED);
+                }
                 let held = self.held.iter().rev().take_while(|held| held.slot >= from);
-                let mut sound = held.filter_map(|held| self.folder.load(held.slot).ok());
+                let unread = |error: &SnapshotError| {
+                    tracing::error!(%error, "the store must come from a peer, or with a restart");
+                };
+                let mut sound =
+                    held.filter_map(|held| self.folder.load(held.slot).inspect_err(unread).ok());
                 let loaded = sound.find(|loaded| loaded.store.is_some())?;
                 return Some(SnapshotEvent::Loaded(Box::new(loaded)));
             }

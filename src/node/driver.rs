@@ -124,6 +124,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         })
     }
 
+    /// For tests with small stores: from this size on, a store is dropped before that of a peer is
+    /// loaded.
+    pub fn set_large_store(&mut self, bytes: u64) {
+        self.snapshots.large_store = bytes;
+    }
+
     /// The store as clients read it, renewed at the end of each batch; none on a node that keeps no
     /// store.
     pub fn views(&self) -> Arc<ArcSwapOption<StoreView>> {

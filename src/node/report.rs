@@ -246,7 +246,8 @@ fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option
         return Some((why, next.to_owned()));
     }
     node.lacks_store().then(|| {
-        let why = "this learner keeps no store yet: it was promoted, or discarded a damaged one";
+        let why = "this learner keeps no store yet: it was far behind, was promoted, or discarded \
+                   a damaged one";
         let next = "wait until it has built one; if its log is cut, another learner must have a \
                     snapshot that reaches its log_first_slot";
         (why.to_owned(), next.to_owned())

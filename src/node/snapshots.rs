@@ -15,7 +15,7 @@ use super::held_snapshots::HeldSnapshots;
 use super::network::Network;
 use super::snapshot_readers::Readers;
 use super::snapshot_transfer::{Progress, RowsWanted, SnapshotTransfer};
-use super::store_changes::learners;
+use super::store_changes::{LARGE_STORE_BYTES, Room, learners};
 use super::store_rebuild::StoreRebuild;
 use super::this_node::Node;
 use super::world::{Peers, World};
@@ -88,6 +88,9 @@ pub(super) struct NodeSnapshots {
     pub(super) held: HeldSnapshots,
     /// While this node is a learner without a store.
     pub(super) rebuild: Option<StoreRebuild>,
+    /// See [`LARGE_STORE_BYTES`].
+    pub(super) large_store: u64,
+    pub(super) room: Room,
     /// Its snapshots are those of a store that it discarded.
     pub(super) is_damaged: bool,
     /// The disk may still refuse snapshots without rows.
@@ -136,6 +139,8 @@ impl NodeSnapshots {
             readers: Readers::default(),
             held,
             rebuild: None,
+            large_store: LARGE_STORE_BYTES,
+            room: Room::NotMade,
             is_damaged: false,
             wants_rows: true,
             unlogged: VecDeque::new(),
@@ -229,6 +234,7 @@ impl NodeSnapshots {
     pub(super) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         let now = node.now();
         self.follow_role(node);
+        self.make_room(node);
         self.dispute.tick(&self.held, node);
         self.held.forget_discarded(|id| lacks_store(id, network));
         self.readers.serve(&mut *self.disk, now);

@@ -11,9 +11,60 @@ use crate::disk::snapshots::{Loaded, RebuildStep};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::Configuration;
 use std::collections::BTreeSet;
+use std::time::Duration;
 use tracing::{error, info};
 
+/// A store that takes so much memory is dropped before a peer's snapshot is loaded. A smaller one
+/// fits twice into what a node keeps free for buffers.
+pub(super) const LARGE_STORE_BYTES: u64 = 64 << 20;
+
+/// A node that dropped its store loads it again when the transfer stands still for so long: several
+/// times what it takes to go on at another peer.
+const STANDSTILL_MAX: Duration = Duration::from_secs(10);
+
+/// Whether the node dropped its store for that of a peer, since it last lacked no entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Room {
+    NotMade,
+    /// It waits for the snapshot, of which it has had so many bytes since that time.
+    Made {
+        bytes: u64,
+        since: Duration,
+    },
+    /// It does not drop its store again.
+    Used,
+}
+
 impl NodeSnapshots {
+    /// Drops a large store once a peer's snapshot is on its way, so that the node holds only one.
+    /// The store comes back from this node's own disk if the snapshot is not needed after all, or
+    /// does not arrive; the transfer then goes on beside it.
+    pub(super) fn make_room(&mut self, node: &mut Node<impl World>) {
+        let now = node.now();
+        let received = self.transfer.progress().map(|progress| progress.received_bytes);
+        let is_large = node.applied.store().is_some_and(|store| store.memory() >= self.large_store);
+        let is_fetching = matches!(self.rebuild, Some(StoreRebuild::Fetching(_)));
+        match self.room {
+            Room::NotMade if is_large && received.is_some() && node.lacks_entries() => {
+                node.applied.drop_store();
+                self.begin_rebuild(false);
+                self.room = Room::Made { bytes: 0, since: now };
+            }
+            Room::Made { .. } if self.rebuild.is_none() => self.room = Room::Used,
+            Room::Made { bytes, .. }
+                if !is_fetching || received.is_some_and(|now| now != bytes) =>
+            {
+                self.room = Room::Made { bytes: received.unwrap_or(0), since: now };
+            }
+            Room::Made { since, .. } if !node.lacks_entries() || now > since + STANDSTILL_MAX => {
+                self.room = Room::Used;
+                self.rebuild_from_own_disk(node);
+            }
+            Room::Used if !node.lacks_entries() => self.room = Room::NotMade,
+            _ => {}
+        }
+    }
+
     /// Builds a store for as long as the node is a learner without one.
     pub(super) fn follow_role(&mut self, node: &Node<impl World>) {
         match (&self.rebuild, node.lacks_store()) {
@@ -55,7 +106,7 @@ impl NodeSnapshots {
     fn begin_rebuild(&mut self, was_damaged: bool) {
         info!("builds a store, and serves its clients from that of a peer meanwhile");
         self.is_damaged |= was_damaged;
-        self.wants_rows = true;
+        (self.wants_rows, self.room) = (true, Room::Used);
         self.set_rebuild(Some(StoreRebuild::Clearing));
         self.held.forget_own();
         self.writing.clear();
@@ -72,6 +123,15 @@ impl NodeSnapshots {
 
     pub(super) fn cleared(&mut self, node: &Node<impl World>) {
         let Some(StoreRebuild::Clearing) = self.rebuild else { return };
+        if matches!(self.room, Room::Made { .. }) {
+            self.rebuild = Some(StoreRebuild::Fetching(dropped(node)));
+        } else {
+            self.rebuild_from_own_disk(node);
+        }
+    }
+
+    /// A peer's snapshot is asked for as well, unless the log is whole.
+    fn rebuild_from_own_disk(&mut self, node: &Node<impl World>) {
         // A store that was damaged never comes from this node alone: the damage might come again.
         if !self.is_damaged && dropped(node) > Slot(0) {
             self.disk.rebuild(RebuildStep::LoadOwn { from: dropped(node) });
@@ -94,6 +154,7 @@ impl NodeSnapshots {
             return free_elsewhere(loaded);
         }
         let digest = loaded.digest;
+        self.room = Room::Used;
         self.set_rebuild(Some(StoreRebuild::replaying(node, Some((newest, loaded)))));
         self.compare(newest.slot, digest, node);
     }

@@ -1,5 +1,5 @@
-//! A learner without a store builds one while it runs: it was promoted, or it discarded a store
-//! that differed from those of a majority.
+//! A learner without a store builds one while it runs: it was promoted, it dropped a large store
+//! for that of a peer, or it discarded one that differed from those of a majority.
 //!
 //! Meanwhile it is a node without a store like any other: it votes, and serves its clients from the
 //! store of a peer. The new store grows beside that. It begins empty if the log is whole, and else

@@ -14,8 +14,8 @@ const OTHERS_PART: u64 = 4;
 const BUFFERS_BYTES: u64 = 192 << 20;
 
 /// Beside the store there must be room for a second one: a snapshot that is being written holds on
-/// to the rows that were replaced since, and one that comes from a peer is complete before the old
-/// store goes.
+/// to the rows that were replaced since, and one that comes from a peer is loaded beside the old
+/// store if its transfer stood still once.
 const STORES: u64 = 2;
 
 /// The share of the store in a node with little memory, whose buffers are seldom full: one part in

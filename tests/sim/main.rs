@@ -220,6 +220,17 @@ fn learners_come_and_go() {
     assert!(total.seeds < 100 || total.changes > total.seeds, "the learners hardly changed");
 }
 
+/// A node that drops its store for that of a peer comes to one again, whatever happens meanwhile.
+#[cfg_attr(not(feature = "planted"), test)]
+fn large_stores_make_room() {
+    let began = Instant::now();
+    let total = run("large_stores_make_room", seeds(FEWER_SEEDS / 4), |seed, tape| {
+        history(seed, Shape::with_large_stores(&mut Random::new(seed)), tape)
+    });
+    total.print(began.elapsed());
+    assert!(total.seeds < 50 || total.installed * 10 > total.seeds, "hardly any transfers");
+}
+
 /// Five proposers whose clocks start together: the case in which rivals could duel for ever.
 #[cfg_attr(not(feature = "planted"), test)]
 fn an_election_among_five_settles_soon() {

@@ -134,6 +134,7 @@ pub struct SimNode {
     /// See [`Shape`].
     snapshot_after: u64,
     part_bytes: usize,
+    large_stores: bool,
     /// As the configuration names it.
     pub generation: Option<VoterGeneration>,
     pub driver: Option<SimDriver>,
@@ -185,6 +186,7 @@ impl SimNode {
             settings: LogSettings { segment_bytes: shape.segment_bytes },
             snapshot_after: shape.snapshot_after,
             part_bytes: shape.part_bytes,
+            large_stores: shape.large_stores,
             generation,
             driver: None,
             writer: None,
@@ -275,7 +277,10 @@ impl SimNode {
             loaded,
             snapshot_after: self.snapshot_after,
         };
-        self.driver = Some(Driver::new(parts).map_err(StartError::Store)?);
+        let driver = self.driver.insert(Driver::new(parts).map_err(StartError::Store)?);
+        if self.large_stores {
+            driver.set_large_store(0);
+        }
         self.writer = Some(writer);
         self.reader = Some(reader);
         self.snapshots = worker;

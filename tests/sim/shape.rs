@@ -6,6 +6,7 @@
 
 use crate::faults::Kind;
 use crate::random::Random;
+use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
 use std::collections::BTreeMap;
 
 /// Which roles a node has; none makes a client.
@@ -73,6 +74,8 @@ pub struct Shape {
     pub snapshot_after: u64,
     /// Snapshots are written and sent in parts of about so many bytes.
     pub part_bytes: usize,
+    /// Whether stores count as large, and so are dropped before a peer's is loaded.
+    pub large_stores: bool,
     /// Micros that a process gathers events for at most before it ends a batch; none to end one
     /// after each event.
     pub batch_max_micros: u64,
@@ -211,6 +214,7 @@ impl Shape {
             raised_after_millis: [0, 0, 1_000, 4_000][random.below(4) as usize],
             snapshot_after: [2, 4, 8, 16][random.below(4) as usize] * 1024,
             part_bytes: [1, 4, 64][random.below(3) as usize] * 1024,
+            large_stores: false,
             batch_max_micros: [0, 50, 300, 300, 2_000][random.below(5) as usize],
             large_every: None,
             beyond: false,
@@ -295,6 +299,7 @@ impl Shape {
             changes: None,
             snapshot_after: 16 * 1024,
             part_bytes: 4 * 1024,
+            large_stores: false,
             batch_max_micros: 100,
             large_every: None,
             beyond: false,
@@ -318,6 +323,13 @@ impl Shape {
         let drawn =
             std::iter::repeat_with(|| Shape::draw(random)).find(|shape| shape.changes.is_some());
         Shape { changes: Some(Changes::Learners), ..drawn.expect("one in seven changes members") }
+    }
+
+    /// Snapshots are taken often, and all stores count as large.
+    pub fn with_large_stores(random: &mut Random) -> Shape {
+        let drawn = std::iter::repeat_with(|| Shape::draw(random))
+            .find(|shape| shape.version >= SNAPSHOTS_VERSION && shape.snapshot_after <= 4 * 1024);
+        Shape { large_stores: true, ..drawn.expect("one in five takes snapshots often") }
     }
 
     /// Two proposers, three acceptors and a learner, and the first proposer runs twice.

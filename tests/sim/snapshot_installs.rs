@@ -7,6 +7,8 @@
 //!   snapshot is too old then, and changes nothing.
 //! * The members may have changed a moment before the snapshot was taken. It must say who they will
 //!   be.
+//! * A large store is dropped while the snapshot is on its way, and is loaded again if the peers
+//!   are lost.
 
 use crate::shape::{Mix, Shape};
 use crate::tape::Tape;
@@ -61,6 +63,7 @@ impl Cluster {
         shape.version = SNAPSHOTS_VERSION;
         (shape.snapshot_after, shape.part_bytes) = (SNAPSHOT_AFTER, PART_BYTES);
         shape.window = WINDOW;
+        shape.large_stores = seed % 2 == 1;
         let mut world = World::new(seed, shape, tape);
         let leader = world.run_until_raised();
         let laggard = (1..=3).map(NodeId).find(|id| *id != leader).expect("there are three");
@@ -204,11 +207,37 @@ fn a_snapshot_names_the_next_members(seed: u64, tape: &Tape) {
     assert_eq!(found, newest, "[members] {laggard} does not know the members");
 }
 
+/// The node never holds two large stores, and does not stay without one.
+fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, tape: &Tape) {
+    let mut cluster = Cluster::at_work(seed | 1, &[], tape);
+    let laggard = cluster.laggard;
+    let seen = cluster.applied(laggard);
+    assert!(cluster.world.crash_for(laggard, FOREVER_MICROS), "it ran");
+    cluster.write_until_truncated(seen);
+    assert!(cluster.world.start(laggard), "its disk is sound");
+    let has_store = move |world: &World| {
+        world.nodes[&laggard].driver.as_ref().is_some_and(|driver| driver.store().is_some())
+    };
+    // So that the transfer takes longer than a tick.
+    let hangs_until = cluster.world.now() + DONE_WITHIN / 4;
+    cluster.world.stalls.insert(laggard, hangs_until.as_micros() as u64);
+    cluster.run_until("without a store", |world| !has_store(world));
+    if peers_are_lost {
+        for other in cluster.others() {
+            assert!(cluster.world.crash_for(other, FOREVER_MICROS), "it ran");
+        }
+    }
+    cluster.run_until("with a store again", has_store);
+    assert_eq!(cluster.world.stats.installed, u64::from(!peers_are_lost));
+}
+
 /// One history of each kind; panics if something is wrong in one.
 pub fn schedule(seed: u64, tape: &Tape) {
     a_waiting_write_runs_once(seed, tape);
     a_snapshot_that_is_late_changes_nothing(seed, tape);
     a_snapshot_names_the_next_members(seed, tape);
+    a_large_store_makes_room(seed, false, tape);
+    a_large_store_makes_room(seed, true, tape);
 }
 
 #[cfg(not(feature = "planted"))]

@@ -147,21 +147,27 @@ fn catch_up(
     cuts: u64,
     data: u64,
 ) -> [Vec<Duration>; 2] {
-    let file = cluster.directory(FOLLOWER).join("store/snapshot-received");
-    let begun = Instant::now();
+    let folder = cluster.directory(FOLLOWER).join("store");
+    let newest = || {
+        let files = fs::read_dir(&folder).into_iter().flatten().flatten().map(|file| file.path());
+        files.filter(|file| file.extension().is_some_and(|kind| kind == "snapshot")).max()
+    };
+    let (begun, own) = (Instant::now(), newest());
     cluster.start(FOLLOWER);
-    load.pace(|| file.exists());
+    load.pace(|| folder.join("snapshot-received").exists());
     let (mut made, mut carried) = (0, relay.bytes());
     let sent = load.pace(|| {
         if made < cuts && relay.bytes() - carried > data / (cuts + 2) {
             relay.cut();
             (made, carried) = (made + 1, relay.bytes());
         }
-        !file.exists()
+        newest() > own
     });
     let installed = std::thread::scope(|scope| {
         let level = scope.spawn(|| {
-            // A linearizable read waits until the node has applied all that was acknowledged.
+            // Once the node has its store, a linearizable read waits until it has applied all that
+            // was acknowledged.
+            slot(cluster, FOLLOWER, "revision");
             let get = format!("paxos get {} --timeout 20s", key(0));
             (0..READS_MAX).any(|_| cluster.ssh(FOLLOWER, &get).exit() == 0)
         });

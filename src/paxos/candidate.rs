@@ -159,13 +159,14 @@ impl<V: Value> Proposer<V> {
     }
 
     /// Leads, if a phase-1 quorum promised and everything below the highest first unchosen slot is
-    /// known. If only slots below it are missing, answers the node to fetch them from.
+    /// known. If only slots below it are missing, answers the node to fetch them from, and the last
+    /// of them.
     pub(super) fn try_lead(
         &mut self,
         chosen: Slot,
         configurations: &Configurations,
         out: &mut Outbox<'_, V>,
-    ) -> Option<NodeId> {
+    ) -> Option<(NodeId, Slot)> {
         let Phase::Preparing(preparing) = &mut self.phase else { return None };
         let governing = configurations.governing(preparing.first);
         if !is_quorum(governing, |acceptor| preparing.has_promised(acceptor)) {
@@ -176,7 +177,7 @@ impl<V: Value> Proposer<V> {
             first_unchosen = Slot(0);
         }
         if chosen.next() < first_unchosen {
-            return from;
+            return from.map(|from| (from, first_unchosen.previous()));
         }
         let ballot = preparing.ballot;
         let start = chosen.next().max(first_unchosen);

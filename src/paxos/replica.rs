@@ -361,7 +361,12 @@ impl<V: Value> Replica<V> {
             }
             self.election.won();
             self.heartbeat(effects);
-        } else if let Some(source) = missing_at {
+        } else if let Some((source, last)) = missing_at {
+            // A lost question is repeated only by a node that knows it is behind, and the promise
+            // may be the only message that said so.
+            if self.learner.behind().is_none() {
+                self.learner.hear(source, last);
+            }
             let first = chosen.next();
             if self.catch_up.asked != first || self.catch_up.left == 0 {
                 self.fetch(source, first, effects);

@@ -17,7 +17,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// All scenarios, so that none can go missing unnoticed, and none lies there unplayed.
-const SCENARIOS: [&str; 17] = [
+const SCENARIOS: [&str; 18] = [
     "chained_election",
     "constrained_election",
     "duelling_proposers",
@@ -25,6 +25,7 @@ const SCENARIOS: [&str; 17] = [
     "gap_filling",
     "half_accepted_value",
     "lagging_candidate",
+    "lagging_candidate_asks_again",
     "members_change",
     "members_change_unheard",
     "no_successor_possible",

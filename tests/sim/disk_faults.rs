@@ -315,7 +315,8 @@ impl World {
         let draw = self.random.below(3);
         if draw == 1 {
             self.note(&format!("somebody copies the directory of {machine}"));
-            self.backups.entry(machine).or_insert_with(|| disk.backup());
+            let records = self.checks.durability.copy(machine);
+            self.backups.entry(machine).or_insert_with(|| (disk.backup(), records));
             return true;
         }
         if !self.atlas.forget(machine) {
@@ -323,10 +324,11 @@ impl World {
         }
         let backup = if draw == 0 { self.backups.remove(&machine) } else { None };
         match backup {
-            Some(backup) => {
+            Some((backup, records)) => {
                 self.note(&format!("{machine} is given an old copy of its directory"));
                 self.kill(machine);
                 disk.swap(&backup);
+                self.checks.durability.put_back(machine, records);
                 self.after(length, Action::Restart(machine));
             }
             None => {

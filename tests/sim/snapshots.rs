@@ -16,6 +16,10 @@ use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
 use paxos_ssh::wire::peer::PeerMessage;
 use paxos_ssh::wire::snapshot_call::SnapshotMessage;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// A node sends so many pieces of snapshots in a second, however small the simulation makes them.
+const PIECES_PER_SECOND: u64 = 32;
 
 /// While transfers are cut, so many pieces in a thousand break their connection.
 const CUT_PER_MILLE: u64 = 300;
@@ -66,10 +70,21 @@ impl World {
             if let SnapshotEvent::Taken { slot, .. } = event {
                 self.taken(machine, slot);
             }
+            if let SnapshotEvent::Piece(to, piece) = &event
+                && !self.faulty
+            {
+                let pieces = self.transfers.entry(*to).or_default();
+                *pieces = piece.file_bytes.div_ceil(self.shape.part_bytes as u64).max(*pieces);
+            }
             self.tell_snapshot(machine, &event);
             self.event(machine, Event::Snapshot(event));
         }
         self.snapshot_soon(machine);
+    }
+
+    /// How long one peer needs to send one snapshot to each node that fetched any since the repair.
+    pub fn time_for_transfers(&self) -> Duration {
+        Duration::from_millis(self.transfers.values().sum::<u64>() * 1_000 / PIECES_PER_SECOND)
     }
 
     fn tell_snapshot(&self, machine: Machine, event: &SnapshotEvent) {

@@ -14,6 +14,7 @@ use crate::random::Random;
 use crate::shape::Shape;
 use crate::stats::Stats;
 use crate::tape::Tape;
+use bytes::Bytes;
 use paxos_ssh::node::event::{Event, Recall};
 use paxos_ssh::node::links::lane;
 use paxos_ssh::node::recorder::Recalled;
@@ -159,7 +160,9 @@ pub struct World {
     /// Until when a machine's syncs take.
     pub stalls: BTreeMap<Machine, u64>,
     /// Copies of directories that may be put back.
-    pub backups: BTreeMap<Machine, SimDisk>,
+    pub backups: BTreeMap<Machine, (SimDisk, Vec<Record<Bytes>>)>,
+    /// The pieces of the largest snapshot that each node was sent from since the repair.
+    pub transfers: BTreeMap<NodeId, u64>,
     /// Until when connections break that carry a snapshot.
     pub cuts_transfers: u64,
 }
@@ -192,6 +195,7 @@ impl World {
             clashes: 0,
             stalls: BTreeMap::new(),
             backups: BTreeMap::new(),
+            transfers: BTreeMap::new(),
             cuts_transfers: 0,
             shape,
         };
@@ -453,14 +457,16 @@ impl World {
         let (healed, before) = (self.micros(), self.checks.acknowledged.count());
         let deadline = self.now() + LIVENESS_BOUND + self.slowest_sync() * SYNCS_UNTIL_SERVED;
         let mut served = None;
-        let lively = self.run(deadline, |world| {
+        let mut have_reached = |world: &mut World| {
             if served.is_none() && world.checks.acknowledged.count() > before {
                 served = Some(world.micros() - healed);
             }
             // A log that was damaged before may be refused only now.
             let is_gone = |machine| world.atlas.is_lost(machine) || !world.is_member(machine);
             world.clients.have_reached(&goal, is_gone)
-        });
+        };
+        let lively = self.run(deadline, &mut have_reached)
+            || self.run(deadline + self.time_for_transfers(), have_reached);
         self.stats.millis_until_served.extend(served.map(|micros| micros / 1_000));
         self.stats.millis_until_all_served.push((self.micros() - healed) / 1_000);
         let stuck = if lively { Vec::new() } else { self.clients.stuck(&goal) };

@@ -18,6 +18,8 @@ struct Log {
     durable: usize,
     /// What those amount to.
     state: Recovered<Bytes>,
+    /// A copy was put in its place that differs in a durable record.
+    is_replaced: bool,
 }
 
 impl Log {
@@ -79,10 +81,23 @@ impl Durability {
         news
     }
 
+    /// The records that a copy of the machine's directory may hold.
+    pub fn copy(&self, machine: Machine) -> Vec<Record<Bytes>> {
+        self.logs.get(&machine).map(|log| log.records.clone()).unwrap_or_default()
+    }
+
+    /// A copy is put back. It need not be a prefix of the log: a crash may have taken records that
+    /// the copy has, and others may have been written in their place.
+    pub fn put_back(&mut self, machine: Machine, copy: Vec<Record<Bytes>>) {
+        let log = self.logs.entry(machine).or_default();
+        log.is_replaced |= log.records.iter().zip(&copy).take(log.durable).any(|(a, b)| a != b);
+        log.records = copy;
+    }
+
     /// A disk that may forget left so many records. Answers them, and whether others are lost.
     pub fn forgot(&mut self, machine: Machine, end: LogPosition) -> (&[Record<Bytes>], bool) {
         let log = self.logs.entry(machine).or_default();
-        let lost = (end.0 as usize) < log.durable;
+        let lost = std::mem::take(&mut log.is_replaced) || (end.0 as usize) < log.durable;
         log.records.truncate(end.0 as usize);
         (log.durable, log.state) = (0, Recovered::default());
         log.advance(log.records.len());

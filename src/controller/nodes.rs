@@ -11,7 +11,7 @@ use super::membership::Membership;
 use super::observe::{ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader};
 use super::starting::is_progress;
 use super::stop::stop_node;
-use super::wait::poll_until;
+use super::wait::{poll_until, poll_while_advancing};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::report::StatusReport;
 use std::collections::BTreeMap;
@@ -138,23 +138,17 @@ impl<'a> NodeManager<'a> {
         let everybody = self.cluster.named(&[])?;
         let chosen = |status: &StatusReport| status.chosen_slot;
         let target = self.client.ask(&everybody, LOOK_LIMIT).values().flatten().map(chosen).max();
-        // The last applied slot, and how much of a peer's snapshot has come.
-        let (mut applied, mut received, mut before) = (None, None, None);
-        // A large store takes minutes. Both numbers have an end, so this has one too.
-        while before.is_none() || (target.is_some() && before < Some((applied, received))) {
-            before = Some((applied, received));
-            let look = || -> Result<Option<()>, Failure> {
-                let answers = self.client.ask(&[node], LOOK_LIMIT);
-                let status = answers.values().flatten().next();
-                applied = status.map(|status| status.applied_slot);
-                let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
-                received = transfer.map(|transfer| transfer.received_bytes);
-                Ok((target.is_some() && applied >= target).then_some(()))
-            };
-            if poll_until(CATCH_UP_LIMIT, LOOK_EVERY, look)?.is_some() {
-                return Ok(());
-            }
-        }
+        // A large store takes minutes.
+        let caught_up = poll_while_advancing(CATCH_UP_LIMIT, LOOK_EVERY, || {
+            let answers = self.client.ask(&[node], LOOK_LIMIT);
+            let status = answers.values().flatten().next();
+            let applied = status.map(|status| status.applied_slot);
+            let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
+            let received = transfer.map(|transfer| transfer.received_bytes);
+            // Without a target it could advance for ever.
+            target.map_or(Some((None, None)), |_| (applied < target).then_some((applied, received)))
+        });
+        let Err((applied, _)) = caught_up else { return Ok(()) };
         let message = format!(
             "{} takes part again, but has stood at slot {} of {} for {CATCH_UP_LIMIT:?}",
             node.name,

@@ -1,5 +1,6 @@
 //! Waiting: always for something that can be looked at, and never without an end.
 
+use std::convert::Infallible;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -20,6 +21,37 @@ pub fn poll_until<T, E>(
             return Ok(seen);
         }
         std::thread::sleep(look_every);
+    }
+}
+
+/// How often progress may fall back, as when the transfer of a snapshot begins again.
+const SETBACKS_MAX: u32 = 3;
+
+/// Looks until `look` answers no progress, which means done. It goes on for as long as the progress
+/// changes within each `limit`.
+///
+/// # Errors
+/// The progress at which it stood still, or to which it fell back once too often.
+pub(super) fn poll_while_advancing<P: Ord + Copy>(
+    limit: Duration,
+    look_every: Duration,
+    mut look: impl FnMut() -> Option<P>,
+) -> Result<(), P> {
+    let (Some(mut reached), mut setbacks) = (look(), 0) else { return Ok(()) };
+    loop {
+        let before = reached;
+        let is_done = || {
+            let now = look();
+            reached = now.unwrap_or(reached);
+            Ok::<_, Infallible>(now.is_none().then_some(()))
+        };
+        if let Ok(Some(())) = poll_until(limit, look_every, is_done) {
+            return Ok(());
+        }
+        setbacks += u32::from(reached < before);
+        if reached == before || setbacks > SETBACKS_MAX {
+            return Err(reached);
+        }
     }
 }
 
@@ -64,6 +96,19 @@ mod tests {
             items.iter().map(|i| i * 2).collect::<Vec<_>>()
         );
         assert!(in_parallel(&[] as &[usize], |item| *item).is_empty());
+    }
+
+    #[test]
+    fn it_waits_while_there_is_progress_and_bears_a_few_setbacks() {
+        let wait = |steps: &[u32]| {
+            let mut steps = steps.iter().copied();
+            poll_while_advancing(Duration::ZERO, Duration::ZERO, || steps.next())
+        };
+        assert_eq!(wait(&[]), Ok(()));
+        assert_eq!(wait(&[1, 2, 3, 4]), Ok(()));
+        assert_eq!(wait(&[1, 2, 2, 3]), Err(2));
+        assert_eq!(wait(&[5, 1, 5, 1, 5, 1, 5]), Ok(()));
+        assert_eq!(wait(&[5, 1, 5, 1, 5, 1, 5, 0, 5]), Err(0));
     }
 
     #[test]

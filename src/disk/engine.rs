@@ -60,12 +60,12 @@ impl ReadEngine for MemoryEngine {
     }
 
     fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        self.space(space).range(Bound::Unbounded).next().map(|(key, _)| look(key))
+        self.space(space).range(Bound::Unbounded).next().map(|(key, _)| look(&key.whole()))
     }
 
     fn range(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
         self.space(space).range(from).map(|(key, value)| {
-            (Bytes::copy_from_slice(key), Bytes::from_owner(Value::clone(value)))
+            (Bytes::from(key.whole().into_owned()), Bytes::from_owner(Value::clone(value)))
         })
     }
 }

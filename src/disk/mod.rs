@@ -19,6 +19,7 @@ mod index;
 pub mod log;
 pub mod memory;
 mod queue;
+pub mod read_ahead;
 pub mod reader;
 mod recovery;
 mod retention;
@@ -34,6 +35,7 @@ pub mod snapshots;
 mod spare;
 mod thread;
 mod tree;
+mod tree_keys;
 pub mod writer;
 
 use crate::paxos::ballot::{NodeId, Slot};

@@ -17,7 +17,8 @@
 
 use super::engine::MemoryEngine;
 use super::snapshots::Snapshot;
-use super::tree::{Tree, put_key, split_key};
+use super::tree::Tree;
+use super::tree_keys::TreeKey;
 use crate::store::RowsDigest;
 use crate::store::bundles::rows_of;
 use crate::store::engine::{Batch, Engine, Space};
@@ -67,6 +68,12 @@ pub(super) fn file_start(layout: u32) -> [u8; START_BYTES] {
     start
 }
 
+/// Takes off a row, or a row's key, that comes after its length; none if it is shorter than that.
+pub(super) fn split_first(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first_chunk::<ROW_LENGTH_BYTES>()?;
+    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+}
+
 /// What the rows of a file amount to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Totals {
@@ -84,7 +91,7 @@ impl Totals {
     pub(super) fn add(&mut self, space: Space, row: &[u8]) {
         self.rows += 1;
         self.keys += u64::from(space == Space::Keys);
-        self.bytes += split_key(row).map_or(0, |(key, value)| key.len() + value.len()) as u64;
+        self.bytes += split_first(row).map_or(0, |(key, value)| key.len() + value.len()) as u64;
         self.digest.add(space, row);
     }
 
@@ -173,7 +180,10 @@ impl Encoder {
             for (key, value) in tree.range(from) {
                 part.extend([0; ROW_LENGTH_BYTES]);
                 let row = part.len();
-                put_key(key, part);
+                let TreeKey(prefix, suffix) = key;
+                part.extend(((prefix.len() + suffix.len()) as u32).to_le_bytes());
+                part.extend_from_slice(prefix);
+                part.extend_from_slice(suffix);
                 part.extend_from_slice(value);
                 let length = (part.len() - row) as u32;
                 part[row - ROW_LENGTH_BYTES..row].copy_from_slice(&length.to_le_bytes());
@@ -183,7 +193,7 @@ impl Encoder {
                     break;
                 }
             }
-            if let Some(key) = last.map(<[u8]>::to_vec) {
+            if let Some(key) = last.map(|key| key.whole().into_owned()) {
                 tree.release_before(&key);
                 finish_block(begin, part);
                 self.next = Next::Rows(place, Some(key));

@@ -37,6 +37,8 @@ struct SnapshotQueueState {
     has_risen: bool,
     /// They come before all else. Three at most: the node waits for the answer to each beginning.
     rebuild: VecDeque<RebuildStep>,
+    /// Bytes of entries since the newest snapshot.
+    logged: u64,
     is_ending: bool,
 }
 
@@ -92,6 +94,16 @@ impl Requests {
         let mut state = self.state();
         (state.needed, state.has_risen) = (slot, true);
         self.wake.notify_one();
+    }
+
+    pub(super) fn set_logged(&self, bytes: u64) {
+        self.state().logged = bytes;
+    }
+
+    /// Bytes of entries since the snapshot that is being written; none if the next one is due.
+    pub(super) fn logged(&self) -> Option<u64> {
+        let state = self.state();
+        state.snapshots.is_empty().then_some(state.logged)
     }
 
     pub(super) fn rebuild(&self, step: RebuildStep) {

@@ -2,17 +2,17 @@
 //!
 //! What is read is not trusted. Every length is checked before it is used, every block by its
 //! checksum, every row by its layout, and all rows together by the totals in the last block. What
-//! is wrong is an error that names the byte. No more than one block is in memory beside the rows.
+//! is wrong is an error that names the byte. Only a few blocks are in memory beside the rows.
 
 use super::LogError;
 use super::engine::MemoryEngine;
 use super::files::Handle;
+use super::read_ahead::read_ahead;
 use super::snapshot_file::{
-    BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, LAYOUT_VERSION, MAGIC, ROW_LENGTH_BYTES,
-    SPACES, START_BYTES, Totals, file_start,
+    BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, LAYOUT_VERSION, MAGIC, SPACES, START_BYTES,
+    Totals, file_start, split_first,
 };
 use super::snapshots::{Loaded, SnapshotHead};
-use super::tree::split_key;
 use crate::paxos::ballot::{ClusterId, Slot};
 use crate::store::bundles::published;
 use crate::store::engine::Space;
@@ -23,6 +23,10 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// So much of a file is checked on one thread while its rows are loaded on another. Less takes a
+/// few milliseconds.
+const READ_AHEAD_FROM_BYTES: u64 = 16 << 20;
 
 /// Why a snapshot cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -174,8 +178,28 @@ impl SnapshotReader {
             }
             self.check_start()?;
         }
-        while !self.is_complete && self.read_block(end)? {}
-        Ok(self.is_complete)
+        let is_large = self.purpose == Purpose::Load && end > self.offset + READ_AHEAD_FROM_BYTES;
+        let mut rows = std::mem::take(&mut self.rows);
+        let take = |block| {
+            load(&mut rows, &block);
+            Ok(())
+        };
+        let read = read_ahead(is_large, || self.next_kept(end), take);
+        self.rows = rows;
+        read.map(|()| self.is_complete)
+    }
+
+    /// Reads up to the next block whose rows are kept.
+    fn next_kept(&mut self, end: u64) -> Result<Option<(Space, Vec<u8>)>, SnapshotError> {
+        while !self.is_complete && self.read_block(end)? {
+            let space = SPACES[self.place];
+            let is_kept =
+                self.purpose == Purpose::Load || matches!(space, Space::Bundles | Space::Meta);
+            if is_kept && self.block[0] == space as u8 {
+                return Ok(Some((space, std::mem::take(&mut self.block))));
+            }
+        }
+        Ok(None)
     }
 
     /// What was read.
@@ -259,7 +283,7 @@ impl SnapshotReader {
             (HEAD, Some(_)) => return Err(self.damaged(self.offset, "this is a second head")),
             (_, None) => return Err(self.damaged(self.offset, "the head is missing")),
             (END, Some(_)) => self.take_end(block_end, &block[1..])?,
-            (_, Some(_)) => self.take_rows(body_at, kind, &block[1..])?,
+            (_, Some(_)) => self.check_rows(body_at, kind, &block[1..])?,
         }
         (self.block, self.offset) = (block, block_end);
         Ok(true)
@@ -284,37 +308,31 @@ impl SnapshotReader {
         Ok(())
     }
 
-    fn take_rows(&mut self, at: u64, kind: u8, rows: &[u8]) -> Result<(), SnapshotError> {
+    fn check_rows(&mut self, at: u64, kind: u8, rows: &[u8]) -> Result<(), SnapshotError> {
         let place = SPACES.iter().position(|space| *space as u8 == kind);
         let Some(place) = place.filter(|place| *place >= self.place) else {
             return Err(self.damaged(at, "rows of this kind do not belong here"));
         };
         let is_same_space = place == self.place;
         let space = SPACES[place];
-        let is_kept =
-            self.purpose == Purpose::Load || matches!(space, Space::Bundles | Space::Meta);
         let before = self.last_key.take().filter(|_| is_same_space);
         let mut last = before.as_deref();
-        let (mut left, mut kept) = (rows, Vec::new());
+        let mut left = rows;
         while !left.is_empty() {
             let row_at = at + (rows.len() - left.len()) as u64;
-            let Some((row, rest)) = split_first_row(left) else {
+            let Some((row, rest)) = split_first(left) else {
                 return Err(self.damaged(row_at, "a row is longer than what is left"));
             };
-            let key = split_key(row).filter(|(key, value)| has_layout(space, key, value));
-            let Some((key, value)) = key else {
+            let key = split_first(row).filter(|(key, value)| has_layout(space, key, value));
+            let Some((key, _)) = key else {
                 return Err(self.damaged(row_at, "this is no row of a store"));
             };
             if last.is_some_and(|last| last >= key) {
                 return Err(self.damaged(row_at, "the rows are not in the order of their keys"));
             }
             self.totals.add(space, row);
-            if is_kept {
-                kept.push((key, value));
-            }
             (last, left) = (Some(key), rest);
         }
-        self.rows.load(space, &kept);
         (self.place, self.last_key) = (place, last.map(<[u8]>::to_vec));
         Ok(())
     }
@@ -340,10 +358,14 @@ pub fn lacks_rows(start: &[u8]) -> bool {
     head().is_some_and(|head| !head.has_store)
 }
 
-/// The first row, and what follows it.
-fn split_first_row(rows: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = rows.split_first_chunk::<ROW_LENGTH_BYTES>()?;
-    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+/// Adds the rows of a block that was checked.
+fn load(rows: &mut MemoryEngine, (space, block): &(Space, Vec<u8>)) {
+    let (mut left, mut found) = (&block[1..], Vec::new());
+    while let Some((row, rest)) = split_first(left) {
+        found.extend(split_first(row));
+        left = rest;
+    }
+    rows.load(*space, &found);
 }
 
 /// What a snapshot's file holds.

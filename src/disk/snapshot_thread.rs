@@ -131,6 +131,10 @@ impl Snapshots for DiskSnapshots {
         self.requests.keep_from(slot);
     }
 
+    fn logged(&mut self, bytes: u64) {
+        self.requests.set_logged(bytes);
+    }
+
     fn rebuild(&mut self, step: RebuildStep) {
         self.requests.rebuild(step);
     }

@@ -39,6 +39,18 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// If it fails after that, the next one takes its place.
 const RESERVED_FROM_BYTES: u64 = 64 << 20;
 
+/// A snapshot that is in no hurry is synced after so many bytes, for a sync of the log waits for
+/// them. On a fast disk it then takes twice as long, and the slowest writes half as long.
+const UNHURRIED_SYNC_BYTES: usize = 128 << 10;
+
+/// It is in no hurry while it grows so many times as fast as the log. Rows that are replaced
+/// meanwhile take memory twice, and the log is not truncated before the snapshot is complete.
+const UNHURRIED_TIMES: u64 = 32;
+
+/// And while it is written at least as fast as peers get one. On a slow disk the many syncs would
+/// make each step long, and the pieces of peers wait for the steps.
+const UNHURRIED_BYTES_PER_SECOND: f64 = (32 << 20) as f64;
+
 /// The end of the snapshots that has the files.
 pub struct SnapshotWorker {
     requests: Arc<Requests>,
@@ -79,6 +91,8 @@ pub(super) struct Writing {
     begun: Duration,
     /// There is a snapshot of this slot already.
     replaces: bool,
+    /// See [`UNHURRIED_SYNC_BYTES`].
+    has_time: bool,
 }
 
 impl Writing {
@@ -91,7 +105,17 @@ impl Writing {
         let slot = snapshot.head.point.slot;
         let encoder = Encoder::new(snapshot.clone(), part_bytes);
         let snapshot = Some(snapshot);
-        Writing { slot, snapshot, encoder, name, file: None, bytes: 0, begun, replaces: false }
+        Writing {
+            slot,
+            snapshot,
+            encoder,
+            name,
+            file: None,
+            bytes: 0,
+            begun,
+            replaces: false,
+            has_time: false,
+        }
     }
 
     /// Writes the next part. After the last, the file becomes a snapshot, and the answer is true.
@@ -111,8 +135,10 @@ impl Writing {
             folder.take_into_use(self.name, self.slot, self.replaces)?;
             return Ok(true);
         };
-        write(folder, self.name, &**file, part, self.bytes)?;
-        self.bytes += part.len() as u64;
+        for bytes in part.chunks(if self.has_time { UNHURRIED_SYNC_BYTES } else { usize::MAX }) {
+            write(folder, self.name, &**file, bytes, self.bytes)?;
+            self.bytes += bytes.len() as u64;
+        }
         Ok(false)
     }
 }
@@ -314,7 +340,10 @@ impl SnapshotWorker {
                 Writing::new(snapshot, self.part_bytes, WRITTEN, now)
             }
         };
-        let slot = writing.slot;
+        let (slot, allowed) = (writing.slot, writing.bytes / UNHURRIED_TIMES);
+        let seconds = now.saturating_sub(writing.begun).as_secs_f64();
+        writing.has_time = self.requests.logged().is_some_and(|logged| logged <= allowed)
+            && writing.bytes as f64 >= seconds * UNHURRIED_BYTES_PER_SECOND;
         match writing.step(&self.folder) {
             Ok(false) => {
                 self.writing = Some(writing);

@@ -180,6 +180,10 @@ pub trait Snapshots: Send {
     /// The log needs only the snapshot of this slot from now on; older ones may go.
     fn keep_from(&mut self, slot: Slot);
 
+    /// The entries since the last snapshot have so many bytes. If they grow slowly, the snapshot is
+    /// written slowly too, and delays the log less.
+    fn logged(&mut self, _bytes: u64) {}
+
     /// The node builds a store. It takes no snapshot meanwhile.
     fn rebuild(&mut self, _step: RebuildStep) {}
 }

@@ -4,7 +4,8 @@
 //! In a large store nearly all time goes into cache misses. So the keys of a node lie in one piece
 //! of memory, which its copies share, and a search reads no value.
 
-use std::cmp::Ordering;
+use super::tree_keys::{KeysView, TreeKey, TreeKeys};
+use std::borrow::Cow;
 use std::hint::black_box;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -14,9 +15,6 @@ const NODE_KEYS_MAX: usize = 16;
 
 /// Neighbours with so few keys together become one, with room to grow before the next split.
 const MERGED_KEYS_MAX: usize = NODE_KEYS_MAX * 3 / 4;
-
-/// Bytes of the number before each key that says how long it is.
-const KEY_LENGTH_BYTES: usize = 4;
 
 /// The processor reads memory in lines of this length.
 const CACHE_LINE_BYTES: usize = 64;
@@ -31,23 +29,9 @@ pub(super) struct Tree(Arc<TreeNode>);
 /// the first child. Only the root can be empty.
 #[derive(Debug, Default)]
 struct TreeNode {
-    /// In order, each after its length.
-    keys: Arc<[u8]>,
+    keys: TreeKeys,
     values: Vec<Value>,
     children: Vec<Arc<TreeNode>>,
-}
-
-/// Takes off a key that comes after its length; none if it is shorter than that says.
-pub(super) fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = bytes.split_first_chunk::<KEY_LENGTH_BYTES>()?;
-    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
-}
-
-/// The reverse of [`split_key`].
-pub(super) fn put_key(key: &[u8], out: &mut Vec<u8>) {
-    let length = u32::try_from(key.len()).expect("keys are far shorter than 4 GiB");
-    out.extend(length.to_le_bytes());
-    out.extend_from_slice(key);
 }
 
 /// Reads all counts before it raises any: reads wait for memory together, atomic writes in turn.
@@ -87,7 +71,7 @@ fn split_exactly<T>(items: &mut Vec<T>, at: usize) -> Vec<T> {
 impl Clone for TreeNode {
     fn clone(&self) -> TreeNode {
         let (values, children) = (share(&self.values), share(&self.children));
-        TreeNode { keys: Arc::clone(&self.keys), values, children }
+        TreeNode { keys: self.keys.clone(), values, children }
     }
 }
 
@@ -102,42 +86,23 @@ impl TreeNode {
 
     /// Reads all that a search of this node may read.
     fn touch(&self) -> usize {
-        touch(&self.keys, |byte| usize::from(*byte))
+        touch(self.keys.bytes(), |byte| usize::from(*byte))
             ^ touch(&self.values, |value| value.len())
             ^ touch(&self.children, |child| Arc::as_ptr(child).addr())
     }
 
-    /// The bytes of the keys before this place, and of the others.
-    fn keys_around(&self, at: usize) -> (&[u8], &[u8]) {
-        let rest = (0..at).fold(&*self.keys, |rest, _| split_key(rest).expect("a key").1);
-        self.keys.split_at(self.keys.len() - rest.len())
-    }
-
-    fn key(&self, at: usize) -> &[u8] {
-        split_key(self.keys_around(at).1).expect("a key").0
+    fn key(&self, at: usize) -> Cow<'_, [u8]> {
+        self.keys.view().key(at).whole()
     }
 
     /// Puts a key, or none, in the place of those from `at` to before `end`.
     fn splice_keys(&mut self, at: usize, end: usize, key: Option<&[u8]>) {
-        let added = key.map_or(0, |key| KEY_LENGTH_BYTES + key.len());
-        let mut keys = Vec::with_capacity(self.keys.len() + added);
-        keys.extend_from_slice(self.keys_around(at).0);
-        key.into_iter().for_each(|key| put_key(key, &mut keys));
-        keys.extend_from_slice(self.keys_around(end).1);
-        self.keys = keys.into();
+        self.keys = self.keys.spliced(at..end, key);
     }
 
     /// Where the key is, or would be, from the place `at` on.
-    fn search(&self, mut at: usize, key: &[u8]) -> Result<usize, usize> {
-        let mut left = self.keys_around(at).1;
-        while let Some((next, rest)) = split_key(left) {
-            match next.cmp(key) {
-                Ordering::Less => (at, left) = (at + 1, rest),
-                Ordering::Equal => return Ok(at),
-                Ordering::Greater => break,
-            }
-        }
-        Err(at)
+    fn search(&self, at: usize, key: &[u8]) -> Result<usize, usize> {
+        self.keys.view().search(at, key)
     }
 
     fn child_for(&self, key: &[u8]) -> usize {
@@ -145,7 +110,7 @@ impl TreeNode {
     }
 
     fn add_child(&mut self, at: usize, child: Arc<TreeNode>) {
-        self.splice_keys(at, at, Some(child.key(0)));
+        self.splice_keys(at, at, Some(&child.key(0)));
         insert_exactly(&mut self.children, at, child);
     }
 
@@ -155,9 +120,8 @@ impl TreeNode {
     }
 
     fn split_off(&mut self, at: usize) -> TreeNode {
-        let (left, right) = self.keys_around(at);
-        let keys = right.into();
-        self.keys = left.into();
+        let keys = self.keys.part(at..self.len());
+        self.keys = self.keys.part(0..at);
         let values = split_exactly(&mut self.values, at);
         TreeNode { keys, values, children: split_exactly(&mut self.children, at) }
     }
@@ -175,14 +139,14 @@ impl TreeNode {
         if left.len() + right.len() > MERGED_KEYS_MAX {
             return;
         }
-        let lowest = self.key(at + 1).to_vec();
+        let lowest = self.key(at + 1).into_owned();
         let mut right = Arc::unwrap_or_clone(self.take_child(at + 1));
         if !right.is_leaf() {
             // Its first child will be a first one no more.
             right.splice_keys(0, 1, Some(&lowest));
         }
         let left = Arc::make_mut(&mut self.children[at]);
-        left.keys = [&*left.keys, &*right.keys].concat().into();
+        left.keys = left.keys.joined(&right.keys);
         left.values.append(&mut right.values);
         left.children.append(&mut right.children);
     }
@@ -277,12 +241,10 @@ impl Tree {
 
     /// Adds rows in the order of their keys, all of them above those that are here.
     pub(super) fn append(&mut self, rows: &[(&[u8], &[u8])]) {
-        let mut keys = Vec::new();
         for rows in rows.chunks(NODE_KEYS_MAX) {
-            keys.clear();
-            rows.iter().for_each(|(key, _)| put_key(key, &mut keys));
+            let keys = TreeKeys::new(&[], rows.iter().map(|(key, _)| *key));
             let values = rows.iter().map(|(_, value)| Value::from(*value)).collect();
-            let leaf = Arc::new(TreeNode { keys: keys[..].into(), values, children: Vec::new() });
+            let leaf = Arc::new(TreeNode { keys, values, children: Vec::new() });
             if self.0.len() == 0 {
                 self.0 = leaf;
                 continue;
@@ -329,7 +291,7 @@ impl Tree {
 pub(super) struct TreeRows<'a> {
     /// The children that are still to come, on each level.
     path: Vec<std::slice::Iter<'a, Arc<TreeNode>>>,
-    keys: &'a [u8],
+    keys: KeysView<'a>,
     values: std::slice::Iter<'a, Value>,
 }
 
@@ -348,15 +310,15 @@ impl<'a> TreeRows<'a> {
             Ok(at) if matches!(from, Bound::Excluded(_)) => at + 1,
             Ok(at) | Err(at) => at,
         };
-        (self.keys, self.values) = (node.keys_around(at).1, node.values[at..].iter());
+        (self.keys, self.values) = (node.keys.view(), node.values[at..].iter());
     }
 }
 
 impl<'a> Iterator for TreeRows<'a> {
-    type Item = (&'a [u8], &'a Value);
+    type Item = (TreeKey<'a>, &'a Value);
 
     fn next(&mut self) -> Option<Self::Item> {
-        while self.keys.is_empty() {
+        while self.values.as_slice().is_empty() {
             match self.path.last_mut()?.next() {
                 Some(node) => self.descend(node, Bound::Unbounded),
                 None => _ = self.path.pop(),
@@ -365,8 +327,7 @@ impl<'a> Iterator for TreeRows<'a> {
             let values = self.values.clone();
             black_box(values.map(|v| v.first().max(v.last()).copied()).max());
         }
-        let (key, rest) = split_key(self.keys)?;
-        self.keys = rest;
+        let key = self.keys.key(self.keys.len() - self.values.len());
         Some((key, self.values.next()?))
     }
 }
@@ -379,20 +340,23 @@ mod tests {
 
     type Model = BTreeMap<Vec<u8>, Value>;
 
-    /// Of several lengths, some the beginning of others, and one empty.
+    /// Of several lengths, some the beginning of others, some with zeros, and one empty. Many
+    /// differ only after the bytes that a mark holds.
     fn key(number: u32) -> Vec<u8> {
-        number.to_string().trim_start_matches('0').into()
+        let bytes = |digit: u8| if digit % 2 == 1 { vec![1, 1, 1, 1, digit] } else { vec![digit] };
+        number.to_string().trim_start_matches('0').bytes().flat_map(|d| bytes(d - b'0')).collect()
     }
 
     fn assert_equal(tree: &Tree, model: &Model, from: Bound<&[u8]>, rows: usize) {
         let wanted = model.range::<[u8], _>((from, Bound::Unbounded));
-        let wanted = wanted.map(|(key, value)| (&key[..], value));
-        assert!(tree.range(from).take(rows).eq(wanted.take(rows)), "from {from:?}");
+        let wanted = wanted.map(|(key, value)| (Cow::from(key), value));
+        let found = tree.range(from).map(|(key, value)| (key.whole(), value));
+        assert!(found.take(rows).eq(wanted.take(rows)), "from {from:?}");
     }
 
     /// How many leaves there are, and how deep they all lie.
     fn leaves(node: &TreeNode) -> (usize, usize) {
-        assert!(node.len() <= NODE_KEYS_MAX && node.keys_around(node.len()).1.is_empty());
+        assert!(node.len() <= NODE_KEYS_MAX && node.keys.view().len() == node.len());
         let below = node.children.iter().map(|child| leaves(child)).reduce(|all, next| {
             assert_eq!(all.1, next.1);
             (all.0 + next.0, all.1)
@@ -430,7 +394,7 @@ mod tests {
                 let (mut released, from) = (tree.clone(), key(number));
                 released.release_before(&from);
                 assert_equal(&released, &model, Bound::Included(&from), usize::MAX);
-                let kept = released.range(Bound::Unbounded).filter(|row| *row.0 < *from);
+                let kept = released.range(Bound::Unbounded).filter(|row| *row.0.whole() < *from);
                 assert!(kept.count() <= NODE_KEYS_MAX);
                 assert_equal(&tree, &model, Bound::Unbounded, usize::MAX);
                 assert_equal(&before.0, &before.1, Bound::Unbounded, usize::MAX);

@@ -13,6 +13,7 @@ use super::due_snapshots::{Due, DueSnapshots};
 use super::founding::may_pass;
 use super::world::World;
 use crate::disk::engine::MemoryEngine;
+use crate::disk::read_ahead::read_ahead;
 use crate::disk::snapshots::{Loaded, Snapshot};
 use crate::disk::{Log, LogError};
 use crate::paxos::ballot::{ClusterTime, Slot};
@@ -37,6 +38,10 @@ pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
 
 /// Bytes of log read at once while a store is rebuilt.
 const LOG_READ_BYTES: usize = 1 << 20;
+
+/// So many entries are read on one thread while they are applied on another. Fewer take a tenth of
+/// a second.
+const READ_AHEAD_FROM_ENTRIES: u64 = 32_768;
 
 /// Entries whose rows are fetched together: about as many reads as a processor has under way.
 pub(super) const PREFETCHED_MAX: usize = 32;
@@ -213,28 +218,37 @@ impl Applied {
         if self.slot < before {
             return Err(RebuildError::NoSnapshot { before, chosen });
         }
-        let mut time = self.clock.read(Duration::ZERO);
-        while self.slot < chosen {
-            let next = self.slot.next();
+        let (mut next, has_store) = (self.slot.next(), self.store.is_some());
+        let is_long = chosen.0.saturating_sub(self.slot.0) > READ_AHEAD_FROM_ENTRIES;
+        let read = || {
+            if next > chosen {
+                return Ok(None);
+            }
             let entries = log
                 .read(next, chosen, LOG_READ_BYTES)
                 .map_err(|error| RebuildError::unread(next, error))?;
             if entries.is_empty() {
                 return Err(RebuildError::Log(format!("slot {next} is chosen but missing")));
             }
-            for (at, entry) in entries.iter().enumerate() {
-                if at % PREFETCHED_MAX == 0 {
-                    self.prefetch(entries[at..].iter().take(PREFETCHED_MAX));
-                }
-                let next = self.slot.next();
-                time = time.max(entry.stamp);
-                self.take_in(next, entry);
-                if let Some(version) = self.too_new() {
-                    let runs = Build::own().cluster_versions;
-                    return Err(RebuildError::Version { version, runs });
+            next = Slot(next.0 + entries.len() as u64);
+            let decoded = entries.into_iter().map(|entry| (command(&entry, has_store), entry));
+            Ok(Some(decoded.collect::<Vec<_>>()))
+        };
+        let mut time = self.clock.read(Duration::ZERO);
+        read_ahead(is_long, read, |entries| {
+            for group in entries.chunks(PREFETCHED_MAX) {
+                self.prefetch(group.iter().map(|(_, entry)| entry));
+                for (command, entry) in group {
+                    time = time.max(entry.stamp);
+                    self.take_in(self.slot.next(), entry, command.as_ref());
+                    if let Some(version) = self.too_new() {
+                        let runs = Build::own().cluster_versions;
+                        return Err(RebuildError::Version { version, runs });
+                    }
                 }
             }
-        }
+            Ok(())
+        })?;
         self.clock = ClusterClock::new(time, world.now());
         self.publish();
         Ok(())
@@ -270,26 +284,24 @@ impl Applied {
         entry: &Entry<Bytes>,
         now: Duration,
     ) -> Option<(Command, Outcome)> {
-        let applied = self.take_in(slot, entry);
+        let command = command(entry, self.store.is_some());
+        let outcome = self.take_in(slot, entry, command.as_ref());
         if let Some(version) = self.too_new() {
             panic!("the cluster was raised to version {version}, which this program does not know");
         }
         self.clock.applied(entry.stamp, now);
-        applied
+        command.zip(outcome)
     }
 
-    fn take_in(&mut self, slot: Slot, entry: &Entry<Bytes>) -> Option<(Command, Outcome)> {
+    fn take_in(
+        &mut self,
+        slot: Slot,
+        entry: &Entry<Bytes>,
+        command: Option<&Command>,
+    ) -> Option<Outcome> {
         assert_eq!(slot, self.slot.next(), "slots are applied in order and without gaps");
         self.slot = slot;
-        let command = match &entry.payload {
-            // A command that this version cannot read is one that no version could write: the codec
-            // of its origin checked it. It changes nothing, on any node alike.
-            Payload::Command(bytes) if self.store.is_some() || publishes_bundle(bytes) => {
-                decode_command(bytes).ok()
-            }
-            _ => None,
-        };
-        let operation = command.as_ref().map(|command| &command.operation);
+        let operation = command.map(|command| &command.operation);
         if let Some(Operation::PublishBundle { epoch, signed }) = operation {
             self.judge_bundle(*epoch, signed);
             if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.store.is_none()) {
@@ -298,11 +310,11 @@ impl Applied {
         }
         let before = self.store.as_ref().map_or(0, Store::cluster_version);
         let store = self.store.as_mut();
-        let outcome = store.and_then(|store| store.apply(slot, entry.stamp, command.as_ref()));
+        let outcome = store.and_then(|store| store.apply(slot, entry.stamp, command));
         if let Some(snapshots) = &mut self.snapshots {
             snapshots.applied(slot, entry, self.store.as_ref(), before);
         }
-        command.zip(outcome)
+        outcome
     }
 
     fn judge_bundle(&mut self, epoch: u64, signed: &[u8]) {
@@ -314,6 +326,11 @@ impl Applied {
     /// Up to where nodes without a store may drop entries.
     pub(super) fn droppable(&self) -> Slot {
         self.snapshots.as_ref().map_or(Slot(0), DueSnapshots::droppable)
+    }
+
+    /// Bytes of entries since the last snapshot.
+    pub(super) fn since_snapshot(&self) -> u64 {
+        self.snapshots.as_ref().map_or(0, DueSnapshots::counted)
     }
 
     /// The snapshot that is to be written now.
@@ -372,6 +389,18 @@ impl Applied {
     /// The newest valid trust bundle.
     pub(super) fn bundles(&self) -> watch::Receiver<Option<Published>> {
         self.bundles.subscribe()
+    }
+}
+
+/// The entry's command, if this node has a use for it.
+fn command(entry: &Entry<Bytes>, has_store: bool) -> Option<Command> {
+    match &entry.payload {
+        // A command that this version cannot read is one that no version could write: the codec of
+        // its origin checked it. It changes nothing, on any node alike.
+        Payload::Command(bytes) if has_store || publishes_bundle(bytes) => {
+            decode_command(bytes).ok()
+        }
+        _ => None,
     }
 }
 

@@ -147,6 +147,11 @@ impl DueSnapshots {
         self.droppable
     }
 
+    /// Bytes of entries since the last snapshot.
+    pub(super) fn counted(&self) -> u64 {
+        self.counted
+    }
+
     pub(super) fn snapshot(&self, slot: Slot, store: Option<&Store<MemoryEngine>>) -> Snapshot {
         let mut configurations = self.configurations.after(slot);
         if planted!(SnapshotWithoutNextMembers) {

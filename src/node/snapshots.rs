@@ -238,6 +238,7 @@ impl NodeSnapshots {
         self.dispute.tick(&self.held, node);
         self.held.forget_discarded(|id| lacks_store(id, network));
         self.readers.serve(&mut *self.disk, now);
+        self.disk.logged(node.applied.since_snapshot());
         self.truncate(node);
         self.persisted(self.durable);
         match self.rebuild {
@@ -277,6 +278,13 @@ impl NodeSnapshots {
         let needed = governing.quorums().phase2().min(stores.len()).max(1);
         let agreed = self.held.agreed(me, &stores, needed);
         if let Some(slot) = agreed.filter(|slot| waits && *slot > droppable) {
+            if stores.len() < 2 {
+                tracing::warn!(
+                    %slot,
+                    "only one store will hold the data up to this slot; start or add another \
+                     learner, and make a backup"
+                );
+            }
             replica.propose_truncation(slot, effects);
         }
     }

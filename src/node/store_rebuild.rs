@@ -10,7 +10,7 @@
 //! Nothing here is durable. After a crash the newest snapshot either has rows, and the node starts
 //! with them, or has none, and all of this begins again.
 
-use super::applied::{Applied, free_elsewhere};
+use super::applied::{Applied, PREFETCHED_MAX, free_elsewhere};
 use super::snapshots::Newest;
 use super::this_node::Node;
 use super::world::World;
@@ -106,10 +106,14 @@ impl StoreRebuild {
         let StoreRebuild::Replaying(replay) = self else { return };
         let Replay { applied, recent, asked, unanswered, .. } = &mut **replay;
         let read = (read.first.0..).map(Slot).zip(read.entries);
-        for (slot, entry) in read.chain(recent.drain(..)) {
-            if slot == applied.slot().next() {
-                applied.apply(slot, &entry, now);
-                (*asked, *unanswered) = (None, 0);
+        let entries: Vec<_> = read.chain(recent.drain(..)).collect();
+        for group in entries.chunks(PREFETCHED_MAX) {
+            applied.prefetch(group.iter().map(|(_, entry)| entry));
+            for (slot, entry) in group {
+                if *slot == applied.slot().next() {
+                    applied.apply(*slot, entry, now);
+                    (*asked, *unanswered) = (None, 0);
+                }
             }
         }
     }

@@ -5,9 +5,9 @@ use super::command::{Command, Condition, Operation, Outcome, SessionId};
 use super::draft::Draft;
 use super::engine::{Batch, Change, Engine, ReadEngine, Space};
 use super::rows::{
-    BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, META_KEY, Meta, Session, decode_bundle,
-    decode_key_value, decode_number, decode_outcome, encode_key_value, has_layout, nonce_key,
-    number_key, pair_key, session_key,
+    BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, META_KEY, Meta, Revisions, Session, decode_bundle,
+    decode_number, decode_outcome, encode_key_value, has_layout, nonce_key, number_key, pair_key,
+    session_key, split_key_value,
 };
 use super::sessions::TIMED_IDS_VERSION;
 use super::view::{KeyValue, View};
@@ -218,10 +218,10 @@ impl<E: ReadEngine> Draft<'_, E> {
     }
 
     fn put_key(&mut self, key: &Bytes, value: &Bytes, condition: &Condition) -> Outcome {
-        let current = self.get(Space::Keys, key).map(decode_key_value);
-        if !holds(condition, current.as_ref()) {
-            return Outcome::ConditionFailed { revision: current.map(|found| found.mod_revision) };
-        }
+        let current = match self.check(key, condition) {
+            Ok(current) => current,
+            Err(failed) => return failed,
+        };
         self.meta.revision += 1;
         let revision = self.meta.revision;
         let (create_revision, version) = match &current {
@@ -233,6 +233,18 @@ impl<E: ReadEngine> Draft<'_, E> {
         let row = KeyValue { value, create_revision, mod_revision: revision, version };
         self.put(Space::Keys, key.clone(), encode_key_value(&row));
         Outcome::Put { revision }
+    }
+
+    /// The revisions that the key has now, if the condition holds of it.
+    fn check(&self, key: &[u8], condition: &Condition) -> Result<Option<Revisions>, Outcome> {
+        let look = |row: &[u8]| {
+            let (revisions, value) = split_key_value(row);
+            (Some(revisions), holds(condition, Some((revisions, value))))
+        };
+        let found = self.peek(Space::Keys, key, look);
+        let (current, is_met) = found.unwrap_or_else(|| (None, holds(condition, None)));
+        let revision = current.map(|found| found.mod_revision);
+        if is_met { Ok(current) } else { Err(Outcome::ConditionFailed { revision }) }
     }
 
     fn raise_version(&mut self, to: u16) -> Outcome {
@@ -249,12 +261,10 @@ impl<E: ReadEngine> Draft<'_, E> {
     }
 
     fn delete_key(&mut self, key: &Bytes, condition: &Condition) -> Outcome {
-        let current = self.get(Space::Keys, key).map(decode_key_value);
-        if !holds(condition, current.as_ref()) {
-            return Outcome::ConditionFailed { revision: current.map(|found| found.mod_revision) };
-        }
-        if current.is_none() {
-            return Outcome::NotFound;
+        match self.check(key, condition) {
+            Ok(Some(_)) => {}
+            Ok(None) => return Outcome::NotFound,
+            Err(failed) => return failed,
         }
         self.meta.revision += 1;
         self.meta.keys -= 1;
@@ -265,12 +275,14 @@ impl<E: ReadEngine> Draft<'_, E> {
 
 /// Whether the condition holds of what the key holds now. Revision 0 is that of a key that does not
 /// exist.
-fn holds(condition: &Condition, current: Option<&KeyValue>) -> bool {
+fn holds(condition: &Condition, current: Option<(Revisions, &[u8])>) -> bool {
     match condition {
         Condition::Always => true,
         Condition::Absent => current.is_none(),
         Condition::Value(_) if planted!(ConditionIgnored) => true,
-        Condition::Value(value) => current.is_some_and(|found| found.value == *value),
-        Condition::Revision(revision) => current.map_or(0, |found| found.mod_revision) == *revision,
+        Condition::Value(value) => current.is_some_and(|(_, found)| found == value),
+        Condition::Revision(revision) => {
+            current.map_or(0, |(found, _)| found.mod_revision) == *revision
+        }
     }
 }

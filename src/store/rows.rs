@@ -169,9 +169,23 @@ pub(super) fn encode_key_value(found: &KeyValue) -> Bytes {
     row.freeze()
 }
 
-pub(super) fn decode_key_value(mut value: Bytes) -> KeyValue {
-    let mut row = Row(&value);
+/// The numbers of a [`KeyValue`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Revisions {
+    pub create_revision: u64,
+    pub mod_revision: u64,
+    pub version: u64,
+}
+
+/// A key's row: its numbers, and the value.
+pub(super) fn split_key_value(row: &[u8]) -> (Revisions, &[u8]) {
+    let mut row = Row(row);
     let (create_revision, mod_revision, version) = (row.u64(), row.u64(), row.u64());
+    (Revisions { create_revision, mod_revision, version }, row.0)
+}
+
+pub(super) fn decode_key_value(mut value: Bytes) -> KeyValue {
+    let Revisions { create_revision, mod_revision, version } = split_key_value(&value).0;
     value.advance(KEY_VALUE_BYTES);
     KeyValue { value, create_revision, mod_revision, version }
 }

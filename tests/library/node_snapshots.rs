@@ -637,6 +637,19 @@ fn snapshots_wait_while_a_peer_reads_one_but_not_for_ever() {
     assert_eq!(node.snapshots()[1].point.slot, other.snapshots()[5].point.slot);
 }
 
+/// Another thread reads the entries while they are applied.
+#[test]
+fn a_long_log_gives_the_same_store_after_a_restart() {
+    let mut chosen = Chosen::default();
+    (0..40_000).for_each(|key| chosen.run(put(&(key % 999).to_string())));
+    let mut node = Node::start(ME);
+    node.learn(&chosen, 1_000);
+    let state = |node: &Node| node.driver.store().map(|store| (store.revision(), store.digest()));
+    let before = state(&node);
+    assert_eq!(state(&Node::restart(ME, node.disk, None).unwrap()), before);
+    assert_eq!(before.map(|(revision, _)| revision), Some(40_000));
+}
+
 /// It ended when the snapshot was durable and the log did not say so yet.
 #[test]
 fn a_node_that_starts_from_a_snapshot_truncates_its_log() {

@@ -19,7 +19,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
@@ -284,6 +284,58 @@ fn damage_is_found_wherever_it_is() {
     assert!(node.names().iter().any(|name| name.ends_with(".damaged")));
     assert_eq!(node.piece(None, 0).bytes.len(), 0);
     assert_eq!(node.piece(None, 0).slot, first);
+}
+
+/// Another thread checks it while the rows are loaded.
+#[test]
+fn a_large_snapshot_is_loaded_whole_or_refused() {
+    let mut filled = Filled::new();
+    filled.put(0..80, LARGE);
+    let (mut node, slot) = (Stepped::new(true), filled.store.applied());
+    let digest = node.take(filled.snapshot());
+    let store = node.snapshots.load_newest(slot).unwrap().unwrap().store.unwrap();
+    assert_eq!(Stepped::new(true).take(Filled { store, ..filled }.snapshot()), digest);
+
+    let path = path(node.directory.path(), slot);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[70 * LARGE] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    let error = node.snapshots.load_newest(slot).unwrap_err().to_string();
+    assert!(error.contains("the checksum of a block does not match"), "{error}");
+}
+
+/// A disk that notes its longest write.
+#[derive(Default)]
+struct Longest(AtomicUsize);
+
+impl Faults for Longest {
+    fn write(&self, file: &dyn Handle, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.0.fetch_max(bytes.len(), Ordering::Relaxed);
+        file.write(bytes, offset)
+    }
+}
+
+#[test]
+fn a_snapshot_is_written_in_small_pieces_unless_it_is_in_a_hurry() {
+    let mut filled = Filled::new();
+    filled.put(0..12, LARGE);
+    let write = |logged, step: Duration| {
+        let longest = Arc::new(Longest::default());
+        let mut node = Stepped::on(faulty(Arc::clone(&longest)), true);
+        node.snapshots.logged(logged);
+        node.snapshots.take(filled.snapshot());
+        while node.worker.step(node.now).is_none() {
+            node.now += step;
+        }
+        let file = fs::read(path(node.directory.path(), filled.store.applied())).unwrap();
+        (longest.0.load(Ordering::Relaxed), file)
+    };
+    let (longest, file) = write(0, Duration::ZERO);
+    assert_eq!(longest, 128 << 10);
+    let (busy_log, slow_disk) = (write(1 << 20, Duration::ZERO), write(0, Duration::from_secs(1)));
+    for (longest, other) in [busy_log, slow_disk] {
+        assert!(longest > PIECE_BYTES && other == file, "{longest} bytes");
+    }
 }
 
 #[test]

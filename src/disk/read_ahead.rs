@@ -1,0 +1,61 @@
+//! Reads on one thread what is used on another, so that a node starts sooner.
+
+use std::sync::mpsc::sync_channel;
+
+/// Parts that may be read before they are used; each has about a mebibyte.
+const PARTS_AHEAD: usize = 2;
+
+/// Calls `take` with each part that `read` answers, until there is none or either of them fails.
+/// If `is_large`, another thread reads meanwhile.
+///
+/// # Errors
+/// The first of either, in the order of the parts.
+pub fn read_ahead<T: Send, E: Send>(
+    is_large: bool,
+    mut read: impl FnMut() -> Result<Option<T>, E> + Send,
+    mut take: impl FnMut(T) -> Result<(), E>,
+) -> Result<(), E> {
+    let is_done = is_large
+        && std::thread::scope(|scope| {
+            let (sender, parts) = sync_channel(PARTS_AHEAD);
+            let read = &mut read;
+            let reads = move || {
+                while let Some(part) = read().transpose() {
+                    let is_last = part.is_err();
+                    if sender.send(part).is_err() || is_last {
+                        return;
+                    }
+                }
+            };
+            let thread = std::thread::Builder::new().name("read-ahead".into());
+            let has_thread = thread.spawn_scoped(scope, reads).is_ok();
+            parts.into_iter().try_for_each(|part| take(part?))?;
+            Ok(has_thread)
+        })?;
+    while !is_done && let Some(part) = read()? {
+        take(part)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_come_in_order_until_the_first_error_with_a_thread_or_without() {
+        let cases = [(99, 99, 20, Ok(())), (5, 99, 5, Err("read")), (8, 7, 7, Err("take"))];
+        for (unreadable, refused, count, result) in cases {
+            for is_large in [false, true] {
+                let (mut numbers, mut taken) = (0..20, Vec::new());
+                let read = || match numbers.next() {
+                    Some(number) if number == unreadable => Err("read"),
+                    number => Ok(number),
+                };
+                let take = |n| (n != refused).then(|| taken.push(n)).ok_or("take");
+                assert_eq!(read_ahead(is_large, read, take), result);
+                assert_eq!(taken, Vec::from_iter(0..count));
+            }
+        }
+    }
+}

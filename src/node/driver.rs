@@ -20,6 +20,7 @@ use super::members::Members;
 use super::network::Network;
 pub use super::parts::Parts;
 use super::recorder::Recorder;
+use super::removal::{self, Removal};
 use super::report::{self, Identity};
 use super::snapshots::{Newest, NodeSnapshots};
 use super::status::NodeStatus;
@@ -79,6 +80,7 @@ pub struct Driver<L, P, W> {
     traces: Traces,
     measures: Measures,
     members: Members,
+    removal: Removal,
     admission: Admission,
     autopilot: Autopilot,
 }
@@ -118,6 +120,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             traces: Traces::default(),
             measures: Measures::new(id, metrics),
             members,
+            removal: Removal::default(),
             admission: Admission::new(),
             autopilot,
             snapshots,
@@ -227,6 +230,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Takes in one event. Its consequences leave with [`Driver::finish`] at the latest.
     pub fn handle(&mut self, event: Event) {
         let now = self.now();
+        let Some(event) = self.unless_refused(event, now) else { return };
         let Driver { node, network, handout, recorder, measures, .. } = self;
         match event {
             Event::Peer(from, message) => self.on_peer(from, message, now),
@@ -253,13 +257,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 }
             }
             Event::Write(write) => self.on_write(write, now),
-            Event::Read(read) if node.replica().is_none() => {
-                (read.reply)(Err(RequestError::no_genesis()));
-            }
             Event::Read(read) => handout.requests.push_read(read),
-            Event::Lookup(lookup) if node.replica().is_none() => {
-                (lookup.reply)(Err(RequestError::no_genesis()));
-            }
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
             Event::Leave(token) => self.upstream.leave(token, network),
             Event::StoreCall(from, call) => {
@@ -294,6 +292,22 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::Tick => self.tick(now),
         }
         self.execute();
+    }
+
+    /// A node that belongs to no cluster refuses reads and writes at once.
+    fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
+        let refusal = match self.node.replica() {
+            None => RequestError::no_genesis,
+            Some(_) if self.removal.was_known_at(now) => removal::refusal,
+            Some(_) => return Some(event),
+        };
+        match event {
+            Event::Write(write) => (write.reply)(Err(refusal())),
+            Event::Read(read) => (read.reply)(Err(refusal())),
+            Event::Lookup(lookup) => (lookup.reply)(Err(refusal())),
+            other => return Some(other),
+        }
+        None
     }
 
     /// Ends a batch of events: sends what gathered, answers what became known.
@@ -383,9 +397,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// A client of this node writes.
     fn on_write(&mut self, write: Write, now: Duration) {
-        if self.node.replica().is_none() {
-            (write.reply)(Err(RequestError::no_genesis()));
-        } else if self.snapshots.dispute.stops_writes() {
+        if self.snapshots.dispute.stops_writes() {
             (write.reply)(Err(RequestError::stores_differ()));
         } else if self.log.is_full() {
             (write.reply)(Err(RequestError::Busy(
@@ -424,6 +436,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.execute();
         let is_idle = self.pending() + self.transfers.depth().length == 0;
         let why = if is_idle { String::new() } else { self.node.why_unanswered() };
+        self.removal.follow(&self.node);
+        // What was under way is usually answered while the change takes effect.
+        if self.removal.was_known_at(now.saturating_sub(self.network.election_timeout())) {
+            self.handout.give_up();
+            self.upstream.give_up();
+        }
         self.handout.expire(now, &why);
         self.upstream.expire(now, &why);
         self.transfers.expire(now, &why);

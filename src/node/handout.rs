@@ -3,6 +3,7 @@
 use super::applied::Applied;
 use super::event::{Reply, RequestError, Write};
 use super::outlook::PeerTable;
+use super::removal;
 use super::requests::Requests;
 use super::session::NodeSession;
 use super::this_node::Node;
@@ -339,6 +340,21 @@ impl Handout {
         applied.publish();
         for (reply, outcome) in self.answers.drain(..) {
             reply(Ok(outcome));
+        }
+    }
+
+    /// This node was removed: ends all requests.
+    pub(super) fn give_up(&mut self) {
+        for waiting in self.requests.overdue_writes(Duration::MAX) {
+            if let Some(sequence) = waiting.sequence {
+                self.session.settle(sequence);
+            }
+            let has_left = waiting.handed_out > 0;
+            let error = if has_left { removal::unknown_outcome() } else { removal::refusal() };
+            (waiting.write.reply)(Err(error));
+        }
+        for read in self.requests.overdue_reads(Duration::MAX) {
+            (read.reply)(Err(removal::refusal()));
         }
     }
 

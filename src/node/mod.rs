@@ -14,6 +14,7 @@
 //! * `handout`: the requests of clients (`requests`) and the session that they go under
 //!   (`session`), handed out to the leader of the day;
 //! * `admission`: which writes are refused because there is no space for more data;
+//! * `removal`: whether the node was removed from the members, and refuses its clients;
 //! * `upstream` and `downstream`: what nodes without a store ask of those with one;
 //! * `snapshots`: those of this node (`due_snapshots`), what becomes of the log after them, and, in
 //!   `snapshot_transfer` and `snapshot_readers`, those that nodes get from one another;
@@ -54,6 +55,7 @@ mod network;
 mod outlook;
 mod parts;
 pub mod recorder;
+mod removal;
 pub mod report;
 mod requests;
 pub mod restored;

@@ -12,6 +12,7 @@
 use super::event::{Lookup, RequestError};
 use super::handout::Handout;
 use super::network::Network;
+use super::removal;
 use super::requests::READS_WAITING_MAX;
 use super::this_node::Node;
 use super::world::{Peers, World};
@@ -425,6 +426,13 @@ impl Upstream {
                 };
                 self.end_lookup(token, Err(error));
             }
+        }
+    }
+
+    /// This node was removed: refuses all look-ups.
+    pub(super) fn give_up(&mut self) {
+        for token in self.lookups.keys().copied().collect::<Vec<_>>() {
+            self.end_lookup(token, Err(removal::refusal()));
         }
     }
 

@@ -504,6 +504,40 @@ fn what_would_stop_the_cluster_is_refused() {
 }
 
 #[test]
+fn a_removed_node_turns_its_clients_away() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.leader();
+    let removed = leader % 3 + 1;
+    cluster.put(removed);
+    cluster.make(leader, remove(removed));
+    cluster.pass(1);
+    let answer: Answer<Outcome> = Arc::default();
+    let told = Arc::clone(&answer);
+    let write = Write {
+        principal: "alice".to_owned(),
+        operation: Operation::Delete { key: Bytes::new(), condition: Condition::Always },
+        request_id: None,
+        deadline: cluster.deadline(),
+        reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
+    };
+    cluster.event(removed, Event::Write(write));
+    let refused = answer.lock().unwrap().take().expect("it is answered at once");
+    assert!(matches!(refused, Err(RequestError::NoQuorum(why)) if why.contains("was removed")));
+}
+
+#[test]
+fn the_only_store_that_answers_stays() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.leader();
+    let (stopped, witness) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.make(leader, demote(witness, ACCEPTOR));
+    cluster.stop(stopped);
+    cluster.pass(100);
+    let without_store = RoleSet { proposer: true, acceptor: true, learner: false };
+    cluster.refuse(leader, demote(leader, without_store), Code::ConditionFailed, "the only store");
+}
+
+#[test]
 fn one_change_is_made_at_a_time_and_each_once() {
     let mut cluster = Cluster::new();
     cluster.put(1);

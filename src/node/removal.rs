@@ -1,0 +1,49 @@
+//! A node that was removed from the members, and runs until somebody stops it. No leader answers it
+//! any more, so it turns its clients away: they would else wait for their deadlines before they ask
+//! another node.
+
+use super::event::RequestError;
+use super::this_node::Node;
+use super::world::World;
+use std::time::Duration;
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(super) enum Removal {
+    /// It joins, and may not know the configuration that names it yet.
+    #[default]
+    NeverMember,
+    Member,
+    /// It has known since then.
+    Removed(Duration),
+}
+
+impl Removal {
+    /// Looks at the newest configuration.
+    pub(super) fn follow(&mut self, node: &Node<impl World>) {
+        if node.newest().is_some_and(|newest| newest.member(node.id()).is_some()) {
+            *self = Removal::Member;
+        } else if matches!(self, Removal::Member) {
+            *self = Removal::Removed(node.now());
+        }
+    }
+
+    /// Whether the node knew of its removal at that time.
+    pub(super) fn was_known_at(&self, time: Duration) -> bool {
+        matches!(self, Removal::Removed(since) if *since <= time)
+    }
+}
+
+/// For a request that was certainly not applied.
+pub(super) fn refusal() -> RequestError {
+    let why = "this node was removed from the cluster; nothing was applied: ask another node";
+    RequestError::NoQuorum(why.to_owned())
+}
+
+/// For a write that had left this node.
+pub(super) fn unknown_outcome() -> RequestError {
+    let why = "this node was removed from the cluster while the write was on its way; it may have \
+               been applied: read the key at another node, or repeat the request there under the \
+               same --request-id";
+    RequestError::UnknownOutcome(why.to_owned())
+}

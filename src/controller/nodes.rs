@@ -150,10 +150,10 @@ impl<'a> NodeManager<'a> {
         });
         let Err((applied, _)) = caught_up else { return Ok(()) };
         let message = format!(
-            "{} takes part again, but has stood at slot {} of {} for {CATCH_UP_LIMIT:?}",
+            "{} takes part again, but does not catch up with slot {}{}",
             node.name,
-            applied.unwrap_or(0),
-            target.unwrap_or(0)
+            target.unwrap_or(0),
+            applied.map_or_else(String::new, |slot| format!(": it is at slot {slot}"))
         );
         let hint = "wait until paxos-ctl status shows that it caught up, and do this again";
         Err(Failure::new(Code::Busy, message, hint))

@@ -74,7 +74,8 @@ impl World {
                 && !self.faulty
             {
                 let pieces = self.transfers.entry(*to).or_default();
-                *pieces = piece.file_bytes.div_ceil(self.shape.part_bytes as u64).max(*pieces);
+                let whole = piece.file_bytes.div_ceil(self.shape.part_bytes as u64);
+                *pieces += u64::from(!piece.bytes.is_empty() && *pieces < whole);
             }
             self.tell_snapshot(machine, &event);
             self.event(machine, Event::Snapshot(event));
@@ -82,7 +83,7 @@ impl World {
         self.snapshot_soon(machine);
     }
 
-    /// How long one peer needs to send one snapshot to each node that fetched any since the repair.
+    /// How long one peer needs for the pieces that were sent since the repair.
     pub fn time_for_transfers(&self) -> Duration {
         Duration::from_millis(self.transfers.values().sum::<u64>() * 1_000 / PIECES_PER_SECOND)
     }

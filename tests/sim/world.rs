@@ -161,7 +161,7 @@ pub struct World {
     pub stalls: BTreeMap<Machine, u64>,
     /// Copies of directories that may be put back.
     pub backups: BTreeMap<Machine, (SimDisk, Vec<Record<Bytes>>)>,
-    /// The pieces of the largest snapshot that each node was sent from since the repair.
+    /// Pieces that each node was sent since the repair, up to those of one whole snapshot.
     pub transfers: BTreeMap<NodeId, u64>,
     /// Until when connections break that carry a snapshot.
     pub cuts_transfers: u64,

@@ -41,6 +41,7 @@ members() {
 
     say "what clients were told is true"
     clients_end
+    [[ $TOLD == *"of all together 0."* ]] || fail "writes paused for a second or more: $TOLD"
     say "$lost votes: without three others a write needs it"
     quietly 0 ctl stop n8 n9 n10
     quietly 0 node "$lost" paxos put greeting goodbye

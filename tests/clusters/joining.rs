@@ -3,13 +3,13 @@
 
 use crate::beside_others;
 use crate::harness::{
-    ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, free_port, inventory, poll_until,
+    ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, free_port, inventory, poll_until, run,
 };
 use crate::workload::{Workload, lies, stored};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// No change may keep writers waiting for longer, if no node dies.
@@ -172,6 +172,33 @@ pub fn a_wiped_node_begins_with_an_empty_log() {
         let lies = lies(&history, &stored(&cluster, node));
         assert!(lies.is_empty(), "{} of {} at {node}: {:?}", lies.len(), history.len(), lies[0]);
     }
+}
+
+#[test]
+fn a_node_on_a_copy_of_its_directory_votes_only_after_it_is_replaced() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    let (directory, copy) = (cluster.directory("node2"), cluster.path("copy"));
+    cluster.kill("node2");
+    run(Command::new("cp").arg("-a").arg(&directory).arg(&copy), b"").expect(0);
+    cluster.start("node2");
+    // Without node3 the write needs the vote that the copy lacks.
+    cluster.kill("node3");
+    cluster.ssh("node1", "paxos put k before --timeout 30s").expect(0);
+    cluster.kill("node2");
+    fs::remove_dir_all(&directory).unwrap();
+    fs::rename(&copy, &directory).unwrap();
+    cluster.start("node2");
+    let is_fenced = || Some(cluster.status("node2")?.to_string().contains("fenced: this"));
+    poll_until("it is fenced", || is_fenced()?.then_some(()));
+    assert_ne!(cluster.ssh("node1", "paxos put other v --timeout 1s").exit(), 0);
+
+    cluster.start("node3");
+    let replace = || cluster.ssh("node1", "paxos members replace node2").exit();
+    poll_until("it is replaced", || (replace() == 0).then_some(()));
+    cluster.kill("node3");
+    cluster.ssh("node2", "paxos put k after --if-value before --timeout 30s").expect(0);
+    assert_eq!(is_fenced(), Some(false));
 }
 
 #[test]

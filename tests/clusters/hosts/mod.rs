@@ -135,12 +135,13 @@ fn what_clients_noted_is_true() {
     assert_eq!(linearizable::unexplained(&events), [lie], "a stale read that was planted");
     println!(
         "clients: {} writes acknowledged ({} of them asked again), {} failed; {} reads; {keys} \
-         keys, all linearizable; longest pause {:.2} s ({})",
+         keys, all linearizable; longest pause {:.2} s ({}), of all together {:.2} s",
         summary.acknowledged,
         summary.again,
         summary.failed,
         summary.reads,
         summary.pause.0,
-        summary.pause.1
+        summary.pause.1,
+        summary.standstill
     );
 }

@@ -83,6 +83,8 @@ pub struct Summary {
     pub again: usize,
     /// The longest time that a client was without an acknowledged write, and which client.
     pub pause: (f64, String),
+    /// The longest time in which no client had a write acknowledged, in seconds.
+    pub standstill: f64,
 }
 
 /// Counts.
@@ -104,6 +106,11 @@ pub fn summary(lines: &[Line]) -> Summary {
             }
         }
     }
+    let mut ends: Vec<u64> =
+        lines.iter().filter(|l| l.is_write()).filter_map(|l| l.ended).collect();
+    ends.sort_unstable();
+    let gaps = ends.windows(2).map(|pair| pair[1] - pair[0]);
+    summary.standstill = gaps.max().unwrap_or(0) as f64 / 1e6;
     summary
 }
 
@@ -146,5 +153,6 @@ mod tests {
         let summary = summary(&lines);
         assert_eq!((summary.acknowledged, summary.failed, summary.reads), (3, 1, 1));
         assert_eq!(summary.pause, (3.0, "a".to_owned()));
+        assert_eq!(summary.standstill, 2.0);
     }
 }

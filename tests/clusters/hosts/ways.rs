@@ -64,12 +64,14 @@ pub trait Way: Send {
 pub struct Library {
     runtime: Arc<Runtime>,
     nodes: Nodes,
+    /// Those that the client was made for. It is made anew when the members change.
+    names: Vec<String>,
     client: Option<Cluster<Node>>,
 }
 
 impl Library {
     pub fn new(runtime: Arc<Runtime>, nodes: Nodes) -> Library {
-        Library { runtime, nodes, client: None }
+        Library { runtime, nodes, names: Vec::new(), client: None }
     }
 
     fn connect(&self) -> Result<Cluster<Node>, String> {
@@ -81,7 +83,8 @@ impl Library {
 
 impl Way for Library {
     fn ask(&mut self, request: &Request) -> Told {
-        let client = match self.client.take() {
+        let before = std::mem::replace(&mut self.names, self.nodes.names());
+        let client = match self.client.take().filter(|_| before == self.names) {
             Some(client) => client,
             None => self.connect()?,
         };

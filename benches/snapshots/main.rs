@@ -19,11 +19,13 @@ mod load;
 #[path = "../measure/relay.rs"]
 mod relay;
 
-use harness::{Cluster, NODES, Quorums, free_port, inventory, poll_until};
+use harness::{Cluster, NODES, Quorums, free_port, inventory, poll_until, poll_within};
 use load::{DATA_BYTES, Load, key};
 use relay::Relay;
 use std::cell::Cell;
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,10 +43,16 @@ const CUTS: u64 = 10;
 
 /// Snapshots during which latency is measured, each followed by a quiet time.
 const SNAPSHOTS: usize = 3;
-const QUIET: Duration = Duration::from_secs(3);
+const QUIET: Duration = Duration::from_secs(5);
+
+/// For so long after a snapshot the nodes delete what it replaces, which is part of taking it.
+const DELETING: Duration = Duration::from_secs(1);
 
 /// Reads of 20 seconds each that wait for a node to catch up.
 const READS_MAX: usize = 15;
+
+/// Many times what a node with ten million keys needs to start or to install a snapshot.
+const PROBE_MAX: Duration = Duration::from_secs(600);
 
 fn setting(name: &str, default: u64) -> u64 {
     let text = std::env::var(format!("PAXOS_BENCH_{name}"));
@@ -53,7 +61,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 fn main() {
     let (keys, writes) = (setting("KEYS", 1_000_000), setting("WRITES", 20_000_000));
-    let (cluster, relay) = found();
+    let (cluster, relay, http) = found();
     let mut load = Load::new(&cluster, LEADER, keys, setting("RATE", 500));
     let data = keys * DATA_BYTES;
     println!("{keys} keys, {} MiB of data", data >> 20);
@@ -75,7 +83,8 @@ fn main() {
         taking.extend(next_snapshot(&cluster, &mut load, keys));
         between = load.written - before;
         let begun = Instant::now();
-        quiet.extend(load.pace(|| begun.elapsed() > QUIET));
+        taking.extend(load.pace(|| begun.elapsed() > DELETING));
+        quiet.extend(load.pace(|| begun.elapsed() > DELETING + QUIET));
     }
     let quiet_p99 = p99(&mut quiet);
     let print_latency = |what: &str, mut took: Vec<Duration>| {
@@ -86,9 +95,13 @@ fn main() {
     print_latency("when quiet", quiet);
     print_latency("while all nodes take a snapshot", taking);
 
-    println!("start just after a snapshot: {:.2?}", restart(&cluster));
+    println!("start just after a snapshot: {:.2?}", restart(&cluster, http));
     load.flood(between * 9 / 10, || false);
-    println!("start {} writes later, before the next: {:.2?}", between * 9 / 10, restart(&cluster));
+    println!(
+        "start {} writes later, before the next: {:.2?}",
+        between * 9 / 10,
+        restart(&cluster, http)
+    );
 
     for cuts in [0, CUTS] {
         cluster.kill(FOLLOWER);
@@ -99,26 +112,32 @@ fn main() {
         }
         load.pace(|| !is_taking(&cluster));
         println!("a node is {} slots behind", load.written - before);
-        let [sent, installed] = catch_up(&cluster, &mut load, &relay, cuts, data);
+        let [sent, installed] = catch_up(&cluster, &mut load, (&relay, http), cuts, data);
+        print_latency("during all of it", [&sent[..], &installed].concat());
         print_latency("while the snapshot is sent", sent);
         print_latency("while it is installed and the entries after it come", installed);
         print_memory(&cluster);
     }
 }
 
-fn found() -> (Cluster, Arc<Relay>) {
+/// Also answers the port at which the follower serves its health.
+fn found() -> (Cluster, Arc<Relay>, u16) {
     let cluster = Cluster::planned(NODES.to_vec());
-    let [first, second, outer, inner] = [(); 4].map(|()| free_port());
+    let [first, second, outer, inner, http] = [(); 5].map(|()| free_port());
     let relay = Relay::start(outer, inner, Duration::ZERO);
     let text = format!(
         "{}    node1: {{paxos_id: 1, paxos_port: {first}}}
     node2: {{paxos_id: 2, paxos_port: {second}}}
-    node3: {{paxos_id: 3, paxos_port: {outer}, paxos_listen: '127.0.0.1:{inner}'}}\n",
+    node3:
+      paxos_id: 3
+      paxos_port: {outer}
+      paxos_listen: 127.0.0.1:{inner}
+      paxos_http: {http}\n",
         inventory(&[], &[], Quorums::Majority)
     );
     cluster.found_by(&text);
     cluster.ssh(LEADER, &format!("paxos leader transfer {LEADER}")).expect(0);
-    (cluster, relay)
+    (cluster, relay, http)
 }
 
 /// Writes until a snapshot begins; answers what writes take from then until it is complete.
@@ -130,20 +149,34 @@ fn next_snapshot(cluster: &Cluster, load: &mut Load, keys: u64) -> Vec<Duration>
 }
 
 /// From the start of the process to the first answer from its store, `ssh` included.
-fn restart(cluster: &Cluster) -> Duration {
+fn restart(cluster: &Cluster, http: u16) -> Duration {
     let get = format!("paxos get {}", key(0));
     cluster.ssh(FOLLOWER, &get).expect(0);
     cluster.kill(FOLLOWER);
     let (begun, get) = (Instant::now(), format!("{get} --consistency local"));
     cluster.start(FOLLOWER);
-    poll_until("it answers", || (cluster.ssh(FOLLOWER, &get).exit() == 0).then(|| begun.elapsed()))
+    wait_for_probe(http, "startupz");
+    cluster.ssh(FOLLOWER, &get).expect(0);
+    begun.elapsed()
+}
+
+/// Over HTTP: `ssh` in a loop would take one of the processors from what is measured.
+fn wait_for_probe(port: u16, probe: &str) {
+    poll_within(PROBE_MAX, probe, || {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+        let request = format!("GET /{probe} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        stream.write_all(request.as_bytes()).ok()?;
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).ok()?;
+        status.ends_with(b"200").then_some(())
+    });
 }
 
 /// Starts the node that is behind; answers what writes take during the transfer, and after it.
 fn catch_up(
     cluster: &Cluster,
     load: &mut Load,
-    relay: &Relay,
+    (relay, http): (&Relay, u16),
     cuts: u64,
     data: u64,
 ) -> [Vec<Duration>; 2] {
@@ -167,7 +200,7 @@ fn catch_up(
         let level = scope.spawn(|| {
             // Once the node has its store, a linearizable read waits until it has applied all that
             // was acknowledged.
-            slot(cluster, FOLLOWER, "revision");
+            wait_for_probe(http, "readyz");
             let get = format!("paxos get {} --timeout 20s", key(0));
             (0..READS_MAX).any(|_| cluster.ssh(FOLLOWER, &get).exit() == 0)
         });

@@ -131,7 +131,7 @@ impl Storage for Kernel {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_file(path)
+        super::large_files::remove(path)
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {

@@ -16,6 +16,7 @@ pub mod engine;
 mod entries;
 pub mod files;
 mod index;
+mod large_files;
 pub mod log;
 pub mod memory;
 mod queue;

@@ -8,6 +8,7 @@
 //! | `PAXOS_BENCH_KEYS` | 1000000 | how many keys |
 //! | `PAXOS_BENCH_WRITES` | 20000000 | writes over them |
 //! | `PAXOS_BENCH_BEHIND` | 1000000 | writes that a node misses; more, until a snapshot is taken |
+//! | `PAXOS_BENCH_SNAPSHOTS` | 3 | snapshots during which latency is measured |
 //! | `PAXOS_BENCH_RATE` | 500 | writes a second while their latency is measured |
 //! | `PAXOS_TEST_CTL` | this build's | the `paxos-ctl` that is deployed |
 //! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
@@ -41,15 +42,11 @@ const FOLLOWER: &str = "node3";
 
 const CUTS: u64 = 10;
 
-/// Snapshots during which latency is measured, each followed by a quiet time.
-const SNAPSHOTS: usize = 3;
+/// After each snapshot.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// For so long after a snapshot the nodes delete what it replaces, which is part of taking it.
-const DELETING: Duration = Duration::from_secs(1);
-
-/// Reads of 20 seconds each that wait for a node to catch up.
-const READS_MAX: usize = 15;
+/// After a snapshot of a million keys the nodes delete for so long, which is part of taking it.
+const DELETING: Duration = Duration::from_secs(2);
 
 /// Many times what a node with ten million keys needs to start or to install a snapshot.
 const PROBE_MAX: Duration = Duration::from_secs(600);
@@ -61,7 +58,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 fn main() {
     let (keys, writes) = (setting("KEYS", 1_000_000), setting("WRITES", 20_000_000));
-    let (cluster, relay, http) = found();
+    let (cluster, relay, http) = found(keys);
     let mut load = Load::new(&cluster, LEADER, keys, setting("RATE", 500));
     let data = keys * DATA_BYTES;
     println!("{keys} keys, {} MiB of data", data >> 20);
@@ -78,13 +75,14 @@ fn main() {
     }
 
     let (mut taking, mut quiet, mut between) = (Vec::new(), Vec::new(), 0);
-    for _ in 0..SNAPSHOTS {
+    for _ in 0..setting("SNAPSHOTS", 3) {
         let before = load.written;
         taking.extend(next_snapshot(&cluster, &mut load, keys));
         between = load.written - before;
         let begun = Instant::now();
-        taking.extend(load.pace(|| begun.elapsed() > DELETING));
-        quiet.extend(load.pace(|| begun.elapsed() > DELETING + QUIET));
+        let deleting = DELETING.mul_f64(keys as f64 / 1e6);
+        taking.extend(load.pace(|| begun.elapsed() > deleting));
+        quiet.extend(load.pace(|| begun.elapsed() > deleting + QUIET));
     }
     let quiet_p99 = p99(&mut quiet);
     let print_latency = |what: &str, mut took: Vec<Duration>| {
@@ -121,7 +119,7 @@ fn main() {
 }
 
 /// Also answers the port at which the follower serves its health.
-fn found() -> (Cluster, Arc<Relay>, u16) {
+fn found(keys: u64) -> (Cluster, Arc<Relay>, u16) {
     let cluster = Cluster::planned(NODES.to_vec());
     let [first, second, outer, inner, http] = [(); 5].map(|()| free_port());
     let relay = Relay::start(outer, inner, Duration::ZERO);
@@ -135,7 +133,12 @@ fn found() -> (Cluster, Arc<Relay>, u16) {
       paxos_http: {http}\n",
         inventory(&[], &[], Quorums::Majority)
     );
-    cluster.found_by(&text);
+    // The default is too small for ten million keys where three nodes share the memory.
+    let limit = format!(
+        "  vars:\n    paxos_settings: {{store_bytes_max: {}GiB}}\n",
+        keys.div_ceil(1_000_000)
+    );
+    cluster.found_by(&text.replacen("  vars:\n", &limit, 1));
     cluster.ssh(LEADER, &format!("paxos leader transfer {LEADER}")).expect(0);
     (cluster, relay, http)
 }
@@ -198,16 +201,15 @@ fn catch_up(
     });
     let installed = std::thread::scope(|scope| {
         let level = scope.spawn(|| {
-            // Once the node has its store, a linearizable read waits until it has applied all that
-            // was acknowledged.
+            // It is ready when it has its store, and lacks few entries or none.
             wait_for_probe(http, "readyz");
-            let get = format!("paxos get {} --timeout 20s", key(0));
-            (0..READS_MAX).any(|_| cluster.ssh(FOLLOWER, &get).exit() == 0)
         });
         let took = load.pace(|| level.is_finished());
-        assert!(level.join().expect("it does not panic"), "the node did not catch up");
+        level.join().expect("the node catches up");
         took
     });
+    // A linearizable read waits until the node has applied all that was acknowledged.
+    cluster.ssh(FOLLOWER, &format!("paxos get {} --timeout 20s", key(0))).expect(0);
     println!("caught up after {:.1?}, its transfer cut {made} times", begun.elapsed());
     let metrics = cluster.ssh(FOLLOWER, "paxos metrics").out();
     for name in ["paxos_snapshot_bytes", "paxos_snapshot_received", "paxos_snapshots_installed"] {

@@ -27,8 +27,8 @@ pub fn poll_until<T, E>(
 /// How often progress may fall back, as when the transfer of a snapshot begins again.
 const SETBACKS_MAX: u32 = 3;
 
-/// Looks until `look` answers no progress, which means done. It goes on for as long as the progress
-/// changes within each `limit`.
+/// Polls `look`, which returns `None` when the work is done and otherwise how far it is. The wait
+/// goes on for as long as that value changes within each `limit`.
 ///
 /// # Errors
 /// The progress at which it stood still, or to which it fell back once too often.

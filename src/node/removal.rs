@@ -1,6 +1,8 @@
-//! A node that was removed from the members, and runs until somebody stops it. No leader answers it
-//! any more, so it turns its clients away: they would else wait for their deadlines before they ask
-//! another node.
+//! Makes a node refuse reads and writes once it has been removed from the cluster.
+//!
+//! The leader ignores a removed node, so its clients would otherwise wait for their deadlines
+//! before they try another one. A write that was already forwarded must never be reported as not
+//! applied. The state is not durable: a removed node that restarts lets its clients wait again.
 
 use super::event::RequestError;
 use super::this_node::Node;
@@ -14,7 +16,7 @@ pub(super) enum Removal {
     #[default]
     NeverMember,
     Member,
-    /// It has known since then.
+    /// When the node learned of its removal, on its own clock.
     Removed(Duration),
 }
 

@@ -1,10 +1,11 @@
 //! The acceptor's log: how far it is durable, which pledges wait for that, and what the acceptor
 //! may have pledged. No pledge leaves here before its record is durable.
 
+use super::own_votes::OwnVotes;
 use crate::disk::Log;
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
-use crate::paxos::effects::{Effects, Held, LogRead};
+use crate::paxos::effects::{Effects, Held, LogRead, Note};
 use crate::paxos::message::Pledge;
 use crate::paxos::record::{LogPosition, Record};
 use crate::paxos::rollback::{HighestPledge, Memory};
@@ -39,6 +40,7 @@ pub(super) struct AcceptorLog<L> {
     synced_to: LogPosition,
     held: VecDeque<Held<Bytes>>,
     memory: Memory,
+    own_votes: OwnVotes,
     /// The log durably holds everything up to here, all of it chosen.
     durable_slot: Slot,
     learned: Option<Learned>,
@@ -57,6 +59,7 @@ impl<L: Log> AcceptorLog<L> {
             synced_to: end,
             held: VecDeque::new(),
             memory,
+            own_votes: OwnVotes::default(),
             durable_slot: Slot(0),
             learned: None,
         }
@@ -78,6 +81,7 @@ impl<L: Log> AcceptorLog<L> {
         for record in &records {
             if let Record::Voter(generation) = record {
                 self.memory.reborn(*generation);
+                self.own_votes.forget();
             }
         }
         if !records.is_empty() {
@@ -138,7 +142,22 @@ impl<L: Log> AcceptorLog<L> {
                 || (is_vote && planted!(VoteSaidBeforeDurable))
         })?;
         self.memory.pledged(&held.pledge);
+        self.own_votes.pledged(&held.pledge);
         Some(held)
+    }
+
+    /// Looks for a durable vote of the acceptor for its own node's proposals.
+    pub(super) fn note(&mut self, note: &Note) {
+        if let Note::AcceptedItself { ballot, generation, first, last } = *note {
+            self.own_votes.cast(Pledge::Accepted { ballot, generation, first, last });
+        }
+    }
+
+    /// The vote of its own that peers are to see now; the caller sends it.
+    pub(super) fn own_vote_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
+        let vote = self.own_votes.take_due(now)?;
+        self.memory.pledged(&vote);
+        Some(vote)
     }
 
     /// Whether the acceptor may have pledged what a peer saw. If not, the log was rolled back.
@@ -149,6 +168,7 @@ impl<L: Log> AcceptorLog<L> {
     /// Drops what waits for the disk: it comes from a memory with gaps.
     pub(super) fn withhold(&mut self) {
         self.held.clear();
+        self.own_votes.forget();
     }
 
     /// A peer lags, and memory no longer holds what it misses. What the log cannot read or has no

@@ -18,6 +18,7 @@ use super::handout::Handout;
 use super::measures::Measures;
 use super::members::Members;
 use super::network::Network;
+use super::own_votes::witnesses;
 pub use super::parts::Parts;
 use super::recorder::Recorder;
 use super::removal::{self, Removal};
@@ -419,6 +420,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         while let Some(held) = self.log.next_due() {
             self.send(&held.to, Message::Pledge(held.pledge));
         }
+        if let Some(vote) = self.log.own_vote_due(self.now())
+            && let Some(newest) = self.node.newest()
+        {
+            self.send(&witnesses(self.node.id(), newest), Message::Pledge(vote));
+        }
     }
 
     /// The one way out of messages of the protocol.
@@ -512,6 +518,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         for note in &notes {
             self.recorder.note(self.node.wall(), self.node.id(), note);
+            self.log.note(note);
         }
         let phase2 = self.node.newest().map_or(0, |newest| newest.quorums().phase2());
         self.measures.take_in(notes, phase2, self.now());

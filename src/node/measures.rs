@@ -167,7 +167,7 @@ impl Measures {
                 self.promised(ballot);
                 return false;
             }
-            Note::AcceptedItself { ballot, first, last } => {
+            Note::AcceptedItself { ballot, first, last, .. } => {
                 self.votes(first, last);
                 self.voted(self.id, ballot, (first, last), now);
                 return false;
@@ -388,7 +388,8 @@ mod tests {
         assert_eq!(counted(), (1, 0));
         // A learner that counts votes gets what this node accepts of its own proposals.
         let (first, last) = (Slot(1), Slot(3));
-        measures.note(&Note::AcceptedItself { ballot: own, first, last }, at(0));
+        let generation = VoterGeneration(1);
+        measures.note(&Note::AcceptedItself { ballot: own, generation, first, last }, at(0));
         measures.sent(&accepted(own));
         assert_eq!(counted(), (1, 3));
         measures.sent(&promise(other, 0));

@@ -53,6 +53,7 @@ mod member_checks;
 mod members;
 mod network;
 mod outlook;
+mod own_votes;
 mod parts;
 pub mod recorder;
 mod removal;

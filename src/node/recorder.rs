@@ -187,7 +187,7 @@ impl Recorder {
                     Gist::new(What::Promise, Some(ballot), (Some(first_unchosen), None), detail);
                 return self.keep(at, Direction::Sent, Peers::One(me), gist);
             }
-            Note::AcceptedItself { ballot, first, last } => {
+            Note::AcceptedItself { ballot, first, last, .. } => {
                 let slots = (Some(first), Some(last));
                 let gist = Gist::new(What::Accepted, Some(ballot), slots, Detail::None);
                 return self.keep(at, Direction::Sent, Peers::One(me), gist);
@@ -445,7 +445,8 @@ mod tests {
     fn an_own_acceptance_is_a_vote_like_any_other() {
         let mut recorder = Recorder::default();
         let (first, last) = (Slot(8), Slot(10));
-        let note = Note::AcceptedItself { ballot: Ballot::ZERO, first, last };
+        let generation = crate::paxos::ballot::VoterGeneration(1);
+        let note = Note::AcceptedItself { ballot: Ballot::ZERO, generation, first, last };
         recorder.note(Duration::ZERO, NodeId(1), &note);
         let event = &recorder.recall(0).events[0];
         assert_eq!((event.direction, event.what), (Direction::Sent, What::Accepted));

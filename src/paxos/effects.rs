@@ -13,7 +13,7 @@
 //! a role. One `Effects` lives as long as the log that it feeds, because it counts that log's
 //! records.
 
-use super::ballot::{Ballot, NodeId, Slot};
+use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::message::{Entry, Pledge, Statement};
 use super::record::{LogPosition, Record};
 use std::mem::take;
@@ -127,6 +127,8 @@ pub enum Note {
     AcceptedItself {
         /// Under which ballot.
         ballot: Ballot,
+        /// In which life of its log.
+        generation: VoterGeneration,
         /// First slot of the batch.
         first: Slot,
         /// Last slot of the batch.
@@ -143,8 +145,8 @@ impl Note {
                 first_unchosen: *first_unchosen,
                 votes: u32::try_from(votes.len()).unwrap_or(u32::MAX),
             },
-            Pledge::Accepted { ballot, first, last, .. } => {
-                Note::AcceptedItself { ballot: *ballot, first: *first, last: *last }
+            &Pledge::Accepted { ballot, generation, first, last } => {
+                Note::AcceptedItself { ballot, generation, first, last }
             }
         }
     }

@@ -182,6 +182,9 @@ fn a_node_on_a_copy_of_its_directory_votes_only_after_it_is_replaced() {
     cluster.kill("node2");
     run(Command::new("cp").arg("-a").arg(&directory).arg(&copy), b"").expect(0);
     cluster.start("node2");
+    // A leader's own votes are the ones that peers see least of.
+    let transfer = || cluster.ssh("node1", "paxos leader transfer node2").exit();
+    poll_until("node2 leads", || (transfer() == 0).then_some(()));
     // Without node3 the write needs the vote that the copy lacks.
     cluster.kill("node3");
     cluster.ssh("node1", "paxos put k before --timeout 30s").expect(0);

@@ -234,8 +234,7 @@ impl Node {
         }
         turn.learned.extend(turn.effects.take_chosen());
         for note in turn.effects.take_notes() {
-            if let Note::AcceptedItself { ballot, first, last } = note {
-                let generation = super::roles::generation(self.id);
+            if let Note::AcceptedItself { ballot, generation, first, last } = note {
                 let vote = Pledge::Accepted { ballot, generation, first, last };
                 turn.said.push(Envelope { from: self.id, to: Vec::new(), message: vote.into() });
             }

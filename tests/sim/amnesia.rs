@@ -22,6 +22,9 @@ const SEEDS: u64 = 50;
 /// How long the log goes on after the copy was made.
 const FORGOTTEN: Duration = Duration::from_millis(300);
 
+/// A leader tells its own votes once a second.
+const FORGOTTEN_BY_LEADER: Duration = Duration::from_millis(1200);
+
 /// What is on its way when a process ends is lost with its connections.
 const ON_ITS_WAY: Duration = Duration::from_millis(50);
 
@@ -46,6 +49,12 @@ struct Old {
 impl Old {
     /// The machine is down, and its disk holds what it held 300 ms before that.
     fn put_back(seed: u64, count: u64, tape: &Tape) -> Old {
+        Old::put_back_at(seed, count, tape, false)
+    }
+
+    /// The same, or for the leader itself, whose copy is older than the time between two of its
+    /// reports of its own votes.
+    fn put_back_at(seed: u64, count: u64, tape: &Tape, at_leader: bool) -> Old {
         let mut world = World::new(seed, Shape::calm(count), tape);
         world.clients.are_light = true;
         world.run_until_stable_leader();
@@ -53,11 +62,12 @@ impl Old {
         for id in 1..=count {
             world.add_client_of(id, NodeId(id));
         }
-        let machine = (1..=count).map(NodeId).find(|id| *id != leader).expect("there are others");
+        let machine = (1..=count).map(NodeId).find(|id| (*id == leader) == at_leader);
+        let machine = machine.expect("there is a leader, and there are others");
         let mut old = Old { world, leader, machine };
         old.run(FORGOTTEN);
         let copy = old.world.nodes[&machine].disk.backup();
-        old.run(FORGOTTEN);
+        old.run(if at_leader { FORGOTTEN_BY_LEADER } else { FORGOTTEN });
         old.world.note(&format!("{machine} is given an old copy of its directory"));
         assert!(old.world.kill(machine), "it ran");
         old.run(ON_ITS_WAY);
@@ -134,9 +144,7 @@ fn forget_and_vote(seed: u64, tape: &Tape) {
     old.world.isolate(witness, CUT_OFF.as_micros() as u64);
     old.start();
     old.run(CUT_OFF - ON_ITS_WAY);
-    // Or it leads itself, and tells only itself what it votes.
-    let leads = old.world.newest_leader() == Some(old.machine);
-    assert!(old.has_pledged() || leads, "[liveness] nobody asked the old log for anything");
+    assert!(old.has_pledged(), "[liveness] nobody asked the old log for anything");
     assert!(!old.is_fenced(), "nobody knows better");
     old.run(2 * ON_ITS_WAY);
     let link = (witness, old.machine);
@@ -152,6 +160,15 @@ fn an_old_log_is_fenced() {
         });
         println!("{count} nodes, micros until an old log is fenced: {}", distribution(&took));
     }
+}
+
+#[test]
+fn an_old_log_of_the_leader_is_fenced() {
+    for_each_seed("an_old_log_of_the_leader", seeds(SEEDS / 5), |seed, tape| {
+        let mut old = Old::put_back_at(seed, 3, tape, true);
+        old.start();
+        old.run_until_fenced();
+    });
 }
 
 #[test]

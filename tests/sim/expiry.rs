@@ -21,6 +21,9 @@ const AWAY: Duration = Duration::from_nanos(SESSION_TTL / 10 * 18);
 /// How long they are back before anything goes wrong again.
 const BACK: Duration = Duration::from_secs(1);
 
+/// And longer, until the first session is opened: a slow disk takes more than a second for a sync.
+const OPENED_WITHIN: Duration = Duration::from_secs(5);
+
 /// Sessions that were opened while clients were back and nothing went wrong.
 fn come_back(seed: u64, tape: &Tape) -> u64 {
     let mut shape = Shape::draw(&mut Random::new(seed));
@@ -37,6 +40,10 @@ fn come_back(seed: u64, tape: &Tape) -> u64 {
     }
     let back = world.now() + BACK;
     world.run(back, |_| false);
+    let has_opened = |world: &mut World| world.checks.validity.sessions() > before;
+    if !has_opened(&mut world) {
+        world.run(back + OPENED_WITHIN, has_opened);
+    }
     let opened = world.checks.validity.sessions() - before;
     world.faulty = true;
     world.after(0, Action::Fault);

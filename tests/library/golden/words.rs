@@ -77,7 +77,7 @@ pub fn note(note: &Note) -> Option<String> {
                 first_unchosen.0
             )
         }
-        Note::AcceptedItself { ballot: number, first, last } => {
+        Note::AcceptedItself { ballot: number, first, last, .. } => {
             format!("counts its own votes {}, {}", ballot(number), slots(first, last))
         }
         Note::Proposed { .. } | Note::ReadRound => return None,

@@ -17,6 +17,7 @@ use crate::transport::server::{LinkDown, PeerEvents};
 use crate::wire::frame::GOSSIP_PROTOCOL;
 use crate::wire::member_call::MemberMessage;
 use crate::wire::peer::{PeerMessage, decode_peer, encode_peer};
+use crate::wire::snapshot_call::SnapshotMessage;
 use crate::wire::store_call::StoreAnswer;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,10 +146,14 @@ impl Peers for Departures {
 const URGENT_BYTES_MAX: usize = 64 << 10;
 
 /// By which connection a message of this size goes. Chosen entries for a node that lags, what was
-/// read for others and what recorders tell are bulk, and so are large values; everything else is
-/// urgent. Messages of different lanes overtake each other, which the protocol stands.
+/// read for others and what recorders tell are bulk, and so are large values. Pieces of
+/// snapshots have a lane of their own; everything else is urgent. Messages of different lanes
+/// overtake each other, which the protocol stands.
 pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
     match message {
+        PeerMessage::Snapshot(SnapshotMessage::Piece { bytes, .. }) if !bytes.is_empty() => {
+            Lane::Snapshots
+        }
         _ if bytes > URGENT_BYTES_MAX && !planted!(ValuesDelayVotes) => Lane::Bulk,
         PeerMessage::Paxos(Message::Statement(Statement::Fetched { .. }))
         | PeerMessage::Answer(StoreAnswer::Found { .. })

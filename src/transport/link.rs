@@ -1,12 +1,12 @@
-//! One outgoing link: a connection to one peer for one lane, kept up, and what waits to go out on
-//! it.
+//! One outgoing link: a connection to one peer for one lane, kept up.
 //!
 //! The task of a link is the only writer of its channel. It takes whatever waits and sends it as
 //! one write: batches form by themselves while the write before is under way, and nothing waits for
 //! a timer.
 //!
 //! While there is no link, what is sent is dropped, not kept: by the time the peer is back, old
-//! votes and heartbeats say nothing that the core would not say again, newer.
+//! votes and heartbeats say nothing that the core would not say again, newer. The lane of
+//! snapshots is the exception: it is dialled when there is something to send, which waits for that.
 //!
 //! **Evidence of death.** When a process dies, its kernel closes its connections and refuses new
 //! ones. So a link that breaks is dialled again at once, and a refusal is reported: the cluster
@@ -20,6 +20,7 @@ use super::counters::Counters;
 use super::identity::{self, NodeKeys};
 use super::inbound::{check_hello, our_hello};
 use super::live::{Changes, LiveTrust};
+use super::outbox::Outbox;
 use super::peers::PeerAddress;
 use super::server::{LinkDown, PeerEvents};
 use super::settings::Settings;
@@ -29,17 +30,11 @@ use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::wire::frame::{self, FrameDecoder, FrameKind};
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
-
-/// Frames gathered into one write. Larger writes do not get faster, smaller ones cost a packet
-/// each.
-const WRITE_BYTES: usize = 64 << 10;
 
 /// Pauses before each of the dials that follow a broken link. Together shorter than any election
 /// timeout, long enough for a kernel to finish closing what a dead process had open.
@@ -65,11 +60,26 @@ const UNSTEADY_MAX: u32 = 3;
 /// is given up.
 const LINK_TURN_MAX: Duration = Duration::from_secs(15);
 
+/// A link for snapshots is closed after so long without a piece. That is twice what a receiver
+/// waits for one, so nothing that it still wants is under way.
+const UNUSED_MAX: Duration = Duration::from_secs(128);
+
+/// Why such a link ended; it did not break.
+const UNUSED: &str = "it is no longer needed";
+
+/// So much of a piece of a snapshot is written at once, and then nothing for [`SLICE_PAUSE`]. To
+/// encrypt a whole piece would keep a thread from votes and clients for a millisecond or two.
+const SLICE_BYTES: usize = 128 << 10;
+
+/// The timer makes up to two milliseconds of it, which leaves twice the rate that nodes send at.
+const SLICE_PAUSE: Duration = Duration::from_millis(1);
+
 /// How a link's task is watched.
 pub(super) fn watched(peer: &str, lane: Lane) -> Watched {
     let lane = match lane {
         Lane::Consensus => "consensus",
         Lane::Bulk => "bulk",
+        Lane::Snapshots => "snapshots",
     };
     Watched {
         name: format!("link {peer} {lane}"),
@@ -87,101 +97,6 @@ pub(super) struct LinkContext {
     pub(super) keys: Arc<ArcSwap<NodeKeys>>,
     pub(super) events: Arc<dyn PeerEvents>,
     pub(super) counters: Arc<Counters>,
-}
-
-/// What waits to be sent to one peer on one lane.
-#[derive(Debug)]
-pub(super) struct Outbox {
-    state: Mutex<OutboxState>,
-    ready: Notify,
-    bytes_max: AtomicUsize,
-    counters: Arc<Counters>,
-}
-
-#[derive(Debug, Default)]
-struct OutboxState {
-    bodies: VecDeque<Bytes>,
-    bytes: usize,
-    up: bool,
-    /// The piece that was taken last is still being written.
-    writing: bool,
-}
-
-impl Outbox {
-    pub(super) fn new(bytes_max: usize, counters: Arc<Counters>) -> Outbox {
-        let state = Mutex::new(OutboxState::default());
-        let bytes_max = AtomicUsize::new(bytes_max);
-        Outbox { state, ready: Notify::new(), bytes_max, counters }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, OutboxState> {
-        self.state.lock().expect("no holder of this lock panics")
-    }
-
-    /// Queues a body, or drops it when there is no link or no room. Never waits.
-    pub(super) fn push(&self, body: Bytes) {
-        let mut state = self.lock();
-        if !state.up {
-            drop(state);
-            self.counters.frames_dropped_down.increment();
-            return;
-        }
-        let bytes = state.bytes + body.len() + frame::HEADER_BYTES;
-        // A frame always fits into an empty queue, whatever the bound.
-        if bytes > self.bytes_max.load(Ordering::Relaxed) && !state.bodies.is_empty() {
-            drop(state);
-            self.counters.frames_dropped_full.increment();
-            return;
-        }
-        state.bytes = bytes;
-        state.bodies.push_back(body);
-        drop(state);
-        self.ready.notify_one();
-    }
-
-    fn set_up(&self, up: bool) {
-        let mut state = self.lock();
-        let dropped = state.bodies.len();
-        *state = OutboxState { up, ..OutboxState::default() };
-        drop(state);
-        self.counters.frames_dropped_down.add(dropped as u64);
-    }
-
-    /// Whether anything waits to be sent, or is being written.
-    pub(super) fn is_busy(&self) -> bool {
-        let state = self.lock();
-        state.writing || !state.bodies.is_empty()
-    }
-
-    /// Up to about [`WRITE_BYTES`] of frames, ready to be written. What was taken before counts as
-    /// written.
-    fn take(&self) -> Option<Bytes> {
-        let mut state = self.lock();
-        state.writing = !state.bodies.is_empty();
-        let mut frames = 0;
-        let mut bytes = 0;
-        for body in &state.bodies {
-            frames += 1;
-            bytes += body.len() + frame::HEADER_BYTES;
-            if bytes >= WRITE_BYTES {
-                break;
-            }
-        }
-        if frames == 0 {
-            return None;
-        }
-        let bodies: Vec<Bytes> = state.bodies.drain(..frames).collect();
-        state.bytes -= bytes;
-        drop(state);
-        // Copied outside of the lock, which the sender's thread takes for each message.
-        let mut out = BytesMut::with_capacity(bytes);
-        for body in &bodies {
-            frame::put_frame(&mut out, FrameKind::Message, body);
-        }
-        self.counters.frames_sent.add(frames as u64);
-        self.counters.bytes_sent.add(bytes as u64);
-        Some(out.freeze())
-    }
 }
 
 /// One link's task.
@@ -228,9 +143,33 @@ impl LinkTask {
         let stop = self.stop.clone();
         tokio::select! {
             () = stop.cancelled() => {}
-            () = self.keep_up() => {}
+            () = async {
+                match self.lane {
+                    Lane::Consensus | Lane::Bulk => self.keep_up().await,
+                    Lane::Snapshots => self.dial_on_demand().await,
+                }
+            } => {}
         }
         self.outbox.set_up(false);
+    }
+
+    /// What waits when a dial fails or the link breaks is dropped; the peer asks for it again.
+    async fn dial_on_demand(&mut self) {
+        loop {
+            self.outbox.set_up(true);
+            self.beat.idle();
+            self.outbox.until_busy().await;
+            let error = match self.open().await {
+                Ok(link) => self.pump(link).await,
+                Err(failure) => {
+                    self.context.counters.dials_failed.increment();
+                    self.outbox.set_up(false);
+                    self.pause(0).await;
+                    failure.text
+                }
+            };
+            info!(peer = %self.name(), lane = ?self.lane, error, "link down");
+        }
     }
 
     async fn keep_up(&mut self) {
@@ -288,7 +227,7 @@ impl LinkTask {
         let (peer, lane) = (self.peer, self.lane);
         self.address.mark_unchanged();
         let settings = self.context.settings.load_full();
-        self.outbox.bytes_max.store(settings.outbox_bytes_max, Ordering::Relaxed);
+        self.outbox.set_bytes_max(settings.outbox_bytes_max);
         self.outbox.set_up(true);
         self.context.counters.links_up.increment();
         info!(peer = %self.name(), ?lane, "link up");
@@ -296,7 +235,7 @@ impl LinkTask {
         let OpenLink { connection, channel, changes } = link;
         let (beat, limit) = (&self.beat, settings.send_timeout);
         let why = tokio::select! {
-            why = write_frames(&channel, &self.outbox, limit, beat) => why,
+            why = write_frames(&channel, &self.outbox, limit, lane, beat) => why,
             why = broken(&channel) => why,
             why = disowned(&self.context, &connection, changes) => why,
             _changed = self.address.changed() => "the peer's address changed".to_string(),
@@ -304,7 +243,9 @@ impl LinkTask {
         // The connection may be stuck; nothing on it is worth a goodbye.
         connection.cut();
         self.outbox.set_up(false);
-        self.context.counters.links_down.increment();
+        if why != UNUSED {
+            self.context.counters.links_down.increment();
+        }
         why
     }
 
@@ -458,20 +399,24 @@ async fn write_frames(
     channel: &RawChannel,
     outbox: &Outbox,
     limit: Duration,
+    lane: Lane,
     beat: &Beat,
 ) -> String {
     loop {
-        let ready = outbox.ready.notified();
         match outbox.take() {
             None => {
                 // There may never be anything to send; `broken` reports a closed connection.
                 beat.idle();
-                ready.await;
+                if lane != Lane::Snapshots {
+                    outbox.until_busy().await;
+                } else if tokio::time::timeout(UNUSED_MAX, outbox.until_busy()).await.is_err() {
+                    return UNUSED.to_owned();
+                }
             }
             Some(bytes) => {
                 beat.busy(Work::Sending);
                 // A peer can answer keepalives and yet take nothing.
-                match tokio::time::timeout(limit, channel.write.data_bytes(bytes)).await {
+                match tokio::time::timeout(limit, write(channel, bytes, lane)).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => return error.to_string(),
                     Err(_elapsed) => {
@@ -481,6 +426,15 @@ async fn write_frames(
             }
         }
     }
+}
+
+/// A piece of a snapshot goes in slices: see [`SLICE_BYTES`].
+async fn write(channel: &RawChannel, mut bytes: Bytes, lane: Lane) -> Result<(), russh::Error> {
+    while lane == Lane::Snapshots && bytes.len() > SLICE_BYTES {
+        channel.write.data_bytes(bytes.split_to(SLICE_BYTES)).await?;
+        tokio::time::sleep(SLICE_PAUSE).await;
+    }
+    channel.write.data_bytes(bytes).await
 }
 
 /// Resolves when the peer's host certificate is not accepted any more.
@@ -502,55 +456,5 @@ async fn broken(channel: &RawChannel) -> String {
         if let ChannelEvent::Closed(reason) = channel.next().await {
             return reason;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn outbox(bytes_max: usize) -> Outbox {
-        Outbox::new(bytes_max, Arc::new(Counters::default()))
-    }
-
-    #[test]
-    fn without_a_link_nothing_is_kept() {
-        let outbox = outbox(1000);
-        outbox.push(Bytes::from_static(b"lost"));
-        assert!(outbox.take().is_none());
-        outbox.set_up(true);
-        outbox.push(Bytes::from_static(b"waits"));
-        outbox.set_up(false);
-        outbox.set_up(true);
-        assert!(outbox.take().is_none());
-        assert_eq!(outbox.counters.frames_dropped_down.value(), 2);
-    }
-
-    #[test]
-    fn a_full_outbox_drops_the_newest() {
-        let outbox = outbox(2 * (10 + frame::HEADER_BYTES));
-        outbox.set_up(true);
-        for n in 0..5_u8 {
-            outbox.push(Bytes::from(vec![n; 10]));
-        }
-        assert_eq!(outbox.counters.frames_dropped_full.value(), 3);
-        let taken = outbox.take().unwrap();
-        assert_eq!(taken[frame::HEADER_BYTES], 0);
-        assert_eq!(taken[taken.len() - 1], 1);
-        assert_eq!(outbox.lock().bytes, 0);
-    }
-
-    #[test]
-    fn small_frames_share_a_write_and_a_large_one_fits_an_empty_box() {
-        let outbox = outbox(1 << 20);
-        outbox.set_up(true);
-        for _ in 0..1000 {
-            outbox.push(Bytes::from(vec![0; 250]));
-        }
-        let first = outbox.take().unwrap();
-        assert!(first.len() >= WRITE_BYTES && first.len() < WRITE_BYTES + 256);
-        while outbox.take().is_some() {}
-        outbox.push(Bytes::from(vec![0; 2 << 20]));
-        assert_eq!(outbox.counters.frames_dropped_full.value(), 0);
     }
 }

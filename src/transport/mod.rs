@@ -52,6 +52,7 @@ mod link;
 pub mod live;
 pub mod node_key;
 mod outbound;
+mod outbox;
 pub mod peers;
 mod refusal;
 pub mod rights;
@@ -71,19 +72,22 @@ use crate::paxos::ballot::NodeId;
 pub enum Lane {
     /// Votes, heartbeats and proposals: small and urgent.
     Consensus,
-    /// Catching up and snapshots: large and patient.
+    /// Large values and catching up: large and patient.
     Bulk,
+    /// Pieces of snapshots. It is dialled only while there are some to send.
+    Snapshots,
 }
 
 impl Lane {
     /// Each of them.
-    pub const ALL: [Lane; 2] = [Lane::Consensus, Lane::Bulk];
+    pub const ALL: [Lane; 3] = [Lane::Consensus, Lane::Bulk, Lane::Snapshots];
 
     /// The SSH subsystem that stands for it.
     pub fn subsystem(self) -> &'static str {
         match self {
             Lane::Consensus => "paxos-consensus",
             Lane::Bulk => "paxos-bulk",
+            Lane::Snapshots => "paxos-snapshots",
         }
     }
 

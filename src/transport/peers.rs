@@ -7,8 +7,9 @@
 use super::counters::Counters;
 use super::gossip::GossipLinks;
 use super::identity::NodeKeys;
-use super::link::{LinkContext, LinkTask, Outbox, watched};
+use super::link::{LinkContext, LinkTask, watched};
 use super::live::LiveTrust;
+use super::outbox::Outbox;
 use super::server::PeerEvents;
 use super::settings::Settings;
 use super::{Lane, LocalNode};

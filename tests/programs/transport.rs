@@ -409,6 +409,21 @@ async fn frames_arrive_whole_in_order_and_with_their_certified_sender() {
     assert!(received[1000].2 == large);
 }
 
+#[tokio::test]
+async fn the_connection_for_snapshots_is_dialled_when_there_is_a_piece() {
+    let cluster = Cluster::new();
+    let (one, two) = cluster.pair(Settings::default()).await;
+    let before = one.counters.links_up.value();
+    assert_eq!(before, 2, "consensus and bulk");
+    for piece in ["first", "second"] {
+        one.peers.send(NodeId(2), Lane::Snapshots, Bytes::from(piece));
+    }
+    let received = within("both pieces", two.events.wait_frames(2)).await;
+    let expected = ["first", "second"].map(|piece| (NodeId(1), Lane::Snapshots, piece.into()));
+    assert_eq!(received, expected);
+    assert_eq!(one.counters.links_up.value(), before + 1);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_both_ways_makes_progress_to_its_end() {
     let cluster = Cluster::new();

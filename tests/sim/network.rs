@@ -200,15 +200,16 @@ impl Network {
         let took = parcel.bytes as u64 * 1_000_000 / rate;
         let ends = |lane| self.sent.get(&(link, lane)).copied().unwrap_or(0).max(now);
         let (urgent, bulk) = (ends(Lane::Consensus), ends(Lane::Bulk));
-        let begins = match parcel.lane {
-            Lane::Consensus => urgent,
-            Lane::Bulk => bulk.max(urgent),
+        // Snapshots and bulk share what is left of the line, in the order in which they come.
+        let (lane, begins) = match parcel.lane {
+            Lane::Consensus => (Lane::Consensus, urgent),
+            Lane::Bulk | Lane::Snapshots => (Lane::Bulk, bulk.max(urgent)),
         };
         let waiting = (begins - now) * rate / 1_000_000;
         if waiting > Settings::default().outbox_bytes_max as u64 {
             return None;
         }
-        self.sent.insert((link, parcel.lane), begins + took);
+        self.sent.insert((link, lane), begins + took);
         if parcel.lane == Lane::Consensus && bulk > now {
             self.sent.insert((link, Lane::Bulk), bulk + took);
         }

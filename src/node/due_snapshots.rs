@@ -17,7 +17,7 @@ use crate::paxos::configuration::{Configurations, Genesis};
 use crate::paxos::message::{Entry, Payload};
 use crate::paxos::snapshot::SnapshotPoint;
 use crate::store::Store;
-use crate::store::bundles::BUNDLES_MAX;
+use crate::store::bundles::{BUNDLES_MAX, place_to_drop};
 use crate::wire::build::SNAPSHOTS_VERSION;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -49,7 +49,7 @@ pub(super) struct DueSnapshots {
     time: ClusterTime,
     /// Of the snapshot that this node went on from. One without a store knows no more of it.
     cluster_version: u16,
-    /// The newest ones that were published; only on a node without a store.
+    /// Those that a store would keep; only on a node without a store.
     bundles: VecDeque<(u64, Bytes)>,
     /// Bytes of entries since the last snapshot.
     counted: u64,
@@ -99,7 +99,8 @@ impl DueSnapshots {
     /// Something that claims to be a trust bundle was published, and no store remembers it.
     pub(super) fn published(&mut self, epoch: u64, signed: &Bytes) {
         if self.bundles.len() == BUNDLES_MAX {
-            self.bundles.pop_front();
+            let kept = self.bundles.iter().map(|(_, signed)| signed.clone());
+            self.bundles.remove(place_to_drop(kept));
         }
         // A copy: the entry may lie in a much larger buffer.
         self.bundles.push_back((epoch, Bytes::copy_from_slice(signed)));

@@ -21,8 +21,22 @@ use std::ops::Bound;
 /// The first cluster version at which rows hold all bundles.
 pub const BUNDLES_VERSION: u16 = 3;
 
-/// How many bundles are kept. A rotation of keys publishes three, so these reach back years.
+/// How many bundles are kept. Those that replace a root key go last: see [`place_to_drop`]. A
+/// rotation of the root key publishes two of them, so these reach back over a hundred rotations.
 pub const BUNDLES_MAX: usize = 256;
+
+/// How a line of a bundle begins that names a root key.
+const ROOT_LINE: &[u8] = b"authority root ";
+
+/// Which of these bundles, the oldest first, makes room for a new one: the oldest that names at
+/// most one root key. Each bundle is complete in itself, so a node needs no earlier ones except
+/// those that lead from its root key to the next.
+pub fn place_to_drop(mut kept: impl Iterator<Item = Bytes>) -> usize {
+    let roots = |signed: &[u8]| {
+        signed.split(|byte| *byte == b'\n').filter(|line| line.starts_with(ROOT_LINE)).count()
+    };
+    kept.position(|signed| roots(&signed) < 2).unwrap_or(0)
+}
 
 /// Bundles that are in no row, the oldest first, each with the slot that published it.
 #[derive(Debug, Default)]
@@ -31,7 +45,7 @@ pub(super) struct EarlyBundles(VecDeque<(Slot, Bytes)>);
 impl EarlyBundles {
     fn push(&mut self, slot: Slot, row: Bytes) {
         if self.0.len() == BUNDLES_MAX {
-            self.0.pop_front();
+            self.0.remove(place_to_drop(self.0.iter().map(signed_in)));
         }
         self.0.push_back((slot, row));
     }
@@ -39,6 +53,10 @@ impl EarlyBundles {
     pub(super) fn published(&self) -> Vec<(u64, Bytes)> {
         self.0.iter().map(|(_, row)| decode_bundle(row.clone())).collect()
     }
+}
+
+fn signed_in<K>((_, row): &(K, Bytes)) -> Bytes {
+    decode_bundle(row.clone()).1
 }
 
 /// The bundles in these rows, the oldest first, each with the epoch that it claims.
@@ -62,18 +80,18 @@ impl<E: ReadEngine> Draft<'_, E> {
         if self.meta.cluster_version < BUNDLES_VERSION {
             self.early_bundles.push(slot, row.clone());
         } else {
-            self.drop_oldest_bundle_if_full();
+            self.drop_a_bundle_if_full();
             self.put(Space::Bundles, number_key(slot.0), row.clone());
         }
         self.put(Space::Meta, BUNDLE_KEY, row);
         Outcome::BundleEpoch(epoch)
     }
 
-    fn drop_oldest_bundle_if_full(&mut self) {
-        let kept = self.range_before(Space::Bundles, Bound::Unbounded).map(|(slot, _)| slot);
-        let kept: Vec<Bytes> = kept.collect();
+    fn drop_a_bundle_if_full(&mut self) {
+        let kept: Vec<_> = self.range_before(Space::Bundles, Bound::Unbounded).collect();
         if kept.len() == BUNDLES_MAX {
-            self.delete(Space::Bundles, kept[0].clone());
+            let place = place_to_drop(kept.iter().map(signed_in));
+            self.delete(Space::Bundles, kept[place].0.clone());
         }
     }
 

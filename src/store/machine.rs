@@ -106,7 +106,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// The trust bundles that were published, the oldest first, each with the epoch that it claims:
-    /// the newest [`BUNDLES_MAX`](super::bundles::BUNDLES_MAX). None was verified.
+    /// at most [`BUNDLES_MAX`](super::bundles::BUNDLES_MAX). None was verified.
     pub fn bundles(&self) -> Vec<(u64, Bytes)> {
         if self.meta.cluster_version < BUNDLES_VERSION {
             self.early_bundles.published()

@@ -471,6 +471,27 @@ fn the_newest_bundles_are_kept_from_before_the_version_was_raised_as_well() {
 }
 
 #[test]
+fn a_bundle_that_replaces_the_root_key_outlasts_any_number_of_others() {
+    for version in [1, BUNDLES_VERSION] {
+        let mut fed = Fed::new();
+        let id = fed.open("alice", 1);
+        let roots = |epoch| if epoch == 3 { 2 } else { 1 };
+        let publish = |epoch| {
+            let signed = "authority root current ssh-ed25519 AAAA\n".repeat(roots(epoch)).into();
+            Operation::PublishBundle { epoch, signed }
+        };
+        let last = 2 * BUNDLES_MAX as u64;
+        let raises = (2..=version).map(|to| Operation::RaiseVersion { to });
+        for (sequence, operation) in (1..).zip(raises.chain((1..=last).map(publish))) {
+            fed.run(&Command { acknowledged_below: sequence, ..alice(id, sequence, operation) });
+        }
+        let epochs: Vec<u64> = fed.store.bundles().into_iter().map(|(epoch, _)| epoch).collect();
+        let newest = last + 2 - BUNDLES_MAX as u64..=last;
+        assert_eq!(epochs, [3].into_iter().chain(newest).collect::<Vec<_>>(), "version {version}");
+    }
+}
+
+#[test]
 fn a_list_is_ordered_bounded_and_resumable() {
     let mut fed = Fed::new();
     let id = fed.open("alice", 1);

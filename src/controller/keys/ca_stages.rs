@@ -301,10 +301,12 @@ mod tests {
             roots.map(|root| Bundle::verify(&signed, root).is_ok())
         };
         let mut stages = issuer(folder.path());
-        let old = stages.keys().root().clone();
+        let (old, before) = (stages.keys().root().clone(), stages.keys().bundle_file().text);
         stages.begin_rotation(role).unwrap();
         let new = read_public(folder.path(), "root.new").unwrap().unwrap();
         assert_eq!(stages.keys().root().key_data(), old.key_data());
+        let kept = [stages.keys().bundle_file().text.into(), before.into()].into_iter();
+        assert_eq!(crate::store::bundles::place_to_drop(kept), 1, "stores keep this one longest");
         assert_eq!(signed_by(&stages, [&old, &new]), [true, true]);
         stages.switch(role).unwrap();
         assert_eq!(stages.keys().root().key_data(), new.key_data(), "nodes are given this one");

@@ -125,6 +125,17 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="PaxosMemberFenced",alertstate="firing",cluster="c",node="node2",severity="warning"}', value: 1}
 
+  - name: PaxosSingleStore fires when the leader reports it
+    interval: 15s
+    input_series:
+      - {series: 'paxos_single_store{cluster="c",node="node1"}', values: '0x20'}
+      - {series: 'paxos_single_store{cluster="c",node="node2"}', values: '1x20'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosSingleStore",alertstate="firing",cluster="c",severity="warning"}', value: 1}
+
   - name: PaxosLeaderUnstable fires when the leader changes every minute
     interval: 15s
     input_series:

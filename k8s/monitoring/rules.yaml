@@ -126,6 +126,14 @@ groups:
           summary: The nodes of Paxos cluster {{ $labels.cluster }} hold different data
           description: The stores of two nodes of {{ $labels.cluster }} differed at the same slot, so memory, a disk or the program damaged data of one of them.
           runbook_url: docs/runbooks.md#paxosstoresdiffer
+      - alert: PaxosSingleStore
+        expr: max by (cluster) (paxos_single_store) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Fewer than two nodes of Paxos cluster {{ $labels.cluster }} answer with its data
+          description: The nodes of {{ $labels.cluster }} without a store drop old entries, and fewer than two learners answer. One disk may hold the only copy of some data.
+          runbook_url: docs/runbooks.md#paxossinglestore
       # `paxos-ctl keys renew` renews certificates in their last 30 days: a daily run failed for five days.
       - alert: PaxosRenewalMissed
         expr: min by (cluster, node, certificate) (paxos_certificate_expiry_timestamp_seconds) - time() < 25 * 86400 >= 7 * 86400

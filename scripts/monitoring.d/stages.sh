@@ -2,7 +2,7 @@
 
 # In this order: the cluster does not recover from the last two.
 readonly FAULTS="members settings certificate sidecar_certificate leaders slow_disks stalled_disk
-    slow_node full_store full_disk damaged_memory old_log damaged_log"
+    slow_node full_store full_disk single_store damaged_memory old_log damaged_log"
 
 # Nothing outside of the node's own disk hangs.
 freeze() { fsfreeze -f "$place/disks/$1"; }
@@ -177,6 +177,15 @@ fault_full_disk() {
     write 2800 50000
     fires PaxosDiskFull
     rm "$place/disks/node3/ballast"
+    query quiet
+}
+
+fault_single_store() {
+    say "one learner is left, and the others drop entries"
+    for node in node2 node3; do on node1 members demote $node --to proposer,acceptor >&2; done
+    write_to_snapshot
+    fires PaxosSingleStore
+    for node in node2 node3; do on node1 members promote $node --to learner >&2; done
     query quiet
 }
 

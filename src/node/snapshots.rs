@@ -265,6 +265,7 @@ impl NodeSnapshots {
         let has_store = node.applied.store().is_some();
         let Some((replica, effects)) = node.protocol().filter(|(replica, _)| replica.is_leading())
         else {
+            self.numbers.single_store.set(0);
             return;
         };
         let followers = replica.followed_by();
@@ -277,8 +278,11 @@ impl NodeSnapshots {
         stores.retain(|id| *id == me || followers.contains(id));
         let needed = governing.quorums().phase2().min(stores.len()).max(1);
         let agreed = self.held.agreed(me, &stores, needed);
+        let has_dropped = droppable.max(replica.truncation_point()) > Slot(0);
+        let is_single = waits && stores.len() < 2 && (agreed.is_some() || has_dropped);
+        self.numbers.single_store.set(i64::from(is_single));
         if let Some(slot) = agreed.filter(|slot| waits && *slot > droppable) {
-            if stores.len() < 2 {
+            if is_single {
                 tracing::warn!(
                     %slot,
                     "only one store will hold the data up to this slot; start or add another \

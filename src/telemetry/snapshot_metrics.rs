@@ -32,6 +32,8 @@ pub struct SnapshotMetrics {
     pub stores_differing: Gauge,
     /// How often this node discarded a store that differed from a majority.
     pub stores_discarded: Counter,
+    /// 1 on a leader if nodes without a store drop entries, and fewer than two stores answer.
+    pub single_store: Gauge,
 }
 
 impl SnapshotMetrics {
@@ -71,6 +73,12 @@ impl SnapshotMetrics {
             "stores_discarded",
             "stores of this node that differed from a majority",
             &self.stores_discarded,
+        );
+        register(
+            r,
+            "single_store",
+            "1 on a leader if the logs drop entries and fewer than two stores answer",
+            &self.single_store,
         );
     }
 }

@@ -110,6 +110,7 @@ struct Process {
     driver: Driver<ReadingLog, Out, Clock>,
     durable: LogPosition,
     snapshots: SnapshotWorker,
+    metrics: ConsensusMetrics,
 }
 
 type Answer<T> = Arc<Mutex<Option<Result<T, RequestError>>>>;
@@ -212,6 +213,7 @@ impl Cluster {
         let mut loaded = files.load_newest(recovered.chosen).unwrap();
         loaded.iter_mut().for_each(change);
         let (durable, reads) = (recovered.end, Arc::clone(&self.reads));
+        let metrics = ConsensusMetrics::default();
         let parts = Parts {
             id: NodeId(id),
             cluster: "test".to_owned(),
@@ -220,14 +222,14 @@ impl Cluster {
             peers: Out(id, Arc::clone(&self.wire)),
             world: self.clock.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(1) },
-            metrics: ConsensusMetrics::default(),
+            metrics: metrics.clone(),
             judge: Box::new(|_, _| None),
             snapshots: Box::new(files),
             loaded,
             snapshot_after: self.snapshot_after,
         };
-        self.processes
-            .insert(id, Process { driver: Driver::new(parts).unwrap(), durable, snapshots });
+        let driver = Driver::new(parts).unwrap();
+        self.processes.insert(id, Process { driver, durable, snapshots, metrics });
     }
 
     fn stop(&mut self, id: u64) {
@@ -337,8 +339,7 @@ impl Cluster {
         self.clock.now() + TICK * (TICKS_MAX as u32 / 2)
     }
 
-    #[track_caller]
-    fn write(&mut self, at: u64, operation: Operation) -> Outcome {
+    fn begin_write(&mut self, at: u64, operation: Operation) -> Answer<Outcome> {
         let answer: Answer<Outcome> = Arc::default();
         let told = Arc::clone(&answer);
         let write = Write {
@@ -349,6 +350,12 @@ impl Cluster {
             reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
         };
         self.event(at, Event::Write(write));
+        answer
+    }
+
+    #[track_caller]
+    fn write(&mut self, at: u64, operation: Operation) -> Outcome {
+        let answer = self.begin_write(at, operation);
         let outcome = self.wait_for("a write is answered", |_| answer.lock().unwrap().take());
         outcome.unwrap_or_else(|error| panic!("a write at n{at} failed: {error}"))
     }
@@ -509,20 +516,44 @@ fn a_removed_node_turns_its_clients_away() {
     let leader = cluster.leader();
     let removed = leader % 3 + 1;
     cluster.put(removed);
+    let delete = || Operation::Delete { key: Bytes::new(), condition: Condition::Always };
+    // The leader never hears of this one.
+    let under_way = cluster.begin_write(removed, delete());
+    cluster.wire.lock().unwrap().clear();
     cluster.make(leader, remove(removed));
     cluster.pass(1);
-    let answer: Answer<Outcome> = Arc::default();
-    let told = Arc::clone(&answer);
-    let write = Write {
-        principal: "alice".to_owned(),
-        operation: Operation::Delete { key: Bytes::new(), condition: Condition::Always },
-        request_id: None,
-        deadline: cluster.deadline(),
-        reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
-    };
-    cluster.event(removed, Event::Write(write));
+    let answer = cluster.begin_write(removed, delete());
     let refused = answer.lock().unwrap().take().expect("it is answered at once");
     assert!(matches!(refused, Err(RequestError::NoQuorum(why)) if why.contains("was removed")));
+    let ended = cluster.wait_for("the write ends", |_| under_way.lock().unwrap().take());
+    let is_unknown = |why: &String| why.contains("was removed");
+    assert!(
+        matches!(&ended, Err(RequestError::UnknownOutcome(why)) if is_unknown(why)),
+        "{ended:?}"
+    );
+}
+
+#[test]
+fn a_leader_reports_that_one_store_alone_holds_what_the_logs_drop() {
+    let mut cluster = Cluster::founded_with(4096);
+    cluster.raise();
+    let leader = cluster.leader();
+    let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    let alarm = |cluster: &mut Cluster| {
+        (0..100).for_each(|_| cluster.put(leader));
+        cluster.pass(1100);
+        cluster
+            .processes
+            .values()
+            .map(|node| node.metrics.snapshots.single_store.get())
+            .sum::<i64>()
+    };
+    cluster.make(leader, demote(others[0], ACCEPTOR));
+    assert_eq!(alarm(&mut cluster), 0, "two stores");
+    cluster.stop(others[1]);
+    assert_eq!(alarm(&mut cluster), 1);
+    cluster.start(others[1]);
+    assert_eq!(alarm(&mut cluster), 0, "it is back");
 }
 
 #[test]

@@ -46,7 +46,7 @@ const CUTS: u64 = 10;
 const QUIET: Duration = Duration::from_secs(5);
 
 /// After a snapshot of a million keys the nodes delete for so long, which is part of taking it.
-const DELETING: Duration = Duration::from_secs(2);
+const DELETING: Duration = Duration::from_secs(7);
 
 /// Many times what a node with ten million keys needs to start or to install a snapshot.
 const PROBE_MAX: Duration = Duration::from_secs(600);

@@ -7,6 +7,7 @@
 //!
 //! The cost is one indirect call beside each system call.
 
+use super::large_files;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use std::ffi::OsString;
@@ -131,7 +132,7 @@ impl Storage for Kernel {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        super::large_files::remove(path)
+        large_files::remove(path)
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
@@ -150,11 +151,13 @@ impl Handle for File {
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let reserve = || rustix::fs::fallocate(self, FallocateFlags::empty(), 0, bytes);
-        match rustix::io::retry_on_intr(reserve) {
+        let cannot = |errno| matches!(errno, Some(Errno::OPNOTSUPP | Errno::NOSYS));
+        large_files::make_room_for(bytes);
+        match with_all_room(|| Ok(rustix::io::retry_on_intr(reserve)?)) {
             // Some file systems cannot; the log writes every byte of a new segment anyway, and then
             // learns whether there was room.
-            Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-            Err(error) => Err(error.into()),
+            Err(error) if cannot(Errno::from_io_error(&error)) => Ok(()),
+            other => other,
         }
     }
 
@@ -163,11 +166,19 @@ impl Handle for File {
     }
 
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.write_all_at(bytes, offset)
+        with_all_room(|| self.write_all_at(bytes, offset))
     }
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+}
+
+/// Tries once more if room was lacking that removed files still took.
+fn with_all_room(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    match action() {
+        Err(error) if is_no_room(&error) && large_files::free_all() => action(),
+        other => other,
     }
 }
 

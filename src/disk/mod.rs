@@ -28,6 +28,7 @@ mod segment;
 mod segment_reader;
 mod snapshot_file;
 mod snapshot_folder;
+mod snapshot_pace;
 mod snapshot_queue;
 pub mod snapshot_reader;
 pub mod snapshot_thread;

@@ -164,6 +164,11 @@ impl Encoder {
         Some(&self.part)
     }
 
+    /// What [`Encoder::next`] answered last.
+    pub(super) fn part(&self) -> &[u8] {
+        &self.part
+    }
+
     /// A block of rows, or the last block if there are no more.
     fn add_rows(&mut self, first: usize, mut after: Option<Vec<u8>>) {
         let Encoder { rows, totals, part, block_bytes, .. } = self;

@@ -22,10 +22,6 @@ const PIECES_MAX: usize = 16;
 /// that no peer gets any more.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// The longest pause between two parts of a snapshot that this node writes. A step that took longer
-/// waited for the disk, and there is no use in a longer pause.
-const REST_MAX: Duration = Duration::from_millis(100);
-
 #[derive(Default)]
 struct SnapshotQueueState {
     snapshots: Vec<Snapshot>,
@@ -163,11 +159,11 @@ impl Requests {
         !waited.expect("see state()").0.is_ending
     }
 
-    /// Waits for as long as the last part of a new snapshot took, unless something more urgent
-    /// comes; answers false if the thread is to end.
-    pub(super) fn rest(&self, took: Duration) -> bool {
+    /// Waits between two writes of a new snapshot, unless something more urgent comes; answers
+    /// false if the thread is to end.
+    pub(super) fn rest(&self, pause: Duration) -> bool {
         let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_ending;
-        let waited = self.wake.wait_timeout_while(self.state(), took.min(REST_MAX), quiet);
+        let waited = self.wake.wait_timeout_while(self.state(), pause, quiet);
         !waited.expect("see state()").0.is_ending
     }
 }

@@ -188,8 +188,9 @@ fn run(
         }
         let took = clock.elapsed() - begun;
         beat.idle();
-        // Half of the time belongs to others who want the disk and the processor: nothing waits for
-        // a new snapshot.
-        goes_on = if worker.is_writing() { requests.rest(took) } else { requests.wait() };
+        goes_on = match worker.pause(took) {
+            Some(pause) => requests.rest(pause),
+            None => requests.wait(),
+        };
     }
 }

@@ -1,5 +1,5 @@
 //! What the snapshots' thread does, step by step: it writes this node's snapshots, reads them for
-//! peers, and takes in a peer's. The three take turns, and a step writes or reads about a mebibyte.
+//! peers, and takes in a peer's. The three take turns, and a step handles a mebibyte or less.
 //!
 //! As with [`super::writer`], the caller of [`SnapshotWorker::step`] decides when the next step
 //! happens: a thread in production, the simulator in a simulation.
@@ -11,6 +11,7 @@
 use super::files::{Handle, is_no_room};
 use super::snapshot_file::{Encoder, bytes_min};
 use super::snapshot_folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};
+use super::snapshot_pace::{Pace, Pacer};
 use super::snapshot_queue::Requests;
 use super::snapshot_reader::{SnapshotError, SnapshotReader};
 use super::snapshots::{
@@ -38,18 +39,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// A snapshot of this size reserves its room first, and then lets go of each row that is written.
 /// If it fails after that, the next one takes its place.
 const RESERVED_FROM_BYTES: u64 = 64 << 20;
-
-/// A snapshot that is in no hurry is synced after so many bytes, for a sync of the log waits for
-/// them. On a fast disk it then takes twice as long, and the slowest writes half as long.
-const UNHURRIED_SYNC_BYTES: usize = 128 << 10;
-
-/// It is in no hurry while it grows so many times as fast as the log. Rows that are replaced
-/// meanwhile take memory twice, and the log is not truncated before the snapshot is complete.
-const UNHURRIED_TIMES: u64 = 32;
-
-/// And while it is written at least as fast as peers get one. On a slow disk the many syncs would
-/// make each step long, and the pieces of peers wait for the steps.
-const UNHURRIED_BYTES_PER_SECOND: f64 = (32 << 20) as f64;
 
 /// The end of the snapshots that has the files.
 pub struct SnapshotWorker {
@@ -91,8 +80,10 @@ pub(super) struct Writing {
     begun: Duration,
     /// There is a snapshot of this slot already.
     replaces: bool,
-    /// See [`UNHURRIED_SYNC_BYTES`].
-    has_time: bool,
+    /// So much of the encoder's part is still to be written.
+    left: usize,
+    pacer: Pacer,
+    pace: Pace,
 }
 
 impl Writing {
@@ -114,11 +105,13 @@ impl Writing {
             bytes: 0,
             begun,
             replaces: false,
-            has_time: false,
+            left: 0,
+            pacer: Pacer::new(begun),
+            pace: Pace::Hurried,
         }
     }
 
-    /// Writes the next part. After the last, the file becomes a snapshot, and the answer is true.
+    /// Writes the next bytes. After the last, the file becomes a snapshot, and the answer is true.
     pub(super) fn step(&mut self, folder: &SnapshotFolder) -> Result<bool, SnapshotError> {
         let file = match &self.file {
             Some(file) => file,
@@ -131,14 +124,18 @@ impl Writing {
             // Not every file system can reserve.
             self.snapshot.take_if(|_| file.length().is_ok_and(|length| length >= bytes));
         }
-        let Some(part) = self.encoder.next() else {
-            folder.take_into_use(self.name, self.slot, self.replaces)?;
-            return Ok(true);
-        };
-        for bytes in part.chunks(if self.has_time { UNHURRIED_SYNC_BYTES } else { usize::MAX }) {
-            write(folder, self.name, &**file, bytes, self.bytes)?;
-            self.bytes += bytes.len() as u64;
+        if self.left == 0 {
+            let Some(part) = self.encoder.next() else {
+                folder.take_into_use(self.name, self.slot, self.replaces)?;
+                return Ok(true);
+            };
+            self.left = part.len();
         }
+        let part = self.encoder.part();
+        let bytes = &part[part.len() - self.left..][..self.left.min(self.pace.write_bytes())];
+        write(folder, self.name, &**file, bytes, self.bytes)?;
+        self.left -= bytes.len();
+        self.bytes += bytes.len() as u64;
         Ok(false)
     }
 }
@@ -248,6 +245,11 @@ impl SnapshotWorker {
         self.writing.is_some()
     }
 
+    /// How long to pause after a step that took so long; none unless a snapshot is being written.
+    pub(super) fn pause(&self, took: Duration) -> Option<Duration> {
+        self.writing.as_ref().map(|writing| writing.pace.pause(took))
+    }
+
     /// Does what is next, and says what came of it. `now` is read from a clock that never goes
     /// back.
     pub fn step(&mut self, now: Duration) -> Option<SnapshotEvent> {
@@ -340,10 +342,8 @@ impl SnapshotWorker {
                 Writing::new(snapshot, self.part_bytes, WRITTEN, now)
             }
         };
-        let (slot, allowed) = (writing.slot, writing.bytes / UNHURRIED_TIMES);
-        let seconds = now.saturating_sub(writing.begun).as_secs_f64();
-        writing.has_time = self.requests.logged().is_some_and(|logged| logged <= allowed)
-            && writing.bytes as f64 >= seconds * UNHURRIED_BYTES_PER_SECOND;
+        let slot = writing.slot;
+        writing.pace = writing.pacer.pace(writing.bytes, self.requests.logged(), now);
         match writing.step(&self.folder) {
             Ok(false) => {
                 self.writing = Some(writing);

@@ -332,8 +332,8 @@ fn a_snapshot_is_written_in_small_pieces_unless_it_is_in_a_hurry() {
     };
     let (longest, file) = write(0, Duration::ZERO);
     assert_eq!(longest, 128 << 10);
-    let (busy_log, slow_disk) = (write(1 << 20, Duration::ZERO), write(0, Duration::from_secs(1)));
-    for (longest, other) in [busy_log, slow_disk] {
+    let (busy_log, quiet_log) = (write(8 << 20, Duration::ZERO), write(0, Duration::from_secs(1)));
+    for (longest, other) in [busy_log, quiet_log] {
         assert!(longest > PIECE_BYTES && other == file, "{longest} bytes");
     }
 }

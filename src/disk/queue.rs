@@ -17,6 +17,10 @@ use std::time::Duration;
 /// What a record counts for beside its command when the queue is measured.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
+/// So much is written at once though no message waits for it. Within [`LAZY_SYNC`] a node that
+/// catches up learns entries that take over a hundred megabytes of memory.
+const LAZY_BYTES_MAX: usize = 2 << 20;
+
 /// What the node's thread and the writer share. No lock is held during a system call.
 pub(super) struct Shared {
     state: Mutex<QueueState>,
@@ -85,6 +89,10 @@ impl Shared {
         }
         state.queue.extend(records);
         self.count_queue(&state);
+        if state.waiting_bytes >= LAZY_BYTES_MAX {
+            drop(state);
+            self.sync();
+        }
         end
     }
 

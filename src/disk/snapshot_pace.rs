@@ -9,6 +9,10 @@ use std::time::Duration;
 /// A snapshot that is in no hurry is synced after so many bytes: a sync of the log waits for them.
 const SMALL_WRITE_BYTES: usize = 128 << 10;
 
+/// It makes no pauses unless it grows so many times as fast as the log: the rows that are held
+/// twice would come to a tenth of the store or more.
+const HURRIED_TIMES: u64 = 16;
+
 /// It is in a hurry unless it grows so many times as fast as the log.
 const STEADY_TIMES: u64 = 32;
 
@@ -34,6 +38,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How the next bytes are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pace {
+    /// A whole part at once, without pauses.
+    Urgent,
     /// A whole part at once.
     Hurried,
     /// In small writes.
@@ -45,14 +51,21 @@ pub(super) enum Pace {
 impl Pace {
     /// So many bytes are written and synced at once, at most.
     pub(super) fn write_bytes(self) -> usize {
-        if self == Pace::Hurried { usize::MAX } else { SMALL_WRITE_BYTES }
+        match self {
+            Pace::Urgent | Pace::Hurried => usize::MAX,
+            Pace::Steady | Pace::Slow => SMALL_WRITE_BYTES,
+        }
     }
 
-    /// The pause after a write that took so long. At least half of the time belongs to others who
-    /// want the disk and the processor.
+    /// The pause after a write that took so long. If there is one, at least half of the time
+    /// belongs to others who want the disk and the processor.
     pub(super) fn pause(self, took: Duration) -> Duration {
-        let every = if self == Pace::Slow { SLOW_WRITE_EVERY } else { Duration::ZERO };
-        took.max(every.saturating_sub(took)).min(PAUSE_MAX)
+        let pause = match self {
+            Pace::Urgent => Duration::ZERO,
+            Pace::Hurried | Pace::Steady => took,
+            Pace::Slow => took.max(SLOW_WRITE_EVERY.saturating_sub(took)),
+        };
+        pause.min(PAUSE_MAX)
     }
 }
 
@@ -72,14 +85,16 @@ impl Pacer {
     /// So many bytes of the snapshot are `written`, and so many of entries were `logged` since its
     /// slot; none if the next snapshot is due already.
     pub(super) fn pace(&mut self, written: u64, logged: Option<u64>, now: Duration) -> Pace {
-        let Some(logged) = logged else { return Pace::Hurried };
+        let Some(logged) = logged else { return Pace::Urgent };
         if logged != self.logged.0 {
             self.logged = (logged, now);
         }
         let is_quiet = now.saturating_sub(self.logged.1) >= QUIET_AFTER;
         let due = now.saturating_sub(self.begun).as_secs_f64() * BYTES_PER_SECOND_MIN;
         let is_ahead = |times| logged <= HEAD_START_BYTES + written / times;
-        if is_quiet || (written as f64) < due || !is_ahead(STEADY_TIMES) {
+        if !is_ahead(HURRIED_TIMES) {
+            Pace::Urgent
+        } else if is_quiet || (written as f64) < due || !is_ahead(STEADY_TIMES) {
             Pace::Hurried
         } else if is_ahead(SLOW_TIMES) {
             Pace::Slow
@@ -102,7 +117,8 @@ mod tests {
         assert_eq!(pace(128 * MIB, Some(2 * MIB)), Pace::Slow);
         assert_eq!(pace(128 * MIB, Some(4 * MIB)), Pace::Steady);
         assert_eq!(pace(128 * MIB, Some(6 * MIB)), Pace::Hurried);
-        assert_eq!(pace(128 * MIB, None), Pace::Hurried, "the next one is due");
+        assert_eq!(pace(128 * MIB, Some(10 * MIB)), Pace::Urgent);
+        assert_eq!(pace(128 * MIB, None), Pace::Urgent, "the next one is due");
         assert_eq!(pace(128 * MIB, Some(0)), Pace::Hurried, "nobody writes");
         assert_eq!(pace(32 * MIB, Some(100)), Pace::Hurried, "the disk is slow");
     }

@@ -170,12 +170,19 @@ impl Receiving {
     }
 
     /// Writes the next piece and reads the rows in it. Answers whether this node has all it needs.
-    fn add(&mut self, folder: &SnapshotFolder, bytes: &[u8]) -> Result<bool, SnapshotError> {
+    fn add(
+        &mut self,
+        folder: &SnapshotFolder,
+        bytes: &[u8],
+        pace: Pace,
+    ) -> Result<bool, SnapshotError> {
         if bytes.len() as u64 > self.file_bytes - self.next {
             return Err(refused(folder, self.next, "a piece goes beyond the end of the file"));
         }
-        write(folder, RECEIVED, &*self.file, bytes, self.next)?;
-        self.next += bytes.len() as u64;
+        for bytes in bytes.chunks(pace.write_bytes()) {
+            write(folder, RECEIVED, &*self.file, bytes, self.next)?;
+            self.next += bytes.len() as u64;
+        }
         Ok(self.reader.read_up_to(self.next)? || self.next == self.file_bytes)
     }
 }
@@ -428,7 +435,10 @@ impl SnapshotWorker {
             }
         };
         receiving.since = now;
-        if offset != receiving.next || !receiving.add(&self.folder, &bytes)? {
+        // A disk that is too slow for small writes lets pieces pile up.
+        let [_, _, more_wait] = self.requests.waiting();
+        let pace = if more_wait { Pace::Hurried } else { Pace::Steady };
+        if offset != receiving.next || !receiving.add(&self.folder, &bytes, pace)? {
             let next = receiving.next;
             self.receiving = Some(receiving);
             return Ok(SnapshotEvent::Received { slot, next });

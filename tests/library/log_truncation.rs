@@ -131,6 +131,17 @@ fn segments_go_once_a_snapshot_holds_their_entries_and_a_later_one_has_a_checkpo
     assert_eq!(segments(directory.path()).len(), log.delete() + 1);
 }
 
+/// A node that catches up would hold all that it learns within a second in memory.
+#[test]
+fn entries_that_no_message_waits_for_are_written_once_they_take_megabytes() {
+    let directory = directory();
+    let mut log = Stepped::new(directory.path(), LogSettings::default());
+    for (slot, is_wanted) in [(1, false), (2, false), (3, true)] {
+        log.log.append(vec![learned(slot, &vec![0; 800_000])]);
+        assert_eq!(log.writer.is_wanted(), is_wanted, "after slot {slot}");
+    }
+}
+
 /// Power cuts bring deleted files back, in any number.
 #[test]
 fn deleted_segments_that_come_back_change_nothing_even_if_they_are_damaged() {

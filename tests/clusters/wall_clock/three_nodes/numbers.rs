@@ -27,6 +27,7 @@ const MAY_REST: &[(&str, &str)] = &[
     ("paxos_snapshot_received_bytes", "a node that was away for long"),
     ("paxos_stores_differing", "damaged memory"),
     ("paxos_stores_discarded", "damaged memory"),
+    ("paxos_single_store", "nodes without a store, and only one with"),
     ("paxos_loop_stalled", "a loop that stands still"),
     ("paxos_loop_stalls", "a loop that stands still"),
     ("paxos_autopilot_replacements", "a dead acceptor, and an autopilot"),

@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(pace(128 * MIB, Some(6 * MIB)), Pace::Hurried);
         assert_eq!(pace(128 * MIB, Some(10 * MIB)), Pace::Urgent);
         assert_eq!(pace(128 * MIB, None), Pace::Urgent, "the next one is due");
-        assert_eq!(pace(128 * MIB, Some(0)), Pace::Hurried, "nobody writes");
+        assert_eq!(pace(128 * MIB, Some(0)), Pace::Hurried, "no client is writing");
         assert_eq!(pace(32 * MIB, Some(100)), Pace::Hurried, "the disk is slow");
     }
 }

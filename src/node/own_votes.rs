@@ -4,6 +4,7 @@
 //! back to an older state (see [`rollback`](crate::paxos::rollback)), however long it had led
 //! since. Its newest durable vote is therefore sent as an ordinary `Accepted`: the first of a
 //! ballot at once, later ones at most every [`TELL_EVERY`]. A cluster without writes sends none.
+//! It must never send a vote after a pledge under a higher ballot.
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::configuration::Configuration;

@@ -3,7 +3,7 @@
 //! The kernel frees the pages and blocks of a removed file all at once. For a snapshot of some
 //! hundred megabytes, syncs of the log wait tens of milliseconds for that. So such a file loses its
 //! name first, and then its contents piece by piece. What is left of it goes at once when the next
-//! large file needs room, so that three snapshots never take room together.
+//! large file needs room, so that it does not add to what the node takes of the disk.
 //! Another process that still reads a removed file finds it cut short.
 
 use std::fs::File;

@@ -19,6 +19,9 @@ pub const DATA_BYTES: u64 = 24 + VALUE.len() as u64;
 /// Requests under way on the connection: half of what a node takes.
 const UNDER_WAY: usize = 512;
 
+/// At the fixed rate, so many writes lie between two looks at the nodes, which take processor time.
+const WRITES_PER_LOOK: usize = 10;
+
 /// No phase at a fixed rate takes longer: ten times the transfer of ten million keys.
 const PHASE_MAX: Duration = Duration::from_secs(1000);
 
@@ -80,7 +83,7 @@ impl Load {
         let took = self.runtime.block_on(async {
             let mut times = tokio::time::interval(Duration::from_nanos(1_000_000_000 / self.rate));
             let mut writes = JoinSet::new();
-            while !is_done() {
+            while !(writes.len().is_multiple_of(WRITES_PER_LOOK) && is_done()) {
                 assert!(Instant::now() < deadline, "not done after {PHASE_MAX:?}");
                 times.tick().await;
                 writes.spawn(self.put(self.written + writes.len() as u64));

@@ -42,11 +42,9 @@ const FOLLOWER: &str = "node3";
 
 const CUTS: u64 = 10;
 
-/// After each snapshot.
-const QUIET: Duration = Duration::from_secs(5);
-
-/// After a snapshot of a million keys the nodes delete for so long, which is part of taking it.
-const DELETING: Duration = Duration::from_secs(7);
+/// After each snapshot and each transfer. The machine's own noise changes over minutes, so a phase
+/// is compared with the quiet time next to it.
+const QUIET: Duration = Duration::from_secs(15);
 
 /// Many times what a node with ten million keys needs to start or to install a snapshot.
 const PROBE_MAX: Duration = Duration::from_secs(600);
@@ -79,19 +77,11 @@ fn main() {
         let before = load.written;
         taking.extend(next_snapshot(&cluster, &mut load, keys));
         between = load.written - before;
-        let begun = Instant::now();
-        let deleting = DELETING.mul_f64(keys as f64 / 1e6);
-        taking.extend(load.pace(|| begun.elapsed() > deleting));
-        quiet.extend(load.pace(|| begun.elapsed() > deleting + QUIET));
+        let [deleting, after] = come_to_rest(&cluster, &mut load);
+        taking.extend(deleting);
+        quiet.extend(after);
     }
-    let quiet_p99 = p99(&mut quiet);
-    let print_latency = |what: &str, mut took: Vec<Duration>| {
-        let (p99, count) = (p99(&mut took), took.len());
-        let times = p99.as_secs_f64() / quiet_p99.as_secs_f64();
-        println!("p99 {what}: {p99:.2?} of {count} writes, {times:.2} times the quiet one");
-    };
-    print_latency("when quiet", quiet);
-    print_latency("while all nodes take a snapshot", taking);
+    print_latency("while all nodes take a snapshot and delete the old one", taking, &mut quiet);
 
     println!("start just after a snapshot: {:.2?}", restart(&cluster, http));
     load.flood(between * 9 / 10, || false);
@@ -108,12 +98,13 @@ fn main() {
         while NODES[..2].iter().any(|node| slot(&cluster, node, "log_first_slot") <= last + 1) {
             next_snapshot(&cluster, &mut load, keys);
         }
-        load.pace(|| !is_taking(&cluster));
+        load.pace(|| !is_busy(&cluster));
         println!("a node is {} slots behind", load.written - before);
-        let [sent, installed] = catch_up(&cluster, &mut load, (&relay, http), cuts, data);
-        print_latency("during all of it", [&sent[..], &installed].concat());
-        print_latency("while the snapshot is sent", sent);
-        print_latency("while it is installed and the entries after it come", installed);
+        let [sent, mut installed] = catch_up(&cluster, &mut load, (&relay, http), cuts, data);
+        let [deleting, mut quiet] = come_to_rest(&cluster, &mut load);
+        installed.extend(deleting);
+        print_latency("while the snapshot is sent", sent, &mut quiet);
+        print_latency("from then until the node is level and at rest", installed, &mut quiet);
         print_memory(&cluster);
     }
 }
@@ -149,6 +140,21 @@ fn next_snapshot(cluster: &Cluster, load: &mut Load, keys: u64) -> Vec<Duration>
     // Nodes leave out some snapshots after a transfer.
     load.flood(5 * keys.max(1_000_000), || is_taking(cluster));
     load.pace(|| !is_taking(cluster))
+}
+
+/// Answers what writes take until no node writes or deletes a snapshot, and in the time after.
+fn come_to_rest(cluster: &Cluster, load: &mut Load) -> [Vec<Duration>; 2] {
+    // The log records a new snapshot before the old one is deleted.
+    let (begun, moment) = (Instant::now(), Duration::from_millis(500));
+    let busy = load.pace(|| begun.elapsed() > moment && !is_busy(cluster));
+    let begun = Instant::now();
+    [busy, load.pace(|| begun.elapsed() > QUIET)]
+}
+
+fn print_latency(what: &str, mut took: Vec<Duration>, quiet: &mut [Duration]) {
+    let (count, busy, quiet) = (took.len(), p99(&mut took), p99(quiet));
+    let times = busy.as_secs_f64() / quiet.as_secs_f64();
+    println!("p99 {what}: {busy:.2?} of {count} writes, {times:.2} times the quiet {quiet:.2?}");
 }
 
 /// From the start of the process to the first answer from its store, `ssh` included.
@@ -225,6 +231,16 @@ fn slot(cluster: &Cluster, node: &str, field: &str) -> u64 {
 fn is_taking(cluster: &Cluster) -> bool {
     let writes = |node| cluster.directory(node).join("store/snapshot-written").exists();
     NODES.into_iter().any(|node| writes(node) && cluster.pid(node).is_some())
+}
+
+/// Whether a node writes a snapshot or deletes one.
+fn is_busy(cluster: &Cluster) -> bool {
+    let deletes = |node| {
+        let open = cluster.pid(node).and_then(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());
+        let mut paths = open.into_iter().flatten().flat_map(|file| fs::read_link(file?.path()));
+        paths.any(|path| path.to_string_lossy().ends_with(".snapshot (deleted)"))
+    };
+    is_taking(cluster) || NODES.into_iter().any(deletes)
 }
 
 /// Bytes that a node's log and snapshots take.

@@ -22,6 +22,9 @@ const READ_BYTES: usize = 256 * 1024;
 /// How many slots' places one read looks up under the lock; a longer run takes several reads.
 const READ_SLOTS_MAX: usize = 16 * 1024;
 
+/// A short read looks up fewer places, one for so many bytes.
+const ENTRY_BYTES: usize = 64;
+
 /// See the module's documentation.
 pub(super) struct Entries {
     shared: Arc<Shared>,
@@ -64,6 +67,11 @@ impl Entries {
         Entries::new(Arc::clone(&self.shared), &self.directory, Arc::clone(&self.storage))
     }
 
+    /// How many bytes this process has written to the log.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.shared.metrics.written_bytes.get()
+    }
+
     /// As [`super::Log::read`].
     pub(super) fn read(
         &mut self,
@@ -71,7 +79,8 @@ impl Entries {
         last: Slot,
         bytes_max: usize,
     ) -> Result<Vec<Arc<Entry<Bytes>>>, LogError> {
-        let found = self.shared.look_up(first, last, READ_SLOTS_MAX);
+        let slots_max = (bytes_max / ENTRY_BYTES).clamp(READ_SLOTS_MAX / 8, READ_SLOTS_MAX);
+        let found = self.shared.look_up(first, last, slots_max);
         let mut entries = Vec::new();
         let mut bytes = 0;
         let mut chunk = Chunk::default();

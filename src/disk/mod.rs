@@ -22,6 +22,7 @@ pub mod memory;
 mod queue;
 pub mod read_ahead;
 pub mod reader;
+mod reader_pace;
 mod recovery;
 mod retention;
 mod segment;

@@ -9,17 +9,20 @@
 //! thread in production, the simulator in a simulation.
 
 use super::entries::Entries;
+use super::reader_pace::{ReaderPace, SMALL_PIECE_BYTES, SMALL_PIECE_EVERY};
 use super::thread::AbortOnPanic;
-use super::{LogEvent, ReadBack};
+use super::{LogEvent, ReadBack, command_bytes};
 use crate::paxos::ballot::Slot;
 use crate::paxos::effects::LogRead;
+use crate::paxos::message::Entry;
 use crate::telemetry::watchdog::{Beat, Work};
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Bytes of commands in one piece: a fraction of a frame.
 const PIECE_BYTES: usize = 1 << 20;
@@ -78,14 +81,19 @@ impl Requests {
         let waited = self.wake.wait_while(self.state(), idle);
         !waited.expect("see state()").stopping
     }
+
+    /// Waits for so long, unless the reader is to end.
+    fn rest(&self, pause: Duration) {
+        drop(self.wake.wait_timeout_while(self.state(), pause, |state| !state.stopping));
+    }
 }
 
 /// The end of the log that reads for peers.
 pub struct Reader {
     entries: Entries,
     requests: Arc<Requests>,
-    /// What is left of the request that is being served.
-    left: Option<LogRead>,
+    /// What is left of the request that is being served, and how many bytes it may still get.
+    left: Option<(LogRead, usize)>,
 }
 
 impl Reader {
@@ -101,16 +109,57 @@ impl Reader {
     /// Reads the next piece, from the disk most likely. Nothing comes of a request for entries that
     /// cannot be read back: the log reports its damage, and the peer asks another node.
     pub fn step(&mut self) -> Option<ReadBack> {
-        let read = self.left.take().or_else(|| self.requests.take())?;
-        let LogRead { to, first, chosen, pieces } = read;
-        let entries = self.entries.read(first, chosen, PIECE_BYTES).ok()?;
+        self.read(PIECE_BYTES)
+    }
+
+    fn read(&mut self, piece_bytes: usize) -> Option<ReadBack> {
+        let whole = |read: LogRead| (read, read.pieces as usize * PIECE_BYTES);
+        let (read, allowed) = self.left.take().or_else(|| self.requests.take().map(whole))?;
+        let LogRead { to, first, chosen, .. } = read;
+        let entries = self.entries.read(first, chosen, piece_bytes).ok()?;
         let next = Slot(first.0 + entries.len() as u64);
-        let more = pieces > 1 && next <= chosen;
+        // One value may be larger than a small piece.
+        let allowed = allowed.saturating_sub(piece_bytes.max(bytes_of(&entries).min(PIECE_BYTES)));
+        let more = allowed > 0 && next <= chosen;
         if more {
-            self.left = Some(LogRead { to, first: next, chosen, pieces: pieces - 1 });
+            self.left = Some((LogRead { first: next, ..read }, allowed));
         }
         Some(ReadBack { to, first, entries, chosen, more })
     }
+
+    /// Whether one peer alone waits, and for several pieces. Nodes without a role, and a node that
+    /// reads its own log, ask for one at a time.
+    fn may_be_slow(&self) -> bool {
+        let state = self.requests.state();
+        let mut all = self.left.iter().map(|(read, _)| read).chain(&state.waiting);
+        all.next().is_some_and(|read| read.pieces > 1) && all.next().is_none()
+    }
+
+    /// Takes steps until the log ends.
+    fn run(&mut self, beat: &Beat, on_event: impl Fn(LogEvent)) {
+        let (clock, mut pace) = (Instant::now(), ReaderPace::default());
+        while self.requests.wait() {
+            while self.is_wanted() && !self.requests.state().stopping {
+                beat.busy(Work::Reading);
+                let begun = clock.elapsed();
+                let is_slow =
+                    pace.is_slow(self.entries.written_bytes(), begun) && self.may_be_slow();
+                let read = self.read(if is_slow { SMALL_PIECE_BYTES } else { PIECE_BYTES });
+                let Some(read) = read else { continue };
+                let pieces = bytes_of(&read.entries) as f64 / SMALL_PIECE_BYTES as f64;
+                on_event(LogEvent::ReadBack(read));
+                if is_slow {
+                    let next = begun + SMALL_PIECE_EVERY.mul_f64(pieces);
+                    self.requests.rest(next.saturating_sub(clock.elapsed()));
+                }
+            }
+            beat.idle();
+        }
+    }
+}
+
+fn bytes_of(entries: &[Arc<Entry<Bytes>>]) -> usize {
+    entries.iter().map(|entry| command_bytes(entry)).sum()
 }
 
 /// The thread that takes a reader's steps.
@@ -131,15 +180,7 @@ impl ReaderThread {
         let thread = thread.spawn(move || {
             let _guard = AbortOnPanic;
             let _ends = ends;
-            while reader.requests.wait() {
-                while reader.is_wanted() && !reader.requests.state().stopping {
-                    beat.busy(Work::Reading);
-                    if let Some(read) = reader.step() {
-                        on_event(LogEvent::ReadBack(read));
-                    }
-                }
-                beat.idle();
-            }
+            reader.run(&beat, on_event);
         })?;
         Ok(ReaderThread { thread, ended })
     }

@@ -301,27 +301,46 @@ fn a_peer_is_read_as_many_pieces_as_it_may_have() {
     log.write((1..=100).map(|slot| accepted(slot, &value(slot))).collect());
     log.write(vec![Record::Chosen(Slot(100))]);
     let (to, chosen) = (NodeId(2), Slot(100));
-    for (pieces, expected) in
-        [(1, vec![false]), (2, vec![true, false]), (9, vec![true, true, false])]
-    {
+    for pieces in [1, 2, 9] {
         log.log.read_for_peer(LogRead { to, first: Slot(1), chosen, pieces });
-        let mut next = Slot(1);
-        for more in expected {
+        let (mut next, mut more) = (Slot(1), true);
+        while more {
             let read = log.read_back();
-            assert_eq!((read.to, read.first, read.chosen, read.more), (to, next, chosen, more));
+            assert_eq!((read.to, read.first, read.chosen), (to, next, chosen));
             let bytes = read.entries.len() * 25_000;
             assert!(bytes <= 1 << 20, "{bytes} bytes in one piece");
             for found in read.entries {
                 assert_eq!(found, entry(&value(next.0)));
                 next = next.next();
             }
+            more = read.more;
         }
+        assert!(next.0 > (40 * u64::from(pieces)).min(100), "{pieces} pieces end before {next}");
         assert_eq!(next > chosen, pieces == 9, "the last piece ends at slot {next}");
     }
     // Nothing comes of what is not there, and the reader goes on.
     log.log.read_for_peer(LogRead { to, first: Slot(101), chosen: Slot(101), pieces: 1 });
     log.log.read_for_peer(LogRead { to: NodeId(3), first: Slot(9), chosen: Slot(9), pieces: 1 });
     assert_eq!(log.read_back().entries, [entry(&value(9))]);
+}
+
+#[test]
+fn a_peer_with_a_role_gets_small_pieces_from_a_log_that_grows_slowly() {
+    let directory = directory();
+    let mut log = open(directory.path());
+    log.write(vec![genesis()]);
+    log.write((1..=20).map(|slot| accepted(slot, &[0; 25_000])).collect());
+    log.write(vec![Record::Chosen(Slot(20))]);
+    let wanted = LogRead { to: NodeId(2), first: Slot(1), chosen: Slot(20), pieces: 4 };
+    log.log.read_for_peer(wanted);
+    let mut read = log.read_back();
+    assert_eq!(read.entries.len(), (128 << 10) / 25_000);
+    while read.more {
+        read = log.read_back();
+    }
+    assert_eq!(read.first.0 + read.entries.len() as u64, 21);
+    log.log.read_for_peer(LogRead { pieces: 1, ..wanted });
+    assert_eq!(log.read_back().entries.len(), 20, "a client gets one whole piece");
 }
 
 /// Reads hang once the test says so.

@@ -123,6 +123,7 @@ fn head(store: &Store<MemoryEngine>) -> SnapshotHead {
         time: store.time(),
         cluster_version: store.cluster_version(),
         bundles: store.bundles(),
+        counted: 0,
     }
 }
 

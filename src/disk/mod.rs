@@ -32,6 +32,7 @@ mod snapshot_folder;
 mod snapshot_pace;
 mod snapshot_queue;
 pub mod snapshot_reader;
+mod snapshot_sender;
 pub mod snapshot_thread;
 pub mod snapshot_worker;
 pub mod snapshots;

@@ -142,6 +142,7 @@ impl Encoder {
             cluster_version: head.cluster_version,
             has_store,
             point: head.point,
+            counted: head.counted,
         };
         let (next, totals, part) = (Next::Head, Totals::default(), Vec::new());
         Encoder { head, rows: rows.into_spaces(), next, totals, part, block_bytes }

@@ -209,16 +209,15 @@ impl SnapshotReader {
         }
         let (path, offset) = (self.path, self.offset);
         let damaged = |why: &str| SnapshotError::Corrupt { path, offset, why: why.to_owned() };
-        let Some(FileHead { cluster, time, cluster_version, has_store, point }) = self.head else {
-            return Err(damaged("the file has no head"));
-        };
+        let Some(head) = self.head else { return Err(damaged("the file has no head")) };
+        let FileHead { cluster, time, cluster_version, has_store, point, counted } = head;
         let bundles = published(&self.rows);
         let has_rows = has_store && self.purpose != Purpose::Head;
         let rows = self.rows.loaded(point.slot);
         let store = has_rows.then(|| Store::load(rows)).transpose().map_err(damaged)?;
         let revision = store.as_ref().map(Store::revision);
         let store = store.filter(|_| self.purpose == Purpose::Load);
-        let head = SnapshotHead { cluster, point, time, cluster_version, bundles };
+        let head = SnapshotHead { cluster, point, time, cluster_version, bundles, counted };
         let digest = self.totals.digest.value();
         Ok(Contents { loaded: Loaded { head, store, digest }, revision, totals: self.totals })
     }

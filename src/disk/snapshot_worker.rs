@@ -14,18 +14,11 @@ use super::snapshot_folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, faile
 use super::snapshot_pace::{Pace, Pacer};
 use super::snapshot_queue::Requests;
 use super::snapshot_reader::{SnapshotError, SnapshotReader};
-use super::snapshots::{
-    Loaded, PIECE_BYTES, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotPiece,
-};
+use super::snapshot_sender::SnapshotSender;
+use super::snapshots::{Loaded, PIECE_BYTES, RebuildStep, Snapshot, SnapshotEvent, SnapshotPiece};
 use crate::paxos::ballot::Slot;
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How long a snapshot that the log needs no more stays for a peer that asked for a part of it. A
-/// peer that lost its connection asks again sooner; without this, a large store could not be
-/// transferred at all while the cluster is busy.
-const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// How long a part of a peer's snapshot stays when no more of it comes: the node may have got what
 /// it lacked elsewhere. A transfer that goes on does so sooner.
@@ -44,8 +37,7 @@ const RESERVED_FROM_BYTES: u64 = 64 << 20;
 pub struct SnapshotWorker {
     requests: Arc<Requests>,
     folder: SnapshotFolder,
-    /// In the order of their slots.
-    held: Vec<Held>,
+    held: SnapshotSender,
     /// What the last step did, by its place in [`Requests::waiting`].
     turn: usize,
     writing: Option<Writing>,
@@ -57,15 +49,6 @@ pub struct SnapshotWorker {
     part_bytes: usize,
     /// See [`RebuildStep`].
     is_rebuilding: bool,
-}
-
-/// A snapshot that peers can get.
-struct Held {
-    slot: Slot,
-    bytes: u64,
-    file: Option<Arc<dyn Handle>>,
-    /// When a peer asked for a part of it.
-    asked: Option<Duration>,
 }
 
 /// A snapshot that is being written.
@@ -215,11 +198,7 @@ impl SnapshotWorker {
     ) -> Result<SnapshotWorker, SnapshotError> {
         folder.remove_unfinished(WRITTEN);
         folder.remove_unfinished(RECEIVED);
-        let mut held = Vec::new();
-        for slot in folder.slots()? {
-            let (_, bytes) = folder.open(slot)?;
-            held.push(Held { slot, bytes, file: None, asked: None });
-        }
+        let held = SnapshotSender::new(folder.clone())?;
         let (writing, failed, receiving, received) = (None, None, None, None);
         let (turn, part_bytes) = (0, PIECE_BYTES);
         Ok(SnapshotWorker {
@@ -244,7 +223,7 @@ impl SnapshotWorker {
 
     /// Whether there is something to do.
     pub fn is_wanted(&self) -> bool {
-        self.is_writing() || !self.requests.is_idle()
+        self.is_writing() || self.held.is_checking() || !self.requests.is_idle()
     }
 
     /// Whether a snapshot of this node's is being written.
@@ -252,9 +231,12 @@ impl SnapshotWorker {
         self.writing.is_some()
     }
 
-    /// How long to pause after a step that took so long; none unless a snapshot is being written.
+    /// How long to pause after a step that took so long; none unless a snapshot is being written
+    /// or checked.
     pub(super) fn pause(&self, took: Duration) -> Option<Duration> {
-        self.writing.as_ref().map(|writing| writing.pace.pause(took))
+        let checking = self.held.is_checking().then_some(Pace::Hurried);
+        let pace = self.writing.as_ref().map(|writing| writing.pace).or(checking);
+        pace.map(|pace| pace.pause(took))
     }
 
     /// Does what is next, and says what came of it. `now` is read from a clock that never goes
@@ -268,6 +250,8 @@ impl SnapshotWorker {
         let mut has_work = self.requests.waiting();
         let is_due = |(_, when): &(Snapshot, Duration)| now >= *when + RETRY_AFTER;
         has_work[0] |= self.is_writing() || self.failed.as_ref().is_some_and(is_due);
+        // The snapshot that is being written may take the place of the one in doubt.
+        has_work[1] |= self.held.is_checking() && !self.is_writing();
         let turns = (1..=has_work.len()).map(|ahead| (self.turn + ahead) % has_work.len());
         self.turn = turns.into_iter().find(|turn| has_work[*turn])?;
         match self.turn {
@@ -296,10 +280,7 @@ impl SnapshotWorker {
                 return Some(SnapshotEvent::Cleared);
             }
             RebuildStep::Done { base, applied } => {
-                let is_between = |held: &mut Held| base < held.slot && held.slot <= applied;
-                for held in self.held.extract_if(.., is_between) {
-                    self.folder.remove(&self.folder.path(held.slot));
-                }
+                self.held.remove_between(base, applied);
                 if let Err(error) = self.folder.storage.sync_directory(&self.folder.directory) {
                     tracing::warn!(%error, "after a power cut the store may be built again");
                 }
@@ -309,12 +290,12 @@ impl SnapshotWorker {
                 if self.receiving.take().is_some() {
                     self.folder.remove_unfinished(RECEIVED);
                 }
-                let held = self.held.iter().rev().take_while(|held| held.slot >= from);
+                let held = self.held.slots().rev().take_while(|slot| *slot >= from);
                 let unread = |error: &SnapshotError| {
                     tracing::error!(%error, "the store must come from a peer, or with a restart");
                 };
                 let mut sound =
-                    held.filter_map(|held| self.folder.load(held.slot).inspect_err(unread).ok());
+                    held.filter_map(|slot| self.folder.load(slot).inspect_err(unread).ok());
                 let loaded = sound.find(|loaded| loaded.store.is_some())?;
                 return Some(SnapshotEvent::Loaded(Box::new(loaded)));
             }
@@ -326,15 +307,15 @@ impl SnapshotWorker {
     /// Replaces each snapshot by its head, with which the node can start and vote.
     fn drop_rows(&mut self, now: Duration) -> Result<(), SnapshotError> {
         let heads = SnapshotFolder { keeps_store: false, ..self.folder.clone() };
-        if let Some(newest) = self.held.last() {
-            self.folder.keep_for_inspection(newest.slot);
+        if let Some(newest) = self.held.slots().next_back() {
+            self.folder.keep_for_inspection(newest);
         }
         for slot in heads.slots()?.into_iter().rev() {
             let snapshot = Snapshot { head: heads.load(slot)?.head, store: None };
             let mut writing = Writing::new(snapshot, self.part_bytes, WRITTEN, now);
             writing.replaces = true;
             while !writing.step(&heads)? {}
-            self.hold(slot, writing.bytes);
+            self.held.add(slot, writing.bytes);
         }
         Ok(())
     }
@@ -346,7 +327,8 @@ impl SnapshotWorker {
             None => {
                 let failed = self.failed.take().map(|(snapshot, _)| snapshot);
                 let snapshot = self.requests.next_snapshot().or(failed)?;
-                Writing::new(snapshot, self.part_bytes, WRITTEN, now)
+                let replaces = self.held.slots().any(|slot| slot == snapshot.head.point.slot);
+                Writing { replaces, ..Writing::new(snapshot, self.part_bytes, WRITTEN, now) }
             }
         };
         let slot = writing.slot;
@@ -359,7 +341,7 @@ impl SnapshotWorker {
             Ok(true) => {
                 let Writing { encoder, bytes, begun, .. } = &writing;
                 let (digest, bytes, took) = (encoder.digest(), *bytes, now.saturating_sub(*begun));
-                self.hold(slot, bytes);
+                self.held.add(slot, bytes);
                 Some(SnapshotEvent::Taken { slot, digest, bytes, took })
             }
             Err(error) => {
@@ -373,34 +355,12 @@ impl SnapshotWorker {
         }
     }
 
-    fn hold(&mut self, slot: Slot, bytes: u64) {
-        self.held.retain(|held| held.slot != slot);
-        let place = self.held.partition_point(|held| held.slot < slot);
-        self.held.insert(place, Held { slot, bytes, file: None, asked: None });
-    }
-
-    /// Reads a piece for a peer.
+    /// Reads a piece for a peer, or checks one if no peer waits.
     fn read(&mut self, now: Duration) -> Option<SnapshotEvent> {
-        let PieceWanted { to, slot, offset } = self.requests.next_wanted()?;
-        let wanted = self.held.iter().rposition(|held| slot.is_none_or(|slot| held.slot == slot));
-        let piece = wanted.and_then(|place| {
-            let held = &mut self.held[place];
-            held.asked = Some(now);
-            match held.read(&self.folder, offset, self.part_bytes) {
-                Ok(bytes) => Some((held.slot, held.bytes, bytes)),
-                Err(error) => {
-                    tracing::warn!(%error, "peers do not get this snapshot any more");
-                    self.held.remove(place);
-                    None
-                }
-            }
-        });
-        let (slot, file_bytes, bytes) = piece.unwrap_or_else(|| {
-            let newest = self.held.last();
-            let (slot, bytes) = newest.map_or((Slot(0), 0), |held| (held.slot, held.bytes));
-            (slot, bytes, Bytes::new())
-        });
-        Some(SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, bytes }))
+        match self.requests.next_wanted() {
+            Some(wanted) => Some(self.held.read(wanted, self.part_bytes, now)),
+            None => self.held.check(now),
+        }
     }
 
     /// Takes in the next piece of a peer's snapshot.
@@ -457,12 +417,12 @@ impl SnapshotWorker {
                 return Err(refused(&self.folder, 0, "it comes from a node without a store"));
             }
             self.folder.take_into_use(RECEIVED, slot, self.is_rebuilding)?;
-            self.hold(slot, file_bytes);
+            self.held.add(slot, file_bytes);
         } else {
             let snapshot = Snapshot { head: loaded.head.clone(), store: None };
             let mut writing = Writing::new(snapshot, self.part_bytes, RECEIVED, now);
             while !writing.step(&self.folder)? {}
-            self.hold(slot, writing.bytes);
+            self.held.add(slot, writing.bytes);
         }
         Ok(loaded)
     }
@@ -480,35 +440,8 @@ impl SnapshotWorker {
         let needed = self.requests.needed();
         // The log went on from a peer's meanwhile.
         self.failed.take_if(|(failed, _)| failed.head.point.slot < needed);
-        let needed = self.held.iter().rfind(|held| held.slot <= needed).map(|held| held.slot);
-        let Some(needed) = needed.filter(|_| !self.is_rebuilding) else { return };
-        let folder = &self.folder;
-        self.held.retain(|held| {
-            let is_asked = held.asked.is_some_and(|asked| now < asked + PEER_PAUSE_MAX);
-            let stays = held.slot >= needed || is_asked;
-            if !stays {
-                folder.remove(&folder.path(held.slot));
-            }
-            stays
-        });
-    }
-}
-
-impl Held {
-    /// A piece from `offset` on.
-    fn read(
-        &mut self,
-        folder: &SnapshotFolder,
-        offset: u64,
-        bytes_max: usize,
-    ) -> Result<Bytes, SnapshotError> {
-        let file = match &self.file {
-            Some(file) => file,
-            None => self.file.insert(folder.open(self.slot)?.0),
-        };
-        let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut piece = vec![0; left.min(bytes_max)];
-        file.read(&mut piece, offset).map_err(failed("read", &folder.path(self.slot)))?;
-        Ok(Bytes::from(piece))
+        if !self.is_rebuilding {
+            self.held.remove_before(needed, now);
+        }
     }
 }

@@ -43,6 +43,9 @@ pub struct SnapshotHead {
     /// node that installs the snapshot judges each by the one before. A store has them in its rows,
     /// and its snapshot takes them from there.
     pub bundles: Vec<(u64, Bytes)>,
+    /// Bytes of entries since the last snapshot that was due, if this one takes the place of a
+    /// damaged one; else 0.
+    pub counted: u64,
 }
 
 /// A snapshot to be written.
@@ -110,6 +113,13 @@ pub enum SnapshotEvent {
         /// The last slot that it would have included.
         slot: Slot,
         /// What went wrong, and what to do.
+        why: String,
+    },
+    /// A snapshot of this node's cannot be read back as it was written. Peers do not get it.
+    Damaged {
+        /// The last slot that it includes.
+        slot: Slot,
+        /// What is wrong with it.
         why: String,
     },
     /// [`RebuildStep::Begin`] is done, and no more events come of what was asked for before it.

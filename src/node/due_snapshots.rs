@@ -4,8 +4,8 @@
 //! node that gets a snapshot from a peer can go on at any other peer. The rule therefore uses only
 //! what is replicated. From cluster version [`SNAPSHOTS_VERSION`] on the sizes of the entries are
 //! added up, and when the sum reaches a part of the store's size, a snapshot is due and the sum
-//! starts from 0, whether or not the snapshot can be written. The sum is 0 at the slot of every
-//! snapshot and at the slot that raises the version, so no snapshot has to hold it.
+//! starts from 0, whether or not the snapshot can be written. A snapshot that is taken at another
+//! slot, in place of a damaged one, holds the sum, so that its next one is due with all others.
 //!
 //! A node without a store may drop entries once enough stores hold a snapshot of them. An entry of
 //! the log says so, and then the node takes a snapshot that has no rows.
@@ -86,7 +86,8 @@ impl DueSnapshots {
         self.time = head.time;
         self.cluster_version = head.cluster_version;
         self.bundles = head.bundles.into();
-        self.counted = if planted!(SnapshotsAtOwnSlots) { self.counted_min / 2 } else { 0 };
+        self.counted =
+            if planted!(SnapshotsAtOwnSlots) { self.counted_min / 2 } else { head.counted };
         self.due = None;
     }
 
@@ -125,7 +126,7 @@ impl DueSnapshots {
         match (store, &entry.payload) {
             (Some(_), _) if before < SNAPSHOTS_VERSION => {}
             (Some(store), payload) => {
-                self.counted += SLOT_BYTES + command_bytes(payload);
+                self.counted = self.counted.saturating_add(SLOT_BYTES + command_bytes(payload));
                 let times = store.bytes() / STORE_PARTS / self.counted_min.max(1);
                 if self.counted >= self.counted_min * times.max(1) {
                     self.counted = 0;
@@ -164,6 +165,7 @@ impl DueSnapshots {
             time: self.time,
             cluster_version: store.map_or(self.cluster_version, Store::cluster_version),
             bundles: store.map_or_else(|| self.bundles.iter().cloned().collect(), Store::bundles),
+            counted: 0,
         };
         Snapshot { head, store: store.map(Store::view) }
     }

@@ -40,6 +40,7 @@ pub(super) fn first_snapshot(
         time: ClusterTime(restored.time),
         cluster_version: restored.cluster_version,
         bundles: Vec::new(),
+        counted: 0,
     };
     let point = head.point.clone();
     let path = data_dir.join(BACKUP_FILE);

@@ -53,6 +53,8 @@ pub(super) struct Writing {
     time: ClusterTime,
     /// Once it is durable, the log needs no entry up to this slot.
     covers: Slot,
+    /// It takes the place of a damaged one, at a slot at which no other node takes one.
+    is_extra: bool,
 }
 
 /// The newest snapshot of this node.
@@ -184,12 +186,11 @@ impl NodeSnapshots {
     /// Has a snapshot written, unless a peer reads one: the log would drop the entries that the
     /// peer needs next.
     pub(super) fn take(&mut self, due: Due, node: &Node<impl World>) {
-        let Due { snapshot, covers } = due;
         if self.rebuild.is_some() {
             // The new store needs the entries.
             return;
         }
-        if snapshot.store.is_none() && self.may_hold_rows_after(covers) {
+        if due.snapshot.store.is_none() && self.may_hold_rows_after(due.covers) {
             return;
         }
         if self.readers.oldest(node.now()).is_some() && self.left_out < LEFT_OUT_MAX {
@@ -197,11 +198,28 @@ impl NodeSnapshots {
             return;
         }
         self.left_out = 0;
+        self.write(due, false, node);
+    }
+
+    /// Writes the store as it is now in place of the newest snapshot, which is damaged. Peers may
+    /// need it to catch up, and this node needs it at its next start.
+    fn replace_damaged(&mut self, node: &Node<impl World>) {
+        let covers = node.applied.slot();
+        if self.writing.get(&covers).is_none_or(|writing| writing.is_extra)
+            && !planted!(DamagedSnapshotStays)
+            && let Some(mut snapshot) = node.applied.snapshot()
+        {
+            snapshot.head.counted = node.applied.since_snapshot();
+            self.write(Due { snapshot, covers }, true, node);
+        }
+    }
+
+    fn write(&mut self, Due { snapshot, covers }: Due, is_extra: bool, node: &Node<impl World>) {
         let (slot, time) = (snapshot.head.point.slot, snapshot.head.time);
         if self.writing.len() == WRITING_MAX {
             self.writing.pop_first();
         }
-        self.writing.insert(slot, Writing { time, covers });
+        self.writing.insert(slot, Writing { time, covers, is_extra });
         if planted!(TruncatedBeforeSnapshot) {
             self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue: true });
         }
@@ -370,8 +388,9 @@ impl NodeSnapshots {
             SnapshotEvent::Taken { slot, digest, bytes, took } => {
                 info!(%slot, bytes, ?took, "a snapshot was written");
                 self.numbers.write_seconds.observe(took);
+                let is_extra = self.writing.get(&slot).is_some_and(|writing| writing.is_extra);
                 self.taken(slot, bytes);
-                if node.applied.store().is_some() {
+                if node.applied.store().is_some() && !is_extra {
                     for peer in self.held.taken(slot, digest) {
                         differs(&node.name(peer), slot);
                     }
@@ -383,6 +402,13 @@ impl NodeSnapshots {
             SnapshotEvent::Cleared => self.cleared(node),
             SnapshotEvent::Failed { slot, why } => {
                 self.fail(format!("the snapshot of slot {slot} was not written: {why}"));
+            }
+            SnapshotEvent::Damaged { slot, why } => {
+                if self.newest.is_none_or(|newest| newest.slot != slot) {
+                    return warn!(why, "peers do not get this snapshot any more");
+                }
+                self.fail(format!("the newest snapshot of this node cannot be read: {why}"));
+                self.replace_damaged(node);
             }
             SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes }) => {
                 if self.is_damaged {
@@ -418,7 +444,7 @@ impl NodeSnapshots {
         let written = self.writing.remove(&slot);
         self.writing = self.writing.split_off(&slot);
         self.problem = None;
-        let Some(Writing { time, covers }) = written else { return };
+        let Some(Writing { time, covers, .. }) = written else { return };
         if self.newest.is_none_or(|newest| newest.slot < slot) {
             self.newest = Some(Newest { slot, time, bytes: Some(bytes) });
             let is_overdue = self.truncation.is_some();

@@ -211,6 +211,8 @@ mod switch {
         SnapshotNameNotSynced = "snapshot-name-not-synced",
         /// A node that goes on from a snapshot takes the next one at a slot of its own.
         SnapshotsAtOwnSlots = "snapshots-at-own-slots",
+        /// A node whose snapshot is damaged on disk writes no other before the next is due.
+        DamagedSnapshotStays = "damaged-snapshot-stays",
         /// The log drops entries before the snapshot that includes them is durable.
         TruncatedBeforeSnapshot = "truncated-before-snapshot",
         /// A node goes on from a snapshot that is older than what it knows.
@@ -239,6 +241,8 @@ mod switch {
         FetchedTwiceAtOnce = "fetched-twice-at-once",
         /// A request is passed on again while the first copy waits to be sent or proposed.
         ForwardedTwiceAtOnce = "forwarded-twice-at-once",
+        /// Each request for the same session takes a slot.
+        SessionOpenedTwice = "session-opened-twice",
         /// Heartbeats and votes wait behind large values.
         ValuesDelayVotes = "values-delay-votes",
         /// A request id is dropped as soon as many others came.

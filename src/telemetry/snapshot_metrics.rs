@@ -18,7 +18,7 @@ pub struct SnapshotMetrics {
     pub bytes: Gauge,
     /// From its begin to the end of the last sync.
     pub write_seconds: Histogram,
-    /// Those that could not be written, or not be taken over from a peer.
+    /// Those that could not be written, read back, or taken over from a peer.
     pub failures: Counter,
     /// Those of peers that this node went on from.
     pub installed: Counter,

@@ -127,11 +127,16 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
 }
 
 /// The session and the number under which a command goes, without reading the rest of it; none of
-/// one that opens a session, or of what is no command.
+/// what is no command. One that opens a session has no session yet, and its nonce for a number.
 pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, input).ok()?;
     let envelope = match kind {
-        OPEN_SESSION => return None,
+        OPEN_SESSION if planted!(SessionOpenedTwice) => return None,
+        OPEN_SESSION => {
+            let OpenSession(_, nonce) = decode(COMMAND, fields).ok()?;
+            let nonce = u128::from_be_bytes(nonce);
+            return Some((SessionId::NONE.0, (nonce >> 64) as u64 ^ nonce as u64));
+        }
         CLOSE_SESSION => fields,
         // Behind the marker of the array whose first field it is.
         _ => fields.get(1..)?,
@@ -262,8 +267,9 @@ mod tests {
             let encoded = encode_command(&command(operation));
             assert_eq!(request_number(&encoded), Some((1 << 40, 200)), "{encoded:?}");
         }
-        let opens = encode_command(&command(Operation::OpenSession { nonce: 1 }));
-        for other in [&opens[..], b"", b"\x01\x02", b"\x01\x02\x94\x95", b"\x01\x02\x94\x95\x01"] {
+        let opens = encode_command(&command(Operation::OpenSession { nonce: 4 << 64 | 1 }));
+        assert_eq!(request_number(&opens), Some((0, 5)));
+        for other in [&b""[..], b"\x01\x02", b"\x01\x02\x94\x95", b"\x01\x02\x94\x95\x01"] {
             assert_eq!(request_number(other), None, "{other:?}");
         }
     }

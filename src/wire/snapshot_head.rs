@@ -10,7 +10,12 @@ const HEAD: &str = "snapshot's head";
 
 /// The one layout there is so far.
 const VERSION: u8 = 1;
-const KIND: u8 = 0;
+
+/// Of a snapshot that was due, and of a backup.
+const DUE: u8 = 0;
+
+/// Of one that takes the place of a damaged one: the same head, and the bytes counted.
+const EXTRA: u8 = 1;
 
 /// Whose snapshot it is, where it stands, and what follows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +30,8 @@ pub struct FileHead {
     pub has_store: bool,
     /// Where it stands in the log.
     pub point: SnapshotPoint,
+    /// Bytes of entries since the last snapshot that was due.
+    pub counted: u64,
 }
 
 /// cluster id (big-endian), time, cluster version, whether there is a store, point.
@@ -39,10 +46,13 @@ struct WireHead<'a>(
 
 /// Appends the head to `out`.
 pub fn encode_head(head: &FileHead, out: &mut Vec<u8>) {
-    let FileHead { cluster, time, cluster_version, has_store, point } = head;
+    let FileHead { cluster, time, cluster_version, has_store, point, counted } = head;
     let cluster = cluster.0.to_be_bytes();
     let fields = WireHead(cluster, time.0, *cluster_version, *has_store, point.into());
-    encode(VERSION, KIND, &fields, out);
+    match counted {
+        0 => encode(VERSION, DUE, &fields, out),
+        _ => encode(VERSION, EXTRA, &(fields, counted), out),
+    }
 }
 
 /// Reads a head back.
@@ -50,17 +60,19 @@ pub fn encode_head(head: &FileHead, out: &mut Vec<u8>) {
 /// # Errors
 /// When the bytes are no head of a known version.
 pub fn decode_head(input: &[u8]) -> Result<FileHead, DecodeError> {
-    let (kind, fields) = split(HEAD, VERSION, input)?;
-    if kind != KIND {
-        return Err(DecodeError::Kind { what: HEAD, found: kind });
-    }
-    let WireHead(cluster, time, cluster_version, has_store, point) = decode(HEAD, fields)?;
+    let (head, counted) = match split(HEAD, VERSION, input)? {
+        (DUE, fields) => (decode(HEAD, fields)?, 0),
+        (EXTRA, fields) => decode(HEAD, fields)?,
+        (found, _) => return Err(DecodeError::Kind { what: HEAD, found }),
+    };
+    let WireHead(cluster, time, cluster_version, has_store, point) = head;
     Ok(FileHead {
         cluster: ClusterId(u128::from_be_bytes(cluster)),
         time: ClusterTime(time),
         cluster_version,
         has_store,
         point: point.check()?,
+        counted,
     })
 }
 
@@ -86,6 +98,7 @@ mod tests {
             cluster_version: 3,
             has_store: true,
             point: SnapshotPoint { slot: Slot(7), configurations: vec![(Slot(1), configuration)] },
+            counted: 0,
         };
         let mut bytes = Vec::new();
         encode_head(&head, &mut bytes);
@@ -97,7 +110,11 @@ mod tests {
             .chain([0x94, 4, 0x91, 0x96, 3, 0xa1, b'n', 0xa1, b'a', 1, 2, 0xc3, 1, 1])
             .collect();
         assert_eq!(bytes, expected);
-        assert_eq!(decode_head(&bytes), Ok(head));
+        assert_eq!(decode_head(&bytes), Ok(head.clone()));
+        let (extra, mut longer) = (FileHead { counted: 9, ..head }, Vec::new());
+        encode_head(&extra, &mut longer);
+        assert_eq!(longer, [&[1, 1, 0x92], &expected[2..], &[9]].concat());
+        assert_eq!(decode_head(&longer), Ok(extra));
         for cut in 0..bytes.len() {
             assert!(decode_head(&bytes[..cut]).is_err(), "{cut} bytes");
         }

@@ -169,6 +169,7 @@ fn head() -> SnapshotHead {
         time: store.time(),
         cluster_version: 3,
         bundles: store.bundles(),
+        counted: 0,
     }
 }
 

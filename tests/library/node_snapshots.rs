@@ -195,6 +195,7 @@ impl Chosen {
             time: store.time(),
             cluster_version: store.cluster_version(),
             bundles: store.bundles(),
+            counted: 0,
         };
         Loaded { head, store: Some(store), digest: 5 }
     }

@@ -70,6 +70,7 @@ fn hand_over(directory: &Path) -> Restored {
         time: store.time(),
         cluster_version: store.cluster_version(),
         bundles: Vec::new(),
+        counted: 0,
     };
     let parts: Vec<Bytes> =
         SnapshotStream::new(Snapshot { head, store: Some(store.view()) }).collect();

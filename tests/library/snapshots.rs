@@ -85,6 +85,7 @@ fn head(store: &Store<MemoryEngine>) -> SnapshotHead {
         time: store.time(),
         cluster_version: store.cluster_version(),
         bundles: store.bundles(),
+        counted: 0,
     }
 }
 
@@ -136,7 +137,7 @@ impl Stepped {
 
     fn piece(&mut self, slot: Option<Slot>, offset: u64) -> SnapshotPiece {
         self.snapshots.read_for_peer(PieceWanted { to: NodeId(9), slot, offset });
-        match self.run().pop() {
+        match self.run().into_iter().next() {
             Some(SnapshotEvent::Piece(NodeId(9), piece)) => piece,
             other => panic!("no piece came: {other:?}"),
         }
@@ -302,6 +303,36 @@ fn a_large_snapshot_is_loaded_whole_or_refused() {
     fs::write(&path, bytes).unwrap();
     let error = node.snapshots.load_newest(slot).unwrap_err().to_string();
     assert!(error.contains("the checksum of a block does not match"), "{error}");
+}
+
+#[test]
+fn a_file_is_checked_when_a_peer_begins_anew_and_a_damaged_one_is_not_sent() {
+    let mut filled = Filled::new();
+    filled.put(0..12, LARGE);
+    let (mut node, slot) = (Stepped::new(true), filled.store.applied());
+    node.take(filled.snapshot());
+    let file = path(node.directory.path(), slot);
+    let sound = fs::read(&file).unwrap();
+    let mut damaged = sound.clone();
+    damaged[sound.len() / 2] ^= 1;
+    // Answers whether the peer gets a piece, and whether the file is then found damaged.
+    let begin = |node: &mut Stepped| {
+        node.snapshots.read_for_peer(PieceWanted { to: NodeId(9), slot: None, offset: 0 });
+        match &node.run()[..] {
+            [SnapshotEvent::Piece(_, piece)] => (!piece.bytes.is_empty(), false),
+            [SnapshotEvent::Piece(..), SnapshotEvent::Damaged { why, .. }] => {
+                (true, why.contains("is damaged at byte"))
+            }
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!([begin(&mut node), begin(&mut node)], [(true, false); 2]);
+    fs::write(&file, &damaged).unwrap();
+    assert_eq!([begin(&mut node), begin(&mut node)], [(true, true), (false, false)]);
+    node.now += Duration::from_secs(60);
+    assert_eq!(begin(&mut node), (true, true), "it is reported until it is replaced");
+    node.take(filled.snapshot());
+    assert!(fs::read(&file).unwrap() == sound && begin(&mut node) == (true, false));
 }
 
 /// A disk that notes its longest write.

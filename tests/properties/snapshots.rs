@@ -94,6 +94,7 @@ impl Client {
             time: self.store.time(),
             cluster_version: self.store.cluster_version(),
             bundles: self.store.bundles(),
+            counted: 0,
         };
         Snapshot { head, store: Some(self.store.view()) }
     }

@@ -372,6 +372,13 @@ impl SimDisk {
         Some(format!("a bit of byte {at} flips"))
     }
 
+    /// A bit of the last byte of this file changes its value.
+    pub fn flip_last_bit_of(&self, path: &Path) {
+        let state = &mut *self.state();
+        let file = state.names[path];
+        *state.files[file].cache.last_mut().expect("it is not empty") ^= 1;
+    }
+
     /// A write to another place of the disk lands on records: whole sectors show what is elsewhere.
     pub fn misdirect(&self) -> Option<String> {
         let state = &mut *self.state();

@@ -12,7 +12,7 @@ use paxos_ssh::planted::Bug;
 type Schedule = fn(u64, &Tape);
 
 /// Each of them, and the planted bugs that it was written for.
-pub const ALL: [(Schedule, &[Bug]); 14] = [
+pub const ALL: [(Schedule, &[Bug]); 15] = [
     (
         changes::schedule,
         &[
@@ -28,9 +28,15 @@ pub const ALL: [(Schedule, &[Bug]); 14] = [
     ),
     (
         snapshot_installs::schedule,
-        &[Bug::StaleSnapshotInstalled, Bug::InstallRenumbers, Bug::SnapshotWithoutNextMembers],
+        &[
+            Bug::StaleSnapshotInstalled,
+            Bug::InstallRenumbers,
+            Bug::SnapshotWithoutNextMembers,
+            Bug::DamagedSnapshotStays,
+        ],
     ),
     (slow_disk::schedule, &[Bug::SlowPromiseGivenUp]),
+    (slow_disk::a_session_is_opened_once, &[Bug::SessionOpenedTwice]),
     (full_votes::schedule, &[Bug::OldVotesRefused]),
     (
         slow_links::schedule,

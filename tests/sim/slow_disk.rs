@@ -24,6 +24,9 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
+/// For the session, for a request for it that crosses the answer, and for the write.
+const FIRST_WRITE_SLOTS_MAX: u64 = 3;
+
 /// The client whose first write counts.
 const LATECOMER: u64 = 10;
 
@@ -57,6 +60,22 @@ pub fn lose_the_leader(seed: u64, sync: Duration, tape: &Tape) -> Duration {
     world.now() - at
 }
 
+/// A node asks for its session again and again while the disks of a quorum hang. If each request
+/// took a slot, they would come faster than a slow cluster chooses slots, and no write would end.
+pub fn a_session_is_opened_once(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, Shape::calm(3), tape);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("it is stable");
+    let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
+    world.shape.slow_disks.extend(others.iter().map(|id| (id.0, 2_000_000)));
+    let before = world.applied(leader).expect("it runs");
+    world.add_client_of(LATECOMER, others[0]);
+    let bound = world.now() + Duration::from_secs(60);
+    assert!(world.run(bound, |world| world.clients.done(LATECOMER) > 0), "[liveness] no write");
+    let slots = world.applied(leader).expect("it runs").0 - before.0;
+    assert!(slots <= FIRST_WRITE_SLOTS_MAX, "[liveness] the first write took {slots} slots");
+}
+
 /// One history of this kind; panics if something is wrong in it.
 #[cfg(feature = "planted")]
 pub fn schedule(seed: u64, tape: &Tape) {
@@ -81,6 +100,13 @@ fn a_slow_disk_delays_a_leader_and_prevents_none() {
 #[test]
 fn syncs_of_a_second_delay_a_write_by_five_at_most() {
     check_seeds("syncs_of_a_second", &[1_000]);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn requests_for_a_session_do_not_fill_a_slow_log() {
+    use crate::runner::{for_each_seed, seeds};
+    for_each_seed("requests_for_a_session", seeds(12), a_session_is_opened_once);
 }
 
 #[cfg(not(feature = "planted"))]

@@ -9,6 +9,7 @@
 //!   be.
 //! * A large store is dropped while the snapshot is on its way, and is loaded again if the peers
 //!   are lost.
+//! * All snapshots that peers hold are damaged. They write new ones from memory.
 
 use crate::shape::{Mix, Shape};
 use crate::tape::Tape;
@@ -231,6 +232,31 @@ fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, tape: &Tape) {
     assert_eq!(cluster.world.stats.installed, u64::from(!peers_are_lost));
 }
 
+/// No snapshot is due meanwhile, and those that are due afterwards are at the same slots on all.
+fn a_damaged_snapshot_is_replaced(seed: u64, tape: &Tape) {
+    let mut cluster = Cluster::at_work(seed, &[], tape);
+    let laggard = cluster.laggard;
+    let seen = cluster.applied(laggard);
+    assert!(cluster.world.crash_for(laggard, FOREVER_MICROS), "it ran");
+    cluster.write_until_truncated(seen);
+    for other in cluster.others() {
+        cluster.world.damage_snapshots(other);
+    }
+    assert!(cluster.world.start(laggard), "its disk is sound");
+    cluster.run_until_level();
+    let installed = cluster.applied(laggard);
+    if seed % 4 < 2 {
+        assert!(cluster.world.crash_for(laggard, FOREVER_MICROS), "it ran");
+        assert!(cluster.world.start(laggard), "it starts from that snapshot");
+    }
+    let leader = cluster.leader;
+    cluster.world.add_client_of(1, leader);
+    cluster.run_until("truncated at the same slot", |world| {
+        let first_kept = |id| Some(world.nodes[&id].driver.as_ref()?.replica()?.truncation_point());
+        first_kept(laggard) == first_kept(leader) && first_kept(leader) > Some(installed.next())
+    });
+}
+
 /// One history of each kind; panics if something is wrong in one.
 pub fn schedule(seed: u64, tape: &Tape) {
     a_waiting_write_runs_once(seed, tape);
@@ -238,6 +264,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     a_snapshot_names_the_next_members(seed, tape);
     a_large_store_makes_room(seed, false, tape);
     a_large_store_makes_room(seed, true, tape);
+    a_damaged_snapshot_is_replaced(seed, tape);
 }
 
 #[cfg(not(feature = "planted"))]

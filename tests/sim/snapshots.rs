@@ -134,6 +134,14 @@ impl World {
         }
     }
 
+    /// All snapshots of a machine are damaged, while its node runs.
+    pub fn damage_snapshots(&mut self, machine: Machine) {
+        self.atlas.damage(machine);
+        let disk = &self.nodes[&machine].disk;
+        let files = disk.durable_files(Path::new(SNAPSHOTS));
+        files.iter().filter(|file| slot_of(file).is_some()).for_each(|f| disk.flip_last_bit_of(f));
+    }
+
     /// A piece of a snapshot leaves while transfers are cut: perhaps its connection breaks.
     pub fn cut_transfer(&mut self, link: (Machine, Machine), message: &PeerMessage) {
         let is_piece = matches!(message, PeerMessage::Snapshot(SnapshotMessage::Piece { .. }));

@@ -390,6 +390,7 @@ fn snapshots() -> Vec<Vec<u8>> {
         time: store.time(),
         cluster_version: store.cluster_version(),
         bundles: store.bundles(),
+        counted: 0,
     };
     let input = |store| {
         let files = MemoryFiles::default();

@@ -354,8 +354,18 @@ impl World {
         } else {
             PAUSE_MICROS
         };
-        let pause = self.random.between(least, most) + line;
+        let pause = self.random.between(least, most) + line + self.time_for_slow_disks(sent);
         self.after(pause, Action::Client(id));
+    }
+
+    /// Micros that a client waits after so many bytes, once all is well: together the clients write
+    /// half of what the slowest disk takes of a snapshot. With more, its node would never catch up.
+    fn time_for_slow_disks(&self, sent: u64) -> u64 {
+        if self.faulty || self.shape.large_every.is_none() {
+            return 0;
+        }
+        let round = self.slowest_sync().as_micros() as u64 * 2 * self.clients.clients.len() as u64;
+        round * sent / self.shape.part_bytes as u64
     }
 
     /// A client that wants everything that a node does, of one node.

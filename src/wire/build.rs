@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 /// The line. The cluster versions are [`CLUSTER_VERSIONS`], which a test compares.
 static MARK: &str =
-    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-3;");
+    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-4;");
 
 /// A second line, in programs whose settings may have the key `http` and others that the first
 /// release does not know. That has the same version as some of these.
@@ -32,11 +32,15 @@ const MARK_BYTES_MAX: usize = 128;
 /// programs that do, and the cluster version was raised.
 ///
 /// Version 2: request ids are kept by time (see [`crate::store::sessions`]). Version 3:
-/// [`SNAPSHOTS_VERSION`].
-pub const CLUSTER_VERSIONS: (u16, u16) = (1, SNAPSHOTS_VERSION);
+/// [`SNAPSHOTS_VERSION`]. Version 4: see `docs/formats.md`.
+pub const CLUSTER_VERSIONS: (u16, u16) = (1, COORDINATION_VERSION);
 
 /// The first cluster version at which nodes take snapshots, logs end, and members change.
 pub const SNAPSHOTS_VERSION: u16 = 3;
+
+/// The first cluster version at which entries name the ballot that first proposed them, the leader
+/// keeps replicated time running, and revisions can jump.
+pub(crate) const COORDINATION_VERSION: u16 = 4;
 
 /// Whether the settings of this program may have keys that the first release does not know.
 pub fn knows_new_settings(executable: &[u8]) -> bool {

@@ -33,6 +33,7 @@ use crate::controller::keys::{OPERATOR, default_directory};
 use crate::controller::left_to_kubernetes::{Task, must_be_ours};
 use crate::controller::watch::Watched;
 use crate::wire::failure::{Code, Failure};
+use crate::wire::redact::without_private_keys;
 use crate::wire::request::Format;
 use crate::wire::visible::harmless;
 use clap::builder::{OsStr, Resettable};
@@ -422,7 +423,7 @@ fn advised(mut reply: Reply) -> Reply {
         }
     }
     complete(&mut reply.json);
-    reply.text = advice::complete(&reply.text);
+    reply.text = advice::complete(&without_private_keys(&reply.text));
     reply
 }
 

@@ -298,7 +298,7 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
         Failure::usage(message, "write --valid 8h or --valid 30d")
     })?;
     let line = public_key.as_deref().map(given_key::read).transpose()?;
-    let issuer = cluster.open_or_init_keys()?;
+    let issuer = KeyManager::of(cluster).issuer()?;
     let grant = PersonGrant {
         name: name.clone(),
         rights,
@@ -358,6 +358,7 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
     let state = |one: &Issued| match &one.revoked_by {
         Some(_) => "revoked",
         None if one.valid_before <= now => "ran out",
+        None if one.valid_after > now => "not valid yet",
         None => "valid",
     };
     let rows = issued.iter().map(|one| {

@@ -95,7 +95,7 @@ pub(super) fn destroy(
     };
     let was_known = is_known(cluster);
     let again = format!("continue with: paxos-ctl destroy --confirm {name}");
-    let destroy = |say: Progress<'_>| destroy::destroy(cluster, confirm, say);
+    let destroy = |say: Progress<'_>| destroy::destroy_and_report(cluster, confirm, say);
     let left = told(cluster, &mut speaker(format), None, again, |_step| {}, destroy)?;
     let mut text = if was_known {
         format!("cluster {name} is gone\n")
@@ -107,11 +107,17 @@ pub(super) fn destroy(
             cluster.keys_dir.display()
         )
     };
-    for path in &left {
+    for node in &left.nodes {
+        text.push_str(&format!(
+            "not stopped or deleted, because the inventory does not name it: {node}\n"
+        ));
+    }
+    for path in &left.files {
         text.push_str(&format!(
             "not deleted, because paxos-ctl did not create it: {}\n",
             path.display()
         ));
     }
-    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "cluster": name, "left": left}) })
+    let json = json!({"ok": true, "cluster": name, "left": left.files, "left_nodes": left.nodes});
+    Ok(Reply { exit: exit::DONE, text, json })
 }

@@ -5,6 +5,7 @@
 
 use super::cluster::Cluster;
 use super::inventory::NodeSpec;
+use super::keys::KeyManager;
 use super::observe::{ASK_LIMIT, Contact, NodeClient};
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use crate::wire::failure::{Code, Failure};
@@ -55,7 +56,7 @@ pub fn save<'a>(
 fn renew_operator(cluster: &Cluster) -> Result<(), Failure> {
     let now = SystemTime::now();
     if !cluster.existing_keys()?.operator_is_current(now)? {
-        cluster.open_or_init_keys()?.ensure_operator(now)?;
+        KeyManager::of(cluster).issuer()?.ensure_operator(now)?;
     }
     Ok(())
 }

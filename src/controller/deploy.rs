@@ -61,6 +61,9 @@ pub fn apply(
     }
     // The keys are locked until the end, and made if there are none: all other steps need them.
     let issuer = cluster.open_or_init_keys()?;
+    if steps.iter().any(|step| matches!(step.action, Action::Certify | Action::IssueOperator)) {
+        KeyManager::of(cluster).must_agree_on_time()?;
+    }
     // Asks for passphrases now, and not while the hosts are locked.
     issuer.prepare_to_deploy(cluster, plan)?;
     let exclusive = if plan.is_empty() { None } else { Some(Exclusive::of_all(cluster, what)?) };
@@ -180,7 +183,10 @@ impl<'a> Deployer<'a> {
                 let manager = self.manager()?;
                 outcomes.extend(nodes.iter().map(|node| manager.reload_settings(node)));
             }
-            Action::Wait => self.manager()?.wait(&nodes)?,
+            Action::Wait => self.manager()?.wait(&nodes).or_else(|failure| {
+                // Nodes that did not run could not be asked for their clocks before.
+                KeyManager::of(cluster).must_agree_on_time().and(Err(failure))
+            })?,
             Action::Restart => {
                 let manager = self.manager()?;
                 nodes.iter().try_for_each(|node| manager.restart(node, false))?;

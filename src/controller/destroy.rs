@@ -2,29 +2,27 @@
 //!
 //! Nothing is removed that a node or this program did not make: in each directory only known names
 //! are removed, whatever else lies there is left and reported, and a directory that cannot be shown
-//! to be this cluster's is refused before anything happens.
+//! to be this cluster's is refused before anything happens, as is an inventory that does not
+//! describe the cluster; see `destroy_check`.
 
 use super::cluster::{Cluster, Progress};
+use super::destroy_check::must_be_meant;
 use super::exclusive::Exclusive;
 use super::homes::must_be_here;
-use super::host::{Halt, NodePaths, Wanted};
+use super::host::{Halt, NodePaths};
 use super::inventory::{Connection, NodeSpec};
 use super::journal;
 use super::keys::ca_stages::new_ca_file;
-use super::keys::install::in_keys;
 use super::keys::issued;
 use super::keys::issuer;
 use super::keys::{self, KeysError};
 use super::program;
 use super::state::STATE;
 use super::stop::halt;
-use super::wait::in_parallel;
 use crate::transport::bundle::CaRole;
-use crate::transport::certify::PublicKey;
 use crate::transport::confined::Confined;
 use crate::transport::identity;
 use crate::wire::failure::{Code, Failure};
-use sha2::{Digest as _, Sha256};
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,18 +36,32 @@ fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
     is_default.then_some(folder)
 }
 
-/// Four bytes are eight characters: enough not to be typed by chance.
-const MARK_BYTES: usize = 4;
+/// What a destruction left.
+pub(crate) struct Left {
+    /// Files that are not ours.
+    pub(crate) files: Vec<PathBuf>,
+    /// Nodes that the inventory does not lead to, each in words.
+    pub(crate) nodes: Vec<String>,
+}
 
 /// Ends the cluster: its processes, its data and its keys. Gives what was left because it is not
 /// ours. Can be called again. Fails when the cluster's name was not confirmed, the keys directory
-/// is not the cluster's, its nodes are elsewhere or run with other keys than are here, a process
+/// is not the cluster's, the inventory does not describe the cluster of these keys, a process
 /// cannot be ended, or a file cannot be removed.
 pub fn destroy(
     cluster: &Cluster,
     confirm: &str,
     say: Progress<'_>,
 ) -> Result<Vec<PathBuf>, Failure> {
+    destroy_and_report(cluster, confirm, say).map(|left| left.files)
+}
+
+/// As [`destroy`], and names the nodes that it leaves as well.
+pub(crate) fn destroy_and_report(
+    cluster: &Cluster,
+    confirm: &str,
+    say: Progress<'_>,
+) -> Result<Left, Failure> {
     let name = &cluster.inventory.cluster;
     let (confirmed, mark) = confirm.split_once(':').unwrap_or((confirm, ""));
     if confirmed != name {
@@ -60,7 +72,7 @@ pub fn destroy(
     let nodes = cluster.named(&[])?;
     must_be_here(cluster, &nodes)?;
     must_own_keys(cluster)?;
-    must_mean(cluster, mark, &nodes)?;
+    let strays = must_be_meant(cluster, mark)?;
     let _lock = match cluster.keys() {
         Ok(Some(_)) => Some(cluster.open_or_init_keys()?),
         // Keys that cannot be used any more are no reason to keep them.
@@ -90,52 +102,7 @@ pub fn destroy(
     };
     left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(unable)?);
     keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(unable)?;
-    Ok(left)
-}
-
-/// A cluster that runs with other keys than are here is another user's, or of another copy of
-/// this inventory. To end it takes more than its name: the mark of its root key, which the
-/// refusal shows.
-fn must_mean(cluster: &Cluster, mark: &str, nodes: &[&NodeSpec]) -> Result<(), Failure> {
-    let name = &cluster.inventory.cluster;
-    let wanted = Wanted { executable: None, files: &[in_keys(identity::ROOT)] };
-    let found = in_parallel(nodes, |node| cluster.host.find(&NodePaths::of(node), &wanted));
-    let mut running = Vec::new();
-    let mut theirs = String::new();
-    for (node, found) in nodes.iter().zip(found) {
-        // A host that cannot be looked at stops everything later.
-        let Some(found) = found.ok().filter(|found| found.running.is_some()) else { continue };
-        let line = found.files.into_iter().flatten().next().unwrap_or_default();
-        if !knows_root(cluster, &line) {
-            running.push(node.name.as_str());
-            theirs = mark_of(&line);
-        }
-    }
-    if running.is_empty() || mark == theirs {
-        return Ok(());
-    }
-    let message = format!(
-        "cluster {name} runs ({}) and is not this copy's: its keys are not in {}; nothing \
-         was changed",
-        running.join(", "),
-        cluster.keys_dir.display()
-    );
-    let hint = format!(
-        "destroy it from the directory that has its keys, or name them with --keys-dir; to end \
-         it and delete its data without them: --confirm {name}:{theirs}"
-    );
-    Err(Failure::new(Code::Denied, message, hint))
-}
-
-/// Whether a node with this public root key is of the cluster whose keys are here.
-fn knows_root(cluster: &Cluster, line: &[u8]) -> bool {
-    let there = std::str::from_utf8(line).ok();
-    let there = there.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
-    match (there, cluster.keys()) {
-        (Some(there), Ok(Some(keys))) => keys.had_root(&there),
-        // Keys that are damaged, or a node's that are: what the controller remembers decides.
-        _ => matches!(cluster.state(), Ok(Some(_))),
-    }
+    Ok(Left { files: left, nodes: strays.iter().map(ToString::to_string).collect() })
 }
 
 /// Nothing of ours may lie in the keys directory, or else the bundle or the state there says
@@ -173,12 +140,6 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
          if it is this one and damaged, remove by hand what you can spare"
     );
     Err(Failure::new(Code::BadSettings, message, hint))
-}
-
-/// What tells a root key from others, short enough to be typed.
-fn mark_of(line: &[u8]) -> String {
-    let digest = Sha256::digest(line);
-    digest.iter().take(MARK_BYTES).map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// All that is made in the keys directory. The files that show which cluster it belongs to come

@@ -6,7 +6,7 @@ use super::facts::{Facts, FileState, MemberOptions, NodeFacts};
 use super::homes::{elsewhere, must_not_be_elsewhere};
 use super::host::ports::SettingsOwner;
 use super::host::{HostError, HostState, Layout, NodePaths, Wanted, names};
-use super::host_notes::{left_at, noted_paths};
+use super::host_notes::noted_paths;
 use super::inventory::{Connection, NodeSpec};
 use super::keys::install::in_keys;
 use super::keys::newest::{discount, newer};
@@ -17,8 +17,9 @@ use super::observe::{ASK_LIMIT, NodeClient, leader};
 use super::plan::blocker;
 use super::state::ClusterState;
 use super::wait::in_parallel;
+use super::whereabouts::{Evidence, Owner, found_elsewhere, listed, owner};
 use crate::wire::build::Build;
-use crate::wire::failure::Failure;
+use crate::wire::failure::{Code, Failure};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -35,6 +36,7 @@ pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Fai
         must_not_be_elsewhere(cluster, &cluster.named(&[])?).and(Err(failure))
     })?;
     let state = cluster.state()?;
+    must_not_run_elsewhere(cluster, &options.replace)?;
     let leaving = look_at_leaving(cluster, &options);
     let mut facts = Facts { state, keys: keys.is_some(), options, leaving, ..Facts::default() };
     if facts.state.is_none() {
@@ -98,6 +100,19 @@ pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Fai
     Ok(facts)
 }
 
+/// A node that begins anew takes the vote from the one of its name that still runs.
+fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), Failure> {
+    let mut running = found_elsewhere(cluster, replaced);
+    running.retain(|stray| stray.evidence == Evidence::Runs);
+    running.retain(|stray| cluster.inventory.node(&stray.name).is_some());
+    if running.is_empty() {
+        return Ok(());
+    }
+    let message = format!("{}, so it is not replaced; nothing was changed", listed(&running));
+    let hint = "use the inventory that the cluster was deployed with, or stop the node there first";
+    Err(Failure::new(Code::BadSettings, message, hint))
+}
+
 /// What is on the hosts of nodes that are to go, as far as these are known.
 fn look_at_leaving(
     cluster: &Cluster,
@@ -107,9 +122,13 @@ fn look_at_leaving(
     let known: Vec<NodePaths> = known.collect();
     let found = in_parallel(&known, |paths| match paths.connection {
         Connection::Kubectl(_) => Err("Kubernetes starts its pod again".to_owned()),
-        _ => left_at(cluster, paths)
-            .map(Option::unwrap_or_default)
-            .map_err(|error| error.to_string()),
+        _ => match owner(cluster, paths).map_err(|error| error.to_string())? {
+            (found, Owner::ThisNode) => Ok(found),
+            (_, Owner::OtherNode(_)) => Ok(HostState::default()),
+            (_, Owner::OtherCluster(_) | Owner::OtherRoot(_)) => {
+                Err(format!("{} holds a node of another cluster", paths.directory.display()))
+            }
+        },
     });
     known.into_iter().map(|paths| paths.node).zip(found).collect()
 }

@@ -176,7 +176,8 @@ pub(super) fn note_directories(cluster: &Cluster) {
     let nodes = cluster.inventory.nodes.iter();
     for node in nodes.filter(|node| node.connection == Connection::Local) {
         let path = note_path(cluster, &node.name);
-        let is_there = path.parent().is_some_and(Path::is_dir) && node.data_dir.is_dir();
+        let has_node = [names::LOG, names::GENESIS].iter().any(|n| node.data_dir.join(n).exists());
+        let is_there = path.parent().is_some_and(Path::is_dir) && has_node;
         if is_there && noted_directory(cluster, &node.name).as_ref() != Some(&node.data_dir) {
             let text = format!("{}\n", node.data_dir.display());
             // Without it a node that is stopped is not found from another home.

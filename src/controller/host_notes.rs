@@ -4,9 +4,9 @@
 use super::cluster::Cluster;
 use super::homes::noted_directory;
 use super::host::connection::Connection;
-use super::host::ports::SettingsOwner;
-use super::host::{HostError, HostState, Layout, NodePaths, Wanted, names};
+use super::host::{HostError, HostState, Layout, NodePaths};
 use super::inventory::NodeSpec;
+use super::whereabouts::{Owner, owner};
 use crate::transport::certify;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -45,14 +45,19 @@ pub(super) fn note_hosts(cluster: &Cluster) {
     for node in &cluster.inventory.nodes {
         let path = note_path(cluster, &node.name);
         if path.parent().is_some_and(|folder| folder.is_dir()) {
-            note(node, &path);
+            note(cluster, node, &path);
         }
     }
 }
 
-fn note(node: &NodeSpec, path: &std::path::Path) {
+fn note(cluster: &Cluster, node: &NodeSpec, path: &std::path::Path) {
     let Ok(text) = serde_saphyr::to_string(&HostNote::of(node)) else { return };
-    if fs::read_to_string(path).ok().as_ref() != Some(&text) {
+    // A place where the node is not must not replace the one where it is.
+    let is_there = || {
+        let found = left_at(cluster, &NodePaths::of(node)).ok().flatten();
+        found.is_some_and(|found| found.log || found.genesis)
+    };
+    if fs::read_to_string(path).ok().as_ref() != Some(&text) && is_there() {
         let _not_noted = certify::write_file(path, text.as_bytes(), 0o600);
     }
 }
@@ -76,17 +81,23 @@ pub(super) fn noted_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
     })
 }
 
-/// What is on the host of a node that leaves; none if another node has its place by now, whose
-/// process and data must be left alone.
+/// What is on the host of a node that leaves; none if another node, of this cluster or another
+/// one, has its place by now: its process and data must be left alone.
 pub(super) fn left_at(
     cluster: &Cluster,
     paths: &NodePaths,
 ) -> Result<Option<HostState>, HostError> {
-    let files = [names::SETTINGS.to_owned()];
-    let found = cluster.host.find(paths, &Wanted { executable: None, files: &files })?;
-    let settings = found.files.last().and_then(Option::as_deref);
-    let is_taken = SettingsOwner::other_than(&paths.node, settings).is_some();
-    Ok((!is_taken).then_some(found))
+    let (found, owner) = owner(cluster, paths)?;
+    Ok((owner == Owner::ThisNode).then_some(found))
+}
+
+/// The nodes that have a folder beside the keys, members or not.
+pub(super) fn noted_nodes(cluster: &Cluster) -> Vec<String> {
+    let entries = fs::read_dir(cluster.keys_dir.join("nodes")).into_iter().flatten().flatten();
+    let mut names: Vec<String> =
+        entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    names.sort();
+    names
 }
 
 /// Forgets a node whose data is gone.

@@ -10,6 +10,7 @@
 use super::keys::ignored;
 use crate::wire::build::Build;
 use crate::wire::failure::{Code, Failure};
+use crate::wire::redact::without_private_keys;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -89,7 +90,7 @@ impl Journal {
             verb: verb.to_owned(),
             by: whoever_it_is(),
             version: Build::own().version.clone(),
-            words: words.to_vec(),
+            words: words.iter().map(|word| without_private_keys(word).into_owned()).collect(),
         })?;
         Ok(journal)
     }
@@ -98,7 +99,7 @@ impl Journal {
     pub fn step(&mut self, what: &str) -> io::Result<()> {
         self.done()?;
         self.step = Some(Instant::now());
-        let (at, what) = (time(SystemTime::now()), what.to_owned());
+        let (at, what) = (time(SystemTime::now()), without_private_keys(what).into_owned());
         self.write(&Record::Step { at, what })
     }
 
@@ -109,7 +110,7 @@ impl Journal {
         if failure.is_none() || interrupted {
             self.done()?;
         }
-        let error = failure.map(|failure| failure.message.clone());
+        let error = failure.map(|failure| without_private_keys(&failure.message).into_owned());
         let (at, seconds) = (time(SystemTime::now()), self.begun.elapsed().as_secs_f64());
         self.write(&Record::End { at, seconds, error, interrupted })
     }

@@ -3,8 +3,9 @@
 //! `kubectl` which does it.
 
 use super::cluster::Cluster;
+use super::destroy_check::must_be_meant;
 use super::host::pod::Pod;
-use crate::wire::failure::Failure;
+use crate::wire::failure::{Code, Failure};
 
 /// Something that is not done to pods from here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,12 +23,24 @@ pub enum Task {
 pub fn must_be_ours(cluster: &Cluster, names: &[String], task: Task) -> Result<(), Failure> {
     let nodes = cluster.named(names)?;
     let pod = nodes.iter().find_map(|node| Some((node.name.as_str(), node.connection.pod()?)));
-    pod.map_or(Ok(()), |(node, pod)| {
-        Err(refusal(node, pod, task, &cluster.keys_dir.display().to_string()))
-    })
+    let Some((node, pod)) = pod else { return Ok(()) };
+    let mut failure = refusal(node, pod, task);
+    if task == Task::Destroy {
+        let pods = nodes.iter().filter_map(|node| node.connection.pod());
+        let claims: Vec<String> = pods.map(|pod| format!("data-{}", pod.name)).collect();
+        let volumes = pod.command(&format!("delete pvc {}", claims.join(" ")));
+        let keys = cluster.keys_dir.display();
+        let keys = match must_be_meant(cluster, "") {
+            Ok(_) => format!("then the keys, which end the cluster for good: {keys}"),
+            Err(doubt) if doubt.code == Code::BadSettings => return Err(doubt),
+            Err(doubt) => format!("keep the keys in {keys}, because {}", doubt.message),
+        };
+        failure.hint = format!("{}; then their volumes: {volumes}; {keys}", failure.hint);
+    }
+    Err(failure)
 }
 
-fn refusal(node: &str, pod: &Pod, task: Task, keys_dir: &str) -> Failure {
+fn refusal(node: &str, pod: &Pod, task: Task) -> Failure {
     let in_pod = |what: &str| format!("{node} runs in a pod: {what}; nothing was changed");
     let (message, hint) = match task {
         Task::Stop => (
@@ -63,12 +76,7 @@ fn refusal(node: &str, pod: &Pod, task: Task, keys_dir: &str) -> Failure {
         ),
         Task::Destroy => (
             in_pod("Kubernetes removes its containers and volumes"),
-            format!(
-                "delete the pods: {}; then their volumes: {}; then the keys, which end the cluster \
-                 for good: {keys_dir}",
-                pod.of_set("delete", ""),
-                pod.command(&format!("delete pvc data-{}", pod.name))
-            ),
+            format!("delete the pods: {}", pod.of_set("delete", "")),
         ),
     };
     Failure::usage(message, hint)

@@ -22,6 +22,8 @@
 //! * [`status`] gathers how a cluster is, and [`overview`] shows it, with `starting` for a node
 //!   that reads its log. [`logs`] is what all nodes say as one story, [`recover`] a cluster's life
 //!   after a loss, [`destroy`] its end.
+//! * `whereabouts` finds nodes at other places than the inventory says; `destroy_check` proves with
+//!   it that the right cluster is destroyed.
 //! * [`bench`](mod@bench) loads a cluster with requests and takes the time of each.
 //! * [`kubernetes`] writes the manifests of a cluster whose hosts are pods.
 //! * [`homes`] notices nodes that are not where this program would act on them. `exclusive` keeps
@@ -39,6 +41,7 @@ pub mod check;
 pub mod cluster;
 pub(crate) mod deploy;
 pub mod destroy;
+mod destroy_check;
 mod drift;
 mod exclusive;
 pub(crate) mod facts;
@@ -76,6 +79,7 @@ pub(crate) mod upgrade;
 pub mod verify;
 pub mod wait;
 pub(crate) mod watch;
+mod whereabouts;
 
 use crate::wire::failure::{Code, Failure};
 

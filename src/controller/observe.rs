@@ -80,6 +80,12 @@ impl NodeClient {
             let message = "the operator's certificate has expired";
             return Err(Failure::new(Code::BadSettings, message, "deploy again: it is renewed"));
         }
+        if certificate.valid_after() > now.as_secs() {
+            let message =
+                "the operator's certificate is not valid yet by the clock of this machine";
+            let hint = "set the clock if it is wrong; otherwise: paxos-ctl keys renew";
+            return Err(Failure::new(Code::BadSettings, message, hint));
+        }
         let (key, certificate) = (Arc::new(key), Box::new(certificate));
         Ok(NodeClient {
             runtime,

@@ -8,6 +8,7 @@
 //! past, and its nodes would vote for what was decided already.
 
 use super::cluster::Cluster;
+use super::destroy_check::must_be_meant;
 use super::host::{NodePaths, names};
 use super::inventory::NodeSpec;
 use super::state::{ClusterState, Founder, Handout};
@@ -43,10 +44,17 @@ pub fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
                 "cluster {name} exists, and a backup is restored into a new one; nothing was \
                  changed"
             );
-            let hint = format!(
-                "use an inventory with another paxos_cluster, or end this cluster with all its \
-                 data first: paxos-ctl destroy --confirm {name}"
-            );
+            // A copy of the inventory for a drill must not lead to the end of the original.
+            let hint = match must_be_meant(cluster, "") {
+                Ok(_) => format!(
+                    "use an inventory with another paxos_cluster, or end this cluster with all \
+                     its data first: paxos-ctl destroy --confirm {name}"
+                ),
+                Err(_) => format!(
+                    "this inventory does not describe the cluster {name} that exists; give it \
+                     another paxos_cluster to restore beside that one"
+                ),
+            };
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
     }

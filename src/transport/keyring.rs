@@ -5,7 +5,8 @@
 //!
 //! * **All or nothing.** A reload takes everything that lies in the keys directory, or keeps
 //!   everything as it was and says why. A file that is damaged, missing or not signed by root
-//!   changes nothing.
+//!   changes nothing. Only certificates that are not valid yet are left out alone, for a
+//!   revocation must not wait for them; see `last_valid`.
 //! * **A bundle never gets older.** Its epoch only grows while the process runs, and beyond: the
 //!   newest bundle that was ever active is kept, whole and signed, as [`KEPT`] in the data
 //!   directory. What was put into the keys directory while the node was down is compared with it.
@@ -30,6 +31,7 @@ use super::bundle::{Bundle, Replay, fingerprint};
 use super::certify::write_file;
 use super::identity::{self, NodeKeys, Trust, TrustError};
 use super::keyfiles::{load_bundle, load_own_bundle, load_root};
+use super::last_valid;
 use super::live::LiveTrust;
 use super::succession::{Published, Seen, Succession};
 use crate::paxos::ballot::NodeId;
@@ -162,6 +164,10 @@ impl Keyring {
             error!(epoch = trust.epoch(), problem, "starts with the bundle that was kept");
         }
         keep(&kept, &signed);
+        let (keys, early) = last_valid::choose(directory, keys, None, SystemTime::now());
+        let early =
+            early.inspect(|error| error!(%error, "starts with the certificates that were kept"));
+        let problem = problem.or(early.map(|error| error.to_string()));
         let expiry = Labelled::new("certificate", ["host", "peer"]);
         show_expiry(&expiry, &keys);
         Ok(Keyring {
@@ -247,11 +253,13 @@ impl Keyring {
         follows.map_err(|source| ReloadError::Replay { path, source })?;
         let trust = Trust::load_around(bundle, directory)?.in_place_of(&active);
         keep(&self.kept, &signed);
+        let before = self.keys.load_full();
+        let (keys, early) = last_valid::choose(directory, keys, Some(&before), SystemTime::now());
         // Before the trust: connections that are cut by it are dialled again at once.
         show_expiry(&self.expiry, &keys);
         self.keys.store(Arc::new(keys));
         self.believe(trust, signed);
-        Ok(())
+        early.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Judges the bundles of the log for this keyring.

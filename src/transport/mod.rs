@@ -46,6 +46,7 @@ pub mod identity;
 mod inbound;
 mod keyfiles;
 pub mod keyring;
+mod last_valid;
 mod lifesign;
 mod limits;
 mod link;

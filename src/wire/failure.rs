@@ -4,7 +4,9 @@
 //! failure never claims more than is known: `no_quorum` means certainly not applied,
 //! `unknown_outcome` means perhaps.
 
+use super::redact::without_private_keys;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 /// What kind of failure it is, in the words that programs compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -126,11 +128,15 @@ const START: &str = "paxos: ";
 const HINT: &str = "hint: ";
 
 impl Failure {
-    /// Puts a failure together.
+    /// Puts a failure together. Private keys that its texts quote are taken out.
     pub fn new(code: Code, message: impl Into<String>, hint: impl Into<String>) -> Failure {
         let hint = hint.into();
         assert!(!hint.is_empty(), "whoever fails says what to do next");
-        Failure { code, message: message.into(), hint, revision: None }
+        let redacted = |text: String| match without_private_keys(&text) {
+            Cow::Borrowed(_) => text,
+            Cow::Owned(redacted) => redacted,
+        };
+        Failure { code, message: redacted(message.into()), hint: redacted(hint), revision: None }
     }
 
     /// Of an error whose text says what to do next behind its last semicolon; one that does not

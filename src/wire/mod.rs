@@ -41,6 +41,7 @@ pub mod peer;
 pub mod probe;
 pub mod record;
 pub mod recovery_file;
+pub(crate) mod redact;
 pub mod report;
 pub mod request;
 mod rollback;

@@ -3,13 +3,17 @@
 use super::executable::PIECE_BYTES;
 use super::local::failed;
 use super::{HostError, Layout, NodePaths, mount, names, started, system};
+use crate::controller::keys::install::in_keys;
 use crate::controller::watch::Watched;
+use crate::transport::certify::Certificate;
 use crate::transport::confined::{self, Confined};
+use crate::transport::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
 use crate::transport::{certify, node_key};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Makes the node's directory, and what must be there before it.
 fn prepare(paths: &NodePaths) -> Result<Confined, HostError> {
@@ -57,6 +61,7 @@ pub(super) fn receive(
     mode: u32,
     bytes: &[u8],
 ) -> Result<(), HostError> {
+    must_be_valid_here(paths, name, bytes)?;
     let directory = prepare(paths)?;
     failed(paths, "note what it runs with", started::note_first(paths))?;
     let write = || {
@@ -71,6 +76,29 @@ pub(super) fn receive(
         folder.write(file, bytes, mode)
     };
     failed(paths, format!("write {name}"), write())
+}
+
+/// Refuses a certificate of the node that is not valid by the clock of this host, unless it has
+/// expired and takes the place of no valid one.
+fn must_be_valid_here(paths: &NodePaths, name: &str, bytes: &[u8]) -> Result<(), HostError> {
+    if ![HOST_CERTIFICATE, PEER_CERTIFICATE].iter().any(|file| name == in_keys(file)) {
+        return Ok(());
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let dates = |bytes: &[u8]| {
+        let certificate = Certificate::from_openssh(str::from_utf8(bytes).ok()?.trim()).ok()?;
+        Some(certificate.valid_after()..certificate.valid_before())
+    };
+    let old = paths.read(name).ok().flatten().and_then(|old| dates(&old));
+    let reason = match dates(bytes) {
+        Some(new) if now < new.start => "is not valid yet",
+        Some(new) if now >= new.end && old.is_some_and(|old| old.contains(&now)) => "has expired",
+        _ => return Ok(()),
+    };
+    let reason = format!("by the clock of its host the new certificate {reason}");
+    let hint =
+        "set the clock that is wrong (paxos-ctl check compares them), then: paxos-ctl deploy";
+    Err(HostError::new(paths, format!("write {name}"), reason, hint))
 }
 
 /// Adds a part to a file that only the node's account may read.

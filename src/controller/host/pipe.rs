@@ -3,6 +3,7 @@
 //! A pipe cannot be read with a deadline, so a thread reads it and hands on what came, at most
 //! [`PIECES_MAX`] pieces ahead; it ends with the pipe.
 
+use crate::wire::redact::without_private_keys;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -147,7 +148,7 @@ impl Complaints {
 
     pub(in crate::controller) fn text(&self) -> String {
         let text = self.text.lock().expect("no holder of this lock panics");
-        String::from_utf8_lossy(&text).trim().to_owned()
+        without_private_keys(String::from_utf8_lossy(&text).trim()).into_owned()
     }
 
     /// Waits for the rest of the error output of a program that is known to have ended. A child of

@@ -109,11 +109,14 @@ pub(in crate::controller) struct SettingsOwner {
 }
 
 impl SettingsOwner {
+    /// The node that these settings are of, if they are of one.
+    pub fn of(settings: Option<&[u8]>) -> Option<SettingsOwner> {
+        serde_saphyr::from_str(std::str::from_utf8(settings?).ok()?).ok()
+    }
+
     /// The other node that these settings are of, if they are of one.
     pub fn other_than(node: &str, settings: Option<&[u8]>) -> Option<String> {
-        let text = std::str::from_utf8(settings?).ok()?;
-        let owner: SettingsOwner = serde_saphyr::from_str(text).ok()?;
-        Some(owner.node).filter(|owner| owner != node)
+        Some(SettingsOwner::of(settings)?.node).filter(|owner| owner != node)
     }
 }
 

@@ -34,8 +34,16 @@ impl<'a> KeyManager<'a> {
         Ok(KeyManager { left_out, ..self })
     }
 
-    /// Opens existing keys, and locks them against other controllers.
-    pub(in crate::controller) fn issuer(&self) -> Result<Issuer, Failure> {
+    /// As [`KeyManager::bundle_issuer`], for a command that may sign certificates.
+    pub(crate) fn issuer(&self) -> Result<Issuer, Failure> {
+        let issuer = self.bundle_issuer()?;
+        self.must_agree_on_time()?;
+        Ok(issuer)
+    }
+
+    /// Opens existing keys, and locks them against other controllers. A trust bundle has no dates,
+    /// so the clock does not matter.
+    pub(in crate::controller) fn bundle_issuer(&self) -> Result<Issuer, Failure> {
         // Missing keys are an error here, and are not made.
         self.cluster.existing_keys()?;
         self.cluster.open_or_init_keys()

@@ -15,6 +15,7 @@ use crate::controller::cluster::Progress;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::step::{CaAction, Step};
 use crate::controller::wait::in_parallel;
+use crate::controller::whereabouts::found_elsewhere;
 use crate::wire::failure::{Code, Failure};
 
 /// The last hint of a command that [`KeyManager::resume`] continues.
@@ -110,6 +111,16 @@ impl<'a> KeyManager<'a> {
                 }
             };
             delivered.push(Delivered { node: node.name.clone(), reached });
+        }
+        // An empty host proves nothing about a member that is on another one.
+        let empty = delivered.iter().filter(|one| one.reached == Reached::NotInstalled);
+        let mut empty: Vec<String> = empty.map(|one| one.node.clone()).collect();
+        empty.retain(|name| !self.left_out.contains(name));
+        for stray in found_elsewhere(self.cluster, &empty) {
+            delivered.retain(|one| one.node != stray.name);
+            let why = format!("{stray}, not where the inventory says, so it did not get the keys");
+            let hint = "use the inventory that the cluster was deployed with";
+            missed.push(Missed { why: Failure::new(Code::Internal, why, hint), name: stray.name });
         }
         self.publish(keys, &delivered, say)?;
         let state = self.cluster.state()?;

@@ -13,7 +13,7 @@ use crate::controller::inventory::NodeSpec;
 use crate::controller::wait::poll_until;
 use crate::wire::failure::Failure;
 use crate::wire::report::StatusReport;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// How long a node may take to read a few files and judge its connections, on a busy machine.
 const RELOAD_LIMIT: Duration = Duration::from_secs(10);
@@ -51,6 +51,9 @@ impl KeyManager<'_> {
         };
         let line = next_key.unwrap_or(&own_key);
         let serials = keys.node_serials(&node.name, line).map_err(unreadable)?;
+        // Certificates that a wrong clock dated stay here until they are renewed.
+        let is_early = keys.node_is_early(&node.name, SystemTime::now()).map_err(unreadable)?;
+        let serials = serials.filter(|_| !is_early);
         let files = match serials {
             Some(_) => keys.node_files(&node.name, &self.cluster.inventory.people),
             // `deploy` issues certificates, and a revocation must not wait for that.

@@ -35,6 +35,7 @@ pub(crate) struct Issued {
     pub(crate) person: Option<String>,
     /// Fingerprint of the key.
     pub(crate) key: String,
+    pub(crate) valid_after: SystemTime,
     pub(crate) valid_before: SystemTime,
     /// The line of the bundle that revokes it.
     pub(crate) revoked_by: Option<String>,
@@ -118,7 +119,7 @@ impl ClusterKeys {
     }
 
     fn issued_line(&self, line: &str) -> Option<Issued> {
-        let [serial, key_id, key, _after, before] = line.split(' ').collect::<Vec<_>>()[..] else {
+        let [serial, key_id, key, after, before] = line.split(' ').collect::<Vec<_>>()[..] else {
             return None;
         };
         let (serial, before): (u64, u64) = (serial.parse().ok()?, before.parse().ok()?);
@@ -135,6 +136,7 @@ impl ClusterKeys {
             role,
             person: person.map(str::to_owned),
             key: key.to_owned(),
+            valid_after: UNIX_EPOCH.checked_add(Duration::from_secs(after.parse().ok()?))?,
             valid_before: UNIX_EPOCH.checked_add(Duration::from_secs(before))?,
             revoked_by: None,
             reason: None,

@@ -27,12 +27,14 @@
 //! With the nodes: a [`KeyManager`] carries out commands. [`commands`] says which CAs each needs,
 //! `certified` signs for nodes, [`delivery`] brings keys to all of them and `install` to one,
 //! `publish` puts the bundle into their log as well. [`newest`] recognises an old copy of the keys.
+//! `clock` compares the clock of this machine with those of the nodes before anything is signed.
 //! The commands are `revoke`, [`renewal`], which [`schedule`] has systemd run, [`rotate`] for a CA,
 //! [`rotate_node`] for the key of a node, and `resume`; `proof` shows that no node needs what is
 //! dropped.
 
 pub mod ca_stages;
 mod certified;
+mod clock;
 pub mod commands;
 pub mod delivery;
 mod error;
@@ -284,6 +286,15 @@ fn was_used(directory: &Path) -> Result<bool, KeysError> {
 
 fn incomplete(directory: &Path, missing: &'static str) -> KeysError {
     KeysError::Incomplete { directory: directory.to_owned(), missing }
+}
+
+/// Whether a certificate is valid now, and for this much longer.
+fn is_valid_for(certificate: &Certificate, now: SystemTime, left: Duration) -> bool {
+    has_begun(certificate, now) && has_left(certificate, now, left)
+}
+
+fn has_begun(certificate: &Certificate, now: SystemTime) -> bool {
+    certificate.valid_after() <= now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 fn has_left(certificate: &Certificate, now: SystemTime, left: Duration) -> bool {

@@ -4,7 +4,9 @@ use super::files::{
     list, make_directory, parse_public, read_certificate, read_optional, write_text,
 };
 use super::issuer::Issuer;
-use super::{ClusterKeys, DAY, KeyFile, KeysError, PlainKey, has_left, time_with_left};
+use super::{
+    ClusterKeys, DAY, KeyFile, KeysError, PlainKey, has_begun, is_valid_for, time_with_left,
+};
 use crate::paxos::ballot::NodeId;
 use crate::transport::bundle::CaRole;
 use crate::transport::certify::{self, Validity};
@@ -47,7 +49,7 @@ impl ClusterKeys {
                 certificate.public_key() == subject.key_data()
                     && certificate.valid_principals() == [principal]
                     && self.serves(role, &certificate)
-                    && has_left(&certificate, now, RENEW_LEFT)
+                    && is_valid_for(&certificate, now, RENEW_LEFT)
             });
             if !is_current {
                 return Ok(false);
@@ -95,6 +97,18 @@ impl ClusterKeys {
         };
         let host = serial(identity::HOST_CERTIFICATE)?;
         Ok(host.zip(serial(identity::PEER_CERTIFICATE)?))
+    }
+
+    /// Whether a certificate of the node here begins in the future.
+    pub(super) fn node_is_early(&self, node: &str, now: SystemTime) -> Result<bool, KeysError> {
+        for (_, file) in CERTIFICATES {
+            if read_certificate(&self.node_path(node, file))?
+                .is_some_and(|one| !has_begun(&one, now))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The files of a node's keys directory, except its private key, which only the node has. The

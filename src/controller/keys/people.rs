@@ -2,7 +2,7 @@
 
 use super::files::{exists, list, parse_public, read_certificate, write_text};
 use super::issuer::{Issuer, ensure_private};
-use super::{ClusterKeys, DAY, KeysError, OPERATOR, has_left, time_with_left};
+use super::{ClusterKeys, DAY, KeysError, OPERATOR, has_left, is_valid_for, time_with_left};
 use crate::transport::bundle::CaRole;
 use crate::transport::certify::{
     self, BACKDATE, Certificate, IssueError, PersonGrant, PrivateKey, PublicKey, Validity,
@@ -74,7 +74,7 @@ impl ClusterKeys {
         Ok(certificate.is_some_and(|certificate| {
             certificate.public_key() == key.public_key().key_data()
                 && self.serves(CaRole::Operator, &certificate)
-                && has_left(&certificate, now, left)
+                && is_valid_for(&certificate, now, left)
         }))
     }
 
@@ -213,7 +213,7 @@ impl Issuer {
         if !self.keys.is_accepted(&old) {
             return Err(KeysError::Rejected(name.to_owned()));
         }
-        if has_left(&old, now, left_when_due(name, &old)) {
+        if is_valid_for(&old, now, left_when_due(name, &old)) {
             return Ok(false);
         }
         let signed = self.sign_again(&[(name.to_owned(), old)], |old| renewed(old, now))?;

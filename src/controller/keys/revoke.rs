@@ -6,7 +6,6 @@ use super::delivery::Delivered;
 use super::issued::{Revoked, Target};
 use crate::controller::cluster::Progress;
 use crate::wire::failure::Failure;
-use std::time::SystemTime;
 
 impl KeyManager<'_> {
     /// Revokes a certificate or key, and delivers the new bundle to every node. Nodes cut the
@@ -20,8 +19,9 @@ impl KeyManager<'_> {
         take_over: bool,
         say: Progress<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
-        let mut issuer = self.issuer()?;
-        let now = SystemTime::now();
+        let mut issuer = self.bundle_issuer()?;
+        // By a clock that is ahead, certificates would seem to have expired, and stay valid.
+        let now = self.time_of_nodes();
         // Check the target first: a mistyped name must not interrupt another paxos-ctl.
         if issuer.keys().may_revoke(target, now)? {
             issuer.prepare(Signing::Bundle)?;

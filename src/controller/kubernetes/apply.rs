@@ -3,6 +3,8 @@
 use crate::controller::host::child::{Tethered, deaf};
 use crate::controller::host::pipe::{Complaints, Inlet};
 use crate::controller::host::pod::{KUBECTL, Pod};
+use crate::wire::redact::{REDACTED, without_encoded};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
@@ -12,8 +14,14 @@ use std::time::{Duration, Instant};
 /// after a program that fetches credentials.
 const APPLY_LIMIT: Duration = Duration::from_secs(60);
 
+/// So many characters in a row that a private key has too are a part of it, and no chance.
+const PIECE_CHARS: usize = 8;
+
+/// The reason stands in the last lines of what kubectl prints.
+const REASON_LINES: usize = 3;
+
 /// Creates the object, or changes it to this. `pod` says which cluster of Kubernetes is meant, and
-/// the namespace if none is given. Fails with what kubectl said.
+/// the namespace if none is given. Fails with the reason that kubectl gave.
 pub(super) fn apply(
     object: &Value,
     pod: Option<&Pod>,
@@ -21,7 +29,38 @@ pub(super) fn apply(
 ) -> Result<(), String> {
     let mut command = deaf(KUBECTL);
     command.args(arguments(pod, namespace));
-    feed(&mut command, object.to_string().into_bytes(), APPLY_LIMIT)
+    let fed = feed(&mut command, object.to_string().into_bytes(), APPLY_LIMIT);
+    fed.map_err(|said| reason(&said, object))
+}
+
+/// What kubectl said, without anything of the object. It quotes whole objects and patches, and
+/// so do admission webhooks, as JSON, as values of Go, and in base64.
+fn reason(said: &str, object: &Value) -> String {
+    let values = object["stringData"].as_object().into_iter().flat_map(|files| files.values());
+    let keys = values.filter_map(Value::as_str).filter(|text| text.contains("PRIVATE KEY"));
+    let forms = keys.flat_map(|key| [key.replace('\n', ""), BASE64_STANDARD.encode(key)]);
+    let forms: Vec<String> = forms.collect();
+    let is_secret = |run: &str| {
+        let mut pieces = (PIECE_CHARS..=run.len()).map(|end| &run[end - PIECE_CHARS..end]);
+        pieces.any(|piece| forms.iter().any(|form| form.contains(piece)))
+    };
+    let lines = said.lines().map(|line| without_encoded(&without_objects(line), is_secret));
+    let lines: Vec<String> = lines.filter(|line| !line.trim().is_empty()).collect();
+    lines[lines.len().saturating_sub(REASON_LINES)..].join("\n")
+}
+
+/// The line without what stands between its outermost brackets. A line whose beginning or end is
+/// missing loses that side as well.
+fn without_objects(line: &str) -> String {
+    let (opens, closes) = (line.find(['{', '[']), line.rfind(['}', ']']));
+    let first_close = line.find(['}', ']']);
+    let (start, end) = match (opens, closes) {
+        (None, None) => return line.to_owned(),
+        (Some(start), None) => (start, line.len()),
+        (Some(start), Some(end)) if Some(start) < first_close => (start, end + 1),
+        (_, Some(end)) => (0, end + 1),
+    };
+    format!("{}{REDACTED}{}", &line[..start], &line[end..])
 }
 
 fn arguments(pod: Option<&Pod>, namespace: Option<&str>) -> Vec<String> {

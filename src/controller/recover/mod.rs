@@ -160,7 +160,7 @@ pub(crate) fn recover(
         return Err(Failure::usage(message, "name a survivor: --from NODE"));
     }
     let manager = KeyManager::of(cluster);
-    let mut issuer = manager.issuer()?;
+    let mut issuer = manager.bundle_issuer()?;
     // Not when the survivors are stopped.
     if is_to_revoke(&issuer, lost) {
         issuer.prepare(Signing::Bundle)?;

@@ -1,0 +1,71 @@
+//! Keeps a node on its last valid certificates when it gets some that are not valid yet.
+//!
+//! A controller whose clock is ahead signs such certificates, and no client or peer would accept
+//! them. A copy of the last valid ones lies in the keys directory, so that they outlast a restart.
+
+use super::certify::{certificate_line, write_file};
+use super::checks::check_dates;
+use super::keyfiles::{HOST_CERTIFICATE, NodeKeys, PEER_CERTIFICATE, TrustError, certificate_in};
+use super::node_key::private_for;
+use super::refusal::Refusal;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+use tracing::debug;
+
+/// The copies of the host and the peer certificate.
+const COPIES: [&str; 2] = ["host-cert.kept", "peer-cert.kept"];
+
+/// The keys to use, and why they are not those that were `delivered`. `active` are the keys of a
+/// node that runs.
+pub(super) fn choose(
+    directory: &Path,
+    delivered: NodeKeys,
+    active: Option<&NodeKeys>,
+    now: SystemTime,
+) -> (NodeKeys, Option<TrustError>) {
+    let early = dates(&delivered, now).into_iter().find_map(|(name, dates)| match dates {
+        Err(Refusal::NotYetValid { wait, .. }) => Some((name, wait)),
+        _ => None,
+    });
+    let Some((name, wait)) = early else {
+        keep(directory, &delivered);
+        return (delivered, None);
+    };
+    let before = active.cloned().or_else(|| kept(directory).ok());
+    let is_valid = |keys: &NodeKeys| dates(keys, now).iter().all(|(_, dates)| dates.is_ok());
+    let Some(before) = before.filter(is_valid) else { return (delivered, None) };
+    let reason = format!(
+        "by the clock of this host it is not valid for another {} s, so the node keeps its valid \
+         certificates; set the clock that is wrong, here or where it was signed",
+        wait.as_secs()
+    );
+    (before, Some(TrustError::malformed(&directory.join(name), reason)))
+}
+
+fn dates(keys: &NodeKeys, now: SystemTime) -> [(&'static str, Result<(), Refusal>); 2] {
+    [
+        (HOST_CERTIFICATE, check_dates(&keys.host_certificate, now)),
+        (PEER_CERTIFICATE, check_dates(&keys.peer_certificate, now)),
+    ]
+}
+
+fn keep(directory: &Path, keys: &NodeKeys) {
+    for (name, certificate) in COPIES.iter().zip([&keys.host_certificate, &keys.peer_certificate]) {
+        let (path, line) = (directory.join(name), certificate_line(certificate));
+        let is_kept = std::fs::read_to_string(&path).is_ok_and(|kept| kept == line);
+        // The directory may be a mounted Secret.
+        if !is_kept && let Err(error) = write_file(&path, line.as_bytes(), 0o644) {
+            debug!(%error, "no copy of the certificate is kept");
+        }
+    }
+}
+
+fn kept(directory: &Path) -> Result<NodeKeys, TrustError> {
+    let [host, peer] = COPIES.map(|name| -> Result<_, TrustError> {
+        let certificate = certificate_in(directory, name)?;
+        Ok((Arc::new(private_for(directory, &certificate, name)?), certificate))
+    });
+    let ((host_key, host_certificate), (peer_key, peer_certificate)) = (host?, peer?);
+    Ok(NodeKeys { host_key, host_certificate, peer_key, peer_certificate })
+}

@@ -1,0 +1,81 @@
+//! Takes private keys out of texts that are printed or stored: errors, journals, and the output of
+//! other programs.
+//!
+//! What must never happen: a part of a private key stays because the text was cut or encoded.
+
+use std::borrow::Cow;
+
+/// Stands in the place of what was taken out.
+pub(crate) const REDACTED: &str = "[redacted]";
+
+/// The end of the line that begins or ends a private key in PEM.
+const PEM_MARK: &str = "PRIVATE KEY-----";
+
+/// How a private key of OpenSSH begins, and how a PEM file begins in base64.
+const ENCODED_MARKS: [&str; 2] = ["b3BlbnNzaC1rZXktdjE", "LS0tLS1CRUdJTi"];
+
+/// A run of base64 of this length is no word. Lines of keys have 64 or 70 characters.
+const ENCODED_CHARS_MIN: usize = 40;
+
+/// The text without the private keys in it. A text that shows no sign of one stays as it is.
+pub(crate) fn without_private_keys(text: &str) -> Cow<'_, str> {
+    if !text.contains(PEM_MARK) && !ENCODED_MARKS.iter().any(|mark| text.contains(mark)) {
+        return Cow::Borrowed(text);
+    }
+    let (mut kept, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once(PEM_MARK) {
+        let (before, label) = before.rsplit_once("-----").unwrap_or((before, ""));
+        // What lies before an end mark is the key.
+        if !label.starts_with("END") {
+            kept.push_str(before);
+        }
+        if !kept.ends_with(REDACTED) {
+            kept.push_str(REDACTED);
+        }
+        rest = after;
+    }
+    kept.push_str(rest);
+    Cow::Owned(without_encoded(&kept, |_run| false))
+}
+
+/// The text without long runs of base64, and without the shorter ones that `is_secret` names.
+pub(crate) fn without_encoded(text: &str, is_secret: impl Fn(&str) -> bool) -> String {
+    let is_base64 = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=');
+    let mut kept = String::with_capacity(text.len());
+    for piece in text.split_inclusive(|c| !is_base64(c)) {
+        let run = piece.trim_end_matches(|c| !is_base64(c));
+        let is_dropped = run.len() >= ENCODED_CHARS_MIN || is_secret(run);
+        kept.push_str(if is_dropped { REDACTED } else { run });
+        kept.push_str(&piece[run.len()..]);
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LINE: &str = "QyNTUxOQAAACDx3kTfW0pLq8ZrVb7YcN2sHjU5mAe9GdKo4XiB6vRtCwAAAJgk1Pz9JNT8";
+
+    #[test]
+    fn a_private_key_is_taken_out_also_if_it_is_cut_or_escaped() {
+        let mark = |word: &str| format!("-----{word} OPENSSH {PEM_MARK}");
+        let (begin, end) = (mark("BEGIN"), mark("END"));
+        let table = [
+            (format!("bad {begin}\n{LINE}\nAQID\n{end}\nhere"), "bad [redacted]\nhere"),
+            (format!("\"{begin}\\n{LINE}\\n{end}\\n\""), "\"[redacted]\\n\""),
+            (format!("{}\n{end}: no", &LINE[60..]), "[redacted]: no"),
+            (format!("at {begin}\n{LINE}"), "at [redacted]\n[redacted]"),
+            (format!("data: LS0tLS1CRUdJTi{LINE}, ü"), "data: [redacted], ü"),
+        ];
+        for (text, expected) in table {
+            assert_eq!(without_private_keys(&text), expected);
+        }
+    }
+
+    #[test]
+    fn a_public_key_stays() {
+        let text = format!("ssh-ed25519 {LINE} is revoked");
+        assert_eq!(without_private_keys(&text), text);
+    }
+}

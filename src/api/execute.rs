@@ -216,7 +216,7 @@ impl<B: Backend> Executor<B> {
             | Outcome::SequenceAcknowledged) => Err(Failure::new(
                 Code::Internal,
                 format!("the write got the outcome of another operation: {outcome:?}"),
-                "read the key to see whether it was written, and report this as a defect",
+                "repeat it under the same --request-id, and report this as a defect",
             )),
         }
     }

@@ -320,7 +320,8 @@ fn out_of_time(last: &str, may_be_applied: bool) -> Failure {
         Failure::new(
             Code::UnknownOutcome,
             format!("the outcome of the write is not known: {last}"),
-            "read the key before writing again, or write under a request id",
+            "it may still be applied, and a read cannot tell: repeat it under the request id of \
+             the first attempt",
         )
     } else {
         Failure::new(

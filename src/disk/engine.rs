@@ -17,8 +17,8 @@ use std::ops::Bound;
 pub struct MemoryEngine {
     spaces: [Tree; Space::COUNT],
     applied: Slot,
-    /// Of all keys and values.
-    bytes: u64,
+    /// Of the keys and values of each space.
+    bytes: [u64; Space::COUNT],
     rows: u64,
 }
 
@@ -40,7 +40,8 @@ impl MemoryEngine {
     /// Adds keys and values of a snapshot. They must come in the order of their keys.
     pub(super) fn load(&mut self, space: Space, rows: &[(&[u8], &[u8])]) {
         self.rows += rows.len() as u64;
-        self.bytes += rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
+        self.bytes[space as usize] +=
+            rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
         self.spaces[space as usize].append(rows);
     }
 
@@ -82,7 +83,11 @@ impl Engine for MemoryEngine {
     }
 
     fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes.iter().sum()
+    }
+
+    fn bytes_of(&self, space: Space) -> u64 {
+        self.bytes[space as usize]
     }
 
     fn count(&self) -> u64 {
@@ -99,14 +104,14 @@ impl Engine for MemoryEngine {
             let before = match &change.value {
                 Some(value) => {
                     self.rows += 1;
-                    self.bytes += (key.len() + value.len()) as u64;
+                    self.bytes[change.space as usize] += (key.len() + value.len()) as u64;
                     tree.insert(key, value)
                 }
                 None => tree.remove(key).map(|value| value.len()),
             };
             if let Some(before) = before {
                 self.rows -= 1;
-                self.bytes -= (key.len() + before) as u64;
+                self.bytes[change.space as usize] -= (key.len() + before) as u64;
             }
         }
         self.applied = batch.applied;

@@ -9,6 +9,7 @@
 //! * **Memory.** A store may take as much as `store_bytes_max` says at its node. The smallest limit
 //!   counts for the whole cluster, since no node can do with less data than the others. A value
 //!   that replaces one of at least its size is no more data.
+//!   Request ids have a budget of their own: see `id_budget`.
 //! * **Disk.** When the disks of so many acceptors lack room for the next file of their logs that
 //!   the others are no quorum, no value is taken any more. What is left of the current files is for
 //!   deletions, after which the next snapshot is smaller.
@@ -26,9 +27,11 @@
 //! the default leaves room for. Their clients are told that the outcome is unknown: a copy may have
 //! gone another way.
 
-use super::event::RequestError;
+use super::event::{RequestError, Write};
+use super::id_budget::IdBudget;
 use super::network::Network;
 use super::outlook::PeerTable;
+use super::requests::{Requests, scoped_id};
 use super::this_node::Node;
 use super::world::{Peers, World};
 use crate::disk::engine::MemoryEngine;
@@ -160,7 +163,14 @@ impl Admission {
     /// Memory that the store of this node takes and may take, in bytes; none on a node that keeps
     /// none.
     pub(super) fn store(&self, node: &Node<impl World>) -> Option<(u64, u64)> {
-        Some((node.applied.store()?.memory(), self.store_bytes_max()?))
+        let limit = self.store_bytes_max()?;
+        Some((IdBudget::new(node.applied.store()?, limit).counted(), limit))
+    }
+
+    /// Whether old request ids should make room for new ones.
+    pub(super) fn needs_memory_of_ids(&self, node: &Node<impl World>) -> bool {
+        let own = node.applied.store().zip(self.store_bytes_max());
+        own.is_some_and(|(store, limit)| IdBudget::new(store, limit).is_half_used())
     }
 
     /// A tick passed. `may_tell` says whether the cluster's version allows messages about members.
@@ -195,9 +205,33 @@ impl Admission {
         }
     }
 
-    /// Whether a client's write may be proposed, while this node has so many bytes of others under
-    /// way.
+    /// Whether a client's write may be proposed, while these others wait at this node.
     pub(super) fn check(
+        &self,
+        write: &Write,
+        waiting: &Requests,
+        node: &Node<impl World>,
+        outlook: &PeerTable,
+    ) -> Result<(), RequestError> {
+        self.check_data(&write.operation, waiting.write_bytes(), node, outlook)?;
+        let is_of_client =
+            matches!(write.operation, Operation::Put { .. } | Operation::Delete { .. });
+        let store = node.applied.store().filter(|_| is_of_client && write.request_id.is_some());
+        let Some((store, tightest)) = store.and_then(|s| Some((s, self.tightest(node, outlook)?)))
+        else {
+            return Ok(());
+        };
+        let budget = IdBudget::new(store, tightest.bytes_max);
+        // A repetition adds no id, and is the only way to settle an unknown outcome.
+        let is_known = || scoped_id(write).is_some_and(|id| store.has_request_id(&id));
+        if budget.has_room(waiting.writes.len(), node.time()) || is_known() {
+            Ok(())
+        } else {
+            Err(budget.refusal())
+        }
+    }
+
+    fn check_data(
         &self,
         operation: &Operation,
         under_way: usize,
@@ -220,9 +254,13 @@ impl Admission {
             // Nearly always, and without a look into the store.
             return Ok(());
         }
-        match node.applied.store().map_or(whole, |store| store.growth(key, value)) {
+        let store = node.applied.store();
+        match store.map_or(whole, |store| store.growth(key, value)) {
             0 => Ok(()),
-            growth if growth > free => refused(Shortage::Memory(tightest)),
+            growth if growth > free => match store.map(|s| IdBudget::new(s, tightest.bytes_max)) {
+                Some(ids) if ids.is_in_the_way_of(growth) => Err(ids.refusal()),
+                _ => refused(Shortage::Memory(tightest)),
+            },
             growth if growth + under_way > free => Err(RequestError::Busy(format!(
                 "{} are free in the store, and this node has {} of writes under way; nothing was \
                  written: try again shortly",
@@ -308,7 +346,9 @@ impl Admission {
         let others = outlook.spaces(node.now()).filter(|(_, space)| space.store_bytes_max > 0);
         let others = others.map(|(id, MemberSpace { store_bytes, store_bytes_max, .. })| {
             // Stores are equal at equal slots, and the own one is newer than a message.
-            let bytes = node.applied.store().map_or(store_bytes, Store::memory);
+            let own = node.applied.store();
+            let bytes =
+                own.map_or(store_bytes, |own| IdBudget::new(own, store_bytes_max).counted());
             Tightest { id, bytes, bytes_max: store_bytes_max }
         });
         own.into_iter().chain(others).min_by_key(Tightest::free)

@@ -23,10 +23,14 @@ use crate::paxos::replica::Replica;
 use crate::store::Store;
 use crate::store::command::{Command, Operation, Outcome};
 use crate::store::engine::Engine;
+use crate::store::machine::Contents;
+use crate::store::order::{Order, Verdict};
+use crate::store::upkeep::Upkeep;
 use crate::transport::succession::Published;
-use crate::wire::build::Build;
+use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::command::{decode_command, publishes_bundle, written_key};
 use crate::wire::failure::Code;
+use crate::wire::marks::{decode_upkeep, split_mark};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -35,6 +39,9 @@ use tokio::sync::watch;
 
 /// What clients read: immutable, shared without locks.
 pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
+
+/// The command of a slot, where there is a store to execute it, and its outcome unless it is void.
+pub(super) type Executed = Option<(Command, Option<Outcome>)>;
 
 /// Bytes of log read at once while a store is rebuilt.
 const LOG_READ_BYTES: usize = 1 << 20;
@@ -132,7 +139,12 @@ pub(super) struct Foundation {
 pub(super) struct Applied {
     store: Option<Store<MemoryEngine>>,
     slot: Slot,
+    /// The highest stamp that counts.
+    time: ClusterTime,
     clock: ClusterClock,
+    order: Order,
+    /// As far as this node knows; a node without a store learns only versions from 4 on.
+    cluster_version: u16,
     judge: Judge,
     views: Arc<ArcSwapOption<StoreView>>,
     bundles: watch::Sender<Option<Published>>,
@@ -151,7 +163,10 @@ impl Applied {
         let mut applied = Applied {
             store: with_store.then(|| Store::new(MemoryEngine::new())),
             slot: Slot(0),
+            time: ClusterTime(0),
             clock: ClusterClock::new(ClusterTime(0), Duration::ZERO),
+            order: Order::default(),
+            cluster_version: 1,
             judge,
             views: Arc::default(),
             bundles: watch::Sender::new(None),
@@ -181,6 +196,8 @@ impl Applied {
     pub(super) fn adopt(&mut self, built: Applied) {
         assert_eq!(built.slot, self.slot, "a store is taken into use when it has caught up");
         (self.store, self.snapshots) = (built.store, built.snapshots);
+        (self.time, self.order) = (built.time, built.order);
+        self.cluster_version = built.cluster_version;
         self.publish();
     }
 
@@ -200,7 +217,14 @@ impl Applied {
         for (epoch, signed) in &head.bundles {
             self.judge_bundle(*epoch, signed);
         }
-        self.clock.applied(head.time, now);
+        self.time = head.time;
+        self.clock.set(head.time, now);
+        self.cluster_version = self.cluster_version.max(head.cluster_version);
+        self.order = match &self.store {
+            Some(store) => store.order(),
+            None if self.has_marks() => Order::after_unseen(self.slot),
+            None => Order::default(),
+        };
         if let Some(snapshots) = &mut self.snapshots {
             snapshots.go_on_from(head);
         }
@@ -231,16 +255,14 @@ impl Applied {
                 return Err(RebuildError::Log(format!("slot {next} is chosen but missing")));
             }
             next = Slot(next.0 + entries.len() as u64);
-            let decoded = entries.into_iter().map(|entry| (command(&entry, has_store), entry));
+            let decoded = entries.into_iter().map(|entry| (contents(&entry, has_store), entry));
             Ok(Some(decoded.collect::<Vec<_>>()))
         };
-        let mut time = self.clock.read(Duration::ZERO);
         read_ahead(is_long, read, |entries| {
             for group in entries.chunks(PREFETCHED_MAX) {
                 self.prefetch(group.iter().map(|(_, entry)| entry));
-                for (command, entry) in group {
-                    time = time.max(entry.stamp);
-                    self.take_in(self.slot.next(), entry, command.as_ref());
+                for (contents, entry) in group {
+                    self.take_in(self.slot.next(), entry, contents);
                     if let Some(version) = self.too_new() {
                         let runs = Build::own().cluster_versions;
                         return Err(RebuildError::Version { version, runs });
@@ -249,7 +271,7 @@ impl Applied {
             }
             Ok(())
         })?;
-        self.clock = ClusterClock::new(time, world.now());
+        self.clock = ClusterClock::new(self.time, world.steady());
         self.publish();
         Ok(())
     }
@@ -268,40 +290,46 @@ impl Applied {
     /// The version that the cluster is at, if this program does not know it yet. A log begins at
     /// the first, so older ones come by.
     fn too_new(&self) -> Option<u16> {
-        let version = self.store.as_ref()?.cluster_version();
-        (version > Build::own().cluster_versions.1).then_some(version)
+        Some(self.cluster_version).filter(|version| *version > Build::own().cluster_versions.1)
     }
 
-    /// Takes in the next slot; answers its command and what became of it, where there is a store to
-    /// tell.
-    ///
+    /// Takes in the next slot, which another leader stamped, when the node's steady clock shows
+    /// `now`. Answers as [`Applied::apply_own`].
+    pub(super) fn apply(&mut self, slot: Slot, entry: &Entry<Bytes>, now: Duration) -> Executed {
+        let (verdict, executed) = self.apply_next(slot, entry);
+        if entry.stamp != ClusterTime(0) && verdict != Verdict::Void {
+            self.clock.set(self.time, now);
+        }
+        executed
+    }
+
+    /// Takes in the next slot, which this node stamped under its present ballot.
+    pub(super) fn apply_own(&mut self, slot: Slot, entry: &Entry<Bytes>) -> Executed {
+        self.apply_next(slot, entry).1
+    }
+
     /// # Panics
     /// When the cluster is raised to a version that this program does not know: what comes next in
     /// the log would be read wrongly, and a process that is started anew says what to do.
-    pub(super) fn apply(
-        &mut self,
-        slot: Slot,
-        entry: &Entry<Bytes>,
-        now: Duration,
-    ) -> Option<(Command, Outcome)> {
-        let command = command(entry, self.store.is_some());
-        let outcome = self.take_in(slot, entry, command.as_ref());
+    fn apply_next(&mut self, slot: Slot, entry: &Entry<Bytes>) -> (Verdict, Executed) {
+        let contents = contents(entry, self.store.is_some());
+        let (verdict, outcome) = self.take_in(slot, entry, &contents);
         if let Some(version) = self.too_new() {
             panic!("the cluster was raised to version {version}, which this program does not know");
         }
-        self.clock.applied(entry.stamp, now);
-        command.zip(outcome)
+        let command = contents.command.filter(|_| self.store.is_some());
+        (verdict, command.map(|command| (command, outcome)))
     }
 
     fn take_in(
         &mut self,
         slot: Slot,
         entry: &Entry<Bytes>,
-        command: Option<&Command>,
-    ) -> Option<Outcome> {
+        contents: &Contents,
+    ) -> (Verdict, Option<Outcome>) {
         assert_eq!(slot, self.slot.next(), "slots are applied in order and without gaps");
         self.slot = slot;
-        let operation = command.map(|command| &command.operation);
+        let operation = contents.command.as_ref().map(|command| &command.operation);
         if let Some(Operation::PublishBundle { epoch, signed }) = operation {
             self.judge_bundle(*epoch, signed);
             if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.store.is_none()) {
@@ -310,11 +338,22 @@ impl Applied {
         }
         let before = self.store.as_ref().map_or(0, Store::cluster_version);
         let store = self.store.as_mut();
-        let outcome = store.and_then(|store| store.apply(slot, entry.stamp, command));
+        let outcome = store.and_then(|store| store.apply_contents(slot, entry.stamp, contents));
+        let verdict = self.order.judge(contents.mark);
+        if verdict == Verdict::Counts {
+            self.time = self.time.max(entry.stamp);
+        }
+        let shown = match (&self.store, contents.upkeep) {
+            (Some(store), _) => store.cluster_version(),
+            (None, Some(Upkeep::Version(version))) => version,
+            (None, _) => contents.mark.map_or(1, |_| COORDINATION_VERSION),
+        };
+        self.cluster_version = self.cluster_version.max(shown);
         if let Some(snapshots) = &mut self.snapshots {
+            snapshots.reached(self.time, self.cluster_version);
             snapshots.applied(slot, entry, self.store.as_ref(), before);
         }
-        outcome
+        (verdict, outcome)
     }
 
     fn judge_bundle(&mut self, epoch: u64, signed: &[u8]) {
@@ -349,7 +388,12 @@ impl Applied {
         self.slot
     }
 
-    /// Replicated time when the node's clock shows `now`.
+    /// Whether this node knows that the cluster is at version 4 or later.
+    pub(super) fn has_marks(&self) -> bool {
+        self.cluster_version >= COORDINATION_VERSION
+    }
+
+    /// Replicated time when the node's steady clock shows `now`.
     pub(super) fn time(&self, now: Duration) -> ClusterTime {
         self.clock.read(now)
     }
@@ -392,16 +436,17 @@ impl Applied {
     }
 }
 
-/// The entry's command, if this node has a use for it.
-fn command(entry: &Entry<Bytes>, has_store: bool) -> Option<Command> {
-    match &entry.payload {
-        // A command that this version cannot read is one that no version could write: the codec of
-        // its origin checked it. It changes nothing, on any node alike.
-        Payload::Command(bytes) if has_store || publishes_bundle(bytes) => {
-            decode_command(bytes).ok()
-        }
-        _ => None,
-    }
+/// What the entry holds, as far as this node has a use for it.
+fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
+    let Payload::Command(bytes) = &entry.payload else { return Contents::default() };
+    let (mark, inner) = split_mark(bytes);
+    let inner = bytes.slice_ref(inner);
+    // A command that this version cannot read is one that no version could write: the codec of its
+    // origin checked it. It changes nothing, on any node alike.
+    let is_wanted = has_store || publishes_bundle(&inner);
+    let command = is_wanted.then(|| decode_command(&inner).ok()).flatten();
+    let upkeep = command.is_none().then(|| decode_upkeep(&inner).ok()).flatten();
+    Contents { mark, command, upkeep }
 }
 
 /// Frees memory on a thread of its own: for a store of some gigabytes that takes seconds, and other

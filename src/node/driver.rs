@@ -15,6 +15,7 @@ use super::contacts::Contacts;
 use super::downstream::Downstreams;
 use super::event::{Event, RequestError, Write};
 use super::handout::Handout;
+use super::lag::Lag;
 use super::measures::Measures;
 use super::members::Members;
 use super::network::Network;
@@ -28,6 +29,7 @@ use super::status::NodeStatus;
 use super::this_node::Node;
 use super::trace::Traces;
 use super::transfer::Transfers;
+use super::upkeep::UpkeepTimer;
 use super::upstream::Upstream;
 use super::world::{Peers, World};
 use crate::disk::engine::MemoryEngine;
@@ -36,7 +38,7 @@ use crate::disk::{Log, ReadBack};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::{Note, Token};
-use crate::paxos::message::{Entry, Message, RequestNumber, Statement, Value};
+use crate::paxos::message::{Entry, Message, Statement};
 use crate::paxos::record::LogPosition;
 use crate::paxos::replica::Replica;
 use crate::paxos::rollback::{HighestPledge, Memory};
@@ -44,7 +46,6 @@ use crate::paxos::timing::Timing;
 use crate::store::Store;
 use crate::transport::identity::node_principal;
 use crate::transport::succession::Published;
-use crate::wire::command::request_number;
 use crate::wire::peer::PeerMessage;
 use crate::wire::store_call::StoreCall;
 use arc_swap::ArcSwapOption;
@@ -55,16 +56,6 @@ use tokio::sync::watch;
 
 /// A request handed out longer ago than this many election timeouts is handed out again.
 const RETRY_ELECTIONS: u32 = 2;
-
-impl Value for Bytes {
-    fn weight(&self) -> usize {
-        self.len()
-    }
-
-    fn request(&self) -> Option<RequestNumber> {
-        request_number(self)
-    }
-}
 
 /// See the module's documentation. Each part owns its state; what one needs of another it is given.
 pub struct Driver<L, P, W> {
@@ -84,6 +75,8 @@ pub struct Driver<L, P, W> {
     removal: Removal,
     admission: Admission,
     autopilot: Autopilot,
+    upkeep: UpkeepTimer,
+    lag: Lag,
 }
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
@@ -124,6 +117,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             removal: Removal::default(),
             admission: Admission::new(),
             autopilot,
+            upkeep: UpkeepTimer::default(),
+            lag: Lag::default(),
             snapshots,
         })
     }
@@ -218,7 +213,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Everything `paxos status` shows.
     pub fn status(&self, identity: &Identity) -> NodeStatus {
         let Driver { node, network, snapshots, admission, .. } = self;
-        let status = report::status(identity, node, network, snapshots, admission);
+        let status = report::status(identity, node, network, snapshots, admission, &self.lag);
         let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));
         NodeStatus { durable, autopilot, ..status }
     }
@@ -285,7 +280,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 network.outlook.alive(from, now);
                 self.snapshots.on_message(from, message, node, network);
             }
-            Event::Snapshot(SnapshotEvent::Loaded(loaded)) => self.install(*loaded, now),
+            Event::Snapshot(SnapshotEvent::Loaded(loaded)) => self.install(*loaded),
             Event::Snapshot(event) => self.snapshots.on_event(event, node, network),
             Event::Timeouts(timeouts) => network.set_timeouts(timeouts),
             Event::StoreLimit(limit) => self.admission.set_limit(limit, node),
@@ -315,6 +310,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub fn finish(&mut self) {
         self.build_store();
         self.handout.follow_leadership(&mut self.node, &mut self.network.outlook);
+        self.handout.hand_out_held(&mut self.node);
         self.handout.hand_out_new_reads(&mut self.node);
         self.node.flush();
         self.execute();
@@ -407,8 +403,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                     .to_owned(),
             )));
         } else {
-            let (under_way, outlook) = (self.handout.requests.write_bytes(), &self.network.outlook);
-            match self.admission.check(&write.operation, under_way, &self.node, outlook) {
+            let (waiting, outlook) = (&self.handout.requests, &self.network.outlook);
+            match self.admission.check(&write, waiting, &self.node, outlook) {
                 Ok(()) => self.handout.write(write, now, &mut self.node),
                 Err(error) => (write.reply)(Err(error)),
             }
@@ -438,6 +434,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Some((replica, _)) = self.node.protocol() else { return };
         self.network.retime(replica);
         let backlogged = self.network.backlogged();
+        self.upkeep.tick(self.admission.needs_memory_of_ids(&self.node), &mut self.node);
         self.node.tick(backlogged.clone());
         self.execute();
         let is_idle = self.pending() + self.transfers.depth().length == 0;
@@ -453,6 +450,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.transfers.expire(now, &why);
         self.downstreams.forget_the_gone(now);
         self.traces.expire(now, &self.node);
+        self.lag.tick(&self.node, &self.network);
         self.members.tick(&mut self.node, &mut self.network);
         self.members.expire(now);
         let may_tell = self.members.may_tell(&self.node);
@@ -502,8 +500,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             }
             self.measures.applied(self.now());
             self.handout.answer(&self.node.applied);
-            for (Token(token), _) in rejected {
-                self.handout.requests.returned(token);
+            for (Token(token), why) in rejected {
+                self.handout.rejected(token, why, self.node.now());
             }
             for read in reads {
                 self.handout.requests.confirmed(read);
@@ -539,26 +537,20 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// A peer's snapshot is durable on this node: goes on from there, if it still reaches further
     /// than what is known here. Nothing chosen may be applied between the first step and the last:
     /// writes of this node may have been executed in slots that it never applies.
-    fn install(&mut self, loaded: Loaded, now: Duration) {
+    fn install(&mut self, loaded: Loaded) {
         let source = self.snapshots.progress().map(|progress| progress.from);
         // A node without a store keeps the head alone.
         let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
         let newest = Newest::of(&loaded.head, bytes);
         if self.snapshots.rebuild.is_none() {
-            return self.go_on_from(newest, loaded, source, now);
+            return self.go_on_from(newest, loaded, source);
         }
         let head = Loaded { head: loaded.head.clone(), store: None, digest: 0 };
-        self.go_on_from(newest, head, source, now);
+        self.go_on_from(newest, head, source);
         self.snapshots.rebuild_from(newest, loaded, &mut self.node);
     }
 
-    fn go_on_from(
-        &mut self,
-        newest: Newest,
-        loaded: Loaded,
-        source: Option<NodeId>,
-        now: Duration,
-    ) {
+    fn go_on_from(&mut self, newest: Newest, loaded: Loaded, source: Option<NodeId>) {
         let Some((replica, effects)) = self.node.protocol() else { return };
         if !replica.install(loaded.head.point.clone(), effects) {
             return free_elsewhere(loaded);
@@ -569,7 +561,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.snapshots.installed(newest, effects.end());
         self.recorder.skipped(newest.slot);
         let digest = loaded.digest;
-        self.node.applied.go_on_from(loaded, now);
+        self.node.applied.go_on_from(loaded, self.node.steady());
         if self.store().is_some() {
             self.snapshots.compare(newest.slot, digest, &mut self.node);
         }
@@ -580,8 +572,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if let Some(rebuild) = &mut self.snapshots.rebuild {
             rebuild.applied(slot, entry);
         }
-        let now = self.now();
-        let Some((command, outcome)) = self.node.applied.apply(slot, entry, now) else { return };
+        let Some((command, outcome)) = self.node.apply(slot, entry) else { return };
+        let Some(outcome) = outcome else { return self.handout.void(&command) };
         self.downstreams.applied(&command, &outcome);
         self.handout.applied(&command, outcome, &mut self.node);
     }

@@ -45,9 +45,9 @@ pub(super) struct Due {
 pub(super) struct DueSnapshots {
     genesis: Genesis,
     configurations: Configurations,
-    /// The largest stamp so far.
+    /// Replicated time.
     time: ClusterTime,
-    /// Of the snapshot that this node went on from. One without a store knows no more of it.
+    /// As far as a node without a store knows it.
     cluster_version: u16,
     /// Those that a store would keep; only on a node without a store.
     bundles: VecDeque<(u64, Bytes)>,
@@ -107,6 +107,12 @@ impl DueSnapshots {
         self.bundles.push_back((epoch, Bytes::copy_from_slice(signed)));
     }
 
+    /// Replicated time and the cluster version as of the next slot.
+    pub(super) fn reached(&mut self, time: ClusterTime, cluster_version: u16) {
+        self.time = time;
+        self.cluster_version = self.cluster_version.max(cluster_version);
+    }
+
     /// The next slot was applied, to the store if there is one; `before` is the cluster version
     /// before that.
     pub(super) fn applied(
@@ -116,7 +122,6 @@ impl DueSnapshots {
         store: Option<&Store<MemoryEngine>>,
         before: u16,
     ) {
-        self.time = self.time.max(entry.stamp);
         if let Payload::Configuration(configuration) = &entry.payload {
             self.configurations.chosen(slot, configuration.clone());
         }

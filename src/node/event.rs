@@ -50,6 +50,15 @@ impl RequestError {
         RequestError::Busy(why.to_owned())
     }
 
+    /// For a write that has left this node. It may be applied later still, so a read proves
+    /// nothing.
+    pub(super) fn unknown_outcome(why: &str) -> RequestError {
+        RequestError::UnknownOutcome(format!(
+            "{why}; it may have been applied, or may still be, and a read cannot tell: repeat it \
+             under the --request-id of the first attempt, at any node"
+        ))
+    }
+
     /// Of a node that takes part in nothing.
     pub(super) fn no_genesis() -> RequestError {
         RequestError::NoQuorum(

@@ -148,11 +148,7 @@ impl NodeHandle {
         self.push(Event::Write(write))?;
         // No timer here; see the module's documentation.
         answer.await.map_err(|_| {
-            RequestError::UnknownOutcome(
-                "the node stopped while the write was under way; it may have been applied: read \
-                 the key on another node"
-                    .to_owned(),
-            )
+            RequestError::unknown_outcome("the node stopped while the write was under way")
         })?
     }
 

@@ -4,14 +4,15 @@ use super::applied::Applied;
 use super::event::{Reply, RequestError, Write};
 use super::outlook::PeerTable;
 use super::removal;
-use super::requests::Requests;
+use super::requests::{Requests, overloaded};
 use super::session::NodeSession;
 use super::this_node::Node;
 use super::world::World;
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::depths::Depth;
+use crate::paxos::effects::Rejection;
 use crate::store::command::{Command, Operation, Outcome, SessionId};
-use crate::wire::command::encode_command;
+use crate::wire::command::{encode_command, encode_timed};
 use crate::wire::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -71,10 +72,9 @@ impl Handout {
         self.session.lost();
         if !is_certain {
             for waiting in self.requests.take_handed_out() {
-                let why = "outcome unknown: this node's session with the cluster expired while \
-                           the write was in flight; it may have been applied: read the key, or \
-                           repeat the request with the same --request-id";
-                (waiting.write.reply)(Err(RequestError::UnknownOutcome(why.to_owned())));
+                let why = "this node's session with the cluster expired while the write was in \
+                           flight";
+                (waiting.write.reply)(Err(RequestError::unknown_outcome(why)));
             }
         }
         self.requests.unnumber();
@@ -117,7 +117,7 @@ impl Handout {
     /// may have ended: once no write that was handed out waits, they open the next one.
     fn session_for_write(
         &mut self,
-        is_held: bool,
+        has_left: bool,
         node: &mut Node<impl World>,
     ) -> Option<SessionId> {
         let Some(session) = self.session.id() else {
@@ -128,7 +128,7 @@ impl Handout {
         };
         let applies_all = node.applied.store().is_some() && !node.lacks_entries();
         let is_safe = applies_all || !self.session.is_doubtful(node.now());
-        if is_safe || is_held {
+        if is_safe || has_left {
             // What may have been executed under this session can go under no other.
             return Some(session);
         }
@@ -141,34 +141,67 @@ impl Handout {
 
     /// A client of this node writes.
     pub(super) fn write(&mut self, write: Write, now: Duration, node: &mut Node<impl World>) {
-        if let Some(token) = self.requests.push_write(write, now) {
+        if !self.is_leaderless() && self.requests.would_be_late(&write, now) {
+            return (write.reply)(Err(overloaded()));
+        }
+        let alpha = node.replica().map_or(1, |replica| replica.configurations().window());
+        if let Some(token) = self.requests.push_write(write, now, alpha) {
             self.hand_out_write(token, node);
+        }
+    }
+
+    /// Hands out the writes for which the window has room now.
+    pub(super) fn hand_out_held(&mut self, node: &mut Node<impl World>) {
+        let now = node.now();
+        while let Some(token) = self.requests.next_held(now) {
+            self.hand_out_write(token, node);
+        }
+    }
+
+    /// The protocol gave a request back. A write that the leader had no time for is refused, unless
+    /// another copy may still be proposed.
+    pub(super) fn rejected(&mut self, token: u64, why: Rejection, now: Duration) {
+        self.requests.returned(token);
+        let waiting = self.requests.writes.get(&token).filter(|_| why == Rejection::QueueFull);
+        if waiting.is_some_and(|waiting| waiting.handed_out == 0 && waiting.is_late(now))
+            && let Some(late) = self.requests.take_write(token)
+        {
+            if let Some(sequence) = late.sequence {
+                self.session.settle(sequence);
+            }
+            (late.write.reply)(Err(overloaded()));
+        }
+    }
+
+    /// The log holds a void copy of a command. If its write still waits here, it goes again.
+    pub(super) fn void(&mut self, command: &Command) {
+        let is_own = self.session.id() == Some(command.session);
+        if let Some(token) = self.requests.by_sequence(command.sequence).filter(|_| is_own) {
+            self.requests.refused(token);
         }
     }
 
     fn hand_out_write(&mut self, token: u64, node: &mut Node<impl World>) {
         let now = node.now();
-        let waiting = self.requests.writes.get(&token).filter(|waiting| !waiting.is_too_old(now));
+        let waiting = self.requests.writes.get(&token).filter(|waiting| waiting.may_leave(now));
         let Some(waiting) = waiting else { return };
-        let is_held = waiting.handed_out > 0;
-        let Some(session) = self.session_for_write(is_held, node) else { return };
+        let has_left = waiting.handed_out > 0;
+        let Some(session) = self.session_for_write(has_left, node) else { return };
         let leaderless = node.replica().is_some_and(|replica| replica.passes_on_to().is_none());
         let Some(waiting) = self.requests.writes.get_mut(&token) else { return };
         waiting.awaits_election = leaderless;
         waiting.tried = Some(now);
         waiting.first_tried.get_or_insert(now);
         waiting.handed_out += 1;
-        let request_id = waiting
-            .write
-            .request_id
-            .as_ref()
-            .map(|id| format!("{}\n{id}", waiting.write.principal));
+        let request_id = waiting.scoped_id();
+        // Older programs would take the time for a part of the command.
+        let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
         let operation = waiting.write.operation.clone();
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
         let sequence = numbered.unwrap_or_else(|| self.session.issue());
         self.requests.number(token, sequence);
         let command = self.session.command(session, sequence, request_id, operation);
-        node.propose(token, encode_command(&command));
+        node.propose(token, encode_timed(&command, left));
     }
 
     /// Asks the leader for the reads that arrived since the last call.
@@ -261,7 +294,7 @@ impl Handout {
             // node.
             let sent = if status.leading.is_some() { node.now() } else { node.flushed() };
             self.hand_out_all(sent, node);
-            self.requests.elected();
+            self.requests.elected(node.now());
         }
     }
 
@@ -323,7 +356,7 @@ impl Handout {
             Outcome::WindowFull => self.requests.refused(token),
             outcome => {
                 self.session.settle(sequence);
-                if let Some(waiting) = self.requests.take_write(token) {
+                if let Some(waiting) = self.requests.end_write(token, node.now()) {
                     self.session.used(waiting.first_tried.unwrap_or_default());
                     self.answers.push((waiting.write.reply, outcome));
                 }
@@ -345,7 +378,7 @@ impl Handout {
 
     /// This node was removed: ends all requests.
     pub(super) fn give_up(&mut self) {
-        for waiting in self.requests.overdue_writes(Duration::MAX) {
+        for waiting in self.requests.take_all_writes() {
             if let Some(sequence) = waiting.sequence {
                 self.session.settle(sequence);
             }
@@ -369,16 +402,16 @@ impl Handout {
             } else {
                 "within a minute, the most that a write with a request id may wait"
             };
-            let error = if waiting.handed_out == 0 {
+            let error = if waiting.is_held() && !self.is_leaderless() {
+                overloaded()
+            } else if waiting.handed_out == 0 {
                 RequestError::NoQuorum(format!(
                     "the write found no leader {limit} ({why}); it was not applied: try again \
                      once `paxos status` shows a leader"
                 ))
             } else {
-                RequestError::UnknownOutcome(format!(
-                    "the write was on its way when its deadline passed ({why}); it may have been \
-                     applied: read the key, or repeat the request under the same --request-id"
-                ))
+                let why = format!("the write was on its way when its deadline passed ({why})");
+                RequestError::unknown_outcome(&why)
             };
             (waiting.write.reply)(Err(error));
         }

@@ -12,8 +12,10 @@
 //! * `acceptor_log`: the log, and the pledges that wait for it;
 //! * `network`: the links to the other nodes, timeouts, and, in `outlook`, what is measured;
 //! * `handout`: the requests of clients (`requests`) and the session that they go under
-//!   (`session`), handed out to the leader of the day;
-//! * `admission`: which writes are refused because there is no space for more data;
+//!   (`session`), handed out to the leader of the day as far as `write_window` allows;
+//! * `upkeep`: ticks, and other entries that no client asks for;
+//! * `admission`: which writes are refused because there is no space for more data, or by
+//!   `id_budget` for more request ids;
 //! * `removal`: whether the node was removed from the members, and refuses its clients;
 //! * `upstream` and `downstream`: what nodes without a store ask of those with one;
 //! * `snapshots`: those of this node (`due_snapshots`), what becomes of the log after them, and, in
@@ -22,7 +24,8 @@
 //! * `transfer`, `trace`: requests for another leader, and for how a slot was chosen;
 //! * `members` (with `member_checks` and `contacts`): requests for other members, and what follows
 //!   the members while the node runs; `autopilot` replaces dead acceptors by `autopilot_rules`;
-//! * for people only: `recorder`, `measures` (with `campaigns` and `batch_times`), `gauges`.
+//! * for people only: `recorder`, `measures` (with `campaigns` and `batch_times`), `gauges`,
+//!   `lag`.
 
 mod acceptor_log;
 mod admission;
@@ -46,7 +49,9 @@ pub mod gossip;
 pub mod handle;
 mod handout;
 mod held_snapshots;
+mod id_budget;
 pub mod inbox;
+mod lag;
 pub mod links;
 mod measures;
 mod member_checks;
@@ -74,5 +79,8 @@ mod this_node;
 pub mod trace;
 mod transfer;
 pub mod unsafe_recovery;
+mod upkeep;
 mod upstream;
+mod value;
 pub mod world;
+mod write_window;

@@ -44,8 +44,6 @@ pub(super) fn refusal() -> RequestError {
 
 /// For a write that had left this node.
 pub(super) fn unknown_outcome() -> RequestError {
-    let why = "this node was removed from the cluster while the write was on its way; it may have \
-               been applied: read the key at another node, or repeat the request there under the \
-               same --request-id";
-    RequestError::UnknownOutcome(why.to_owned())
+    let why = "this node was removed from the cluster while the write was on its way";
+    RequestError::unknown_outcome(why)
 }

@@ -1,6 +1,7 @@
 //! How a node describes itself, from what it knows alone.
 
 use super::admission::Admission;
+use super::lag::Lag;
 use super::network::{Network, SILENT_ELECTIONS};
 use super::outlook::{Peer, PeerTable, Silence};
 use super::snapshots::NodeSnapshots;
@@ -55,6 +56,7 @@ pub(super) fn status(
     network: &Network<impl Peers>,
     snapshots: &NodeSnapshots,
     admission: &Admission,
+    lag: &Lag,
 ) -> NodeStatus {
     let blank = NodeStatus::blank(&identity.cluster, &identity.node, node.id(), node.now());
     let Some(replica) = node.replica() else { return without_log(blank) };
@@ -79,10 +81,13 @@ pub(super) fn status(
     let problem = snapshots.problem();
     let snapshots = snapshot_status(node, snapshots);
     ailments.extend(snapshot_ailments(&snapshots, problem));
+    ailments.extend(lag.of_this_node(node).filter(|_| snapshots.transfer.is_none()));
+    let lagging = lag.of_peers(node, network);
     let space = admission.ailments(node, &network.outlook);
     // All nodes report the one that has little space left, and only that one is ill.
-    let of_others = others.count() + if admission.is_low() { 0 } else { space.len() };
-    ailments.extend(space);
+    let of_others =
+        others.count() + lagging.len() + if admission.is_low() { 0 } else { space.len() };
+    ailments.extend(lagging.into_iter().chain(space));
     let memory = admission.store(node);
     let store = node.applied.store();
     let (health, why, next) = diagnose(newest.quorums(), &ailments, &members, reachable, &leader);
@@ -262,7 +267,7 @@ fn voteless_ailment(name: &str) -> Ailment {
 
 fn snapshot_status(node: &Node<impl World>, snapshots: &NodeSnapshots) -> SnapshotStatus {
     let newest = snapshots.newest();
-    let time = node.applied.time(node.now());
+    let time = node.time();
     let age = |since: ClusterTime| Duration::from_nanos(time.0.saturating_sub(since.0));
     let transfer = snapshots.progress().map(|progress| TransferStatus {
         from: node.name(progress.from),

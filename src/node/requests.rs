@@ -9,11 +9,13 @@
 //! have been. The two are told apart here and nowhere else.
 
 use super::event::{Read, RequestError, Write};
+use super::write_window::{WriteWindow, cost};
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::ConfirmedRead;
+use crate::store::command::Operation;
 use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Writes that may wait at one node. Half of a session's window, so that one slow request does not
@@ -38,6 +40,10 @@ const RETRY_DOUBLINGS_MAX: u32 = 2;
 pub(super) struct WaitingWrite {
     pub(super) write: Write,
     arrived: Duration,
+    /// What it takes of the window.
+    cost: u64,
+    /// Since when it is in the window, or a new leader has it; none while it is held.
+    entered: Option<Duration>,
     /// Its number in the node's session, once one is open.
     pub(super) sequence: Option<u64>,
     /// How often it was handed to a leader and not given back.
@@ -52,10 +58,40 @@ pub(super) struct WaitingWrite {
 }
 
 impl WaitingWrite {
-    /// Whether it may not be proposed any more.
-    pub(super) fn is_too_old(&self, now: Duration) -> bool {
+    /// Whether it waits for room in the window.
+    pub(super) fn is_held(&self) -> bool {
+        self.entered.is_none()
+    }
+
+    fn timeout(&self) -> Duration {
+        self.write.deadline.saturating_sub(self.arrived)
+    }
+
+    /// Whether half of its time is over.
+    pub(super) fn is_late(&self, now: Duration) -> bool {
+        now.saturating_sub(self.arrived) > self.timeout() / 2
+    }
+
+    /// The id as the store keeps it.
+    pub(super) fn scoped_id(&self) -> Option<String> {
+        scoped_id(&self.write)
+    }
+
+    /// From when on it may not be proposed any more.
+    pub(super) fn last_chance(&self) -> Duration {
+        let named = self.write.request_id.as_ref().map(|_| NAMED_WRITE_PROPOSED_WITHIN);
+        named.map_or(self.write.deadline, |within| self.write.deadline.min(self.arrived + within))
+    }
+
+    /// Whether it has waited for too long for a write with a request id.
+    fn is_too_old(&self, now: Duration) -> bool {
         let age = now.saturating_sub(self.arrived);
         self.write.request_id.is_some() && age >= NAMED_WRITE_PROPOSED_WITHIN
+    }
+
+    /// Whether it may be handed to a leader.
+    pub(super) fn may_leave(&self, now: Duration) -> bool {
+        !self.is_held() && !self.is_too_old(now)
     }
 
     /// Whether it is to be answered without an outcome: at its deadline, or as soon as it is
@@ -81,6 +117,9 @@ pub(super) struct Requests {
     next_token: u64,
     pub(super) writes: BTreeMap<u64, WaitingWrite>,
     write_bytes: usize,
+    window: WriteWindow,
+    /// The writes that wait for room in the window; tokens rise with time.
+    held: BTreeSet<u64>,
     by_sequence: BTreeMap<u64, u64>,
     /// Arrived since the last question was asked.
     new_reads: Vec<Read>,
@@ -88,8 +127,19 @@ pub(super) struct Requests {
     reads: usize,
 }
 
+/// The write's request id with the name of its client, so that two clients may use one id.
+pub(super) fn scoped_id(write: &Write) -> Option<String> {
+    write.request_id.as_ref().map(|id| format!("{}\n{id}", write.principal))
+}
+
+/// For a write that never left this node, or came back unproposed.
+pub(super) fn overloaded() -> RequestError {
+    let why = "the cluster is overloaded, and could not serve this write before its deadline; \
+               nothing was applied: try again shortly, write less at once, or raise --timeout";
+    RequestError::Busy(why.to_owned())
+}
+
 fn weight(write: &Write) -> usize {
-    use crate::store::command::Operation;
     match &write.operation {
         Operation::Put { key, value, .. } => key.len() + value.len(),
         Operation::Delete { key, .. } => key.len(),
@@ -98,6 +148,11 @@ fn weight(write: &Write) -> usize {
         | Operation::CloseSession
         | Operation::RaiseVersion { .. } => 0,
     }
+}
+
+/// Whether the window applies. Operators must be able to revoke a key under overload.
+fn is_limited(write: &Write) -> bool {
+    matches!(write.operation, Operation::Put { .. } | Operation::Delete { .. })
 }
 
 impl Requests {
@@ -131,8 +186,17 @@ impl Requests {
         ]
     }
 
-    /// Takes a write in, or answers that there are too many.
-    pub(super) fn push_write(&mut self, write: Write, now: Duration) -> Option<u64> {
+    /// Whether a write that arrives now would be held until it is too late.
+    pub(super) fn would_be_late(&self, write: &Write, now: Duration) -> bool {
+        let longest = self.held.first().and_then(|token| self.writes.get(token));
+        let waited = longest.map(|held| now.saturating_sub(held.arrived));
+        is_limited(write)
+            && waited.is_some_and(|waited| now + waited + self.window.needed() > write.deadline)
+    }
+
+    /// Takes a write in, or answers that there are too many. Gives its token if it may leave at
+    /// once. The leader may propose `alpha` slots at a time.
+    pub(super) fn push_write(&mut self, write: Write, now: Duration, alpha: u64) -> Option<u64> {
         let bytes = weight(&write);
         if self.writes.len() >= WRITES_WAITING_MAX
             || self.write_bytes + bytes > WRITES_WAITING_BYTES_MAX
@@ -145,9 +209,18 @@ impl Requests {
         }
         self.write_bytes += bytes;
         let token = self.token();
+        let cost = cost(bytes, alpha);
+        let may_leave = (self.held.is_empty() && self.window.has_room()) || !is_limited(&write);
+        if may_leave {
+            self.window.enter(cost);
+        } else {
+            self.held.insert(token);
+        }
         let waiting = WaitingWrite {
             write,
             arrived: now,
+            cost,
+            entered: may_leave.then_some(now),
             sequence: None,
             handed_out: 0,
             tried: None,
@@ -155,7 +228,33 @@ impl Requests {
             awaits_election: false,
         };
         self.writes.insert(token, waiting);
-        Some(token)
+        may_leave.then_some(token)
+    }
+
+    /// The next held write that may leave now. Those with too little time left are refused.
+    pub(super) fn next_held(&mut self, now: Duration) -> Option<u64> {
+        while self.window.has_room() {
+            let token = self.held.pop_first()?;
+            let waiting = self.writes.get_mut(&token).expect("a held write waits");
+            if now + self.window.needed() <= waiting.write.deadline {
+                waiting.entered = Some(now);
+                self.window.enter(waiting.cost);
+                return Some(token);
+            }
+            if let Some(late) = self.take_write(token) {
+                (late.write.reply)(Err(overloaded()));
+            }
+        }
+        None
+    }
+
+    /// Lets a write go that has its outcome or has run out of time; the caller answers it.
+    pub(super) fn end_write(&mut self, token: u64, now: Duration) -> Option<WaitingWrite> {
+        let waiting = self.writes.get(&token)?;
+        if let Some(entered) = waiting.entered.filter(|_| waiting.handed_out > 0) {
+            self.window.measure(waiting.cost, now.saturating_sub(entered), waiting.timeout());
+        }
+        self.take_write(token)
     }
 
     /// Takes a read in, or answers that there are too many.
@@ -241,6 +340,10 @@ impl Requests {
     pub(super) fn take_write(&mut self, token: u64) -> Option<WaitingWrite> {
         let waiting = self.writes.remove(&token)?;
         self.write_bytes -= weight(&waiting.write);
+        match waiting.entered {
+            Some(_) => self.window.leave(waiting.cost),
+            None => _ = self.held.remove(&token),
+        }
         if let Some(sequence) = waiting.sequence {
             self.by_sequence.remove(&sequence);
         }
@@ -292,6 +395,12 @@ impl Requests {
     pub(super) fn overdue_writes(&mut self, now: Duration) -> Vec<WaitingWrite> {
         let tokens: Vec<u64> =
             self.writes.iter().filter(|(_, w)| w.is_over(now)).map(|(token, _)| *token).collect();
+        tokens.into_iter().filter_map(|token| self.end_write(token, now)).collect()
+    }
+
+    /// Lets all writes go; the caller answers them.
+    pub(super) fn take_all_writes(&mut self) -> Vec<WaitingWrite> {
+        let tokens: Vec<u64> = self.writes.keys().copied().collect();
         tokens.into_iter().filter_map(|token| self.take_write(token)).collect()
     }
 
@@ -318,7 +427,7 @@ impl Requests {
         let is_due = |waiting: &WaitingWrite| {
             waiting.tried.is_none_or(|tried| tried <= stale)
                 && !waiting.awaits_election
-                && !waiting.is_too_old(now)
+                && waiting.may_leave(now)
         };
         self.writes.iter().filter(|(_, w)| is_due(w)).map(|(token, _)| *token).collect()
     }
@@ -334,7 +443,7 @@ impl Requests {
                 && !waiting.awaits_election
         };
         let is_due = |waiting: &WaitingWrite| {
-            waiting.tried.is_none_or(|tried| is_lost(waiting, tried)) && !waiting.is_too_old(now)
+            waiting.tried.is_none_or(|tried| is_lost(waiting, tried)) && waiting.may_leave(now)
         };
         self.writes.iter().filter(|(_, w)| is_due(w)).map(|(token, _)| *token).collect()
     }
@@ -350,9 +459,13 @@ impl Requests {
         self.read_groups.iter().filter(|(_, g)| is_due(g)).map(|(token, _)| *token).collect()
     }
 
-    /// There is a leader: from now on a write may get lost like any other.
-    pub(super) fn elected(&mut self) {
-        self.writes.values_mut().for_each(|waiting| waiting.awaits_election = false);
+    /// There is a leader: from now on a write may get lost like any other. The time without a
+    /// leader says nothing about the load.
+    pub(super) fn elected(&mut self, now: Duration) {
+        for waiting in self.writes.values_mut() {
+            waiting.awaits_election = false;
+            waiting.entered = waiting.entered.map(|_| now);
+        }
     }
 }
 

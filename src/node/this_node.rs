@@ -1,14 +1,16 @@
 //! This node itself: its id, its clock, its part in the protocol, and what the chosen entries
 //! amount to here. All other parts of the driver look at it.
 
-use super::applied::{Applied, Foundation, RebuildError};
+use super::applied::{Applied, Executed, Foundation, RebuildError};
 use super::world::World;
 use crate::disk::Log;
-use crate::paxos::ballot::{Incarnation, NodeId, Slot, VoterGeneration};
+use crate::paxos::ballot::{ClusterTime, Incarnation, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::{Configuration, Member};
 use crate::paxos::effects::{Effects, Token};
+use crate::paxos::message::Entry;
 use crate::paxos::record::Recovered;
 use crate::paxos::replica::{Replica, Start};
+use crate::paxos::stamps::Stamps;
 use crate::paxos::timing::Timing;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -25,6 +27,8 @@ pub(super) struct Node<W> {
     pub(super) applied: Applied,
     /// When the replica last sent the commands that it had gathered for the leader.
     flushed: Duration,
+    /// When the last stamp was applied, if this node made it under its present ballot.
+    stamped: Option<Duration>,
 }
 
 impl<W: World> Node<W> {
@@ -57,7 +61,7 @@ impl<W: World> Node<W> {
             applied.rebuild(log, chosen, replica, &world)?;
         }
         let (effects, flushed) = (Effects::new(end), Duration::ZERO);
-        Ok(Node { id, world, replica, effects, applied, flushed })
+        Ok(Node { id, world, replica, effects, applied, flushed, stamped: None })
     }
 
     pub(super) fn id(&self) -> NodeId {
@@ -67,6 +71,34 @@ impl<W: World> Node<W> {
     /// Time on this node's clock.
     pub(super) fn now(&self) -> Duration {
         self.world.now()
+    }
+
+    /// Time on the clock that replicated time is measured with.
+    pub(super) fn steady(&self) -> Duration {
+        self.world.steady()
+    }
+
+    /// Replicated time, carried on by this node's clock.
+    pub(super) fn time(&self) -> ClusterTime {
+        self.applied.time(self.steady())
+    }
+
+    /// When the last stamp was applied, if this node made it under its present ballot.
+    pub(super) fn stamped(&self) -> Option<Duration> {
+        self.stamped
+    }
+
+    /// Takes in the next slot.
+    pub(super) fn apply(&mut self, slot: Slot, entry: &Entry<Bytes>) -> Executed {
+        let is_own = self.replica.as_ref().is_some_and(|replica| replica.has_stamped(slot));
+        if !is_own || planted!(TimeStartsAgain) {
+            self.stamped = None;
+            return self.applied.apply(slot, entry, self.world.steady());
+        }
+        if entry.stamp != ClusterTime(0) {
+            self.stamped = Some(self.now());
+        }
+        self.applied.apply_own(slot, entry)
     }
 
     /// The time of day, for people.
@@ -154,6 +186,7 @@ impl<W: World> Node<W> {
 
     /// One tick passed, and messages to these peers still wait to be sent.
     pub(super) fn tick(&mut self, backlogged: BTreeSet<NodeId>) {
+        self.read_clock();
         if let Some((replica, effects)) = self.protocol() {
             replica.backlog(backlogged);
             replica.tick(effects);
@@ -163,11 +196,20 @@ impl<W: World> Node<W> {
 
     /// Sends what the replica gathered.
     pub(super) fn flush(&mut self) {
-        let time = self.applied.time(self.now());
+        self.read_clock();
         if let Some((replica, effects)) = self.protocol() {
-            replica.observe_time(time);
             replica.flush(effects);
             self.flushed = self.now();
+        }
+    }
+
+    /// Comes before each step in which the replica may propose: a stale stamp would make the next
+    /// one a jump.
+    fn read_clock(&mut self) {
+        let (applied, has_marks) = (self.applied.slot(), self.applied.has_marks());
+        let stamps = Stamps { now: self.time(), applied, has_marks };
+        if let Some(replica) = &mut self.replica {
+            replica.observe(stamps);
         }
     }
 

@@ -13,6 +13,12 @@ pub const TICK: Duration = Duration::from_millis(10);
 pub trait World {
     /// Monotonic time since this node started.
     fn now(&self) -> Duration;
+    /// Like [`World::now`], from a clock whose rate no time daemon adjusts: replicated time is
+    /// measured with it.
+    fn steady(&self) -> Duration {
+        self.now()
+    }
+
     /// The time of day, since the Unix epoch: shown to people, and input to nothing. Where there is
     /// none, the node's own time stands in.
     fn wall(&self) -> Duration {

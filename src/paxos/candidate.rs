@@ -73,7 +73,7 @@ impl<V: Value> Proposer<V> {
         self.highest = ballot;
         self.issued = true;
         // What was proposed under the ballot before may be lost with it.
-        self.hold_queued();
+        self.queue.restart();
         self.phase = Phase::Preparing(Preparing {
             ballot,
             configuration: configurations.governing(first).number,

@@ -536,7 +536,7 @@ impl<V: Value> Replica<V> {
         if let Some(proposer) = self.proposer.as_mut().filter(active) {
             let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
             for command in commands {
-                proposer.enqueue(None, command, &mut out);
+                proposer.queue.push(None, command, &mut out);
             }
         } else if hops < RELAY_HOPS_MAX
             && let Some((leader, _)) = self.election.leader()

@@ -13,6 +13,7 @@
 
 use super::ballot::{Ballot, ClusterTime, NodeId, Slot, VoterGeneration};
 use super::configuration::{Configuration, ConfigurationNumber};
+use super::stamps::Mark;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
@@ -25,6 +26,17 @@ pub trait Value: Clone + Eq + Hash + Debug {
     /// Which request it carries out, if it says so. Two commands of one request have the same
     /// effect as one of them.
     fn request(&self) -> Option<RequestNumber> {
+        None
+    }
+
+    /// Takes from the command for how many ticks its client still waits, if it says so. That is no
+    /// part of what is proposed.
+    fn take_ticks_left(&mut self) -> Option<u64> {
+        None
+    }
+
+    /// The command under a leader's mark, or the mark alone; none if commands have no marks.
+    fn marked(_command: Option<&Self>, _mark: Mark) -> Option<Self> {
         None
     }
 }

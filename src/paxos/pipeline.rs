@@ -38,6 +38,8 @@ const VOTING_DECAY: u32 = 8;
 pub(super) struct Batch<V> {
     pub(super) first: Slot,
     pub(super) entries: Vec<Arc<Entry<V>>>,
+    /// The tick at which it was proposed.
+    pub(super) proposed: u64,
     /// The acceptors that have not voted for all of it yet.
     unanswered: BTreeMap<NodeId, Unanswered>,
 }
@@ -72,8 +74,8 @@ impl Unanswered {
 }
 
 impl<V> Batch<V> {
-    pub(super) fn new(first: Slot, entries: Vec<Arc<Entry<V>>>) -> Batch<V> {
-        Batch { first, entries, unanswered: BTreeMap::new() }
+    pub(super) fn new(first: Slot, entries: Vec<Arc<Entry<V>>>, proposed: u64) -> Batch<V> {
+        Batch { first, entries, proposed, unanswered: BTreeMap::new() }
     }
 
     pub(super) fn last(&self) -> Slot {

@@ -18,15 +18,17 @@
 //! arrives waits and shares the next one. The cost is that a lone late-comer may wait for one round
 //! trip more.
 
-use super::ballot::{Ballot, ClusterTime, Incarnation, NodeId, ProposerId, Slot, VoterGeneration};
+use super::ballot::{Ballot, Incarnation, NodeId, ProposerId, Slot, VoterGeneration};
 use super::candidate::Preparing;
 use super::configuration::{ConfigurationNumber, Configurations};
 use super::depths::Depth;
-use super::effects::{Note, Rejection, StepDown, Token};
+use super::effects::{Note, StepDown};
 use super::leadership_transfer::Transfer;
-use super::message::{Entry, Payload, RequestNumber, Value};
+use super::message::{Entry, Payload, Value};
 use super::outbox::Outbox;
 use super::pipeline::{Batch, send};
+use super::queue::CommandQueue;
+use super::stamps::Stamps;
 use super::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -40,13 +42,6 @@ const BATCH_ENTRIES_MAX: usize = 1024;
 
 /// Bytes in one batch; a larger value travels alone.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-
-/// Commands that wait for a place in a batch, at the leader. Beyond that a command is refused, and
-/// the node that holds the request tries again.
-const QUEUE_ENTRIES_MAX: usize = 16 * 1024;
-
-/// Bytes of commands that wait, for the same reason.
-const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// What the leader knows of an acceptor.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -117,10 +112,7 @@ pub struct Proposer<V> {
     /// one of an earlier run; afterwards it is another process's.
     pub(super) issued: bool,
     pub(super) phase: Phase<V>,
-    queue: VecDeque<(Option<Token>, V)>,
-    queue_bytes: usize,
-    /// The requests of the commands in the queue, and of those proposed and not known chosen.
-    held: BTreeSet<RequestNumber>,
+    pub(super) queue: CommandQueue<V>,
 }
 
 impl<V: Value> Proposer<V> {
@@ -131,9 +123,7 @@ impl<V: Value> Proposer<V> {
             highest,
             issued: false,
             phase: Phase::Idle,
-            queue: VecDeque::new(),
-            queue_bytes: 0,
-            held: BTreeSet::new(),
+            queue: CommandQueue::new(),
         }
     }
 
@@ -189,11 +179,6 @@ impl<V: Value> Proposer<V> {
         clash
     }
 
-    /// Only the commands in the queue are held from now on.
-    pub(super) fn hold_queued(&mut self) {
-        self.held = self.queue.iter().filter_map(|(_, command)| command.request()).collect();
-    }
-
     /// Neither leads nor campaigns any longer. Commands in the queue are given up; the nodes that
     /// hold their requests propose them again.
     pub(super) fn stop(&mut self, why: Option<StepDown>, out: &mut Outbox<'_, V>) {
@@ -210,71 +195,44 @@ impl<V: Value> Proposer<V> {
             }
         }
         self.phase = Phase::Idle;
-        self.queue_bytes = 0;
-        self.held.clear();
-        for (token, _) in self.queue.drain(..) {
-            if let Some(token) = token {
-                out.reject(token, Rejection::NoLeader);
-            }
-        }
-    }
-
-    /// Puts a command in the queue. One that came from a peer has no token: if there is no room it
-    /// is dropped, and its origin asks again. A node that waits long sends its requests again, and
-    /// on a slow link each would take the place of a new one: what is held already is not proposed
-    /// twice.
-    pub(super) fn enqueue(&mut self, token: Option<Token>, command: V, out: &mut Outbox<'_, V>) {
-        let weight = command.weight();
-        if self.queue.len() >= QUEUE_ENTRIES_MAX || self.queue_bytes + weight > QUEUE_BYTES_MAX {
-            if let Some(token) = token {
-                out.reject(token, Rejection::QueueFull);
-            }
-            return;
-        }
-        let request = command.request().filter(|_| !planted!(ForwardedTwiceAtOnce));
-        if request.is_some_and(|request| !self.held.insert(request)) {
-            return;
-        }
-        self.queue_bytes += weight;
-        self.queue.push_back((token, command));
+        self.queue.clear(out);
     }
 
     /// Proposes what waits, as far as the pipeline and the window allow.
     pub(super) fn flush(
         &mut self,
         chosen: Slot,
-        (now, timing): (ClusterTime, Timing),
+        (stamps, timing): (Stamps, Timing),
         configurations: &Configurations,
         out: &mut Outbox<'_, V>,
     ) {
         loop {
             let Phase::Leading(leading) = &mut self.phase else { return };
             while let Some(batch) = leading.batches.pop_front_if(|batch| batch.last() <= chosen) {
+                self.queue.chosen(batch.proposed);
                 for entry in batch.entries {
-                    if let Payload::Command(command) = &entry.payload
-                        && let Some(request) = command.request()
-                    {
-                        self.held.remove(&request);
+                    if let Payload::Command(command) = &entry.payload {
+                        self.queue.release(command);
                     }
                 }
             }
+            self.queue.drop_late(out);
             let window_end = Slot(chosen.0.saturating_add(configurations.window()));
             let last = configurations.last_slot_of(leading.configuration);
             let last = last.filter(|_| !planted!(PhaseOneOnce));
             let end = last.map_or(window_end, |last| last.min(window_end));
             let room = end.0.saturating_sub(leading.next.previous().0);
-            // Behind a change all slots up to the next configuration are filled.
-            let idle = last.is_none()
-                && leading.recovered.is_empty()
-                && (leading.transfer.is_some() || self.queue.is_empty() && leading.own.is_empty());
-            if idle || room == 0 || leading.batches.len() >= BATCHES_IN_FLIGHT_MAX {
+            if room == 0 || leading.batches.len() >= BATCHES_IN_FLIGHT_MAX {
                 return;
             }
             let room = usize::try_from(room).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
-            let entries = self.next_batch(room, now, last.is_some());
+            let (entries, commands) = self.next_batch(room, stamps, last.is_some(), out);
+            if entries.is_empty() {
+                return;
+            }
             let Phase::Leading(leading) = &self.phase else { return };
             let bytes = entries.iter().map(|entry| entry.weight()).sum();
-            let mut batch = Batch::new(leading.next, entries);
+            let mut batch = Batch::new(leading.next, entries, self.queue.now());
             let governing = configurations.governing(batch.last());
             let acceptors: BTreeSet<NodeId> = governing.acceptors().collect();
             let window = configurations.window();
@@ -291,27 +249,37 @@ impl<V: Value> Proposer<V> {
             leading.next = batch.last().next();
             send(leading.ballot, &batch, hearers, chosen, configurations, out);
             leading.told = chosen;
-            let is_command = |entry: &&Arc<Entry<V>>| matches!(entry.payload, Payload::Command(_));
-            let commands = batch.entries.iter().filter(is_command).count() as u64;
             out.note(Note::Proposed { last: batch.last(), commands });
             leading.batches.push_back(batch);
         }
     }
 
-    /// Up to `room` entries; exactly so many no-ops and others if they are to be filled.
-    fn next_batch(&mut self, room: usize, now: ClusterTime, fills: bool) -> Vec<Arc<Entry<V>>> {
-        let Phase::Leading(leading) = &mut self.phase else { return Vec::new() };
+    /// Up to `room` entries, and how many of them are commands. Behind a change of the members the
+    /// slots are filled with no-ops: reads wait until they are chosen, and commands may be large.
+    fn next_batch(
+        &mut self,
+        room: usize,
+        stamps: Stamps,
+        fills: bool,
+        out: &mut Outbox<'_, V>,
+    ) -> (Vec<Arc<Entry<V>>>, u64) {
+        let Phase::Leading(leading) = &mut self.phase else { return (Vec::new(), 0) };
+        let is_open = leading.transfer.is_none();
+        let takes_commands =
+            is_open && leading.may_stamp(stamps) && (!fills || planted!(ChangeFilledWithCommands));
         let mut entries: Vec<Arc<Entry<V>>> = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut commands) = (0, 0);
         while entries.len() < room && bytes < BATCH_BYTES_MAX {
-            let is_open = leading.transfer.is_none();
             let entry = if let Some(found) = leading.recovered.pop_front() {
+                let is_first_noop = leading.recovered.is_empty();
+                commands +=
+                    u64::from(!is_first_noop && matches!(found.payload, Payload::Command(_)));
                 found
             } else if let Some(payload) = leading.own.pop_front_if(|_| is_open) {
-                Arc::new(Entry { stamp: now, payload })
-            } else if let Some((_, command)) = self.queue.pop_front_if(|_| is_open) {
-                self.queue_bytes -= command.weight();
-                Arc::new(Entry { stamp: now, payload: Payload::Command(command) })
+                leading.stamped(payload, stamps)
+            } else if let Some(command) = takes_commands.then(|| self.queue.pop(out)).flatten() {
+                commands += 1;
+                leading.stamped(Payload::Command(command), stamps)
             } else if fills {
                 Arc::new(Entry::noop())
             } else {
@@ -320,7 +288,7 @@ impl<V: Value> Proposer<V> {
             bytes += entry.weight();
             entries.push(entry);
         }
-        entries
+        (entries, commands)
     }
 
     /// Whether what was chosen at `slot` shows that another node leads under a higher ballot: it is
@@ -357,9 +325,10 @@ impl<V: Value> Proposer<V> {
             Phase::Leading(leading) => (leading.batches.len(), self.in_flight()),
             Phase::Idle | Phase::Preparing(_) => (0, 0),
         };
+        let [commands, bytes] = self.queue.depths();
         vec![
-            Depth::new("commands waiting", self.queue.len(), QUEUE_ENTRIES_MAX),
-            Depth::new("bytes of commands waiting", self.queue_bytes, QUEUE_BYTES_MAX),
+            commands,
+            bytes,
             Depth::new("votes found in phase 1", found, votes),
             Depth::new("batches in flight", batches, BATCHES_IN_FLIGHT_MAX),
             Depth::new("slots in flight", in_flight, BATCHES_IN_FLIGHT_MAX * BATCH_ENTRIES_MAX),

@@ -8,7 +8,7 @@
 //! slot: the acceptors of the next configuration may have promised a higher ballot, and none of the
 //! old ones needs to know.
 //!
-//! Until then the leader fills the slots in between, with no-ops where no commands wait, so that a
+//! Until then the leader fills the slots in between with no-ops, while commands wait, so that a
 //! change takes a few round trips. It confirms no read from the moment that it proposes a change or
 //! learns of one: another leader may be elected by acceptors that no round of this one asks.
 //! Readers wait for the next ballot.

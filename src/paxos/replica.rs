@@ -15,7 +15,7 @@
 //! [`Replica::invariants`], in release too.
 
 use super::acceptor::Acceptor;
-use super::ballot::{Ballot, ClusterTime, Incarnation, NodeId, Slot};
+use super::ballot::{Ballot, Incarnation, NodeId, Slot};
 use super::candidate::GivenUp;
 use super::catch_up::CatchUp;
 use super::configuration::{Configuration, ConfigurationNumber, Configurations};
@@ -29,6 +29,7 @@ use super::outbox::{Loopback, Outbox};
 use super::proposer::{Follower, Phase, Proposer};
 use super::reads::{Reader, Reads};
 use super::record::{LogPosition, Record, Recovered};
+use super::stamps::Stamps;
 use super::timing::Timing;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,7 +105,7 @@ pub struct Replica<V> {
     pub(super) unreachable: BTreeSet<NodeId>,
     /// What became of the leadership transfers to relieve this node's disk.
     pub(super) relief: Relief,
-    now: ClusterTime,
+    pub(super) stamps: Stamps,
     pub(super) durable: LogPosition,
     awaited: LogPosition,
     /// Ticks since the log last made progress while something waited for it.
@@ -148,7 +149,7 @@ impl<V: Value> Replica<V> {
             backlogged: BTreeSet::new(),
             unreachable: BTreeSet::new(),
             relief: Relief::default(),
-            now: ClusterTime(0),
+            stamps: Stamps::default(),
             durable: recovered.end,
             awaited: LogPosition(0),
             stalled: 0,
@@ -201,7 +202,7 @@ impl<V: Value> Replica<V> {
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
         match &mut self.proposer {
             Some(proposer) if !matches!(proposer.phase, Phase::Idle) => {
-                proposer.enqueue(Some(token), command, &mut out);
+                proposer.queue.push(Some(token), command, &mut out);
             }
             _ if self.forwards.len() >= FORWARD_ENTRIES_MAX => {
                 out.reject(token, Rejection::QueueFull);
@@ -236,7 +237,7 @@ impl<V: Value> Replica<V> {
         let chosen = self.learner.chosen();
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
         if let Some(proposer) = &mut self.proposer {
-            let clock = (self.now, self.election.timing());
+            let clock = (self.stamps, self.election.timing());
             proposer.flush(chosen, clock, &self.configurations, &mut out);
             proposer.push_transfer(chosen, &self.configurations, &mut out);
         }
@@ -252,6 +253,9 @@ impl<V: Value> Replica<V> {
             if self.stalled >= self.stalled_max && self.disk == DiskHealth::Healthy {
                 self.disk = DiskHealth::Stalled;
             }
+        }
+        if let Some(proposer) = &mut self.proposer {
+            proposer.queue.tick();
         }
         if self.is_leading() {
             self.tick_leading(effects);
@@ -356,6 +360,7 @@ impl<V: Value> Replica<V> {
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
         let missing_at = proposer.try_lead(chosen, &self.configurations, &mut out);
         if let Some(leading) = proposer.leading_mut() {
+            leading.mark_first_noop(self.stamps);
             for acceptor in self.configurations.governing(chosen.next()).acceptors() {
                 leading.followers.insert(acceptor, Follower { fit: true, ..Follower::default() });
             }
@@ -518,11 +523,6 @@ impl<V: Value> Replica<V> {
                 effects.say(via, Statement::ReadIndex { origin, token, index });
             }
         }
-    }
-
-    /// The driver's reading of replicated time, stamped on what this node proposes from now on.
-    pub fn observe_time(&mut self, now: ClusterTime) {
-        self.now = self.now.max(now);
     }
 
     /// Draws jitter from another seed from now on. How long a node waits is never a matter of

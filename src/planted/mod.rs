@@ -249,6 +249,26 @@ mod switch {
         RequestIdDroppedYoung = "request-id-dropped-young",
         /// Replicated time starts again at each entry, from a stamp that is one commit old.
         TimeStartsAgain = "time-starts-again",
+        /// A node's clock is never set back, so it runs ahead of a leader that lost time.
+        ClockNeverSetBack = "clock-never-set-back",
+        /// A new leader stamps entries before it has applied those of earlier leaders.
+        StampsBeforeApplied = "stamps-before-applied",
+        /// Only writes record replicated time.
+        NoTicks = "no-ticks",
+        /// What an earlier leader proposed takes effect behind the entries of a later one.
+        OldEntriesCount = "old-entries-count",
+        /// A recovered cluster gives the revisions of lost writes out again.
+        RevisionsRepeat = "revisions-repeat",
+        /// The leader proposes commands whose clients have given up.
+        LateCommandsProposed = "late-commands-proposed",
+        /// A node passes all writes on to the leader, and refuses none.
+        OverloadQueued = "overload-queued",
+        /// Status calls a cluster healthy in which a node falls behind.
+        LagUnreported = "lag-unreported",
+        /// Commands take the slots behind a change of the members, while reads wait.
+        ChangeFilledWithCommands = "change-filled-with-commands",
+        /// Request ids count as data, and have no budget.
+        IdsWithoutBudget = "ids-without-budget",
         /// The node's thread reads the log for peers that lag.
         NodeThreadReads = "node-thread-reads",
         /// A leader with a bad disk hands over to a node that could not be elected.

@@ -33,6 +33,16 @@ impl<'a, E: ReadEngine> Draft<'a, E> {
         self.changes.iter().rfind(|change| change.space == space && change.key == key)
     }
 
+    /// Whether this slot wrote or deleted the row.
+    pub(super) fn has_changed(&self, space: Space, key: &[u8]) -> bool {
+        self.drafted(space, key).is_some()
+    }
+
+    /// The rows as they were before the slot.
+    pub(super) fn before(&self) -> &E {
+        self.engine
+    }
+
     pub(super) fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
         match self.drafted(space, key) {
             Some(change) => change.value.clone(),

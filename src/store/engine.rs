@@ -113,6 +113,13 @@ pub trait Engine: ReadEngine {
     /// How many rows there are.
     fn count(&self) -> u64;
 
+    /// How many bytes the keys and the values of one space have.
+    fn bytes_of(&self, space: Space) -> u64 {
+        self.range(space, Bound::Unbounded)
+            .map(|(key, value)| (key.len() + value.len()) as u64)
+            .sum()
+    }
+
     /// A hint that these rows are needed next. It changes nothing.
     fn prefetch(&self, _space: Space, _keys: &[&[u8]]) {}
 

@@ -4,14 +4,18 @@ use super::bundles::{BUNDLES_VERSION, EarlyBundles, published};
 use super::command::{Command, Condition, Operation, Outcome, SessionId};
 use super::draft::Draft;
 use super::engine::{Batch, Change, Engine, ReadEngine, Space};
+use super::order::{Order, Verdict};
 use super::rows::{
-    BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, META_KEY, Meta, Revisions, Session, decode_bundle,
-    decode_number, decode_outcome, encode_key_value, has_layout, nonce_key, number_key, pair_key,
-    session_key, split_key_value,
+    BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta, Revisions, Session,
+    decode_bundle, decode_leadership, decode_number, decode_outcome, encode_key_value,
+    encode_leadership, has_layout, nonce_key, number_key, pair_key, request_key, session_key,
+    split_key_value,
 };
-use super::sessions::TIMED_IDS_VERSION;
+use super::sessions::{TIMED_IDS_VERSION, is_old_id};
+use super::upkeep::Upkeep;
 use super::view::{KeyValue, View};
 use crate::paxos::ballot::{ClusterTime, Slot};
+use crate::paxos::stamps::Mark;
 use bytes::Bytes;
 use std::ops::Bound;
 
@@ -26,11 +30,20 @@ const OF_ONE_CLUSTER: [Space; 7] = [
     Space::Bundles,
 ];
 
+/// What a slot holds for the store.
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    pub(crate) mark: Option<Mark>,
+    pub(crate) command: Option<Command>,
+    pub(crate) upkeep: Option<Upkeep>,
+}
+
 /// The replicated state, in an engine.
 #[derive(Debug)]
 pub struct Store<E> {
     engine: E,
     meta: Meta,
+    order: Order,
     early_bundles: EarlyBundles,
 }
 
@@ -47,7 +60,8 @@ impl<E: Engine> Store<E> {
             engine.applied(),
             "the engine and its data are at different slots"
         );
-        Store { engine, meta, early_bundles: EarlyBundles::default() }
+        let order = Order::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
+        Store { engine, meta, order, early_bundles: EarlyBundles::default() }
     }
 
     /// Goes on from rows that a snapshot held, each of which [`has_layout`].
@@ -79,9 +93,20 @@ impl<E: Engine> Store<E> {
         (meta.sessions, meta.requests) = (0, 0);
         meta.cluster_version = meta.cluster_version.max(cluster_version);
         change(Space::Meta, BUNDLE_KEY, None);
+        change(Space::Meta, LEADERSHIP_KEY, None);
         change(Space::Meta, IDS_TIMED_KEY, Some(number_key(meta.time.0)));
         change(Space::Meta, META_KEY, Some(meta.encode()));
         engine.commit(Batch { applied: meta.applied, changes });
+        Store::new(engine)
+    }
+
+    /// The same store, whose revisions continue from this one unless they are higher already.
+    #[must_use]
+    pub fn continue_at_revision(self, revision: u64) -> Store<E> {
+        let Store { mut engine, mut meta, .. } = self;
+        meta.revision = meta.revision.max(revision);
+        let row = Change { space: Space::Meta, key: META_KEY, value: Some(meta.encode()) };
+        engine.commit(Batch { applied: meta.applied, changes: vec![row] });
         Store::new(engine)
     }
 
@@ -123,6 +148,35 @@ impl<E: Engine> Store<E> {
     /// Memory that all rows take, in bytes.
     pub fn memory(&self) -> u64 {
         self.engine.bytes() + self.engine.count() * E::ROW_OVERHEAD
+    }
+
+    /// How many request ids there are, and the memory that they take in bytes.
+    pub fn request_ids(&self) -> (u64, u64) {
+        let spaces = [Space::Requests, Space::RequestAges];
+        let memory = |space| self.engine.bytes_of(space) + self.meta.requests * E::ROW_OVERHEAD;
+        (self.meta.requests, spaces.into_iter().map(memory).sum())
+    }
+
+    /// Whether a command had this request id, as far as that is remembered.
+    pub(crate) fn has_request_id(&self, id: &str) -> bool {
+        self.engine.peek(Space::Requests, &request_key(id), |_| ()).is_some()
+    }
+
+    /// Whether a request id will have been kept for as long as promised at this time.
+    pub(crate) fn has_old_request_ids(&self, now: ClusterTime) -> bool {
+        let oldest = self.engine.range(Space::RequestAges, Bound::Unbounded).next();
+        self.meta.cluster_version >= TIMED_IDS_VERSION
+            && oldest.is_some_and(|(age, _)| is_old_id(&self.engine, &age, now))
+    }
+
+    /// Whether anything waits to expire. A request id is old long before its session ends.
+    pub(crate) fn has_sessions(&self) -> bool {
+        self.meta.sessions > 0
+    }
+
+    /// The latest leader that the log has named.
+    pub(crate) fn order(&self) -> Order {
+        self.order
     }
 
     /// Memory that a key with this value takes, in bytes.
@@ -173,7 +227,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Applies the next slot. `command` is none for a slot without one, and for one that cannot be
-    /// decoded: time passes all the same. The outcome is none exactly if the command is.
+    /// decoded: time passes all the same. The outcome is none if the command is, or is void.
     ///
     /// # Panics
     /// When the slot is not the next one.
@@ -183,13 +237,45 @@ impl<E: Engine> Store<E> {
         stamp: ClusterTime,
         command: Option<&Command>,
     ) -> Option<Outcome> {
+        self.apply_parts(slot, stamp, None, command, None)
+    }
+
+    /// Like [`Store::apply`], with all that a slot may hold. A void command has no outcome.
+    pub(crate) fn apply_contents(
+        &mut self,
+        slot: Slot,
+        stamp: ClusterTime,
+        Contents { mark, command, upkeep }: &Contents,
+    ) -> Option<Outcome> {
+        self.apply_parts(slot, stamp, *mark, command.as_ref(), *upkeep)
+    }
+
+    fn apply_parts(
+        &mut self,
+        slot: Slot,
+        stamp: ClusterTime,
+        mark: Option<Mark>,
+        command: Option<&Command>,
+        upkeep: Option<Upkeep>,
+    ) -> Option<Outcome> {
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
         let mut draft = Draft::new(&self.engine, self.meta, &mut self.early_bundles);
-        draft.meta.time = draft.meta.time.max(stamp);
+        let before = self.order.latest();
+        let counts = self.order.judge(mark) == Verdict::Counts;
+        if let Some(latest) = self.order.latest().filter(|latest| Some(*latest) != before) {
+            draft.put(Space::Meta, LEADERSHIP_KEY, encode_leadership(latest));
+        }
+        if counts {
+            draft.meta.time = draft.meta.time.max(stamp);
+        }
         // Time passes before the command runs: a command for a session that has just expired fails.
         draft.expire_sessions();
         draft.expire_request_ids();
-        let outcome = command.map(|command| draft.run(slot, command));
+        // Never void: a recovery has no leader to mark it, and the others do no harm late.
+        if let Some(upkeep) = upkeep {
+            draft.keep_up(upkeep);
+        }
+        let outcome = command.filter(|_| counts).map(|command| draft.run(slot, command));
         let (batch, meta) = draft.finish(slot);
         self.engine.commit(batch);
         self.meta = meta;

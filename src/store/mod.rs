@@ -15,8 +15,10 @@ mod digest;
 mod draft;
 pub mod engine;
 pub mod machine;
+pub(crate) mod order;
 mod rows;
 pub mod sessions;
+pub mod upkeep;
 pub mod view;
 
 pub use digest::RowsDigest;

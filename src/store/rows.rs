@@ -7,7 +7,9 @@
 use super::command::{Outcome, SessionId};
 use super::engine::Space;
 use super::view::KeyValue;
-use crate::paxos::ballot::{ClusterTime, Slot};
+use crate::paxos::ballot::{Ballot, ClusterTime, Incarnation, ProposalNumber, Slot};
+use crate::paxos::configuration::ConfigurationNumber;
+use crate::paxos::stamps::Leadership;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The layout of all rows together, kept in the meta row. A program that finds another one must
@@ -22,6 +24,12 @@ pub(super) const BUNDLE_KEY: Bytes = Bytes::from_static(b"bundle");
 
 /// The key of the time from which on rows say when a request id was used, in the meta space.
 pub(super) const IDS_TIMED_KEY: Bytes = Bytes::from_static(b"ids timed");
+
+/// The key of the latest leader that an entry named, in the meta space; from cluster version 4 on.
+pub(super) const LEADERSHIP_KEY: Bytes = Bytes::from_static(b"leadership");
+
+/// Bytes of that row: configuration, proposal number, incarnation.
+const LEADERSHIP_BYTES: usize = 3 * 8;
 
 /// Bytes of the meta row: the version, seven numbers, the cluster version.
 const META_BYTES: usize = 1 + 7 * 8 + 2;
@@ -105,6 +113,7 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
         Space::Meta if *key == META_KEY => {
             value.len() == META_BYTES && value.first() == Some(&ROWS_VERSION)
         }
+        Space::Meta if *key == LEADERSHIP_KEY => value.len() == LEADERSHIP_BYTES,
         Space::Meta => value.len() >= 8,
         Space::Keys => value.len() >= KEY_VALUE_BYTES,
         Space::Sessions => {
@@ -147,6 +156,21 @@ impl Row<'_> {
     fn text(self) -> String {
         String::from_utf8(self.0.into()).expect(DAMAGED)
     }
+}
+
+pub(super) fn encode_leadership(Leadership { configuration, ballot }: Leadership) -> Bytes {
+    let mut row = BytesMut::with_capacity(LEADERSHIP_BYTES);
+    for field in [configuration.0, ballot.number.value(), ballot.incarnation.0] {
+        row.put_u64(field);
+    }
+    row.freeze()
+}
+
+pub(super) fn decode_leadership(row: &[u8]) -> Leadership {
+    let mut row = Row(row);
+    let configuration = ConfigurationNumber(row.u64());
+    let (number, incarnation) = (ProposalNumber::from_raw(row.u64()), Incarnation(row.u64()));
+    Leadership { configuration, ballot: Ballot { number, incarnation } }
 }
 
 pub(super) fn encode_bundle(epoch: u64, signed: &[u8]) -> Bytes {

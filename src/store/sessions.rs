@@ -49,8 +49,9 @@ const SESSION_RENEW_STEP: u64 = SESSION_TTL / 8;
 /// idle ones first.
 pub const SESSIONS_MAX: u64 = 4096;
 
-/// The youngest request ids, which are kept whatever their age. With a thousand such requests a
-/// minute they reach back an hour, far enough for most retries by hand.
+/// The youngest request ids, which are kept whatever their age, unless a node needs their memory.
+/// With a thousand such requests a minute they reach back an hour, far enough for most retries by
+/// hand.
 pub const REQUEST_IDS_MAX: u64 = 65_536;
 
 /// How long after its arrival a node may propose a write that has a request id, in nanoseconds,
@@ -74,6 +75,19 @@ pub const TIMED_IDS_VERSION: u16 = 2;
 /// How many request ids one slot drops. A slot adds one at most, so the table shrinks under load
 /// too, and no slot takes much longer than the others.
 const IDS_DROPPED_MAX: u64 = 4;
+
+/// How many request ids a slot drops that was proposed for this: about a millisecond of work.
+const IDS_DROPPED_ON_REQUEST_MAX: usize = 1024;
+
+/// Whether a request id was kept for as long as promised, by its key in [`Space::RequestAges`].
+pub(super) fn is_old_id(engine: &impl ReadEngine, age: &Bytes, now: ClusterTime) -> bool {
+    let used = decode_request_time(age).unwrap_or_else(|| {
+        let raised = engine.get(Space::Meta, &IDS_TIMED_KEY);
+        let raised = raised.expect("the slot that raised the version wrote its time");
+        ClusterTime(decode_number(&raised))
+    });
+    now.0.saturating_sub(used.0) > REQUEST_ID_KEPT_MIN || planted!(RequestIdDroppedYoung)
+}
 
 impl<E: ReadEngine> Draft<'_, E> {
     /// Ends the sessions whose time has come.
@@ -208,27 +222,26 @@ impl<E: ReadEngine> Draft<'_, E> {
         if surplus == 0 || self.meta.cluster_version < TIMED_IDS_VERSION {
             return;
         }
-        let is_due = |age: &Bytes| {
-            let age = self.meta.time.0 - self.time_of_id(age).0;
-            age > REQUEST_ID_KEPT_MIN || planted!(RequestIdDroppedYoung)
-        };
+        self.drop_oldest_ids(surplus.min(IDS_DROPPED_MAX) as usize);
+    }
+
+    /// Drops request ids that were kept for as long as promised, even among the youngest.
+    pub(super) fn drop_old_request_ids(&mut self) {
+        if self.meta.cluster_version >= TIMED_IDS_VERSION {
+            self.drop_oldest_ids(IDS_DROPPED_ON_REQUEST_MAX);
+        }
+    }
+
+    fn drop_oldest_ids(&mut self, most: usize) {
         let due: Vec<(Bytes, Bytes)> = self
             .range_before(Space::RequestAges, Bound::Unbounded)
-            .take(surplus.min(IDS_DROPPED_MAX) as usize)
-            .take_while(|(age, _)| is_due(age))
+            .filter(|(age, _)| !self.has_changed(Space::RequestAges, age))
+            .take(most)
+            .take_while(|(age, _)| is_old_id(self.before(), age, self.meta.time))
             .collect();
         for (age, id) in due {
             self.drop_request_id(age, id);
         }
-    }
-
-    /// When an id was used, by its key in [`Space::RequestAges`].
-    fn time_of_id(&self, age: &Bytes) -> ClusterTime {
-        decode_request_time(age).unwrap_or_else(|| {
-            let raised = self.get(Space::Meta, &IDS_TIMED_KEY);
-            let raised = raised.expect("the slot that raised the version wrote its time");
-            ClusterTime(decode_number(&raised))
-        })
     }
 
     /// The cluster version is [`TIMED_IDS_VERSION`] from now on.

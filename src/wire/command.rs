@@ -1,17 +1,19 @@
 //! Layout of commands: what the log's slots carry for the store.
 //!
 //! The kind is the operation. A decoded command keeps every limit of `store::command`, so the store
-//! need not look again.
+//! need not look again. All readers here look through the wrappers of [`super::marks`].
 
+use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
 use super::{DecodeError, decode, encode, share, split};
 use crate::store::command::{Command, Condition, Operation, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 const COMMAND: &str = "command";
 const CONDITION: &str = "condition";
 
-/// The one layout of commands there is so far.
+/// The layout of the commands of clients.
 const COMMAND_VERSION: u8 = 1;
 
 const OPEN_SESSION: u8 = 0;
@@ -75,6 +77,11 @@ struct PublishBundle<'a>(
 
 /// The command as one slot's bytes.
 pub fn encode_command(command: &Command) -> Bytes {
+    encode_timed(command, None)
+}
+
+/// The command on its way to the leader, with the time for which its client still waits.
+pub(crate) fn encode_timed(command: &Command, left: Option<Duration>) -> Bytes {
     let envelope = Envelope(
         command.session.0,
         command.sequence,
@@ -82,7 +89,10 @@ pub fn encode_command(command: &Command) -> Bytes {
         &command.principal,
         command.request_id.as_deref(),
     );
-    let mut out = Vec::with_capacity(encoded_bytes_about(command));
+    let mut out = Vec::with_capacity(WRAPPER_BYTES_MAX + encoded_bytes_about(command));
+    if let Some(left) = left {
+        begin_timed(left, &mut out);
+    }
     match &command.operation {
         Operation::OpenSession { nonce } => {
             let fields = OpenSession(envelope, nonce.to_be_bytes());
@@ -114,12 +124,12 @@ pub fn encode_command(command: &Command) -> Bytes {
 /// Whether this is a command that publishes a trust bundle, if it is one at all: for a caller that
 /// looks for these alone among thousands.
 pub fn publishes_bundle(input: &Bytes) -> bool {
-    matches!(split(COMMAND, COMMAND_VERSION, input), Ok((PUBLISH_BUNDLE, _)))
+    matches!(split(COMMAND, COMMAND_VERSION, unwrapped(input)), Ok((PUBLISH_BUNDLE, _)))
 }
 
 /// The key that a command puts or deletes. Limits are not checked.
 pub fn written_key(input: &[u8]) -> Option<&[u8]> {
-    match split(COMMAND, COMMAND_VERSION, input).ok()? {
+    match split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()? {
         (PUT, fields) => decode(COMMAND, fields).ok().map(|Put(_, key, ..)| key),
         (DELETE, fields) => decode(COMMAND, fields).ok().map(|Delete(_, key, _)| key),
         _ => None,
@@ -129,7 +139,7 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
 /// The session and the number under which a command goes, without reading the rest of it; none of
 /// what is no command. One that opens a session has no session yet, and its nonce for a number.
 pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
-    let (kind, fields) = split(COMMAND, COMMAND_VERSION, input).ok()?;
+    let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()?;
     let envelope = match kind {
         OPEN_SESSION if planted!(SessionOpenedTwice) => return None,
         OPEN_SESSION => {
@@ -152,7 +162,7 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
 /// # Errors
 /// When the bytes are no command of a known version, or break a limit.
 pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
-    let (kind, fields) = split(COMMAND, COMMAND_VERSION, input)?;
+    let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;
     let (envelope, operation) = match kind {
         OPEN_SESSION => {
             let OpenSession(envelope, nonce) = decode(COMMAND, fields)?;

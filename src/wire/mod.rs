@@ -32,6 +32,7 @@ pub mod help;
 pub mod home_path;
 pub mod local;
 pub mod logs;
+pub mod marks;
 pub mod member_call;
 pub mod member_words;
 mod members;

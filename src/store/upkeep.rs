@@ -1,0 +1,28 @@
+//! Commands of the cluster itself, from cluster version 4 on. They have no session and no outcome,
+//! and applying one twice does no harm.
+
+use super::draft::Draft;
+use super::engine::ReadEngine;
+
+/// See the module's documentation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Upkeep {
+    /// A store reports the cluster version to the nodes that have none.
+    Version(u16),
+    /// A node needs the memory of request ids that were kept for as long as promised.
+    DropRequestIds,
+    /// After an unsafe recovery: revisions continue from this one, unless they are higher already.
+    RevisionJump(u64),
+}
+
+impl<E: ReadEngine> Draft<'_, E> {
+    pub(super) fn keep_up(&mut self, upkeep: Upkeep) {
+        match upkeep {
+            Upkeep::Version(_) => {}
+            Upkeep::DropRequestIds => self.drop_old_request_ids(),
+            Upkeep::RevisionJump(_) if planted!(RevisionsRepeat) => {}
+            Upkeep::RevisionJump(to) => self.meta.revision = self.meta.revision.max(to),
+        }
+    }
+}

@@ -17,7 +17,6 @@ use paxos_ssh::node::driver::StoreView;
 use paxos_ssh::node::event::{Event, Lookup, Read, Reply, RequestError, Write};
 use paxos_ssh::store::command::{Condition, Operation, Outcome, VALUE_BYTES_MAX};
 use paxos_ssh::wire::answer::Record;
-use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
 use paxos_ssh::wire::store_call::{Found, Query};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -26,18 +25,19 @@ use std::time::Duration;
 /// How long a node has for an answer,
 const CLIENT_DEADLINE: Duration = Duration::from_secs(2);
 
-/// and so many syncs of the slowest disk, and times that the largest value takes over a link. With
-/// the smallest window two commands are chosen with each sync, and a dozen clients write at once:
-/// if each gave up sooner than all are served, none would ever be.
-const CLIENT_SYNCS: u32 = 10;
+/// and so many syncs of the slowest disk, and times that the largest value takes over a link.
+const CLIENT_SYNCS: u32 = 5;
 const CLIENT_TRANSFERS: u64 = 8;
+
+/// Below cluster version 4 the leader knows no deadlines. With the smallest window two commands are
+/// chosen with each sync, and a dozen clients that gave up sooner than this would never be served.
+const CLIENT_SYNCS_WITHOUT_DEADLINES: u32 = 10;
 
 /// How much longer a client waits for a node that may have stopped.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// From one look at an answer to the next.
 const PAUSE_MICROS: (u64, u64) = (500, 4_000);
-const CALM_PAUSE_MICROS: (u64, u64) = (20_000, 200_000);
 const LIGHT_PAUSE_MICROS: (u64, u64) = (2_000, 16_000);
 
 /// Registers that all clients share.
@@ -63,6 +63,8 @@ enum Told<T> {
     Answer(T),
     /// Certainly not applied.
     Refused,
+    /// The same, for want of space.
+    Full,
     /// Nobody knows.
     Unknown,
 }
@@ -77,9 +79,9 @@ impl<T: Send + 'static> Answer<T> {
     fn look(&self) -> Told<T> {
         match self.0.lock().unwrap().take() {
             Some(Ok(answer)) => Told::Answer(answer),
-            Some(Err(
-                RequestError::NoQuorum(_) | RequestError::Busy(_) | RequestError::NoSpace(_),
-            )) => Told::Refused,
+            Some(Err(RequestError::NoSpace(_))) => Told::Full,
+            Some(Err(RequestError::Busy(why))) if why.contains("store_bytes_max") => Told::Full,
+            Some(Err(RequestError::NoQuorum(_) | RequestError::Busy(_))) => Told::Refused,
             Some(Err(RequestError::UnknownOutcome(_) | RequestError::Internal(_))) => Told::Unknown,
             // The node died, and its half of this with it.
             None if Arc::strong_count(&self.0) == 1 => Told::Unknown,
@@ -229,6 +231,8 @@ pub struct Clients {
     /// They ask a quarter as often: for tests that need some load, and are not about it.
     pub are_light: bool,
     clients: BTreeMap<u64, Box<Client>>,
+    /// A client that has got so much done asks for no more.
+    enough: BTreeMap<u64, Done>,
     /// Makes values and names unique.
     next: u64,
 }
@@ -264,6 +268,11 @@ impl Clients {
             format!("client {id} did {:?} of {:?}, {what}", client.done, goal[id])
         };
         behind.map(|(id, client)| tell((id, client))).collect()
+    }
+
+    /// Each client ends once it has got so far.
+    pub fn stop_at(&mut self, goal: BTreeMap<u64, Done>) {
+        self.enough = goal;
     }
 
     /// All clients go home; what they wait for stays unknown.
@@ -321,7 +330,9 @@ impl World {
         let rate = self.shape.bytes_per_second.filter(|_| self.shape.large_every.is_some());
         let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
         let transfers = Duration::from_micros(transfer * CLIENT_TRANSFERS);
-        CLIENT_DEADLINE + self.slowest_sync() * CLIENT_SYNCS + transfers
+        let has_deadlines = self.checks.time.has_marks();
+        let syncs = if has_deadlines { CLIENT_SYNCS } else { CLIENT_SYNCS_WITHOUT_DEADLINES };
+        CLIENT_DEADLINE + self.slowest_sync() * syncs + transfers
     }
 
     /// A client looks at its answer, and asks for the next thing.
@@ -331,41 +342,17 @@ impl World {
             client.waiting = self.look(&mut client, waiting);
         }
         let mut sent = 0;
-        if client.waiting.is_none() {
+        let has_enough = self.clients.enough.get(&id).is_some_and(|goal| client.done.reaches(goal));
+        if client.waiting.is_none() && !has_enough {
             self.ask(id, &mut client);
             sent = client.waiting.as_ref().map_or(0, Waiting::value_bytes);
         }
-        let is_served = client.is_probe && client.done.lists > 0;
         self.clients.clients.insert(id, client);
-        let line = match self.shape.bytes_per_second {
-            None => sent / LINE_BYTES_PER_MICRO,
-            // A leader that is a quorum alone would take more than any peer can be sent.
-            Some(rate) if is_served && self.shape.large_every.is_some() => {
-                sent * 1_000_000 / rate * 2 * self.nodes.len() as u64
-            }
-            Some(_) => 0,
-        };
-        // Once all is well, snapshots must last for as long as a node needs to get one.
-        let is_calm = !self.faulty && self.shape.version >= SNAPSHOTS_VERSION;
-        let (least, most) = if is_calm {
-            CALM_PAUSE_MICROS
-        } else if self.clients.are_light {
-            LIGHT_PAUSE_MICROS
-        } else {
-            PAUSE_MICROS
-        };
-        let pause = self.random.between(least, most) + line + self.time_for_slow_disks(sent);
+        let is_bounded = self.shape.bytes_per_second.is_some();
+        let line = if is_bounded { 0 } else { sent / LINE_BYTES_PER_MICRO };
+        let (least, most) = if self.clients.are_light { LIGHT_PAUSE_MICROS } else { PAUSE_MICROS };
+        let pause = self.random.between(least, most) + line;
         self.after(pause, Action::Client(id));
-    }
-
-    /// Micros that a client waits after so many bytes, once all is well: together the clients write
-    /// half of what the slowest disk takes of a snapshot. With more, its node would never catch up.
-    fn time_for_slow_disks(&self, sent: u64) -> u64 {
-        if self.faulty || self.shape.large_every.is_none() {
-            return 0;
-        }
-        let round = self.slowest_sync().as_micros() as u64 * 2 * self.clients.clients.len() as u64;
-        round * sent / self.shape.part_bytes as u64
     }
 
     /// A client that wants everything that a node does, of one node.
@@ -446,19 +433,27 @@ impl World {
             }
             return;
         }
+        // The right answer of a full store.
+        client.done.writes += u64::from(matches!(told, Told::Full) && self.is_half_full());
         match told {
             Told::Answer(outcome) => self.answered(client, request, &outcome),
-            Told::Refused if !request.perhaps => match request.register {
+            Told::Refused | Told::Full if !request.perhaps => match request.register {
                 Some((open, _)) => self.checks.registers.forget(open),
                 None => self.checks.acknowledged.refused(&request.key),
             },
-            Told::Refused | Told::Unknown | Told::Nothing => {
+            Told::Refused | Told::Full | Told::Unknown | Told::Nothing => {
                 request.perhaps = true;
                 if request.request_id.is_some() && self.random.per_mille(900) {
                     client.again = Some(request);
                 }
             }
         }
+    }
+
+    /// Whether a store takes half of its limit. Request ids are refused from there on.
+    fn is_half_full(&self) -> bool {
+        let mut stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+        self.shape.store_limit.is_some_and(|limit| stores.any(|store| 2 * store.memory() > limit))
     }
 
     fn answered(&mut self, client: &mut Client, request: Request, outcome: &Outcome) {

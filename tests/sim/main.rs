@@ -36,6 +36,7 @@ mod faults;
 mod full_votes;
 #[cfg(not(feature = "planted"))]
 mod idle_clients;
+mod joining;
 mod laggard;
 #[cfg(not(feature = "planted"))]
 mod last_quorum;
@@ -46,12 +47,15 @@ mod network;
 #[cfg(not(feature = "planted"))]
 mod no_room;
 mod node;
+mod old_writes;
 mod operators;
+mod overload;
 #[cfg(feature = "planted")]
 mod planted;
 mod random;
 mod replicated_time;
 mod request_ids;
+mod requests;
 mod runner;
 #[cfg(feature = "planted")]
 mod schedules;
@@ -61,6 +65,7 @@ mod slow_links;
 mod snapshot_installs;
 mod snapshots;
 mod stats;
+mod store_limit;
 #[cfg(not(feature = "planted"))]
 mod storms;
 mod survivors;
@@ -114,6 +119,9 @@ fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
         clashes: if is_cloned { world.clashes } else { 0 },
         false_clashes: if is_cloned { 0 } else { world.clashes },
         clones: u64::from(is_cloned),
+        at_newest_version: u64::from(checks.time.has_marks()),
+        void: checks.time.void,
+        joined: world.joined(),
         deepest: checks.queues.deepest(),
         ..world.stats
     }
@@ -130,6 +138,11 @@ fn safe_under_faults_and_live_after_healing() {
     assert!(total.given_up * 1_000 <= total.seeds, "the search of histories gives up too often");
     let forgot = total.voters_forgot;
     println!("{forgot} acceptors lost memory unnoticed, and {} were fenced", total.fenced);
+    let Stats { at_newest_version, void, joined, left_lagging, .. } = total;
+    println!(
+        "{at_newest_version} histories reached the newest version; {void} entries were void, \
+         {joined} new nodes vote, {left_lagging} nodes lagged until the load ended"
+    );
     // A few histories say little of one in a hundred.
     if total.seeds >= SEEDS {
         let median = percentile(&total.campaigns_after_healing, 500);
@@ -142,6 +155,11 @@ fn safe_under_faults_and_live_after_healing() {
         assert!(are_few, "[ballots] {} proposers clashed with nobody", total.false_clashes);
         let is_noticed = total.fenced * FENCED_OF >= forgot;
         assert!(is_noticed, "[fence] of {forgot} acceptors {} were fenced", total.fenced);
+        assert!(
+            total.at_newest_version * 2 > total.seeds,
+            "few histories reach the newest version"
+        );
+        assert!(total.void > 0 && total.joined > 0, "no entry was void, or no node joined");
         assert!(total.confirmed >= total.seeds, "hardly anybody repeats what was answered");
     }
 }

@@ -8,11 +8,9 @@ use crate::shape::Shape;
 use crate::tape::Tape;
 use crate::world::World;
 use bytes::Bytes;
-use paxos_ssh::node::event::{Event, Read, RequestError, Write};
-use paxos_ssh::node::report::Identity;
+use paxos_ssh::node::event::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const SEEDS: u64 = 10;
@@ -37,8 +35,6 @@ const DELETIONS: usize = 8;
 /// Longer than any request takes.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-type Answer<T> = Arc<Mutex<Option<Result<T, RequestError>>>>;
-
 fn key(number: usize) -> Bytes {
     Bytes::from(format!("key{number}"))
 }
@@ -48,45 +44,16 @@ fn put(number: usize) -> Operation {
     Operation::Put { key: key(number), value, condition: Condition::Always }
 }
 
-fn answered<T>(world: &mut World, answer: &Answer<T>) -> Result<T, RequestError> {
-    let bound = world.now() + PATIENCE;
-    world.run(bound, |_| answer.lock().unwrap().is_some());
-    let told = answer.lock().unwrap().take();
-    told.unwrap_or_else(|| panic!("[liveness] no answer: {:?}", world.statuses()))
-}
-
-fn write(world: &mut World, at: NodeId, operation: Operation) -> Result<Outcome, RequestError> {
-    world.checks.validity.asked(&operation);
-    let answer = Answer::default();
-    let told = Arc::clone(&answer);
-    let reply = Box::new(move |outcome| *told.lock().unwrap() = Some(outcome));
-    let (principal, deadline) = ("client".to_owned(), world.deadline(at));
-    let write = Write { principal, operation, request_id: None, deadline, reply };
-    world.event(at, Event::Write(write));
-    answered(world, &answer)
-}
-
-fn read(world: &mut World, at: NodeId) -> Result<(), RequestError> {
-    let answer = Answer::default();
-    let told = Arc::clone(&answer);
-    let reply = Box::new(move |allowed| *told.lock().unwrap() = Some(allowed));
-    let deadline = world.deadline(at);
-    world.event(at, Event::Read(Read { deadline, reply }));
-    answered(world, &answer)
-}
-
 /// What a node says that is wrong.
 fn why(world: &World, at: NodeId) -> String {
-    let (cluster, node) = ("sim".to_owned(), at.to_string());
-    let identity = Identity { cluster, cluster_id: None, node, id: at };
-    world.nodes[&at].driver.as_ref().expect("it runs").status(&identity).why
+    world.status_at(at).expect("it runs").why
 }
 
 /// Writes values, each at the next node, until one is refused for want of space. Answers how many
 /// were written.
 fn fill(world: &mut World) -> usize {
     for number in 0..VALUES_MAX {
-        match write(world, NODES[number % NODES.len()], put(number)) {
+        match world.write_at(NODES[number % NODES.len()], put(number)) {
             Ok(Outcome::Put { .. }) => {}
             Err(RequestError::NoSpace(_)) => return number,
             other => panic!("[liveness] {other:?}: {:?}", world.statuses()),
@@ -96,12 +63,12 @@ fn fill(world: &mut World) -> usize {
 }
 
 fn schedule(seed: u64, tape: &Tape) {
-    let shape = Shape { version: 3, snapshot_after: SNAPSHOT_AFTER, ..Shape::calm(3) };
+    let shape = Shape { snapshot_after: SNAPSHOT_AFTER, part_bytes: 4 * 1024, ..Shape::calm(3) };
     let mut world = World::new(seed, shape, tape);
     world.run_until_stable_leader();
     let mut written = 0;
     while world.stats.snapshots < NODES.len() as u64 {
-        let outcome = write(&mut world, NODES[0], put(written));
+        let outcome = world.write_at(NODES[0], put(written));
         assert!(matches!(outcome, Ok(Outcome::Put { .. })), "{outcome:?}");
         written += 1;
     }
@@ -112,11 +79,11 @@ fn schedule(seed: u64, tape: &Tape) {
         for number in 0..DELETIONS {
             let key = key(at * DELETIONS + number);
             let delete = Operation::Delete { key, condition: Condition::Always };
-            let outcome = write(&mut world, node, delete);
+            let outcome = world.write_at(node, delete);
             assert!(matches!(outcome, Ok(Outcome::Deleted { .. })), "[space] {outcome:?}");
         }
-        assert_eq!(read(&mut world, node), Ok(()));
-        let refused = write(&mut world, node, put(written));
+        assert_eq!(world.read_at(node), Ok(()));
+        let refused = world.write_at(node, put(written));
         assert!(matches!(refused, Err(RequestError::NoSpace(_))), "[space] {refused:?}");
         let why = why(&world, node);
         assert!(why.contains("was not written") && why.contains("no data can be added"), "{why}");
@@ -128,7 +95,7 @@ fn schedule(seed: u64, tape: &Tape) {
     });
     assert!(recovered, "[liveness] there is room, and {}", why(&world, NODES[0]));
     for number in 0..VALUES_MAX {
-        let outcome = write(&mut world, NODES[number % NODES.len()], put(number));
+        let outcome = world.write_at(NODES[number % NODES.len()], put(number));
         assert!(matches!(outcome, Ok(Outcome::Put { .. })), "[space] {outcome:?}");
         if world.stats.snapshots >= before + NODES.len() as u64 {
             return world.heal_and_check();

@@ -1,11 +1,14 @@
-//! Replicated time beside real time: under load, in silence, and across a change of leader.
+//! Replicated time beside real time: under load, in silence, across a change of leader, and
+//! across restarts.
 //!
 //! Sessions and request ids end by replicated time, so a cluster in which it runs slow keeps them
 //! for too long, and one in which it jumps drops them too early.
 
+use crate::checks::Machine;
+use crate::requests::put;
 #[cfg(not(feature = "planted"))]
 use crate::runner::for_each_seed;
-use crate::shape::Shape;
+use crate::shape::{Mix, Shape};
 use crate::tape::Tape;
 use crate::world::World;
 use std::time::Duration;
@@ -29,6 +32,9 @@ const TOLERANCE: u128 = 100;
 /// How long two nodes may take to replace the third.
 const ELECTED_MAX: Duration = Duration::from_secs(10);
 
+/// A rolling restart may lose so much time: what passed since the last tick, and the starts.
+const LOST_MAX: Duration = Duration::from_secs(6);
+
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
 /// Both times at one moment.
@@ -39,11 +45,10 @@ struct Reading {
 }
 
 impl Reading {
-    /// What the newest leader's store shows, right after a write.
+    /// What the newest store shows, right after a write.
     fn take(world: &World) -> Reading {
-        let leader = world.newest_leader().expect("somebody leads");
-        let store = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.store());
-        let time = store.expect("the leader is a learner").time();
+        let stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+        let time = stores.map(|store| store.time()).max().expect("a learner runs");
         Reading { real: world.now(), replicated: Duration::from_nanos(time.0) }
     }
 
@@ -66,14 +71,8 @@ fn load(world: &mut World, length: Duration) {
     for machine in machines {
         world.add_client_of(machine.0, machine);
     }
-    rest(world, length);
+    world.rest(length);
     world.clients.leave();
-}
-
-/// Lets time pass.
-fn rest(world: &mut World, length: Duration) {
-    let end = world.now() + length;
-    world.run(end, |_| false);
 }
 
 /// One history of this kind; panics if something is wrong in it.
@@ -84,10 +83,10 @@ pub fn schedule(seed: u64, tape: &Tape) {
     let begun = Reading::take(&world);
     load(&mut world, LOADED);
     let loaded = begun.compare(&world, "under load");
-    rest(&mut world, IDLE);
+    world.rest(IDLE);
     load(&mut world, STAMPED);
     let idle = loaded.compare(&world, "in silence");
-    rest(&mut world, IDLE);
+    world.rest(IDLE);
     let leader = world.newest_leader().expect("it had no reason to go");
     world.crash_for(leader, FOREVER_MICROS);
     let bound = world.now() + ELECTED_MAX;
@@ -95,6 +94,45 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(led, "[liveness] nobody follows the lost leader: {:?}", world.statuses());
     load(&mut world, STAMPED);
     idle.compare(&world, "across a change of leader");
+}
+
+/// After a quiet time each proposer restarts, leads and writes, and hands over to one whose clock
+/// ran on. The check of time sees a jump. With odd seeds no proposer has a store.
+pub fn restarts(seed: u64, tape: &Tape) {
+    let mut shape = Shape::calm(3);
+    if seed % 2 == 1 {
+        shape.roles = vec![Mix { learns: false, ..Mix::ALL }; 3];
+        shape.roles.push(Mix::LEARNER);
+    }
+    let mut world = World::new(seed, shape, tape);
+    world.run_until_raised();
+    let proposers: Vec<Machine> = world.nodes.keys().copied().take(3).collect();
+    let stamp = |world: &mut World, leader: Machine| {
+        world.make_leader(leader);
+        world.write_at(leader, put("k", "v")).expect("[liveness] the cluster is calm");
+        Reading::take(world)
+    };
+    let restart = |world: &mut World, machine: Machine| {
+        world.crash(machine);
+        world.start(machine);
+        world.rest(STAMPED);
+    };
+    stamp(&mut world, proposers[1]);
+    world.rest(IDLE / 2);
+    restart(&mut world, proposers[0]);
+    stamp(&mut world, proposers[0]);
+    let before = stamp(&mut world, proposers[1]);
+    world.rest(IDLE / 2);
+    proposers.iter().for_each(|machine| restart(&mut world, *machine));
+    let after = stamp(&mut world, proposers[2]);
+    let lost = (after.real - before.real).saturating_sub(after.replicated - before.replicated);
+    assert!(lost <= LOST_MAX, "[time] a rolling restart loses {lost:?}");
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn restarts_neither_lose_replicated_time_nor_make_it_jump() {
+    for_each_seed("restarts_neither_lose", 0..SEEDS, restarts);
 }
 
 #[cfg(not(feature = "planted"))]

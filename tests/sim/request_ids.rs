@@ -85,7 +85,7 @@ fn found(world: &World, at: Machine) -> Option<KeyValue> {
 
 /// Answers the simulated time between the write and its repetition.
 fn repeat_late(seed: u64, tape: &Tape) -> Duration {
-    let mut world = World::new(seed, Shape::calm(3), tape);
+    let mut world = World::new(seed, Shape { version: 1, ..Shape::calm(3) }, tape);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let mut followers = world.nodes.keys().copied().filter(|id| *id != leader);

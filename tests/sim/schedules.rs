@@ -3,8 +3,9 @@
 
 use crate::tape::Tape;
 use crate::{
-    bad_hub, changes, full_votes, laggard, log_reads, lossy_links, lost_proposal, replicated_time,
-    request_ids, slow_disk, slow_links, snapshot_installs, survivors, voters,
+    bad_hub, changes, full_votes, laggard, log_reads, lossy_links, lost_proposal, old_writes,
+    overload, replicated_time, request_ids, slow_disk, slow_links, snapshot_installs, store_limit,
+    survivors, voters,
 };
 use paxos_ssh::planted::Bug;
 
@@ -12,7 +13,7 @@ use paxos_ssh::planted::Bug;
 type Schedule = fn(u64, &Tape);
 
 /// Each of them, and the planted bugs that it was written for.
-pub const ALL: [(Schedule, &[Bug]); 15] = [
+pub const ALL: &[(Schedule, &[Bug])] = &[
     (
         changes::schedule,
         &[
@@ -44,6 +45,13 @@ pub const ALL: [(Schedule, &[Bug]); 15] = [
     ),
     (request_ids::schedule, &[Bug::RequestIdDroppedYoung]),
     (replicated_time::schedule, &[Bug::TimeStartsAgain]),
+    (replicated_time::restarts, &[Bug::ClockNeverSetBack, Bug::NoTicks]),
+    (old_writes::schedule, &[Bug::OldEntriesCount]),
+    (overload::at_one_node, &[Bug::OverloadQueued]),
+    (overload::at_all_nodes, &[Bug::LateCommandsProposed]),
+    (overload::during_a_change, &[Bug::ChangeFilledWithCommands]),
+    (overload::with_a_slow_follower, &[Bug::LagUnreported]),
+    (store_limit::schedule, &[Bug::IdsWithoutBudget]),
     (log_reads::schedule, &[Bug::NodeThreadReads]),
     (bad_hub::schedule, &[Bug::TransfersInVain]),
     (lost_proposal::schedule, &[Bug::LostReadWaits]),

@@ -6,7 +6,8 @@
 
 use crate::faults::Kind;
 use crate::random::Random;
-use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
+use paxos_ssh::node::due_snapshots::SNAPSHOT_AFTER;
+use paxos_ssh::wire::build::{CLUSTER_VERSIONS, SNAPSHOTS_VERSION};
 use std::collections::BTreeMap;
 
 /// Which roles a node has; none makes a client.
@@ -70,6 +71,10 @@ pub struct Shape {
     pub raised_after_millis: u64,
     /// How the members change; that needs the newest version.
     pub changes: Option<Changes>,
+    /// So many of the last nodes are no members at first, and join.
+    pub joining: u64,
+    /// `store_bytes_max` of all nodes.
+    pub store_limit: Option<u64>,
     /// A snapshot covers entries of at least so many bytes.
     pub snapshot_after: u64,
     /// Snapshots are written and sent in parts of about so many bytes.
@@ -90,6 +95,20 @@ pub struct Shape {
     /// A node whose directory was copied to a second machine, and which runs there, too.
     pub cloned: Option<u64>,
 }
+
+/// The cluster version of three histories in four, and of schedules.
+pub const NEWEST: u16 = CLUSTER_VERSIONS.1;
+
+/// So many clusters have a small limit for their stores, which many of them reach.
+const LIMITED_PER_MILLE: u64 = 100;
+const STORE_LIMIT: (u64, u64) = (32 << 10, 256 << 10);
+
+/// Where values are large there always is one, as on real machines.
+const BULKY_STORE_LIMIT: u64 = 96 << 20;
+
+/// Of clusters whose members change, so many have the window of real clusters: each change takes
+/// that many slots.
+const REAL_WINDOW_PER_MILLE: u64 = 60;
 
 /// Of seeds with a proposer that is not an acceptor, so many have it run on two machines.
 const CLONED_PER_MILLE: u64 = 100;
@@ -209,8 +228,10 @@ impl Shape {
             drift_per_mille: [0, 0, 50, 400][random.below(4) as usize],
             clients: random.between(1, 6),
             segment_bytes: [8, 16, 64][random.below(3) as usize] * 1024,
-            version: [1, 2, 3, 3, 3, 3][random.below(6) as usize],
+            version: [1, 2, 3].get(random.below(12) as usize).copied().unwrap_or(NEWEST),
             changes: None,
+            joining: 0,
+            store_limit: None,
             raised_after_millis: [0, 0, 1_000, 4_000][random.below(4) as usize],
             snapshot_after: [2, 4, 8, 16][random.below(4) as usize] * 1024,
             part_bytes: [1, 4, 64][random.below(3) as usize] * 1024,
@@ -232,14 +253,19 @@ impl Shape {
             (shape.phase1, shape.phase2) = (share_two, share_two);
             shape.kinds.extend([Kind::Forget; FORGETS]);
         }
+        if random.per_mille(LIMITED_PER_MILLE) {
+            shape.store_limit = Some(draw_size(STORE_LIMIT, random));
+        }
         if random.per_mille(BULKY_PER_MILLE) {
+            shape.store_limit = Some(BULKY_STORE_LIMIT);
             shape.large_every = Some(LARGE_EVERY);
             shape.segment_bytes = BULKY_SEGMENT_BYTES;
             shape.snapshot_after = BULKY_SNAPSHOT_AFTER;
             shape.part_bytes = BULKY_PART_BYTES;
         }
         shape.draw_slowness(random);
-        if shape.version == 3 && shape.roles.len() >= 3 && random.per_mille(CHANGES_PER_MILLE) {
+        let may_change = shape.version >= SNAPSHOTS_VERSION && shape.roles.len() >= 3;
+        if may_change && random.per_mille(CHANGES_PER_MILLE) {
             shape.change_members(random);
         }
         shape
@@ -251,6 +277,13 @@ impl Shape {
         self.changes = Some([Changes::Any, Changes::Replacement][random.below(2) as usize]);
         self.raised_after_millis = 0;
         self.window = [4, 16, 64][random.below(3) as usize];
+        if random.per_mille(REAL_WINDOW_PER_MILLE) {
+            self.window = 4096;
+        }
+        if self.changes == Some(Changes::Any) {
+            self.joining = random.below(3);
+            self.roles.extend(vec![Mix::CLIENT; self.joining as usize]);
+        }
         self.kinds.retain(|kind| !matches!(kind, Kind::Damage | Kind::Forget));
         self.cloned = None;
     }
@@ -294,11 +327,13 @@ impl Shape {
             drift_per_mille: 0,
             clients: 0,
             segment_bytes: 64 * 1024,
-            version: 1,
+            version: NEWEST,
             raised_after_millis: 0,
             changes: None,
-            snapshot_after: 16 * 1024,
-            part_bytes: 4 * 1024,
+            joining: 0,
+            store_limit: None,
+            snapshot_after: SNAPSHOT_AFTER,
+            part_bytes: BULKY_PART_BYTES,
             large_stores: false,
             batch_max_micros: 100,
             large_every: None,
@@ -313,7 +348,7 @@ impl Shape {
     pub fn damaged(random: &mut Random) -> Shape {
         let mut shape = Shape::draw(random);
         shape.kinds.extend([Kind::Damage; 6]);
-        shape.changes = None;
+        (shape.changes, shape.joining) = (None, 0);
         shape.beyond = true;
         shape
     }
@@ -322,7 +357,8 @@ impl Shape {
     pub fn changing_learners(random: &mut Random) -> Shape {
         let drawn =
             std::iter::repeat_with(|| Shape::draw(random)).find(|shape| shape.changes.is_some());
-        Shape { changes: Some(Changes::Learners), ..drawn.expect("one in seven changes members") }
+        let drawn = drawn.expect("one in five changes members");
+        Shape { changes: Some(Changes::Learners), joining: 0, ..drawn }
     }
 
     /// Snapshots are taken often, and all stores count as large.
@@ -340,7 +376,7 @@ impl Shape {
         shape.roles.push(Mix::LEARNER);
         (shape.phase1, shape.phase2) = (2, 2);
         shape.cloned = Some(1);
-        shape.changes = None;
+        (shape.changes, shape.joining) = (None, 0);
         shape
     }
 }

@@ -20,7 +20,6 @@ use paxos_ssh::node::report::Identity;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
 use paxos_ssh::store::command::{Condition, Operation};
-use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -61,7 +60,6 @@ impl Cluster {
         let mut shape = Shape::calm(3 + others.len() as u64);
         shape.roles.truncate(3);
         shape.roles.extend(others);
-        shape.version = SNAPSHOTS_VERSION;
         (shape.snapshot_after, shape.part_bytes) = (SNAPSHOT_AFTER, PART_BYTES);
         shape.window = WINDOW;
         shape.large_stores = seed % 2 == 1;

@@ -38,6 +38,13 @@ pub struct Stats {
     pub installed: u64,
     /// Configurations that were chosen.
     pub changes: u64,
+    /// New nodes that came to vote.
+    pub joined: u64,
+    /// Histories that reached the newest cluster version, and their void entries.
+    pub at_newest_version: u64,
+    pub void: u64,
+    /// Nodes that were slower than the clients after the repair, and were reported.
+    pub left_lagging: u64,
     /// Bytes of a log, in hundredths of what its store has.
     pub log_percent: Vec<u64>,
     pub campaigns_after_healing: Vec<u64>,
@@ -54,6 +61,10 @@ impl Stats {
         self.seeds += other.seeds;
         self.acknowledged += other.acknowledged;
         self.reads += other.reads;
+        self.joined += other.joined;
+        self.at_newest_version += other.at_newest_version;
+        self.void += other.void;
+        self.left_lagging += other.left_lagging;
         self.repeated += other.repeated;
         self.operations += other.operations;
         self.unknown += other.unknown;

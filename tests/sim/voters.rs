@@ -10,7 +10,6 @@ use crate::world::World;
 use paxos_ssh::node::event::Event;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
-use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
 use paxos_ssh::wire::member_call::MemberMessage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -49,7 +48,7 @@ const ACCEPTOR: RoleSet = RoleSet { acceptor: true, ..NONE };
 pub fn shape(others: &[Mix]) -> Shape {
     let mut shape = Shape::calm(3);
     shape.roles.extend(others);
-    (shape.version, shape.window, shape.snapshot_after) = (SNAPSHOTS_VERSION, WINDOW, SELDOM);
+    (shape.window, shape.snapshot_after) = (WINDOW, SELDOM);
     shape
 }
 

@@ -24,6 +24,7 @@ use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesi
 use paxos_ssh::paxos::effects::Note;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
+use paxos_ssh::settings::StoreLimit;
 use paxos_ssh::wire::event::Columns;
 use paxos_ssh::wire::peer::{PeerMessage, decode_peer, encode_peer};
 use std::cmp::Reverse;
@@ -41,6 +42,9 @@ const LIVENESS_BOUND: Duration = Duration::from_secs(20);
 /// ... and so many syncs of the slowest disk: with the smallest window, two commands are chosen
 /// with each sync, and requests that clients repeated during the faults are served first.
 const SYNCS_UNTIL_SERVED: u32 = 200;
+
+/// How often the status of nodes is looked at meanwhile.
+const LAG_LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// A process that could not start tries again after a time between these.
 const START_AGAIN_MICROS: (u64, u64) = (20_000, 400_000);
@@ -121,6 +125,7 @@ pub enum Action {
     },
     Fault,
     Operate,
+    Join,
     Client(u64),
 }
 
@@ -209,6 +214,9 @@ impl World {
         if world.shape.version > 1 {
             world.after(world.shape.raised_after_millis * 1000, Action::Operate);
         }
+        if world.shape.joining > 0 {
+            world.after(0, Action::Join);
+        }
         world
     }
 
@@ -216,7 +224,7 @@ impl World {
     fn form(&mut self) {
         let seed = self.seed;
         let generation = move |id: u64| VoterGeneration(seed.wrapping_mul(31) + id);
-        let members: BTreeMap<NodeId, Member> = (1..)
+        let all: BTreeMap<NodeId, Member> = (1..)
             .zip(&self.shape.roles)
             .map(|(id, mix)| {
                 let roles = Roles {
@@ -228,24 +236,25 @@ impl World {
                 (NodeId(id), Member { name: name.clone(), address: name, roles })
             })
             .collect();
+        let founders = all.len() - self.shape.joining as usize;
+        let members: BTreeMap<NodeId, Member> = all.clone().into_iter().take(founders).collect();
         let acceptors = members.values().filter(|m| m.roles.acceptor.is_some()).count();
         let acceptors = u16::try_from(acceptors).unwrap();
         let quorums =
             QuorumSystem::flexible(acceptors, self.shape.phase1, self.shape.phase2).unwrap();
-        let configuration =
-            Configuration::new(ConfigurationNumber(1), members.clone(), quorums).unwrap();
+        let configuration = Configuration::new(ConfigurationNumber(1), members, quorums).unwrap();
         let cluster = ClusterId(u128::from(self.seed));
         let genesis = Genesis { cluster, configuration, window: self.shape.window };
         self.genesis = Some(genesis.clone());
         self.checks.members.begin(&genesis);
         let clones = self.shape.cloned.map(|id| (NodeId(id + CLONE), NodeId(id)));
         let machines: Vec<(Machine, NodeId)> =
-            members.keys().map(|id| (*id, *id)).chain(clones).collect();
+            all.keys().map(|id| (*id, *id)).chain(clones).collect();
         let names: Vec<String> = machines.iter().map(|(machine, _)| machine.to_string()).collect();
         self.columns = Columns::for_names(names.iter().map(String::as_str));
         for (machine, id) in machines {
             let disk = SimDisk::new(self.random.next());
-            let generation = members[&id].roles.acceptor;
+            let generation = all[&id].roles.acceptor;
             let mut node = SimNode::new(id, generation, disk, &self.shape);
             let record = Record::Genesis { genesis: genesis.clone(), generation };
             node.found(record.clone());
@@ -331,6 +340,9 @@ impl World {
             self.checks.started(machine, &found);
         }
         self.recorders.insert(machine, (life, 0));
+        if let Some(bytes) = self.shape.store_limit {
+            self.event(machine, Event::StoreLimit(StoreLimit { bytes, is_default: false }));
+        }
         self.connect(machine);
         self.tell_promise(machine);
         let micros = self.tick_micros(machine);
@@ -455,7 +467,7 @@ impl World {
         }
         let goal = self.clients.goal();
         let (healed, before) = (self.micros(), self.checks.acknowledged.count());
-        let deadline = self.now() + LIVENESS_BOUND + self.slowest_sync() * SYNCS_UNTIL_SERVED;
+        let bound = LIVENESS_BOUND + self.slowest_sync() * SYNCS_UNTIL_SERVED;
         let mut served = None;
         let mut have_reached = |world: &mut World| {
             if served.is_none() && world.checks.acknowledged.count() > before {
@@ -465,8 +477,20 @@ impl World {
             let is_gone = |machine| world.atlas.is_lost(machine) || !world.is_member(machine);
             world.clients.have_reached(&goal, is_gone)
         };
-        let lively = self.run(deadline, &mut have_reached)
-            || self.run(deadline + self.time_for_transfers(), have_reached);
+        let mut lively = false;
+        let (mut deadline, mut is_loaded) = (self.now() + bound, true);
+        while !lively && self.now() < deadline + self.time_for_transfers() {
+            lively = self.run(self.now() + LAG_LOOK_EVERY, &mut have_reached);
+            // A node that is slower than the clients owes a report now, and its answers once they
+            // have ended.
+            let lags = |machine| self.is_reported_as_lagging(machine);
+            let is_excused = |at| self.atlas.is_lost(at) || !self.is_member(at) || lags(at);
+            if !lively && is_loaded && self.clients.have_reached(&goal, is_excused) {
+                self.stats.left_lagging += 1;
+                self.clients.stop_at(goal.clone());
+                (deadline, is_loaded) = (self.now() + bound, false);
+            }
+        }
         self.stats.millis_until_served.extend(served.map(|micros| micros / 1_000));
         self.stats.millis_until_all_served.push((self.micros() - healed) / 1_000);
         let stuck = if lively { Vec::new() } else { self.clients.stuck(&goal) };
@@ -654,6 +678,7 @@ impl World {
             }
             Action::Fault => self.fault(),
             Action::Operate => self.operate(),
+            Action::Join => self.join(),
             Action::Client(id) => self.client(id),
         }
     }
@@ -741,6 +766,7 @@ impl World {
     fn observe(&mut self, machine: Machine, notes: Vec<Note>) {
         let node = &self.nodes[&machine];
         let life = node.life;
+        self.checks.time.set_real_time(self.now_micros);
         let records = std::mem::take(&mut *node.appended.lock().unwrap());
         if !records.is_empty() {
             if self.atlas.is_wiped(machine) {
@@ -752,6 +778,7 @@ impl World {
         let Some(driver) = &self.nodes[&machine].driver else { return };
         if let Some(store) = driver.store() {
             self.checks.digests.applied(machine, store.applied(), store.digest());
+            self.checks.time.applied(machine, store.applied(), store.time());
         }
         if self.stats.events.is_multiple_of(DEPTHS_EVERY) {
             for depth in driver.depths() {

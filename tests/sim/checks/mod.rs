@@ -37,6 +37,8 @@
 //! * `linearizable.rs`: what clients were told of a few registers fits one order of operations.
 //!   Source: Herlihy and Wing (1990); Wing and Gong (1993); Lowe, "Testing for linearizability"
 //!   (2017).
+//! * `time.rs`: replicated time never passes faster than real time; void entries do not count.
+//!   Source: ours; leases rest on it.
 //! * `elections.rs`: once the network is well, ballots are few.
 //!   Source: statistics; progress cannot be promised (Fischer, Lynch, Paterson 1985).
 //! * `queues.rs`: every queue keeps within its bound.
@@ -59,6 +61,7 @@ pub mod promises;
 pub mod queues;
 pub mod sessions;
 pub mod snapshots;
+pub mod time;
 pub mod validity;
 
 use crate::shape::Shape;
@@ -104,6 +107,7 @@ pub struct Checks {
     pub durability: durability::Durability,
     pub snapshots: snapshots::Snapshots,
     pub members: members::Members,
+    pub time: time::Time,
 }
 
 impl Checks {
@@ -124,6 +128,7 @@ impl Checks {
             durability: Default::default(),
             snapshots: snapshots::Snapshots::new(shape.snapshot_after),
             members: Default::default(),
+            time: time::Time::new(shape.drift_per_mille),
         }
     }
 
@@ -176,6 +181,7 @@ impl Checks {
                     self.promises.accepts(machine, vote.ballot);
                     self.ballots.proposed(vote.ballot, vote.slot, entry);
                     self.chosen.proposed(vote.slot, vote.ballot, entry);
+                    self.time.proposed(vote.slot, entry);
                     self.agreement.holds(machine, vote.slot, entry, &vote.entry);
                 }
                 Record::Learned { slot, entry } => {
@@ -187,6 +193,7 @@ impl Checks {
                         self.chosen.learned(machine, slot, entry);
                         self.validity.learned(slot, &what);
                         self.snapshots.learned(slot, &what);
+                        self.time.learned(slot, entry, &what);
                     }
                 }
                 Record::Installed(point) => {
@@ -256,6 +263,7 @@ impl Checks {
                     let digest = entry_digest(entry);
                     self.ballots.proposed(*ballot, slot, digest);
                     self.chosen.proposed(slot, *ballot, digest);
+                    self.time.proposed(slot, digest);
                     if let Payload::Configuration(configuration) = &entry.payload {
                         self.members.proposed(machine, configuration);
                     }

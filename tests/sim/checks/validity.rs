@@ -4,18 +4,20 @@
 //! Source: Lamport, "Paxos Made Simple" (2001), §2.1: only a value that has been proposed may be
 //! chosen. No-ops fill gaps (§3); sessions are opened by nodes in their own name.
 
-use super::violated;
+use super::{digest, violated};
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::store::command::Operation;
 use paxos_ssh::wire::command::decode_command;
+use paxos_ssh::wire::marks::{decode_upkeep, split_mark};
 use std::collections::{BTreeSet, HashSet};
 
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Validity {
-    asked: HashSet<Operation>,
+    /// Digests, for many large values are refused and never stored.
+    asked: HashSet<u64>,
     /// Slots that opened a session, as somebody learned.
     sessions: BTreeSet<Slot>,
 }
@@ -28,7 +30,7 @@ impl Validity {
 
     /// A client asks for this.
     pub fn asked(&mut self, operation: &Operation) {
-        self.asked.insert(operation.clone());
+        self.asked.insert(digest(operation));
     }
 
     /// A node learned that the slot holds this.
@@ -38,13 +40,17 @@ impl Validity {
             // Who the members are, operators decide; `members.rs` goes by it.
             Payload::Noop | Payload::Configuration(_) | Payload::TruncationPoint(_) => return,
         };
+        // Ticks, and what else nodes propose by themselves.
+        if split_mark(bytes).1.is_empty() || decode_upkeep(bytes).is_ok() {
+            return;
+        }
         let Ok(command) = decode_command(bytes) else {
             violated("validity", &format!("slot {slot} holds a command that nobody can read"));
         };
         let made_by_node = matches!(command.operation, Operation::OpenSession { .. });
         if made_by_node {
             self.sessions.insert(slot);
-        } else if !self.asked.contains(&command.operation) {
+        } else if !self.asked.contains(&digest(&command.operation)) {
             let what = format!("slot {slot} holds {:?}; nobody asked that", command.operation);
             violated("validity", &what);
         }

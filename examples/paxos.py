@@ -57,7 +57,7 @@ class Denied(Error):
 
 
 class UnknownOutcome(Error):
-    """The write may have been applied. Read the key, or repeat the write with `request_id`."""
+    """The write may have been applied, or may still be. Repeat it with `request_id`."""
     code = "unknown_outcome"
 
 

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use paxos_ssh::wire::command::{decode_command, encode_command};
+use paxos_ssh::wire::marks::{decode_upkeep, encode_upkeep, marked, split_mark};
 use paxos_ssh::wire::message::{decode_message, encode_message};
 use paxos_ssh::wire::peer::{decode_peer, encode_peer};
 use paxos_ssh::wire::record::{decode_record, encode_record};
@@ -22,7 +23,13 @@ pub fn check(data: &[u8]) {
         0 => stable(&body, decode_peer, encode_peer),
         1 => stable(&body, decode_message, encode_message),
         2 => stable(&body, decode_record, |record| written(|out| encode_record(record, out))),
-        3 => stable(&body, decode_command, encode_command),
+        3 => {
+            stable(&body, decode_command, encode_command);
+            stable(&body, |bytes| decode_upkeep(bytes), |upkeep| encode_upkeep(*upkeep));
+            if let (Some(mark), command) = split_mark(&body) {
+                assert_eq!(split_mark(&marked(mark, command)), (Some(mark), command));
+            }
+        }
         4 => {
             stable(&body, decode_request, |request| written(|out| encode_request(request, out)));
             if let Ok(request) = decode_request(&body) {

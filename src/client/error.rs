@@ -22,7 +22,7 @@ pub enum Error {
     #[error("{}", text(.0))]
     NoQuorum(Failure),
     /// The deadline came before the answer: the write may have been applied, or may still be.
-    #[error("{}; a read cannot settle it: repeat the write with request id {request_id}", .failure.message)]
+    #[error("{}; to be sure, repeat the write with request id {request_id}", .failure.message)]
     UnknownOutcome {
         /// What went wrong.
         failure: Failure,

@@ -24,7 +24,7 @@ const STEPS_MAX: usize = 40;
 
 /// What a build says of itself, here and in the second version.
 const MARKS: [&str; 2] = [
-    concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-3;"),
+    concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-4;"),
     "version=0.9.9 cluster-versions=1-4;",
 ];
 
@@ -89,7 +89,7 @@ fn a_first_deployment_that_was_killed_before_the_raise_leaves_it_to_the_next_one
         log_in_with(&cluster, &keys);
         for node in NODES {
             let status = cluster.status(node).expect("it answers");
-            assert_eq!(status["cluster_version"], 3, "{next}");
+            assert_eq!(status["cluster_version"], 4, "{next}");
         }
         assert!(!state().contains("raise_to"), "older programs refuse what they do not know");
         is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));

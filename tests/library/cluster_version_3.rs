@@ -42,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
-const CLUSTER: ClusterId = ClusterId(0x30);
+pub(crate) const CLUSTER: ClusterId = ClusterId(0x30);
 
 /// A configuration governs so many slots after its own.
 const WINDOW: u32 = 8;
@@ -74,7 +74,7 @@ fn sample() -> PathBuf {
 }
 
 /// Some nodes with all roles, each in one life of its log, and some clients.
-fn members(number: u64, voters: &[(u64, u64)], clients: &[u64]) -> Configuration {
+pub(crate) fn members(number: u64, voters: &[(u64, u64)], clients: &[u64]) -> Configuration {
     let member = |id: u64, roles| {
         let (name, address) = (format!("node{id}"), format!("host{id}.example.net:7022"));
         (NodeId(id), Member { name, address, roles })
@@ -148,7 +148,7 @@ fn entry(slot: u64) -> Arc<Entry<Bytes>> {
     Arc::new(Entry { stamp: ClusterTime(slot * 1_000_000), payload })
 }
 
-fn ballot(counter: u64) -> Ballot {
+pub(crate) fn ballot(counter: u64) -> Ballot {
     let number = ProposalNumber::from_raw(counter * PROPOSERS_PER_COUNTER + 1);
     Ballot { number, incarnation: Incarnation(7) }
 }
@@ -174,26 +174,26 @@ fn head() -> SnapshotHead {
 }
 
 /// A log whose steps are taken here.
-struct Stepped {
+pub(crate) struct Stepped {
     log: DiskLog,
     writer: Writer,
 }
 
 impl Stepped {
-    fn new(directory: &Path) -> Stepped {
+    pub(crate) fn new(directory: &Path) -> Stepped {
         let (metrics, beat) = (LogMetrics::default(), Watchdog::default().watch(watched()));
         let opened = open_stepped(directory, owner(), SETTINGS, Arc::new(Kernel), metrics, beat);
         let (log, writer, _) = opened.unwrap();
         Stepped { log, writer }
     }
 
-    fn write(&mut self, records: Vec<Record<Bytes>>) {
+    pub(crate) fn write(&mut self, records: Vec<Record<Bytes>>) {
         self.log.append(records);
         while self.writer.step().unwrap() != Step::Idle {}
     }
 }
 
-fn files(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).unwrap_or_else(|error| {
         panic!("{}: {error}; see how samples are written", directory.display())
     });

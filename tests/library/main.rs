@@ -8,6 +8,7 @@ mod catching_up;
 mod client;
 mod cluster_keys;
 mod cluster_version_3;
+mod cluster_version_4;
 mod controller;
 mod disk;
 mod disk_fixture;

@@ -5,7 +5,7 @@
 //! for too long, and one in which it jumps drops them too early.
 
 use crate::checks::Machine;
-use crate::requests::put;
+use crate::requests::{TIMEOUT, put};
 #[cfg(not(feature = "planted"))]
 use crate::runner::for_each_seed;
 use crate::shape::{Mix, Shape};
@@ -34,6 +34,12 @@ const ELECTED_MAX: Duration = Duration::from_secs(10);
 
 /// A rolling restart may lose so much time: what passed since the last tick, and the starts.
 const LOST_MAX: Duration = Duration::from_secs(6);
+
+/// From a write to shortly before the next tick.
+const BEFORE_THE_TICK: Duration = Duration::from_secs(3);
+
+/// Of disks that leave time to kill a leader between two of its batches.
+const SYNC: Duration = Duration::from_millis(40);
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
@@ -127,6 +133,40 @@ pub fn restarts(seed: u64, tape: &Tape) {
     let after = stamp(&mut world, proposers[2]);
     let lost = (after.real - before.real).saturating_sub(after.replicated - before.replicated);
     assert!(lost <= LOST_MAX, "[time] a rolling restart loses {lost:?}");
+}
+
+/// A leader that lost time in a restart dies while its first stamp is being voted on. The next one
+/// finds that stamp in phase 1, has writes waiting, and a clock that ran on.
+pub fn found_stamp(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, Shape::calm(3), tape);
+    let leader = world.run_until_raised();
+    let restarted = world.nodes.keys().copied().find(|id| *id != leader).expect("two others");
+    world.write_at(leader, put("k", "v")).expect("[liveness] the cluster is calm");
+    world.rest(BEFORE_THE_TICK);
+    world.crash(restarted);
+    world.start(restarted);
+    world.rest(STAMPED);
+    world.shape.slow_disks.extend((1..=3).map(|id| (id, SYNC.as_micros() as u64)));
+    world.make_leader(restarted);
+    let has_stamped = world.run(world.now() + ELECTED_MAX, |world| {
+        let replica = world.nodes[&restarted].driver.as_ref().and_then(|driver| driver.replica());
+        replica
+            .is_some_and(|replica| replica.leads_in().is_some() && replica.status().in_flight > 0)
+    });
+    assert!(has_stamped, "[time] a new leader proposes no tick");
+    world.rest(SYNC / 4);
+    world.crash_for(restarted, FOREVER_MICROS);
+    let others: Vec<Machine> = world.nodes.keys().copied().filter(|id| *id != restarted).collect();
+    let send = |at: &Machine| world.send_write(*at, put("k", "w"), None, TIMEOUT);
+    for pending in others.iter().map(send).collect::<Vec<_>>() {
+        pending.wait(&mut world).expect("[liveness] two of three run");
+    }
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn a_new_leader_continues_from_the_stamps_that_phase_1_finds() {
+    for_each_seed("a_new_leader_continues", 0..SEEDS, found_stamp);
 }
 
 #[cfg(not(feature = "planted"))]

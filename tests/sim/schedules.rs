@@ -46,6 +46,7 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (request_ids::schedule, &[Bug::RequestIdDroppedYoung]),
     (replicated_time::schedule, &[Bug::TimeStartsAgain]),
     (replicated_time::restarts, &[Bug::ClockNeverSetBack, Bug::NoTicks]),
+    (replicated_time::found_stamp, &[Bug::StampsBeforeApplied]),
     (old_writes::schedule, &[Bug::OldEntriesCount]),
     (overload::at_one_node, &[Bug::OverloadQueued]),
     (overload::at_all_nodes, &[Bug::LateCommandsProposed]),

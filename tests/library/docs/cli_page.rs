@@ -255,7 +255,8 @@ fn exit_codes(page: &mut String) {
     }
     page.push_str(
         "\n`paxos health` exits with 0 while requests are served, also when the cluster is \
-         degraded.\nAfter 74, read the key, or repeat the request with the `--request-id` of the \
+         degraded.\nAfter 74 the write may still be applied, so a read cannot tell: repeat the \
+         request with the `--request-id` of the \
          first attempt.\n",
     );
 }

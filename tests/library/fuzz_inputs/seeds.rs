@@ -266,6 +266,10 @@ fn messages() -> Vec<Vec<u8>> {
     inputs.extend(commands().into_iter().map(|body| with_prefix(&[3], &body)));
     inputs.extend(requests().into_iter().map(|body| with_prefix(&[4], &body)));
     inputs.extend(answers().into_iter().map(|body| with_prefix(&[5], &body)));
+    // Under a mark, with the time left, and a revision jump.
+    inputs.push(with_prefix(b"\x03\x02\x00\x94\x02\x65\x07\x65", &commands()[0]));
+    inputs.push(with_prefix(b"\x03\x02\x01\x63", &commands()[0]));
+    inputs.push(b"\x03\x02\x04\xcd\x01\x00".to_vec());
     inputs
 }
 

@@ -1,0 +1,141 @@
+//! What nodes store from cluster version 4 on: entries with marks, commands of the cluster itself,
+//! and a snapshot that knows the latest leader.
+//!
+//! `cluster_version_4/` was written by the functions below. Until this version is released it may
+//! be deleted and written again:
+//!
+//! ```sh
+//! WRITE_SAMPLES=1 cargo test --release --test library cluster_version_4
+//! ```
+
+use crate::cluster_version_3::{CLUSTER, Stepped, ballot, files, members};
+use crate::disk_fixture::owner;
+use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, put, with_pattern, without_pattern};
+use bytes::Bytes;
+use paxos_ssh::disk::files::Kernel;
+use paxos_ssh::disk::snapshot_thread;
+use paxos_ssh::disk::snapshots::{Snapshot, SnapshotHead, Snapshots};
+use paxos_ssh::paxos::ballot::{ClusterTime, Slot, VoterGeneration};
+use paxos_ssh::paxos::configuration::{Configuration, Genesis};
+use paxos_ssh::paxos::message::{Entry, Payload};
+use paxos_ssh::paxos::record::Record;
+use paxos_ssh::paxos::snapshot::SnapshotPoint;
+use paxos_ssh::paxos::stamps::{Leadership, Mark};
+use paxos_ssh::store::command::{Command, Operation, Outcome, SessionId};
+use paxos_ssh::store::upkeep::Upkeep;
+use paxos_ssh::wire::command::encode_command;
+use paxos_ssh::wire::marks::{encode_upkeep, marked, revision_jump};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The last slot of the snapshot, and of the log.
+const TAKEN: u64 = 10;
+const CHOSEN: u64 = 13;
+
+/// Where revisions continue after the recovery.
+const JUMP: u64 = 31_000_000_000_000;
+
+/// The stamp of the first leader's entries that came back.
+const FAR_AHEAD: u64 = 3_600_000_000_000;
+
+fn configuration() -> Configuration {
+    members(1, &[(1, 11)], &[])
+}
+
+fn entry(slot: u64) -> Arc<Entry<Bytes>> {
+    let command = |operation| {
+        let (session, principal) = (SessionId(slot.min(2) - 1), "alice".to_owned());
+        let (sequence, acknowledged_below, request_id) = (slot, 1, None);
+        let command =
+            Command { session, sequence, acknowledged_below, principal, request_id, operation };
+        encode_command(&command)
+    };
+    let of_leader = |counter, command: &[u8]| {
+        let leadership =
+            Leadership { configuration: configuration().number, ballot: ballot(counter) };
+        marked(Mark { leadership, applied: Slot(0) }, command)
+    };
+    let (stamp, bytes) = match slot {
+        1 => (slot, command(Operation::OpenSession { nonce: 7 })),
+        2..=4 => (slot, command(Operation::RaiseVersion { to: slot as u16 })),
+        5 => (slot, encode_upkeep(Upkeep::Version(4))),
+        6 => (slot, of_leader(1, &command(put("k", "first")))),
+        7 => (0, of_leader(2, &[])),
+        8 | 11 => (FAR_AHEAD, of_leader(1, &command(put("void", "abandoned")))),
+        9 => (slot, of_leader(2, &[])),
+        10 => (slot, of_leader(2, &encode_upkeep(Upkeep::DropRequestIds))),
+        12 => (0, revision_jump(JUMP)),
+        _ => (slot, of_leader(2, &command(put("k", "second")))),
+    };
+    Arc::new(Entry { stamp: ClusterTime(stamp), payload: Payload::Command(bytes) })
+}
+
+fn write_log(directory: &Path, chosen: u64) {
+    fs::create_dir_all(directory.join(LOG)).unwrap();
+    let genesis = Genesis { cluster: CLUSTER, configuration: configuration(), window: 8 };
+    let mut records = vec![Record::Genesis { genesis, generation: Some(VoterGeneration(11)) }];
+    records
+        .extend((1..=chosen).map(|slot| Record::Learned { slot: Slot(slot), entry: entry(slot) }));
+    records.extend([Record::Chosen(Slot(chosen)), Record::Promised(ballot(2))]);
+    Stepped::new(&directory.join(LOG)).write(records);
+}
+
+fn write_directory(directory: &Path) {
+    let earlier = tempfile::tempdir().unwrap();
+    write_log(earlier.path(), TAKEN);
+    let node = StoredNode::start(earlier.path(), &owner().cluster_name);
+    let view = node.driver.store().unwrap().view();
+    let point =
+        SnapshotPoint { slot: Slot(TAKEN), configurations: vec![(Slot(1), configuration())] };
+    let (time, bundles) = (view.time(), Vec::new());
+    let head =
+        SnapshotHead { cluster: CLUSTER, point, time, cluster_version: 4, bundles, counted: 0 };
+    write_log(directory, CHOSEN);
+    let store = directory.join(SNAPSHOTS);
+    fs::create_dir_all(&store).unwrap();
+    let opened = snapshot_thread::open_stepped(&store, CLUSTER, true, Arc::new(Kernel));
+    let (mut snapshots, mut worker) = opened.unwrap();
+    snapshots.take(Snapshot { head, store: Some(view) });
+    while worker.is_wanted() {
+        worker.step(Duration::ZERO);
+    }
+}
+
+/// Copies a data directory; `segment` changes each file of the log.
+fn copy(from: &Path, to: &Path, segment: fn(Vec<u8>) -> Vec<u8>) {
+    for (folder, change) in [(LOG, segment), (SNAPSHOTS, |file| file)] {
+        fs::create_dir_all(to.join(folder)).unwrap();
+        for file in files(&from.join(folder)) {
+            let copy = to.join(folder).join(file.file_name().unwrap());
+            fs::write(copy, change(fs::read(&file).unwrap())).unwrap();
+        }
+    }
+}
+
+fn sample() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library/cluster_version_4")
+}
+
+#[test]
+fn a_node_skips_void_entries_and_continues_at_the_raised_revision() {
+    let [stored, fresh] = [(), ()].map(|()| tempfile::tempdir().unwrap());
+    write_directory(fresh.path());
+    if std::env::var_os("WRITE_SAMPLES").is_some() && !sample().exists() {
+        copy(fresh.path(), &sample(), without_pattern);
+    }
+    copy(&sample(), stored.path(), |sample| with_pattern(&sample));
+    let snapshot = |directory: &Path| fs::read(&files(&directory.join(SNAPSHOTS))[0]).unwrap();
+    assert!(snapshot(stored.path()) == snapshot(fresh.path()), "the snapshot's layout changed");
+    for directory in [stored, fresh] {
+        let mut node = StoredNode::start(directory.path(), &owner().cluster_name);
+        let view = node.driver.store().unwrap().view();
+        let rows = view.list(b"", None, usize::MAX).into_iter();
+        let rows: Vec<_> =
+            rows.map(|(key, found)| (key, found.value, found.mod_revision)).collect();
+        assert_eq!(rows, [("k".into(), "second".into(), JUMP + 1)]);
+        assert_eq!(view.time(), ClusterTime(CHOSEN));
+        assert_eq!(node.write(None, put("k", "third")), Outcome::Put { revision: JUMP + 2 });
+    }
+}

@@ -57,8 +57,7 @@ impl Lag {
         };
         let peers = replica.governing().participants().filter(|id| *id != node.id());
         let lagging = peers.filter_map(|id| {
-            let peer = network.outlook.peer(id).filter(|_| network.answers(id, node.now()))?;
-            let chosen = peer.chosen?;
+            let chosen = replica.position_of(id).filter(|_| network.answers(id, node.now()))?;
             self.ailment(&node.name(id), chosen, replica.status().chosen)
         });
         lagging.collect()

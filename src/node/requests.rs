@@ -462,6 +462,7 @@ impl Requests {
     /// There is a leader: from now on a write may get lost like any other. The time without a
     /// leader says nothing about the load.
     pub(super) fn elected(&mut self, now: Duration) {
+        self.window.forget_latency();
         for waiting in self.writes.values_mut() {
             waiting.awaits_election = false;
             waiting.entered = waiting.entered.map(|_| now);

@@ -21,9 +21,6 @@ const EARLY_PART: u32 = 8;
 /// It is late beyond one part in so many.
 const LATE_PART: u32 = 4;
 
-/// The latency follows a slower write at once, and faster ones by one part in so many.
-const LATENCY_DECAY: u32 = 8;
-
 /// What a write of so many bytes takes of the window, where the leader may propose `alpha` slots.
 pub(super) fn cost(bytes: usize, alpha: u64) -> u64 {
     bytes as u64 + WINDOW_BYTES_MIN / alpha.max(1)
@@ -34,7 +31,7 @@ pub(super) fn cost(bytes: usize, alpha: u64) -> u64 {
 pub(super) struct WriteWindow {
     size: u64,
     used: u64,
-    /// From leaving this node to the outcome, of late.
+    /// From leaving this node to the outcome, of the last write.
     latency: Duration,
 }
 
@@ -60,13 +57,18 @@ impl WriteWindow {
 
     /// A write that is still in the window ends after `took`, with or without its outcome.
     pub(super) fn measure(&mut self, cost: u64, took: Duration, timeout: Duration) {
-        self.latency = took.max(self.latency - self.latency / LATENCY_DECAY);
+        self.latency = took;
         let timeout = timeout.min(TIMEOUT_COUNTED_MAX);
         if took > timeout / LATE_PART {
             self.size = self.size.saturating_sub(cost / 2).max(WINDOW_BYTES_MIN);
         } else if took <= timeout / EARLY_PART && 2 * self.used >= self.size {
             self.size += cost;
         }
+    }
+
+    /// Another leader has the writes: what was measured before says nothing of it.
+    pub(super) fn forget_latency(&mut self) {
+        self.latency = Duration::ZERO;
     }
 
     /// The time that a write needs once it leaves, with half as much to spare.

@@ -139,6 +139,12 @@ impl<V: Value> Replica<V> {
         leading.generations.get(&id).copied()
     }
 
+    /// The end of the chosen prefix that a node reported to this leader, under this ballot.
+    pub(crate) fn position_of(&self, id: NodeId) -> Option<Slot> {
+        let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
+        leading.positions.get(&id).copied()
+    }
+
     /// This node's log becomes the memory of a new voter, if it is that of none or of one that is
     /// fenced. `generation` is random, and no configuration named it before. The votes of this
     /// voter count once a configuration does.

@@ -222,7 +222,7 @@ impl SimNode {
             return Ok((Box::new(NoSnapshots), None, None));
         };
         let members = recovered.members();
-        let keeps_store = members.is_some_and(|members| members.learners().any(|id| id == self.id));
+        let keeps_store = members.is_some_and(|members| members.keeps_store(self.id));
         let (directory, storage) = (Path::new(SNAPSHOTS), Arc::new(self.disk.clone()));
         let opened =
             snapshot_thread::open_stepped(directory, genesis.cluster, keeps_store, storage);

@@ -6,7 +6,7 @@
 //! standard error.
 
 use super::ctl_audit::audit;
-use super::ctl_backup::{FileOf, backup, restore};
+use super::ctl_backup::{FileOf, RestoreArgs, backup, restore};
 use super::ctl_bench::{BenchArgs, bench};
 use super::ctl_check::check;
 use super::ctl_deploy::{Invocation, deploy, raise, resume, rollback, upgrade};
@@ -15,7 +15,7 @@ use super::ctl_k8s::{K8sVerb, k8s};
 use super::ctl_keys::{KeysVerb, keys, ssh_config};
 use super::ctl_life::{destroy, halt, kill, restart, status, verify};
 use super::ctl_logs::{self, LogArgs};
-use super::ctl_recover::recover;
+use super::ctl_recover::{RecoverArgs, recover};
 use super::ctl_scale::{VotersOf, scale};
 use super::ctl_start::start;
 use super::member_args::MemberArgs;
@@ -243,26 +243,14 @@ enum ClusterVerb {
     },
     /// Forms a new cluster with the keys of a backup
     ///
-    /// Keys keep their revisions, and revisions go on. Sessions and request ids end.
-    Restore(FileOf),
+    /// Keys keep their revisions; new ones continue far above them. Sessions and request ids end.
+    Restore(RestoreArgs),
     /// Continues with the survivors after a quorum is lost for good
     ///
     /// Without --confirm it changes nothing, shows which survivor has the longest log and what may
     /// be lost, and exits with 2. With --confirm it stops the survivors, removes the lost nodes,
     /// revokes their keys, and continues from one survivor's log.
-    Recover {
-        #[command(flatten)]
-        words: Whole,
-        /// Nodes that are lost for good
-        #[arg(long, value_name = "NODE,…", value_delimiter = ',', required = true)]
-        lost: Vec<String>,
-        /// The survivor whose log the cluster continues from
-        #[arg(long, value_name = "NODE")]
-        from: Option<String>,
-        /// The cluster's name, as a confirmation
-        #[arg(long, value_name = "CLUSTER")]
-        confirm: Option<String>,
-    },
+    Recover(RecoverArgs),
     /// Ends the cluster for good: its processes, its data and its keys
     Destroy {
         #[command(flatten)]
@@ -288,7 +276,7 @@ impl ClusterVerb {
             ClusterVerb::Upgrade { raise: false, .. } | ClusterVerb::Rollback(_) => {
                 Some(Task::Upgrade)
             }
-            ClusterVerb::Recover { .. } => Some(Task::Recover),
+            ClusterVerb::Recover(_) => Some(Task::Recover),
             ClusterVerb::Destroy { .. } => Some(Task::Destroy),
             _ => None,
         }
@@ -404,16 +392,17 @@ fn dispatch(line: &Arguments, format: Format) -> Result<Reply, Failure> {
     }
 }
 
-/// Completes the commands that an answer names.
+/// Completes the commands that an answer names, and takes private keys out of it.
 fn advised(mut reply: Reply) -> Reply {
     fn complete(value: &mut Value) {
         match value {
+            Value::String(text) => *text = without_private_keys(text).into_owned(),
             Value::Array(items) => items.iter_mut().for_each(complete),
             Value::Object(fields) => {
                 for (name, field) in fields {
                     match field {
                         Value::String(text) if matches!(name.as_str(), "hint" | "next") => {
-                            *text = advice::complete(text);
+                            *text = advice::complete(&without_private_keys(text));
                         }
                         field => complete(field),
                     }
@@ -439,7 +428,7 @@ fn words_of(verb: &ClusterVerb) -> &[String] {
         | ClusterVerb::Rollback(Whole { words })
         | ClusterVerb::Exec { words: Whole { words }, .. }
         | ClusterVerb::Verify { words: Whole { words }, .. }
-        | ClusterVerb::Recover { words: Whole { words }, .. }
+        | ClusterVerb::Recover(RecoverArgs { words: Whole { words }, .. })
         | ClusterVerb::Destroy { words: Whole { words }, .. }
         | ClusterVerb::Start(Words { words })
         | ClusterVerb::Stop(Words { words })
@@ -450,7 +439,9 @@ fn words_of(verb: &ClusterVerb) -> &[String] {
         | ClusterVerb::Kill { words: Words { words }, .. }
         | ClusterVerb::Logs { words: Words { words }, .. } => words,
         ClusterVerb::Bench(args) => &args.words.words,
-        ClusterVerb::Backup { words, .. } | ClusterVerb::Restore(words) => words.inventory(),
+        ClusterVerb::Backup { words, .. } | ClusterVerb::Restore(RestoreArgs { words, .. }) => {
+            words.inventory()
+        }
         ClusterVerb::Keys(verb) => verb.words(),
         ClusterVerb::K8s(verb) => verb.words(),
     }
@@ -477,7 +468,7 @@ fn act(line: &Arguments, verb: &ClusterVerb, format: Format) -> Result<Reply, Fa
     let words = words_of(verb);
     let (file, names) = split(line, words)?;
     let mut cluster = open(line, &file)?;
-    let given = Invocation { file: &file, yes: line.yes, format };
+    let given = Invocation { file: &file, yes: line.yes, format, revision: None };
     if let (false, Some(extra)) = (takes_names(verb), names.first()) {
         let message = format!("\"{extra}\" is one word too many");
         let hint = "give one inventory, as a path that ends in .yaml or .yml or holds a \"/\"";
@@ -521,10 +512,10 @@ fn act(line: &Arguments, verb: &ClusterVerb, format: Format) -> Result<Reply, Fa
         ClusterVerb::Keys(verb) => keys(&cluster, verb, &names, format),
         ClusterVerb::K8s(verb) => k8s(&cluster, verb),
         ClusterVerb::Backup { words, local } => backup(&cluster, words, *local),
-        ClusterVerb::Restore(words) => restore(&mut cluster, words.file()?, given),
-        ClusterVerb::Recover { lost, from, confirm, .. } => {
-            recover(&cluster, &file, from.as_deref(), lost, confirm.as_deref(), format)
+        ClusterVerb::Restore(RestoreArgs { words, revision }) => {
+            restore(&mut cluster, words.file()?, Invocation { revision: *revision, ..given })
         }
+        ClusterVerb::Recover(args) => recover(&cluster, &file, args, format),
         ClusterVerb::Destroy { confirm, .. } => destroy(&cluster, confirm.as_deref(), format),
     }
 }

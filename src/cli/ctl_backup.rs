@@ -9,7 +9,8 @@ use crate::controller::backup::save;
 use crate::controller::cluster::Cluster;
 use crate::controller::gather::facts;
 use crate::controller::plan::plan;
-use crate::controller::restore::{Backup, form_from};
+use crate::controller::restore::{self, Backup, can_jump, form_from, is_begun};
+use crate::controller::revisions::{next_revision, to_word};
 use crate::disk::backup::is_snapshot;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::file_lock::FileLock;
@@ -26,6 +27,9 @@ use std::time::SystemTime;
 /// The verb that forms a cluster from a backup.
 pub(super) const RESTORE: &str = "restore";
 
+/// Why a restored cluster continues at the revision of its backup.
+const CANNOT_JUMP: &str = "the program in paxos_binary is too old to make revisions jump";
+
 /// A backup's file, and the inventory unless it is given otherwise.
 #[derive(Args)]
 pub(super) struct FileOf {
@@ -35,6 +39,16 @@ pub(super) struct FileOf {
     /// The inventory
     #[arg(value_name = "INVENTORY")]
     second: Option<String>,
+}
+
+/// The words of `restore`.
+#[derive(Args)]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    pub(super) words: FileOf,
+    /// The revision to continue at [default: the microseconds since 2026]
+    #[arg(long, value_name = "N")]
+    pub(super) revision: Option<u64>,
 }
 
 impl FileOf {
@@ -166,6 +180,15 @@ pub(super) fn restore(
     }
     let file = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
     form_from(cluster, Backup { file: file.clone(), holds: restored })?;
+    let (jumps, stored) = (can_jump(cluster), report.revision.unwrap_or_default());
+    if jumps && !is_begun(cluster)? {
+        next_revision(given.revision, stored, SystemTime::now())?;
+    } else if !jumps && given.revision.is_some() {
+        return Err(Failure::usage(
+            CANNOT_JUMP,
+            "restore without --revision, or without paxos_binary",
+        ));
+    }
     let facts = facts(cluster)?;
     let plan = plan(&cluster.inventory, &facts);
     let heading = format!(
@@ -175,8 +198,16 @@ pub(super) fn restore(
         report.revision.unwrap_or_default()
     );
     show(cluster, &plan, given, &heading)?;
-    let words = [file.to_string_lossy().into_owned()];
+    let mut words = vec![file.to_string_lossy().into_owned()];
+    words.extend(to_word(given.revision));
     let mut reply = carry_out(cluster, given, (RESTORE, &words), &plan, &facts)?;
     reply.json["restored"] = json!(report);
+    let revision = restore::revision(cluster)?;
+    reply.json["revision"] = json!(revision.unwrap_or(stored));
+    let line = match revision {
+        Some(revision) => format!("revisions continue at {revision}\n"),
+        None => format!("{CANNOT_JUMP}: those after the backup are given out again\n"),
+    };
+    reply.text.insert_str(0, &line);
     Ok(reply)
 }

@@ -13,7 +13,7 @@ use super::plan::{make_plan, plan_json, plan_text};
 use super::progress::Speaker;
 use super::{advice, exit, output};
 use crate::controller::cluster::{Cluster, Progress};
-use crate::controller::deploy::apply;
+use crate::controller::deploy::apply_at;
 use crate::controller::gather::facts;
 use crate::controller::nodes::wait_until_it_serves;
 use crate::controller::plan::{Facts, Plan, plan};
@@ -21,6 +21,7 @@ use crate::controller::program::Program;
 use crate::controller::raise::{raise_version, version};
 use crate::controller::restore::is_begun;
 use crate::controller::resume::{is_chosen, left_to_restart, unfinished};
+use crate::controller::revisions::from_words;
 use crate::controller::upgrade::{can_go_back, choose, previous, upgradable_to};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::request::Format;
@@ -43,6 +44,8 @@ pub(super) struct Invocation<'a> {
     pub(super) yes: bool,
     /// For people or programs.
     pub(super) format: Format,
+    /// At which revision a restored cluster continues, if the operator said so.
+    pub(super) revision: Option<u64>,
 }
 
 pub(super) fn deploy(
@@ -186,7 +189,10 @@ pub(super) fn resume(
         SCALE => scale(cluster, given, &run.words),
         "raise" => raise(cluster, given, run.words.first().and_then(|word| word.parse().ok())),
         RESTORE if !is_begun(cluster)? => match run.words.first() {
-            Some(file) => restore(cluster, Path::new(file), given),
+            Some(file) => {
+                let given = Invocation { revision: from_words(&run.words).0, ..given };
+                restore(cluster, Path::new(file), given)
+            }
             None => Err(Failure::usage(format!("run {} names no backup", run.id), AGAIN)),
         },
         // The words of a restore are none of a deployment.
@@ -238,7 +244,7 @@ pub(super) fn carry_out(
     facts: &Facts,
 ) -> Result<Reply, Failure> {
     let mut say = speaker(given.format);
-    let apply = |say: Progress<'_>| apply(cluster, verb, plan, facts, say);
+    let apply = |say: Progress<'_>| apply_at(cluster, verb, plan, facts, given.revision, say);
     let ssh_config = if plan.is_empty() {
         told(cluster, &mut say, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {

@@ -1,7 +1,7 @@
 //! `paxos-ctl recover`: what is left of a cluster that lost its quorum for ever, and how it goes
 //! on with that.
 
-use super::ctl::Reply;
+use super::ctl::{Reply, Whole};
 use super::ctl_audit::journaled;
 use super::ctl_deploy::speaker;
 use super::exit;
@@ -12,23 +12,49 @@ use crate::controller::journal::Run;
 use crate::controller::recover::{
     self, Carried, Recovered, Survivor, SurvivorReport, look_at_survivors,
 };
+use crate::controller::revisions::{from_words, to_word};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::report::table;
 use crate::wire::request::Format;
+use clap::Args;
 use serde_json::json;
 use std::path::Path;
+
+/// The words of `recover`.
+#[derive(Args)]
+pub(super) struct RecoverArgs {
+    #[command(flatten)]
+    pub(super) words: Whole,
+    /// Nodes that are lost for good [default without --confirm: those whose hosts do not answer or
+    /// have no log]
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// The survivor whose log the cluster continues from
+    #[arg(long, value_name = "NODE")]
+    from: Option<String>,
+    /// The cluster's name, as a confirmation
+    #[arg(long, value_name = "CLUSTER")]
+    confirm: Option<String>,
+    /// The revision to continue at [default: the microseconds since 2026]
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+}
+
+/// What a recovery means below the cluster version at which revisions jump.
+const CANNOT_JUMP: &str = "below cluster version 4 revisions cannot jump: those of lost writes are \
+                           given out again, so a condition on an old revision may hold of another \
+                           value\n";
 
 pub(super) fn recover(
     cluster: &Cluster,
     file: &Path,
-    from: Option<&str>,
-    lost: &[String],
-    confirm: Option<&str>,
+    args: &RecoverArgs,
     format: Format,
 ) -> Result<Reply, Failure> {
+    let RecoverArgs { lost, from, confirm, revision, .. } = args;
     let name = &cluster.inventory.cluster;
     let Some(confirm) = confirm else {
-        return Ok(shown(cluster, file, lost, &look_at_survivors(cluster, lost)?));
+        return Ok(shown(cluster, file, *revision, &look_at_survivors(cluster, lost)?));
     };
     if confirm != name {
         let message = format!("the cluster is {name}, but {confirm} was confirmed");
@@ -40,14 +66,15 @@ pub(super) fn recover(
         let hint = "paxos-ctl recover without --confirm shows which node holds most: --from NODE";
         return Err(Failure::usage(message, hint));
     };
-    carry_out(cluster, from, lost, format)
+    carry_out(cluster, from, lost, *revision, format)
 }
 
 /// Goes on with a recovery that was cut short.
 pub(super) fn resume(cluster: &Cluster, run: &Run, format: Format) -> Result<Reply, Failure> {
-    match run.words.split_first() {
-        Some((from, lost)) if !lost.is_empty() => carry_out(cluster, from, lost, format),
-        _ => {
+    let (revision, words) = from_words(&run.words);
+    match words.split_first() {
+        Some((from, lost)) => carry_out(cluster, from, lost, revision, format),
+        None => {
             let message = format!("run {} has no list of lost nodes", run.id);
             let hint = "repeat paxos-ctl recover with the same options to continue";
             Err(Failure::new(Code::BadSettings, message, hint))
@@ -59,17 +86,18 @@ fn carry_out(
     cluster: &Cluster,
     from: &str,
     lost: &[String],
+    revision: Option<u64>,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let words = [&[from.to_owned()], lost].concat();
-    let work = |say: Progress<'_>| recover::recover(cluster, from, lost, say);
+    let words = [&[from.to_owned()], lost, to_word(revision).as_slice()].concat();
+    let work = |say: Progress<'_>| recover::recover(cluster, from, lost, revision, say);
     let recovered = journaled(cluster, "recover", &words, &mut speaker(format), work)?;
     Ok(told(cluster, lost, &recovered))
 }
 
-fn shown(cluster: &Cluster, file: &Path, lost: &[String], look: &SurvivorReport) -> Reply {
+fn shown(cluster: &Cluster, file: &Path, revision: Option<u64>, look: &SurvivorReport) -> Reply {
     let name = &cluster.inventory.cluster;
-    let lost = lost.join(",");
+    let lost = look.lost.join(",");
     let row = |survivor: &Survivor| {
         let word = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
         let number = |number: Option<u64>, unit: &str| {
@@ -88,10 +116,16 @@ fn shown(cluster: &Cluster, file: &Path, lost: &[String], look: &SurvivorReport)
     let mut text = table(columns, look.survivors.iter().map(row));
     let best = look.survivors.first().map(|survivor| survivor.name.as_str()).unwrap_or_default();
     text.push_str(what_is_lost(look.loses_nothing));
+    text.extend(look.promoted.iter().map(|role| format!("{role}\n")));
+    text.push_str(if look.cannot_jump { CANNOT_JUMP } else { "" });
+    let (purpose, lost_flag) = match lost.as_str() {
+        "" => ("to continue with the votes that are left".to_owned(), String::new()),
+        lost => (format!("to give up {lost} for good"), format!(" --lost {lost}")),
+    };
+    let revision = revision.map(|number| format!(" --revision {number}")).unwrap_or_default();
     text.push_str(&format!(
-        "nothing was changed\n\
-         to give up {lost} for good:\n  \
-         paxos-ctl recover {} --from {best} --lost {lost} --confirm {name}\n",
+        "nothing was changed\n{purpose}:\n  \
+         paxos-ctl recover {} --from {best}{lost_flag} --confirm {name}{revision}\n",
         shell_words::quote(&file.to_string_lossy())
     ));
     let json = json!({
@@ -100,6 +134,8 @@ fn shown(cluster: &Cluster, file: &Path, lost: &[String], look: &SurvivorReport)
         "survivors": look.survivors,
         "loses_nothing": look.loses_nothing,
         "from": best,
+        "lost": look.lost,
+        "promoted": look.promoted,
     });
     Reply { exit: CHANGES_PENDING, text, json }
 }
@@ -127,13 +163,22 @@ fn told(cluster: &Cluster, lost: &[String], recovered: &Recovered) -> Reply {
         ));
     }
     text.push_str(what_is_lost(recovered.loses_nothing));
-    text.push_str(&format!(
-        "removed: {}. Remove them, paxos_quorum_phase1 and paxos_quorum_phase2 from the inventory. \
-         If one of their hosts returns, stop its node first (systemctl disable --now {} under \
-         systemd): its log is outdated\n",
-        lost.join(", "),
-        unit::name(name)
-    ));
+    match recovered.revision {
+        Some(revision) => text.push_str(&format!("revisions continue at {revision}\n")),
+        None => text.push_str(CANNOT_JUMP),
+    }
+    for role in &recovered.promoted {
+        text.push_str(&format!("{role}; if the inventory has groups for roles, add it there\n"));
+    }
+    if !lost.is_empty() {
+        text.push_str(&format!(
+            "removed: {}. Remove them, paxos_quorum_phase1 and paxos_quorum_phase2 from the \
+             inventory. If one of their hosts returns, stop its node first (systemctl disable \
+             --now {} under systemd): its log is outdated\n",
+            lost.join(", "),
+            unit::name(name)
+        ));
+    }
     if !recovered.unrevoked.is_empty() {
         text.push_str(&format!(
             "not revoked, for their keys are not known here: {}\n",
@@ -149,6 +194,8 @@ fn told(cluster: &Cluster, lost: &[String], recovered: &Recovered) -> Reply {
         "lost": lost,
         "loses_nothing": recovered.loses_nothing,
         "unrevoked": recovered.unrevoked,
+        "promoted": recovered.promoted,
+        "revision": recovered.revision,
         "last_slot": recovered.carried.map(|carried| carried.last),
         "taken_over": recovered.carried.map(|carried| carried.taken_over),
         "empty": recovered.carried.map(|carried| carried.empty),

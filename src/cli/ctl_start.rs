@@ -25,6 +25,12 @@ pub(super) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
         let message = format!("cluster {} is not deployed yet", cluster.inventory.cluster);
         return Err(Failure::new(Code::NotFound, message, "deploy it first: paxos-ctl deploy"));
     }
+    let is_stopped = |name: &&String| facts.nodes.get(*name).is_some_and(|n| n.running.is_none());
+    let moves = plan.steps.iter().filter(|step| matches!(step.action, Action::Move(_)));
+    if let Some(node) = moves.flat_map(|step| &step.nodes).find(is_stopped) {
+        let message = format!("the inventory gives {node} another address than the cluster knows");
+        return Err(Failure::new(Code::BadSettings, message, "start it there: paxos-ctl deploy"));
+    }
     plan.steps.retain(|step| matches!(step.action, Action::Start | Action::Wait));
     let started = plan.steps.iter().filter(|step| step.action == Action::Start);
     let started: Vec<String> = started.flat_map(|step| step.nodes.clone()).collect();

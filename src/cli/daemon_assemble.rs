@@ -107,6 +107,13 @@ fn identity(settings: &Settings, cluster_id: Option<ClusterId>) -> Identity {
     Identity { cluster, cluster_id, node, id: settings.node_id() }
 }
 
+fn start_links(settings: &Settings, options: PeersOptions, arrivals: &Arc<Arrivals>) -> Arc<Peers> {
+    let links = Arc::new(Peers::start(options, Arc::clone(arrivals) as _));
+    links.set_hints(hints(settings), &settings.keys_dir);
+    arrivals.attach(Arc::clone(&links));
+    links
+}
+
 /// Listens, in the runtime that is to poll the listeners.
 async fn bind(
     settings: &Settings,
@@ -141,8 +148,7 @@ pub(super) async fn assemble(
         counters: Arc::clone(&counters),
         watchdog: watchdog.clone(),
     };
-    let links = Arc::new(Peers::start(options, Arc::clone(&arrivals) as _));
-    arrivals.attach(Arc::clone(&links));
+    let links = start_links(settings, options, &arrivals);
 
     let world = SystemWorld::start();
     let parts = Parts {
@@ -174,8 +180,8 @@ pub(super) async fn assemble(
     .with_keyring(Arc::clone(&keyring))
     .with_http(http)
     .with_gossip(gossip.view());
-    let log_path = settings.data_dir.join("paxos.log");
-    let api: Arc<dyn Sessions> = Arc::new(Api::new(handle.clone(), Arc::clone(&metrics), log_path));
+    let api = Api::new(handle.clone(), Arc::clone(&metrics), settings.data_dir.join("paxos.log"));
+    let api: Arc<dyn Sessions> = Arc::new(api);
     let options = ServerOptions {
         local: local_node(settings, cluster_id),
         settings: transport(settings),

@@ -203,7 +203,8 @@ fn open_snapshots(
     // A node without a genesis belongs to no cluster whose snapshots it could have.
     let Some(genesis) = &recovered.genesis else { return Ok((Box::new(NoSnapshots), None)) };
     let members = recovered.members();
-    let keeps_store = members.is_some_and(|members| members.keeps_store(settings.node_id()));
+    let keeps_store = members.is_some_and(|members| members.keeps_store(settings.node_id()))
+        || unsafe_recovery::makes_learner(&settings.data_dir, settings.node_id());
     let events = Arc::clone(inbox);
     let snapshots = snapshot_thread::open(
         &settings.data_dir.join(SNAPSHOTS),

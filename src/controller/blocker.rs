@@ -3,6 +3,7 @@
 //! Each is found by [`super::plan`]; some stop everything, others concern one node and leave the
 //! rest to be seen to.
 
+use super::facts::Facts;
 use super::homes::Elsewhere;
 use super::keys::newest::Newer;
 use super::plan::PortHolder;
@@ -27,6 +28,7 @@ pub enum Blocker {
     Elsewhere(Elsewhere),
     /// No node has a log any more.
     AllLogsLost {
+        cluster: String,
         nodes: Vec<String>,
         /// Whether one still runs, and so holds the data in memory.
         running: bool,
@@ -43,6 +45,8 @@ pub enum Blocker {
     KeysGone,
     /// A node that the cluster was not formed with.
     NotAMember(String),
+    /// A node that is to join with an id that a member had.
+    IdUsed(String, u64),
     /// The inventory names none of these members: no node could be asked to add the others.
     OnlyNewNodes(Vec<String>),
     /// The inventory wants something else of a node than the cluster was formed with.
@@ -84,6 +88,7 @@ impl Blocker {
                 | Blocker::GivenUp { .. }
                 | Blocker::Drift { .. }
                 | Blocker::NotAMember(_)
+                | Blocker::IdUsed(..)
                 | Blocker::OutOfReach { formed: true, .. }
         )
     }
@@ -111,6 +116,7 @@ impl Blocker {
             | Blocker::OldKeys(node, _)
             | Blocker::Unfit(node, _)
             | Blocker::NotAMember(node)
+            | Blocker::IdUsed(node, _)
             | Blocker::Changed(node, _)
             | Blocker::Occupied(node, _)
             | Blocker::KeyRevoked(node)
@@ -147,7 +153,9 @@ impl Blocker {
             Blocker::OutOfReach { node, why, hint, .. } => {
                 (format!("the host of {node} is unreachable: {why}"), hint.clone())
             }
-            Blocker::AllLogsLost { nodes, running } => describe_lost_logs(nodes, *running),
+            Blocker::AllLogsLost { cluster, nodes, running } => {
+                describe_lost_logs(cluster, nodes, *running)
+            }
             Blocker::OldKeys(node, newer) => {
                 (format!("on the host of {node} {newer}"), format!("{newest_copy} (--keys-dir)"))
             }
@@ -170,6 +178,7 @@ impl Blocker {
                 format!("{node} is no member of the cluster yet"),
                 format!("{RAISE}, and deploy again; until then take {node} out of the inventory"),
             ),
+            Blocker::IdUsed(node, id) => describe_used_id(node, *id),
             Blocker::OnlyNewNodes(members) => describe_new_nodes(members),
             Blocker::Changed(node, what) => (
                 format!("the inventory gives {node} another {what} than the cluster knows"),
@@ -199,14 +208,26 @@ impl Blocker {
                 ),
             ),
             Blocker::LogLost(node) => describe_lost_log(node),
-            Blocker::NoVote(node) => (
-                format!("{node} has no vote, because its log is outdated or was lost"),
-                format!(
-                    "find out why; then have it vote as a new voter: paxos-ctl deploy --replace \
-                     {node}"
-                ),
-            ),
+            Blocker::NoVote(node) => describe_no_vote(node),
         }
+    }
+}
+
+/// Of one log that is lost the other nodes can say that the cluster works without it; of all of
+/// them none can.
+pub(super) fn tell_lost_logs_together(blockers: &mut Vec<Blocker>, facts: &Facts) {
+    let lost = |blocker: &Blocker| match blocker {
+        Blocker::LogLost(node) => Some(node.clone()),
+        _ => None,
+    };
+    let all: Vec<String> = blockers.iter().filter_map(lost).collect();
+    let members = facts.members().map(|members| members.members);
+    let are_lost = members.is_some_and(|members| members.iter().all(|m| all.contains(&m.name)));
+    if !all.is_empty() && are_lost {
+        let running = facts.nodes.values().any(|node| node.running.is_some());
+        blockers.retain(|blocker| !matches!(blocker, Blocker::LogLost(_)));
+        let cluster = facts.state.iter().map(|state| state.cluster.clone()).collect();
+        blockers.push(Blocker::AllLogsLost { cluster, nodes: all, running });
     }
 }
 
@@ -217,7 +238,7 @@ const RAISE: &str = "upgrade all nodes and raise the cluster version (paxos-ctl 
 fn when_it_changes(what: &str) -> String {
     match what {
         "paxos_id" | "paxos_proposer_id" => "; it never changes".to_owned(),
-        "address" => "; it changes only while the cluster runs, at cluster version 3".to_owned(),
+        "address" => "; it changes only from cluster version 3 on".to_owned(),
         _ => format!("; or {RAISE}, and deploy again"),
     }
 }
@@ -232,6 +253,25 @@ fn describe_formed_elsewhere(nodes: &[String]) -> (String, String) {
     let hint = format!(
         "restore state.yaml in the keys directory, or name the directory that has it with \
          --keys-dir; {GIVE_UP}"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for [`Blocker::NoVote`].
+fn describe_no_vote(node: &str) -> (String, String) {
+    let message = format!("{node} has no vote, because its log is outdated or was lost");
+    let hint = format!(
+        "find out why; then have it vote as a new voter: paxos-ctl deploy --replace {node}"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for [`Blocker::IdUsed`].
+fn describe_used_id(node: &str, id: u64) -> (String, String) {
+    let message = format!("{node} is no member, and its id, {id}, is never used again");
+    let hint = format!(
+        "take {node} out of the inventory; to have its host join, give it a name and a paxos_id \
+         that no node ever had, and an empty paxos_data_dir"
     );
     (message, hint)
 }
@@ -252,15 +292,33 @@ fn describe_lost_log(node: &str) -> (String, String) {
 }
 
 /// As [`Blocker::describe`], for [`Blocker::AllLogsLost`].
-fn describe_lost_logs(nodes: &[String], running: bool) -> (String, String) {
+fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String, String) {
     let hint = if running {
-        "the nodes that run hold the data in memory only: copy what you need now (paxos list, \
-         paxos get), then paxos-ctl destroy and deploy"
+        format!("the nodes that run hold the data in memory only; {}", from_backup(cluster, true))
     } else {
-        "if the disk with their directories is not mounted, mount it; otherwise the data is lost, \
-         and to start anew: paxos-ctl destroy, then deploy"
+        format!(
+            "if the disk with their directories is not mounted, mount it, and if the inventory \
+             names other hosts than the cluster has, correct it; otherwise {}",
+            from_backup(cluster, false)
+        )
     };
-    (format!("the logs of all nodes are gone ({})", nodes.join(", ")), hint.to_owned())
+    (format!("the logs of all nodes are gone ({})", nodes.join(", ")), hint)
+}
+
+/// The commands that form a cluster anew: from what a running node holds, or from an older backup.
+pub(super) fn from_backup(cluster: &str, can_save: bool) -> String {
+    let destroy = format!("paxos-ctl destroy --confirm {cluster}");
+    if can_save {
+        format!(
+            "save the data, and form the cluster anew from it:\n  paxos-ctl backup \
+             rescued.snapshot --local\n  {destroy}\n  paxos-ctl restore rescued.snapshot"
+        )
+    } else {
+        format!(
+            "only a backup has the data. End the cluster, and then restore a backup or deploy an \
+             empty cluster:\n  {destroy}"
+        )
+    }
 }
 
 /// As [`Blocker::describe`], for [`Blocker::Quorums`].

@@ -17,13 +17,14 @@ use super::node_settings::settings;
 use super::nodes::NodeManager;
 use super::plan::{Action, Blocker, Facts, FileState, NodeFacts, Plan, Step};
 use super::raise::first_version;
-use super::restore::send_backup;
+use super::restore::{can_jump, send_backup};
+use super::revisions::next_revision;
 use super::state::ClusterState;
 use super::step::SETTINGS;
 use super::wait::in_parallel;
 use crate::wire::failure::{Code, Failure};
 use rand::RngExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -38,6 +39,10 @@ pub struct Deployer<'a> {
     manager: Option<NodeManager<'a>>,
     /// Nodes that nothing more is done for, and why.
     pub(super) failed: BTreeMap<String, Failure>,
+    /// Nodes that were restarted at their new addresses.
+    pub(super) moved: BTreeSet<String>,
+    /// At which revision an operator wants a restored cluster to continue.
+    revision: Option<u64>,
 }
 
 /// Carries the plan out, for `what`, and gives the path of the ssh_config. What could not be done
@@ -49,6 +54,18 @@ pub fn apply(
     what: &str,
     plan: &Plan,
     facts: &Facts,
+    say: Progress<'_>,
+) -> Result<PathBuf, Failure> {
+    apply_at(cluster, what, plan, facts, None, say)
+}
+
+/// As [`apply`]. A cluster that is formed from a backup continues at `revision`, if there is one.
+pub(crate) fn apply_at(
+    cluster: &Cluster,
+    what: &str,
+    plan: &Plan,
+    facts: &Facts,
+    revision: Option<u64>,
     say: Progress<'_>,
 ) -> Result<PathBuf, Failure> {
     if let Some(blocker) = plan.stopper() {
@@ -71,8 +88,9 @@ pub fn apply(
     if state != facts.state {
         return Err(changed_since());
     }
-    let failed = BTreeMap::new();
-    let mut deployer = Deployer { cluster, facts, issuer, state, manager: None, failed };
+    let (failed, moved) = (BTreeMap::new(), BTreeSet::new());
+    let mut deployer =
+        Deployer { cluster, facts, issuer, state, manager: None, failed, moved, revision };
     let path = deployer.carry_out(steps, exclusive.as_ref(), say);
     // Whatever ended it, nodes that were given up before are reported as well.
     let ended = path.as_ref().err().cloned();
@@ -101,6 +119,7 @@ impl<'a> Deployer<'a> {
         mut exclusive: Option<&Exclusive>,
         say: Progress<'_>,
     ) -> Result<PathBuf, Failure> {
+        let mut unprepared = Some(steps);
         for step in steps {
             let failed: Vec<&String> = self.failed.keys().collect();
             let Some(step) = step.without(&failed) else { continue };
@@ -111,6 +130,9 @@ impl<'a> Deployer<'a> {
                 self.must_be_as_planned()?;
             }
             say(&step.to_string())?;
+            if let Some(steps) = unprepared.take_if(|_| step.action.needs_links()) {
+                self.prepare_moves(steps)?;
+            }
             for (node, failure) in self.take(&step)? {
                 let given_up = format!("{node}: given up: {}", failure.message);
                 self.failed.insert(node, failure);
@@ -187,6 +209,7 @@ impl<'a> Deployer<'a> {
                 // Nodes that did not run could not be asked for their clocks before.
                 KeyManager::of(cluster).must_agree_on_time().and(Err(failure))
             })?,
+            Action::Restart if step.nodes.iter().all(|node| self.moved.contains(node)) => {}
             Action::Restart => {
                 let manager = self.manager()?;
                 nodes.iter().try_for_each(|node| manager.restart(node, false))?;
@@ -235,6 +258,9 @@ impl<'a> Deployer<'a> {
         let mut state = ClusterState::form(&self.cluster.inventory, id, || random.random());
         state.raise_to = first_version(&self.cluster.inventory);
         state.backup.clone_from(&self.cluster.backup);
+        if state.backup.is_some() && can_jump(self.cluster) {
+            state.revision = Some(next_revision(self.revision, 0, SystemTime::now())?);
+        }
         state.genesis()?;
         state.save(&self.cluster.keys_dir)?;
         self.state = Some(state);

@@ -17,7 +17,7 @@ use super::keys::issued;
 use super::keys::issuer;
 use super::keys::{self, KeysError};
 use super::program;
-use super::state::STATE;
+use super::state::{REMOVED, STATE};
 use super::stop::halt;
 use crate::transport::bundle::CaRole;
 use crate::transport::confined::Confined;
@@ -155,6 +155,7 @@ pub(super) fn key_names() -> Vec<String> {
         issuer::ISSUED,
         issued::REVOKED,
         keys::SERIAL,
+        REMOVED,
     ]
     .map(str::to_owned)
     .into();

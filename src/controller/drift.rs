@@ -23,12 +23,11 @@ pub(super) fn changed(node: &NodeSpec, facts: &Facts) -> Option<&'static str> {
     let founder = state.node(&node.name);
     let formed = founder.and_then(|founder| founder.proposer);
     let proposes = node.proposer.map(|id| u64::from(id.value()));
-    // Nodes can be told of another address only while they run.
-    let can_move = facts.told.is_some() && facts.members_change();
+
     let mut same = vec![
         ("paxos_id", node.id.0 == known.id),
         ("paxos_proposer_id", formed.is_none() || proposes.is_none() || formed == proposes),
-        ("address", can_move || node.address() == known.address),
+        ("address", facts.members_change() || node.address() == known.address),
     ];
     if let Some(founder) = founder.filter(|_| !facts.members_change()) {
         same.extend([

@@ -5,6 +5,7 @@ use super::host::HostState;
 use super::keys::newest::Newer;
 use super::membership::Membership;
 use super::state::{ClusterState, Handout};
+use crate::paxos::ballot::NodeId;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -113,6 +114,11 @@ impl NodeFacts {
         self.running.is_some() && (!is_same || self.settings_outdated)
     }
 
+    /// Whether it has to be restarted with other settings if its address changes.
+    pub(super) fn restarts_to_move(&self) -> bool {
+        self.running.is_some() && self.settings != FileState::Same
+    }
+
     /// Whether it is to run with other settings, and can reload them.
     pub(super) fn needs_settings(&self) -> bool {
         self.running.is_some() && self.settings != FileState::Same && !self.needs_restart()
@@ -172,6 +178,15 @@ impl Facts {
     pub(super) fn members(&self) -> Option<Membership> {
         let state = self.state.as_ref()?;
         Some(self.told.clone().unwrap_or_else(|| state.into()))
+    }
+
+    /// Whether a member had this id. One that the notes here still name was removed since, if the
+    /// nodes that do not report it have a leader.
+    pub(super) fn had_id(&self, id: NodeId) -> bool {
+        self.state.as_ref().is_some_and(|state| {
+            let is_noted = || state.known().members.iter().any(|member| member.id == id.0);
+            state.had_id(id) || (self.leader.is_some() && is_noted())
+        })
     }
 
     /// Whether members can change, as far as is known.

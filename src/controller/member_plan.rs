@@ -6,7 +6,7 @@
 //! it.
 
 use super::blocker::Blocker;
-use super::facts::{Facts, MemberOptions};
+use super::facts::{Facts, MemberOptions, NodeFacts};
 use super::inventory::{Inventory, NodeSpec};
 use super::membership::{MemberRoles, Membership};
 use super::step::{Action, Step};
@@ -36,7 +36,7 @@ pub fn check_options(inventory: &Inventory, facts: &Facts) -> Result<(), Failure
         return bad("members change only from cluster version 3 on".to_owned(), hint);
     }
     if let Some(name) = remove.iter().find(|name| inventory.node(name).is_some()) {
-        let hint = "take it out of the inventory first: the next deployment would add it again";
+        let hint = "take it out of the inventory first: the inventory says which nodes are members";
         return bad(format!("{name} is to be removed, and the inventory names it"), hint);
     }
     // A run that was cut short may have removed some, with all that was known of them.
@@ -55,8 +55,31 @@ pub fn check_options(inventory: &Inventory, facts: &Facts) -> Result<(), Failure
             let hint = "put it back into the inventory, or remove it: --remove";
             bad(format!("{name} is to be replaced, and the inventory does not name it"), hint)
         }
-        None => Ok(()),
+        None => must_have_quorum_to_replace(facts),
     }
+}
+
+/// A new voter is admitted by a quorum of the others. Without one it would only get an empty log,
+/// and then no longer count as lost.
+fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
+    let Some(now) = facts.members().filter(|_| !facts.options.replace.is_empty()) else {
+        return Ok(());
+    };
+    let is_gone = |name: &&str| {
+        let found = facts.nodes.get(*name).filter(|found| found.out_of_reach.is_none());
+        found.is_some_and(|found| found.running.is_none() && facts.has_lost_log(name, found))
+    };
+    let (gone, left): (Vec<&str>, Vec<&str>) =
+        now.having("acceptor").into_iter().partition(is_gone);
+    if left.len() >= now.phase1.max(now.phase2) {
+        return Ok(());
+    }
+    let message = format!(
+        "without the logs of {} there is no quorum that could admit a new voter; nothing was \
+         changed",
+        gone.join(", ")
+    );
+    Err(Failure::new(Code::BadSettings, message, "continue with the survivors: paxos-ctl recover"))
 }
 
 /// A node that is to join and cannot now. Until it has, no member goes: the cluster would be left
@@ -75,7 +98,12 @@ pub(super) fn member_steps(inventory: &Inventory, facts: &Facts, usable: &[&str]
     let nodes = inventory.nodes.iter().filter(|node| usable.contains(&node.name.as_str()));
     let nodes: Vec<&NodeSpec> = nodes.collect();
     let is_short = waits_for_voter(inventory, &now, usable).is_some();
-    let (mut more, mut fewer) = (Vec::new(), Vec::new());
+    // Other changes count a member only at its address in the log, so these moves come first.
+    let is_there =
+        |node: &&NodeSpec| !facts.nodes.get(&node.name).is_some_and(NodeFacts::restarts_to_move);
+    let (there, to_restart): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
+        nodes.iter().copied().partition(is_there);
+    let (mut more, mut fewer) = (moves(&there, facts, &now), Vec::new());
     if !is_short {
         fewer = demotions_out_of_reach(inventory, facts, &now);
     }
@@ -109,7 +137,7 @@ pub(super) fn member_steps(inventory: &Inventory, facts: &Facts, usable: &[&str]
             fewer.push(Step::of(Action::SetRoles(wanted), name));
         }
     }
-    more.extend(moves(&nodes, facts, &now));
+    more.extend(moves(&to_restart, facts, &now));
     more.extend(fewer);
     for name in going.iter().filter(|name| now.member(name).is_some()) {
         more.push(Step::of(Action::RemoveMember, name));

@@ -4,7 +4,7 @@
 //! the same end. A step that fails ends the deployment: the cluster keeps what it has, and a later
 //! run goes on from there. No member goes while a node that should have joined is missing.
 
-use super::deploy::{Deployer, install_settings, start};
+use super::deploy::{Deployer, start};
 use super::host::{NodePaths, names};
 use super::host_notes::{forget_host, left_at, noted_paths};
 use super::inventory::NodeSpec;
@@ -87,33 +87,6 @@ impl Deployer<'_> {
             cluster.host.receive(&paths, names::GENESIS, 0o600, text.as_bytes())?;
         }
         start(cluster, node)
-    }
-
-    /// Has a node listen at the address of the inventory, and the others reach it there. The others
-    /// learn the address first: where the quorum needs this node, the change is in force only once
-    /// it listens there.
-    fn move_member(&mut self, node: &NodeSpec) -> Result<(), Failure> {
-        let (cluster, paths) = (self.cluster, NodePaths::of(node));
-        let (name, address) = (node.name.clone(), node.address());
-        let change = MemberChange::Address { name, address };
-        let found = self.facts.nodes.get(&node.name).cloned().unwrap_or_default();
-        let begins_anew = self.facts.begins_anew(&node.name, &found);
-        let manager = self.manager()?;
-        if begins_anew {
-            // It is not started before.
-            return manager.change(change).map(|_restart| ());
-        }
-        manager.can_spare(node)?;
-        manager.hand_over(node);
-        manager.change_soon(&change)?;
-        install_settings(cluster, self.state.as_ref(), node, found.settings_wait)?;
-        stop_node(cluster, &paths)?;
-        cluster.host.start(&paths)?;
-        let manager = self.manager()?;
-        manager.wait_answers(&[node])?;
-        manager.change(change)?;
-        manager.wait(&[node])?;
-        manager.wait_caught_up(node)
     }
 
     /// Stops a node that is no member any more, once the others can do without its log.

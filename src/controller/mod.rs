@@ -14,11 +14,13 @@
 //!   takes them, and `member_requests` asks the nodes for that. `host_notes` knows the hosts of
 //!   nodes that the inventory does not name any more. [`scale`] chooses which nodes vote, where
 //!   only their number is set.
+//! * `moving` takes members to other addresses.
 //! * [`upgrade`] has the cluster run another [`program`], and [`raise`] raises its version.
 //!   [`left_to_kubernetes`] is what is not done from here to nodes in pods.
 //! * [`check`] judges hosts before a deployment, [`verify`] what the roles of a cluster do.
 //! * [`backup`] copies the store of a cluster to a file, and [`restore`] forms another cluster from
 //!   it.
+//!   `revisions` says where revisions continue after that, and after a recovery.
 //! * [`status`] gathers how a cluster is, and [`overview`] shows it, with `starting` for a node
 //!   that reads its log. [`logs`] is what all nodes say as one story, [`recover`] a cluster's life
 //!   after a loss, [`destroy`] its end.
@@ -59,6 +61,7 @@ pub(crate) mod member_plan;
 mod member_requests;
 mod member_steps;
 pub mod membership;
+mod moving;
 mod node_settings;
 pub mod nodes;
 pub(crate) mod observe;
@@ -69,6 +72,7 @@ pub(crate) mod raise;
 pub mod recover;
 pub mod restore;
 pub(crate) mod resume;
+pub(crate) mod revisions;
 pub(crate) mod scale;
 mod starting;
 pub mod state;

@@ -79,7 +79,7 @@ pub fn wait_until_it_serves(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// Whether a node reports a leader and a quorum.
-fn takes_part(status: &StatusReport) -> bool {
+pub(super) fn takes_part(status: &StatusReport) -> bool {
     status.leader.is_some() && status.health != "no_quorum"
 }
 

@@ -4,6 +4,7 @@
 //! what the inventory leaves out is taken away only if an operator names it. The steps that change
 //! the members of a cluster that runs are in [`member_plan`](super::member_plan).
 
+use super::blocker::tell_lost_logs_together;
 use super::drift::{changed, drift, other_quorums};
 use super::inventory::{Inventory, NodeSpec};
 use super::member_plan::{is_moving, member_blockers, member_steps, notes_on_members};
@@ -75,7 +76,8 @@ pub fn plan(inventory: &Inventory, facts: &Facts) -> Plan {
                 name: &node.name,
                 found,
                 begins_anew: facts.begins_anew(&node.name, found),
-                moves: members.as_ref().is_some_and(|now| is_moving(node, facts, now)),
+                moves: members.as_ref().is_some_and(|now| is_moving(node, facts, now))
+                    && found.restarts_to_move(),
             }),
         }
         plan.blockers.extend(beside(node, found));
@@ -116,7 +118,7 @@ struct Usable<'a> {
     found: &'a NodeFacts,
     /// Whether [`member_steps`] start it.
     begins_anew: bool,
-    /// Whether it gets its settings when its address changes.
+    /// Whether it runs, and gets its settings when its address changes.
     moves: bool,
 }
 
@@ -179,23 +181,6 @@ fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     newer.into_iter().chain(unfit).chain(held).collect()
 }
 
-/// Of one log that is lost the other nodes can say that the cluster works without it; of all of
-/// them none can.
-fn tell_lost_logs_together(blockers: &mut Vec<Blocker>, facts: &Facts) {
-    let lost = |blocker: &Blocker| match blocker {
-        Blocker::LogLost(node) => Some(node.clone()),
-        _ => None,
-    };
-    let all: Vec<String> = blockers.iter().filter_map(lost).collect();
-    let members = facts.members().map(|members| members.members);
-    let are_lost = members.is_some_and(|members| members.iter().all(|m| all.contains(&m.name)));
-    if !all.is_empty() && are_lost {
-        let running = facts.nodes.values().any(|node| node.running.is_some());
-        blockers.retain(|blocker| !matches!(blocker, Blocker::LogLost(_)));
-        blockers.push(Blocker::AllLogsLost { nodes: all, running });
-    }
-}
-
 /// Why a node cannot be what the inventory says.
 pub(super) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Option<Blocker> {
     let (name, state) = (node.name.clone(), facts.state.as_ref());
@@ -212,6 +197,9 @@ pub(super) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Opti
     }
     if members.member(&node.name).is_none() && !facts.members_change() {
         return Some(Blocker::NotAMember(name));
+    }
+    if members.member(&node.name).is_none() && facts.had_id(node.id) {
+        return Some(Blocker::IdUsed(name, node.id.0));
     }
     if found.revoked {
         return Some(Blocker::KeyRevoked(name));
@@ -525,7 +513,10 @@ pub(crate) mod tests {
                 "stop nc (pid 42)",
             ),
             (
-                |f| f.state.as_mut().unwrap().nodes[1].address = "127.0.0.1:9".to_owned(),
+                |f| {
+                    f.state.as_mut().unwrap().nodes[1].address = "127.0.0.1:9".to_owned();
+                    f.version = Some(2);
+                },
                 Blocker::Changed("n2".into(), "address"),
                 "put address of n2 back",
             ),

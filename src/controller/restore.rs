@@ -12,12 +12,14 @@ use super::destroy_check::must_be_meant;
 use super::host::{NodePaths, names};
 use super::inventory::NodeSpec;
 use super::state::{ClusterState, Founder, Handout};
+use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::genesis::Restored;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A part of a backup on its way to a host: well below what a message may hold.
 const PART_BYTES: u64 = 4 << 20;
@@ -60,6 +62,23 @@ pub fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
     }
     cluster.backup = Some(backup);
     Ok(())
+}
+
+/// Whether the programs of all nodes can begin at another revision than the backup's.
+pub(crate) fn can_jump(cluster: &Cluster) -> bool {
+    let programs = cluster.inventory.nodes.iter().map(|node| cluster.executable(None, node));
+    programs.collect::<BTreeSet<_>>().iter().all(|program| is_current(cluster, program))
+}
+
+/// Whether a program knows cluster version 4.
+pub(super) fn is_current(cluster: &Cluster, program: &Path) -> bool {
+    let build = || Build::of(&std::fs::read(program).ok()?);
+    program == cluster.tool || build().is_some_and(|build| build.runs(COORDINATION_VERSION))
+}
+
+/// The revision at which a restored cluster continued, if it was not that of the backup.
+pub(crate) fn revision(cluster: &Cluster) -> Result<Option<u64>, Failure> {
+    Ok(cluster.state()?.and_then(|state| state.revision))
 }
 
 /// Whether the cluster was formed, or began to be, from a backup.

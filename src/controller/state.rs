@@ -15,15 +15,18 @@ use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use crate::paxos::quorum::QuorumSystem;
 use crate::transport::certify;
-use crate::wire::genesis::{GenesisFile, Restored, encode_genesis};
+use crate::wire::genesis::{GenesisFile, Restored, encode_genesis_at};
 use crate::wire::report::{MemberReport, StatusReport};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 /// The file, beside the keys.
 pub const STATE: &str = "state.yaml";
+
+/// The ids of removed members, one on each line. Older programs would refuse them in [`STATE`].
+pub(super) const REMOVED: &str = "removed-ids";
 
 /// The one layout there is so far.
 const STATE_VERSION: u32 = 1;
@@ -198,6 +201,13 @@ pub struct ClusterState {
     /// refuse this key as well.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<u16>,
+    /// At which revision a cluster continues that is formed from a backup. It is written only for
+    /// programs that know it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) revision: Option<u64>,
+    /// The ids of members that were removed; see [`REMOVED`].
+    #[serde(skip)]
+    removed: BTreeSet<u64>,
 }
 
 /// Why the state cannot be used.
@@ -249,7 +259,7 @@ impl ClusterState {
             }
         };
         let malformed = |reason: String| StateError::Malformed { path: path.clone(), reason };
-        let state: ClusterState =
+        let mut state: ClusterState =
             serde_saphyr::from_str(&text).map_err(|error| malformed(error.to_string()))?;
         if state.version != STATE_VERSION {
             return Err(malformed(format!(
@@ -261,6 +271,8 @@ impl ClusterState {
             return Err(malformed(format!("it is of cluster {}, not {cluster}", state.cluster)));
         }
         state.genesis().map_err(|error| malformed(error.to_string()))?;
+        let removed = std::fs::read_to_string(directory.join(REMOVED)).unwrap_or_default();
+        state.removed = removed.lines().filter_map(|line| line.parse().ok()).collect();
         Ok(Some(state))
     }
 
@@ -296,6 +308,8 @@ impl ClusterState {
             recoveries: Vec::new(),
             changed: None,
             voters: None,
+            revision: None,
+            removed: BTreeSet::new(),
         }
     }
 
@@ -310,6 +324,11 @@ impl ClusterState {
             "# Written by paxos-ctl. Keep it with the keys: \
              it is what keeps a second genesis from being handed out.\n{text}"
         );
+        if !self.removed.is_empty() {
+            let ids: String = self.removed.iter().map(|id| format!("{id}\n")).collect();
+            let written = certify::write_file(&directory.join(REMOVED), ids.as_bytes(), 0o600);
+            written.map_err(|error| failed(error.to_string()))?;
+        }
         certify::write_file(&path, text.as_bytes(), 0o600)
             .map_err(|error| failed(error.to_string()))
     }
@@ -425,8 +444,15 @@ impl ClusterState {
 
     /// As [`ClusterState::follow`], for members that are known otherwise.
     pub(super) fn note(&mut self, members: KnownMembers) -> bool {
+        self.removed.extend(self.known().members.iter().map(|member| member.id));
+        self.removed.retain(|id| members.members.iter().all(|member| member.id != *id));
         let changed = (members != self.known_at_first()).then_some(members);
         std::mem::replace(&mut self.changed, changed) != self.changed
+    }
+
+    /// Whether a founder had this id, or a member that was removed.
+    pub(super) fn had_id(&self, id: NodeId) -> bool {
+        self.removed.contains(&id.0) || self.nodes.iter().any(|founder| founder.id == id.0)
     }
 
     /// The quorum sizes for phase 1 and 2: of the last recovery, else those that the cluster was
@@ -497,7 +523,8 @@ impl ClusterState {
         restored: Option<Restored>,
     ) -> Result<String, StateError> {
         let file = GenesisFile { genesis: self.genesis()?, generation, restored };
-        encode_genesis(&file).map_err(|error| StateError::Genesis(error.to_string()))
+        encode_genesis_at(&file, self.revision.filter(|_| file.restored.is_some()))
+            .map_err(|error| StateError::Genesis(error.to_string()))
     }
 }
 

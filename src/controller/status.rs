@@ -10,8 +10,11 @@ use super::membership::Membership;
 use super::observe::ASK_LIMIT;
 use super::overview::{Observed, Overview, overview};
 use super::plan::plan;
+use super::recover::advice::advise;
 use super::starting::{LINES, progress};
+use super::state::KnownMember;
 use super::wait::in_parallel;
+use super::whereabouts::remembered_members;
 use crate::wire::failure::{Code, Failure};
 use std::collections::BTreeMap;
 
@@ -61,7 +64,25 @@ pub fn status(cluster: &Cluster) -> Result<Overview, Failure> {
         Ok(blockers) => seen.blockers = blockers,
         Err(failure) => seen.failure = Some(failure),
     }
-    Ok(overview(&cluster.inventory, &seen))
+    let mut overview = overview(&cluster.inventory, &seen);
+    if overview.health == "no_quorum" && has_moved(cluster, &seen) {
+        overview.next =
+            "paxos-ctl deploy takes the nodes to the addresses of the inventory".to_owned();
+    }
+    if overview.health != "healthy" {
+        advise(cluster, &seen, &mut overview);
+    }
+    Ok(overview)
+}
+
+/// Whether a member has another address in the inventory, and nothing keeps it from moving there.
+fn has_moved(cluster: &Cluster, seen: &Observed) -> bool {
+    let moves = |member: &KnownMember| {
+        cluster.inventory.node(&member.name).is_some_and(|node| node.address() != member.address)
+    };
+    seen.blockers.is_empty()
+        && seen.failure.is_none()
+        && remembered_members(cluster).iter().any(moves)
 }
 
 fn look(cluster: &Cluster) -> HostStates {

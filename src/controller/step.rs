@@ -59,6 +59,13 @@ pub enum Action {
 }
 
 impl Action {
+    /// Whether it starts nodes, or needs them to reach each other.
+    pub(super) fn needs_links(&self) -> bool {
+        let uses_nodes =
+            matches!(self, Action::Start | Action::ReloadSettings | Action::Wait | Action::Restart);
+        uses_nodes || self.changes_members()
+    }
+
     /// Whether it changes the members of a running cluster.
     pub(super) fn changes_members(&self) -> bool {
         use Action::{

@@ -72,9 +72,26 @@ pub fn restore(
     backup: Option<BackupFile<'_>>,
     storage: Arc<dyn Storage>,
 ) -> Result<(), SnapshotError> {
+    restore_at(directory, head, backup, None, storage)
+}
+
+/// As [`restore`]. The store continues at `revision`, if there is one.
+pub(crate) fn restore_at(
+    directory: &Path,
+    head: SnapshotHead,
+    backup: Option<BackupFile<'_>>,
+    revision: Option<u64>,
+    storage: Arc<dyn Storage>,
+) -> Result<(), SnapshotError> {
     prepare_directory(directory)?;
     let store = backup.map(|backup| load(backup, &*storage)).transpose()?;
-    let store = store.map(|store| store.begin_anew(head.cluster_version).view());
+    let store = store.map(|store| {
+        let store = store.begin_anew(head.cluster_version);
+        match revision {
+            Some(revision) => store.continue_at_revision(revision).view(),
+            None => store.view(),
+        }
+    });
     let folder = SnapshotFolder {
         directory: directory.to_owned(),
         cluster: head.cluster,

@@ -22,7 +22,7 @@ use super::network::Network;
 use super::own_votes::witnesses;
 pub use super::parts::Parts;
 use super::recorder::Recorder;
-use super::removal::{self, Removal};
+use super::removal::{self, Removal, RemovedIds};
 use super::report::{self, Identity};
 use super::snapshots::{Newest, NodeSnapshots};
 use super::status::NodeStatus;
@@ -93,12 +93,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let numbers = metrics.snapshots.clone();
         let mut snapshots = NodeSnapshots::new(snapshots, loaded.as_ref(), end, numbers);
         let foundation = Foundation { judge, loaded, snapshot_after };
+        let removed = RemovedIds::new(recovered.genesis.as_ref());
         let network = Network::new(peers, bounds.into());
         let mut node = Node::start(id, world, recovered, network.timing(), foundation, &mut log)?;
         if let Some(due) = node.applied.take_due_snapshot() {
             snapshots.take(due, &node);
         }
-        let members = Members::new(&node);
+        let (members, removal) = (Members::new(&node, removed), Removal::at_start(&node));
         let upstream = Upstream::new(node.random());
         let handout = Handout::new(node_principal(id, &cluster), node.random());
         let autopilot = Autopilot::new(metrics.autopilot.clone());
@@ -114,7 +115,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             traces: Traces::default(),
             measures: Measures::new(id, metrics),
             members,
-            removal: Removal::default(),
+            removal,
             admission: Admission::new(),
             autopilot,
             upkeep: UpkeepTimer::default(),

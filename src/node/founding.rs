@@ -13,7 +13,7 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::record::{Record, Recovered};
 use crate::paxos::unsafe_recovery::UnsafeRecoveryError;
 use crate::wire::failure::Code;
-use crate::wire::genesis::{BACKUP_FILE, GenesisError, decode_genesis};
+use crate::wire::genesis::{BACKUP_FILE, GenesisError, decode_genesis_at};
 use crate::wire::recovery_file::RecoveryFileError;
 use bytes::Bytes;
 use std::io;
@@ -136,7 +136,7 @@ pub fn found(
 ) -> Result<(), FoundingError> {
     let path = data_dir.join(GENESIS_FILE);
     let Some(text) = read_optional(&path)? else { return Ok(()) };
-    let file = decode_genesis(&text)
+    let (file, revision) = decode_genesis_at(&text)
         .map_err(|source| FoundingError::Genesis { path: path.clone(), source })?;
     if let Some(genesis) = &recovered.genesis
         && genesis.cluster != file.genesis.cluster
@@ -148,7 +148,7 @@ pub fn found(
         });
     }
     // Of the two records, a crash may have left only the first.
-    let snapshot = first_snapshot(data_dir, me, &file, recovered.chosen, disk)?;
+    let snapshot = first_snapshot(data_dir, me, &file, revision, recovered.chosen, disk)?;
     let genesis = recovered
         .genesis
         .is_none()

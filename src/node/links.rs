@@ -12,7 +12,8 @@ use crate::paxos::message::{Message, Statement};
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Lane;
 use crate::transport::gossip::GossipArrival;
-use crate::transport::peers::Peers as SshLinks;
+use crate::transport::peers::{PeerAddress, Peers as SshLinks};
+use crate::transport::routes::Reach;
 use crate::transport::server::{LinkDown, PeerEvents};
 use crate::wire::frame::GOSSIP_PROTOCOL;
 use crate::wire::member_call::MemberMessage;
@@ -138,6 +139,10 @@ impl Peers for Departures {
 
     fn backlogged(&self) -> BTreeSet<NodeId> {
         self.links.backlogged()
+    }
+
+    fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
+        Some(self.links.reach(peer))
     }
 }
 

@@ -9,10 +9,12 @@
 //! change would follow, and proposes it for that one alone: a question that comes late cannot undo
 //! what was decided since.
 
+use super::address_check::unreached;
 use super::contacts::{ContactList, Contacts};
 use super::event::{ChangeMembers, RequestError};
 use super::member_checks::{idle_voter, objection, silent};
 use super::network::Network;
+use super::removal::RemovedIds;
 use super::this_node::Node;
 use super::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
@@ -51,6 +53,7 @@ struct Waiting {
 /// See the module's documentation.
 pub(super) struct Members {
     contacts: ContactList,
+    removed: RemovedIds,
     waiting: BTreeMap<u64, Waiting>,
     /// What this node, leading, proposed last.
     proposed: Option<(ConfigurationNumber, MemberChange)>,
@@ -58,8 +61,13 @@ pub(super) struct Members {
 
 impl Members {
     /// As the log of a node that starts says.
-    pub(super) fn new(node: &Node<impl World>) -> Members {
-        Members { contacts: ContactList::new(node), waiting: BTreeMap::new(), proposed: None }
+    pub(super) fn new(node: &Node<impl World>, removed: RemovedIds) -> Members {
+        Members {
+            contacts: ContactList::new(node),
+            removed,
+            waiting: BTreeMap::new(),
+            proposed: None,
+        }
     }
 
     /// Whether the members can change, as far as this node knows the cluster's version.
@@ -237,7 +245,10 @@ impl Members {
         let answers = |id: NodeId| id == node.id() || network.answers(id, node.now());
         let voter = |id| replica.generation_of(id).filter(|_| answers(id));
         let next = match change.next(replica.configurations(), voter) {
-            Ok(Some(next)) => next,
+            Ok(Some(next)) => match self.removed.record(next, node) {
+                Ok(next) => next,
+                Err(failure) => return Some(ChangeProgress::Refused(failure)),
+            },
             Ok(None) if leads_in == number && !replica.is_changing() => {
                 let changed = MembersChanged { configuration: number, restart: None };
                 return Some(ChangeProgress::Done(changed));
@@ -260,6 +271,9 @@ impl Members {
         }
         if let Some(failure) = objection(&next, node, network) {
             return Some(ChangeProgress::Refused(failure));
+        }
+        if let Some(progress) = unreached(&next, node, network) {
+            return Some(progress);
         }
         if let Some(name) = idle_voter(&next, node, network) {
             return Some(waits(&format!("the disk of {name} is full, or does not finish a write")));

@@ -16,6 +16,7 @@
 //! * `upkeep`: ticks, and other entries that no client asks for;
 //! * `admission`: which writes are refused because there is no space for more data, or by
 //!   `id_budget` for more request ids;
+//! * `address_check`: whether the leader reaches the members at the addresses of a change;
 //! * `removal`: whether the node was removed from the members, and refuses its clients;
 //! * `upstream` and `downstream`: what nodes without a store ask of those with one;
 //! * `snapshots`: those of this node (`due_snapshots`), what becomes of the log after them, and, in
@@ -28,6 +29,7 @@
 //!   `lag`.
 
 mod acceptor_log;
+mod address_check;
 mod admission;
 mod applied;
 mod autopilot;

@@ -12,6 +12,8 @@ use crate::paxos::message::Pledge;
 use crate::paxos::replica::Replica;
 use crate::paxos::rollback::HighestPledge;
 use crate::paxos::timing::Timing;
+use crate::transport::peers::PeerAddress;
+use crate::transport::routes::Reach;
 use crate::wire::peer::PeerMessage;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +55,11 @@ impl<P: Peers> Network<P> {
     /// The peers for which earlier messages still wait to be sent.
     pub(super) fn backlogged(&self) -> BTreeSet<NodeId> {
         self.links.backlogged()
+    }
+
+    /// See [`Peers::reach`].
+    pub(super) fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
+        self.links.reach(peer)
     }
 
     /// This node's link to a peer stands. The peer learns what its acceptor was seen to pledge.

@@ -9,7 +9,7 @@
 //! that the others hold already. So a genesis that names a backup is consumed together with it.
 
 use super::founding::FoundingError;
-use crate::disk::backup::{BackupFile, restore};
+use crate::disk::backup::{BackupFile, restore_at};
 use crate::disk::files::Storage;
 use crate::disk::snapshots::SnapshotHead;
 use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
@@ -28,6 +28,7 @@ pub(super) fn first_snapshot(
     data_dir: &Path,
     me: NodeId,
     file: &GenesisFile,
+    revision: Option<u64>,
     chosen: Slot,
     disk: &Arc<dyn Storage>,
 ) -> Result<Option<SnapshotPoint>, FoundingError> {
@@ -46,7 +47,7 @@ pub(super) fn first_snapshot(
     let path = data_dir.join(BACKUP_FILE);
     let keeps_store = configuration.learners().any(|id| id == me);
     let backup = keeps_store.then_some(BackupFile { path: &path, digest: &restored.digest });
-    restore(&data_dir.join(SNAPSHOTS), head, backup, Arc::clone(disk))
+    restore_at(&data_dir.join(SNAPSHOTS), head, backup, revision, Arc::clone(disk))
         .map_err(FoundingError::Backup)?;
     info!(%slot, keeps_store, "this node begins with a backup");
     Ok(Some(point))

@@ -1,6 +1,8 @@
 //! What a node needs from the world: a clock, randomness, peers. The simulator brings its own.
 
 use crate::paxos::ballot::NodeId;
+use crate::transport::peers::PeerAddress;
+use crate::transport::routes::Reach;
 use crate::wire::peer::PeerMessage;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,5 +37,11 @@ pub trait Peers {
     /// The peers for which earlier messages still wait to be sent.
     fn backlogged(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
+    }
+    /// Whether a node, which may be this one, answers at an address; none if this way to other
+    /// nodes cannot tell. Never blocks.
+    fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
+        let _ = peer;
+        None
     }
 }

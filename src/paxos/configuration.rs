@@ -11,6 +11,10 @@ use super::snapshot::SnapshotPoint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+/// Removed ids that a configuration lists; beyond that the lowest are dropped. Each part of the log
+/// begins with a copy, to which this many add less than 150 kB.
+const REMOVED_MAX: usize = 16_384;
+
 /// Counts the configurations of a cluster; the genesis has number 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConfigurationNumber(pub u64);
@@ -55,6 +59,8 @@ pub struct Configuration {
     /// may be hundreds of others.
     participants: Vec<(NodeId, Roles)>,
     quorums: QuorumSystem,
+    /// The ids of former members, from cluster version 4 on.
+    removed: BTreeSet<NodeId>,
 }
 
 /// Where a log starts: handed out once in a cluster's life, and consumed durably by each founding
@@ -154,7 +160,22 @@ impl Configuration {
         }
         let roles = members.iter().map(|(id, member)| (*id, member.roles));
         let participants = roles.filter(|(_, roles)| !roles.is_client()).collect();
-        Ok(Configuration { number, members, participants, quorums })
+        Ok(Configuration { number, members, participants, quorums, removed: BTreeSet::new() })
+    }
+
+    /// The same, and those of these ids that no member has count as removed.
+    #[must_use]
+    pub(crate) fn with_removed(mut self, ids: impl IntoIterator<Item = NodeId>) -> Configuration {
+        self.removed.extend(ids.into_iter().filter(|id| !self.members.contains_key(id)));
+        while self.removed.len() > REMOVED_MAX {
+            self.removed.pop_first();
+        }
+        self
+    }
+
+    /// The ids of former members.
+    pub(crate) fn removed(&self) -> &BTreeSet<NodeId> {
+        &self.removed
     }
 
     /// Whether this one takes effect if it is chosen while `newest` is the newest. A change that a

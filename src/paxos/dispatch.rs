@@ -128,6 +128,9 @@ impl<V: Value> Replica<V> {
                     let _refused_or_under_way = self.transfer_leadership(to, effects);
                 }
             }
+            // A node that was removed while it was down does not know it yet.
+            Statement::Forward { .. } | Statement::ReadIndexRequest { .. }
+                if self.has_left(from) => {}
             Statement::Forward { commands, hops } => {
                 self.on_forward(commands, hops, effects);
             }
@@ -153,6 +156,11 @@ impl<V: Value> Replica<V> {
 
     pub(super) fn outbox<'a>(&'a mut self, effects: &'a mut Effects<V>) -> Outbox<'a, V> {
         Outbox { me: self.id, loopback: &mut self.loopback, effects }
+    }
+
+    /// Whether a node is a member of no configuration that still governs a slot.
+    fn has_left(&self, id: NodeId) -> bool {
+        self.configurations.from(self.learner.chosen().next()).all(|open| open.member(id).is_none())
     }
 
     pub(super) fn promised(&self) -> Ballot {

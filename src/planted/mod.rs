@@ -191,6 +191,8 @@ mod switch {
         PhaseOneOnce = "phase-one-once",
         /// A second change of the members is proposed while the first is under way.
         TwoChangesAtOnce = "two-changes-at-once",
+        /// A member counts as present at a new address at which the leader has not reached it.
+        NewAddressUnchecked = "new-address-unchecked",
         /// A new leader changes the members before its first no-op is chosen.
         ChangeBeforeFirstNoop = "change-before-first-noop",
         /// A change of the members takes effect though another one has taken its number.

@@ -109,7 +109,8 @@ pub static DEFINITIONS: &[Definition] = &[
         kind: Kind::Nodes(|s| &mut s.peers),
         otherwise: Otherwise::Follows("the other members"),
         reloads: false,
-        meaning: "The other nodes, for as long as the log names no members.",
+        meaning: "The other nodes, for as long as the log names no members. A member that does not \
+                  answer at its address in the log is also dialled at the one given here.",
     },
     Definition {
         key: "listen",

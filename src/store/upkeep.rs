@@ -16,12 +16,17 @@ pub enum Upkeep {
     RevisionJump(u64),
 }
 
+/// The first cluster version at which revisions jump.
+const REVISION_JUMP_VERSION: u16 = 4;
+
 impl<E: ReadEngine> Draft<'_, E> {
     pub(super) fn keep_up(&mut self, upkeep: Upkeep) {
         match upkeep {
             Upkeep::Version(_) => {}
             Upkeep::DropRequestIds => self.drop_old_request_ids(),
             Upkeep::RevisionJump(_) if planted!(RevisionsRepeat) => {}
+            // A recovery without a store does not know the version; older programs skip this.
+            Upkeep::RevisionJump(_) if self.meta.cluster_version < REVISION_JUMP_VERSION => {}
             Upkeep::RevisionJump(to) => self.meta.revision = self.meta.revision.max(to),
         }
     }

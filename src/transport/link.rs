@@ -22,6 +22,7 @@ use super::inbound::{check_hello, our_hello};
 use super::live::{Changes, LiveTrust};
 use super::outbox::Outbox;
 use super::peers::PeerAddress;
+use super::routes::Routes;
 use super::server::{LinkDown, PeerEvents};
 use super::settings::Settings;
 use super::{Lane, LocalNode};
@@ -97,6 +98,7 @@ pub(super) struct LinkContext {
     pub(super) keys: Arc<ArcSwap<NodeKeys>>,
     pub(super) events: Arc<dyn PeerEvents>,
     pub(super) counters: Arc<Counters>,
+    pub(super) routes: Routes,
 }
 
 /// One link's task.
@@ -104,6 +106,8 @@ pub(super) struct LinkTask {
     pub(super) peer: NodeId,
     pub(super) lane: Lane,
     pub(super) address: watch::Receiver<PeerAddress>,
+    /// The address that the peer had when the last link was made, and the one that it led to.
+    pub(super) last: Option<(String, String)>,
     pub(super) outbox: Arc<Outbox>,
     /// Another connection showed that the peer is alive: dial now.
     pub(super) nudge: Arc<Notify>,
@@ -151,6 +155,14 @@ impl LinkTask {
             } => {}
         }
         self.outbox.set_up(false);
+        self.note_linked(false);
+    }
+
+    fn note_linked(&self, is_up: bool) {
+        if self.lane == Lane::Consensus {
+            let used = self.last.as_ref().filter(|_| is_up).map(|(_, used)| used.as_str());
+            self.context.routes.set_linked(self.peer, used);
+        }
     }
 
     /// What waits when a dial fails or the link breaks is dropped; the peer asks for it again.
@@ -225,7 +237,7 @@ impl LinkTask {
     /// Sends what waits until the link breaks; answers why it did.
     async fn pump(&mut self, link: OpenLink) -> String {
         let (peer, lane) = (self.peer, self.lane);
-        self.address.mark_unchanged();
+        self.note_linked(true);
         let settings = self.context.settings.load_full();
         self.outbox.set_bytes_max(settings.outbox_bytes_max);
         self.outbox.set_up(true);
@@ -243,6 +255,7 @@ impl LinkTask {
         // The connection may be stuck; nothing on it is worth a goodbye.
         connection.cut();
         self.outbox.set_up(false);
+        self.note_linked(false);
         if why != UNUSED {
             self.context.counters.links_down.increment();
         }
@@ -257,7 +270,7 @@ impl LinkTask {
         self.context.events.link_down(peer, lane, down);
         for pause in PROBES {
             tokio::time::sleep(pause).await;
-            match self.open().await {
+            match self.open_again().await {
                 Ok(link) => return Some(link),
                 Err(failure) if failure.refused => {
                     let down = LinkDown { refused: true, error: failure.text };
@@ -297,23 +310,74 @@ impl LinkTask {
         }
     }
 
-    async fn open(&self) -> Result<OpenLink, Failure> {
+    /// Dials the peer wherever it may be. The failure is that at its own address.
+    async fn open(&mut self) -> Result<OpenLink, Failure> {
+        let mut tried = self.likely_addresses();
+        let own = self.address.borrow().address.clone();
+        tried.extend((!tried.contains(&own)).then(|| own.clone()));
+        let mut failure = Failure::other(String::new());
+        for address in &tried {
+            match self.open_at(address).await {
+                Ok(link) => return Ok(link),
+                Err(failed) if *address == own => failure = failed,
+                Err(_elsewhere) => {}
+            }
+        }
+        for address in self.context.routes.hints(self.peer).await {
+            if !tried.contains(&address) {
+                if let Ok(link) = self.open_at(&address).await {
+                    return Ok(link);
+                }
+                tried.push(address);
+            }
+        }
+        Err(failure)
+    }
+
+    /// Dials a peer whose link just broke. The failure is that where the link led: only a refusal
+    /// there is evidence of death.
+    async fn open_again(&mut self) -> Result<OpenLink, Failure> {
+        let mut outcome = Err(Failure::other(String::new()));
+        for address in self.likely_addresses() {
+            outcome = self.open_at(&address).await;
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// The peer's address if that is a new one, then where the last link led.
+    fn likely_addresses(&mut self) -> Vec<String> {
+        let own = self.address.borrow_and_update().address.clone();
+        match self.last.clone() {
+            Some((before, used)) if before == own || used == own => vec![used],
+            Some((_, used)) => vec![own, used],
+            None => vec![own],
+        }
+    }
+
+    async fn open_at(&mut self, address: &str) -> Result<OpenLink, Failure> {
         self.beat.busy(Work::Dialling);
-        let address = self.address.borrow().clone();
+        let mut peer = self.address.borrow().clone();
+        let own = std::mem::replace(&mut peer.address, address.to_owned());
         let settings = self.context.settings.load_full();
-        self.context.open(&address, self.lane.subsystem(), &settings).await
+        let link = self.context.open(&peer, self.lane.subsystem(), &settings).await?;
+        if own != address && self.lane == Lane::Consensus {
+            warn!(peer = %peer.name, own, address, "found the peer at another address");
+        }
+        self.last = Some((own, peer.address));
+        Ok(link)
     }
 }
 
 impl LinkContext {
-    /// Dials a peer, and opens this subsystem.
-    pub(super) async fn open(
+    /// Dials a peer, checks its host certificate, and logs in.
+    pub(super) async fn log_in(
         &self,
         address: &PeerAddress,
-        subsystem: &'static str,
         settings: &Settings,
-    ) -> Result<OpenLink, Failure> {
-        let changes = self.trust.changes();
+    ) -> Result<(Connection, Endpoint), Failure> {
         let (host, port) =
             client::parse_address(&address.address).map_err(|e| Failure::other(e.to_string()))?;
         let endpoint = Endpoint {
@@ -337,6 +401,18 @@ impl LinkContext {
         let connection = client::dial_as(Dialler::Peer, &endpoint, &identity, settings)
             .await
             .map_err(|e| Failure { refused: e.is_refused(), text: e.to_string() })?;
+        Ok((connection, endpoint))
+    }
+
+    /// Dials a peer, and opens this subsystem.
+    pub(super) async fn open(
+        &self,
+        address: &PeerAddress,
+        subsystem: &'static str,
+        settings: &Settings,
+    ) -> Result<OpenLink, Failure> {
+        let changes = self.trust.changes();
+        let (connection, endpoint) = self.log_in(address, settings).await?;
         connection.count(&self.counters, &address.name);
         let greeting = self.greet(&connection, address.id, subsystem);
         match tokio::time::timeout(settings.dial_timeout, greeting).await {

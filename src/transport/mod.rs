@@ -4,6 +4,7 @@
 //!   two things: frames of peers ([`server::PeerEvents`]) and requests of people
 //!   ([`server::Sessions`]).
 //! * [`peers`] keeps a connection of our own to each peer and lane, and sends frames on it.
+//!   [`routes`] has the addresses to try.
 //! * [`gossip`] has connections of its own, which last for as long as they are used.
 //! * [`client`] dials, for peers and for people's programs.
 //! * [`keyring`] holds a node's keys, certificates and trust; it can be replaced while the node
@@ -57,6 +58,7 @@ mod outbox;
 pub mod peers;
 mod refusal;
 pub mod rights;
+pub mod routes;
 pub mod server;
 pub mod session;
 pub mod settings;

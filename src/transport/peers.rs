@@ -10,6 +10,7 @@ use super::identity::NodeKeys;
 use super::link::{LinkContext, LinkTask, watched};
 use super::live::LiveTrust;
 use super::outbox::Outbox;
+use super::routes::{self, ADDRESSES, Reach, Routes};
 use super::server::PeerEvents;
 use super::settings::Settings;
 use super::{Lane, LocalNode};
@@ -19,6 +20,7 @@ use crate::wire::frame::BODY_BYTES_MAX;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -74,7 +76,8 @@ impl Peers {
     pub fn start(options: PeersOptions, events: Arc<dyn PeerEvents>) -> Peers {
         let PeersOptions { local, settings, trust, keys, counters, watchdog } = options;
         let settings = Arc::new(ArcSwap::from_pointee(settings));
-        let context = LinkContext { local, settings, trust, keys, events, counters };
+        let routes = Routes::default();
+        let context = LinkContext { local, settings, trust, keys, events, counters, routes };
         Peers {
             context: Arc::new(context),
             watchdog,
@@ -140,6 +143,17 @@ impl Peers {
         self.outboxes.store(Arc::new(outboxes));
     }
 
+    /// Where peers are dialled that do not answer at their addresses: at those of `hints`, and at
+    /// those that are noted in the keys directory.
+    pub(crate) fn set_hints(&self, hints: Vec<PeerAddress>, keys_dir: &Path) {
+        self.context.routes.set_hints(hints, keys_dir.join(ADDRESSES));
+    }
+
+    /// Whether a node, which may be this one, answers at an address. Never waits.
+    pub(crate) fn reach(&self, peer: &PeerAddress) -> Reach {
+        routes::reach(&self.context, &self.runtime, peer)
+    }
+
     /// The limits and timeouts of links that are dialled from now on. Others can take their place.
     pub fn settings(&self) -> &Arc<ArcSwap<Settings>> {
         &self.context.settings
@@ -180,6 +194,7 @@ impl Peers {
                 peer: id,
                 lane,
                 address: address_of_links.clone(),
+                last: None,
                 outbox: outbox.clone(),
                 nudge: nudges[lane as usize].clone(),
                 context: context.clone(),

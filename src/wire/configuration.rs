@@ -12,9 +12,15 @@ use std::collections::BTreeMap;
 
 const CONFIGURATION: &str = "configuration";
 
-/// number, members, phase 1 size, phase 2 size.
+/// number, members, phase 1 size, phase 2 size; from cluster version 4 on the removed ids, if any.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WireConfiguration<'a>(u64, #[serde(borrow)] Vec<WireMember<'a>>, u16, u16);
+pub(super) struct WireConfiguration<'a>(
+    u64,
+    #[serde(borrow)] Vec<WireMember<'a>>,
+    u16,
+    u16,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")] Vec<u64>,
+);
 
 /// id, name, address, proposer id, voter generation, learner.
 #[derive(Serialize, Deserialize)]
@@ -43,6 +49,7 @@ impl<'a> From<&'a Configuration> for WireConfiguration<'a> {
             members.collect(),
             size(quorums.phase1()),
             size(quorums.phase2()),
+            configuration.removed().iter().map(|id| id.0).collect(),
         )
     }
 }
@@ -50,7 +57,7 @@ impl<'a> From<&'a Configuration> for WireConfiguration<'a> {
 impl WireConfiguration<'_> {
     pub(super) fn check(self) -> Result<Configuration, DecodeError> {
         let invalid = |why: String| DecodeError::invalid(CONFIGURATION, why);
-        let WireConfiguration(number, wire_members, phase1, phase2) = self;
+        let WireConfiguration(number, wire_members, phase1, phase2, removed) = self;
         let mut members = BTreeMap::new();
         for WireMember(id, name, address, proposer, generation, learner) in wire_members {
             let proposer = proposer.map(ProposerId::new).transpose();
@@ -66,6 +73,7 @@ impl WireConfiguration<'_> {
         let quorums = QuorumSystem::flexible(acceptors, phase1, phase2)
             .map_err(|error| invalid(error.to_string()))?;
         Configuration::new(ConfigurationNumber(number), members, quorums)
+            .map(|configuration| configuration.with_removed(removed.into_iter().map(NodeId)))
             .map_err(|error| invalid(error.to_string()))
     }
 }

@@ -70,6 +70,9 @@ struct GenesisText {
     /// Programs that know no backups refuse a file that has it: they would begin with nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     restored: Option<Restored>,
+    /// The revision at which the store of a restored cluster continues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
     members: Vec<MemberText>,
 }
 
@@ -78,6 +81,14 @@ struct GenesisText {
 /// # Errors
 /// Never for what [`decode_genesis`] accepts; the writer of YAML has an error type of its own.
 pub fn encode_genesis(file: &GenesisFile) -> Result<String, GenesisError> {
+    encode_genesis_at(file, None)
+}
+
+/// As [`encode_genesis`], with the revision at which a restored cluster continues.
+pub(crate) fn encode_genesis_at(
+    file: &GenesisFile,
+    revision: Option<u64>,
+) -> Result<String, GenesisError> {
     let configuration = &file.genesis.configuration;
     let (phase1, phase2) = members::sizes(configuration).map_err(GenesisError)?;
     let text = GenesisText {
@@ -88,6 +99,7 @@ pub fn encode_genesis(file: &GenesisFile) -> Result<String, GenesisError> {
         phase1,
         phase2,
         restored: file.restored.clone(),
+        revision,
         members: members::texts(configuration),
     };
     serde_saphyr::to_string(&text).map_err(|error| GenesisError(error.to_string()))
@@ -98,6 +110,11 @@ pub fn encode_genesis(file: &GenesisFile) -> Result<String, GenesisError> {
 /// # Errors
 /// When it is no YAML of this layout, or what it holds makes no configuration.
 pub fn decode_genesis(text: &str) -> Result<GenesisFile, GenesisError> {
+    decode_genesis_at(text).map(|(file, _revision)| file)
+}
+
+/// As [`decode_genesis`], with the revision at which a restored cluster continues.
+pub(crate) fn decode_genesis_at(text: &str) -> Result<(GenesisFile, Option<u64>), GenesisError> {
     let text: GenesisText =
         serde_saphyr::from_str(text).map_err(|error| GenesisError(error.to_string()))?;
     if text.version != GENESIS_VERSION {
@@ -116,7 +133,7 @@ pub fn decode_genesis(text: &str) -> Result<GenesisFile, GenesisError> {
     let genesis = Genesis { cluster, configuration, window: text.window };
     let generation = text.generation.as_deref().map(members::read_generation).transpose();
     let generation = generation.map_err(GenesisError)?;
-    Ok(GenesisFile { genesis, generation, restored: text.restored })
+    Ok((GenesisFile { genesis, generation, restored: text.restored }, text.revision))
 }
 
 #[cfg(test)]

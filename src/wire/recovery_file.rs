@@ -5,7 +5,7 @@
 
 use super::members::{self, MemberText};
 use super::record::{decode_record, encode_record};
-use crate::paxos::ballot::Slot;
+use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::message::Vote;
 use crate::paxos::record::Record;
@@ -36,6 +36,9 @@ struct RecoveryText {
     phase1: u16,
     phase2: u16,
     members: Vec<MemberText>,
+    /// From cluster version 4 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<u64>,
     votes: Vec<String>,
 }
 
@@ -53,6 +56,7 @@ pub fn encode_recovery(recovery: &UnsafeRecovery<Bytes>) -> Result<String, Recov
         phase1,
         phase2,
         members: members::texts(&recovery.configuration),
+        removed: recovery.configuration.removed().iter().map(|id| id.0).collect(),
         votes: recovery
             .votes
             .iter()
@@ -84,7 +88,9 @@ pub fn decode_recovery(text: &str) -> Result<UnsafeRecovery<Bytes>, RecoveryFile
     }
     Ok(UnsafeRecovery {
         cluster: members::cluster_id(&text.cluster_id).map_err(RecoveryFileError)?,
-        configuration: configuration.map_err(RecoveryFileError)?,
+        configuration: configuration
+            .map_err(RecoveryFileError)?
+            .with_removed(text.removed.into_iter().map(NodeId)),
         last: Slot(text.last),
         votes,
     })

@@ -95,7 +95,8 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     fs::write(&copy, new.ssh("node1", "paxos snapshot save").expect(0).stdout).unwrap();
     assert_eq!(info(&new, &copy).expect(0).json()["keys"], again["keys"], "also those of the load");
     let next = new.ssh("node3", "paxos put /kept/7 back -o json").expect(0).json();
-    assert_eq!(next["revision"].as_u64(), again["revision"].as_u64().map(|last| last + 1));
+    let far_above = again["revision"].as_u64().map(|last| last + 1_000_000);
+    assert!(next["revision"].as_u64() > far_above, "{next}");
     // All of it is in its own files now.
     for node in new.nodes.clone() {
         assert!(!new.directory(node).join("restore.snapshot").exists());

@@ -399,6 +399,37 @@ impl Cluster {
 }
 
 impl Cluster {
+    /// Changes the text of the inventory.
+    pub fn edit_inventory(&self, edit: impl FnOnce(String) -> String) {
+        let path = self.path("inventory.yaml");
+        let text = edit(fs::read_to_string(&path).expect("it was written"));
+        fs::write(path, text).expect("the directory is writable");
+    }
+
+    /// Kills a node and deletes all that it had.
+    pub fn lose(&self, node: &str) {
+        self.kill(node);
+        fs::remove_dir_all(self.directory(node)).expect("the directory is ours");
+    }
+
+    /// Runs, as it is printed, the last command with this verb that a text names.
+    #[track_caller]
+    pub fn run_printed(&self, text: &str, verb: &str) -> Ran {
+        let at = text.rfind(&format!("paxos-ctl {verb} "));
+        let at = at.unwrap_or_else(|| panic!("no {verb} is named: {text}"));
+        let line = text[at..].lines().next().unwrap_or_default();
+        let mut command = clean(Command::new(paxos_ctl()));
+        command.env("XDG_STATE_HOME", self.path("state")).current_dir(self.path(""));
+        run(command.args(line.split(' ').skip(1)).arg("--yes"), b"")
+    }
+
+    /// `paxos WORDS…` at a node, by the ssh_config that the controller wrote last.
+    #[track_caller]
+    pub fn ask(&self, node: &str, words: &str) -> Ran {
+        let mut command = self.ssh_with(&self.path("keys/ssh_config"));
+        run(command.args([node, "paxos"]).args(words.split(' ')), b"")
+    }
+
     /// Kills whatever of it runs, and waits until it is gone and holds no files.
     pub fn end(&self) {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();

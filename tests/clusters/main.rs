@@ -6,9 +6,11 @@
 //! `harness` founds and removes clusters; `workload`, `history` and `linearizable` find out whether
 //! clients were told the truth.
 
+mod addresses;
 mod autopilot;
 mod backup;
 mod bench;
+mod copied_inventory;
 #[allow(dead_code, reason = "tests/library uses more of it")]
 #[path = "../library/disk_fixture.rs"]
 mod disk_fixture;
@@ -21,6 +23,7 @@ mod hosts;
 mod interrupted;
 mod joining;
 mod linearizable;
+mod losses;
 mod members;
 mod pods;
 mod progress;
@@ -29,15 +32,18 @@ mod progress;
 mod random;
 mod recover;
 mod reload;
+mod removed;
 mod replaced;
 mod revocation;
 mod rotation;
+mod secrets;
 mod sidecar;
 mod terminal;
 mod threads;
 mod verify;
 mod wall_clock;
 mod workload;
+mod wrong_clock;
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 

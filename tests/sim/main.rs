@@ -17,6 +17,7 @@
     allow(dead_code, reason = "what only the tests of the sound program use")
 )]
 
+mod addresses;
 mod amnesia;
 mod atlas;
 mod bad_hub;

@@ -17,6 +17,8 @@ use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
 use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
+use paxos_ssh::transport::peers::PeerAddress;
+use paxos_ssh::transport::routes::Reach;
 use paxos_ssh::wire::peer::PeerMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -24,6 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::addresses::is_right;
 use crate::disk::SimDisk;
 use crate::random::Random;
 use crate::shape::Shape;
@@ -38,6 +41,10 @@ pub struct SimPeers(Outbox, Arc<Clocks>);
 impl Peers for SimPeers {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
         self.0.lock().unwrap().push((to.to_vec(), message));
+    }
+
+    fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
+        Some(if is_right(&peer.name, &peer.address) { Reach::Reached } else { Reach::Unreached })
     }
 
     fn backlogged(&self) -> BTreeSet<NodeId> {

@@ -108,6 +108,7 @@ impl World {
             }
             65..72 => MemberChange::Remove { name },
             72..80 => MemberChange::Replace { name },
+            80..86 => self.draw_address(name),
             _ => {
                 let majority = acceptors / 2 + 1;
                 let phase1 = if proposer { majority } else { self.random.between(1, acceptors) };

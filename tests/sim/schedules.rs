@@ -3,9 +3,9 @@
 
 use crate::tape::Tape;
 use crate::{
-    bad_hub, changes, full_votes, laggard, log_reads, lossy_links, lost_proposal, old_writes,
-    overload, replicated_time, request_ids, slow_disk, slow_links, snapshot_installs, store_limit,
-    survivors, voters,
+    addresses, bad_hub, changes, full_votes, laggard, log_reads, lossy_links, lost_proposal,
+    old_writes, overload, replicated_time, request_ids, slow_disk, slow_links, snapshot_installs,
+    store_limit, survivors, voters,
 };
 use paxos_ssh::planted::Bug;
 
@@ -38,6 +38,7 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     ),
     (slow_disk::schedule, &[Bug::SlowPromiseGivenUp]),
     (slow_disk::a_session_is_opened_once, &[Bug::SessionOpenedTwice]),
+    (addresses::schedule, &[Bug::NewAddressUnchecked]),
     (full_votes::schedule, &[Bug::OldVotesRefused]),
     (
         slow_links::schedule,

@@ -1,9 +1,9 @@
 //! Compares the clock of this machine, which dates certificates, with the clocks of the nodes.
 //!
-//! A certificate that is signed by a wrong clock is not valid yet, or no longer, and takes the place
-//! of one that is. So commands that sign ask the running nodes first, through the sockets on their
-//! hosts, which need no certificate. A node reports how long its certificate has left, and that
-//! gives its time of day.
+//! A certificate that is signed by a wrong clock is not valid yet, or no longer, and takes the
+//! place of one that is. So commands that sign ask the running nodes first, through the sockets on
+//! their hosts, which need no certificate. A node reports how long its certificate has left, and
+//! that gives its time of day.
 //!
 //! The hosts and the nodes check once more what they get, for no node may run to be asked.
 
@@ -40,7 +40,7 @@ impl KeyManager<'_> {
             time(now),
             time(shifted(now, ahead))
         );
-        let hint = "set the clock that is wrong (paxos-ctl check compares them), and repeat this";
+        let hint = "set the clock that is wrong, and repeat this; to compare them: paxos-ctl check";
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 

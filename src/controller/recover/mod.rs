@@ -17,33 +17,40 @@
 //! any operator with the keys can go on with it: typed again it does what is left. Two must never
 //! go on from two logs, therefore what was begun from one is not begun from another.
 //!
-//! [`remains`] is what the log of one survivor holds, [`survivors`] from which of them to go on.
+//! [`remains`] is what the log of one survivor holds, [`survivors`] from which of them to go on,
+//! and `roles` which roles they get. `look` finds the survivors, `decision` makes what is written,
+//! and `advice` tells `paxos-ctl status` when to name this command.
 
+pub(super) mod advice;
+mod decision;
+mod look;
 pub mod remains;
+mod roles;
 pub mod survivors;
 
 use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::deploy::install_settings;
 use crate::controller::exclusive::Exclusive;
-use crate::controller::homes::must_be_here;
-use crate::controller::host::{Halt, HostState, NodePaths, Wanted, names};
+use crate::controller::host::{NodePaths, Wanted, names};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::commands::Signing;
 use crate::controller::keys::issued::Target;
 use crate::controller::keys::{Issuer, KeyManager};
-use crate::controller::membership::{Membership, newest};
+use crate::controller::membership::Membership;
+use crate::controller::moving::send_addresses;
 use crate::controller::nodes::NodeManager;
-use crate::controller::observe::{ASK_LIMIT, NodeAnswer};
+use crate::controller::observe::ASK_LIMIT;
 use crate::controller::state::{ClusterState, RecoveryRecord};
-use crate::controller::stop::halt;
-use crate::controller::wait::in_parallel;
+use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::recovery_file::{decode_recovery, encode_recovery};
+use decision::Decided;
+pub(crate) use look::look_at_survivors;
 use remains::Remains;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::fs;
 use std::time::SystemTime;
-use survivors::{Decision, as_logged, decide, is_quorum, loses_nothing, ranking, votes};
+use survivors::Decision;
 
 /// What a look at the survivors found.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +59,12 @@ pub(crate) struct SurvivorReport {
     pub survivors: Vec<Survivor>,
     /// Whether every acknowledged write is among what they hold, by the number of the lost alone.
     pub loses_nothing: bool,
+    /// The nodes to give up.
+    pub lost: Vec<String>,
+    /// The roles that survivors would get, in words.
+    pub promoted: Vec<String>,
+    /// Whether the cluster is known to be at a version at which revisions cannot jump.
+    pub cannot_jump: bool,
 }
 
 /// One that is still there, as in the JSON of `paxos-ctl recover`.
@@ -82,6 +95,10 @@ pub(crate) struct Recovered {
     pub unrevoked: Vec<String>,
     /// What this run wrote; none if an earlier run that was cut short had written it.
     pub carried: Option<Carried>,
+    /// The roles that this run gave to survivors, in words.
+    pub promoted: Vec<String>,
+    /// The revision after the jump; none at a cluster version that has no jump.
+    pub revision: Option<u64>,
 }
 
 /// What became of the log that the survivors go on from.
@@ -95,54 +112,13 @@ pub(crate) struct Carried {
     pub empty: u64,
 }
 
-/// The survivors, and what is known of them before anything is touched.
-struct Survivors<'a> {
-    nodes: Vec<&'a NodeSpec>,
-    running: Vec<String>,
-    /// Those that run and do not answer.
-    silent: Vec<String>,
-    /// Of one that runs it is what it says, and that it is the voter that it should be.
-    held: BTreeMap<String, Remains>,
-    /// The cluster with the members that logs or nodes name.
-    state: ClusterState,
-}
-
 /// An unsafe recovery, without the nodes that are lost.
 struct Recovery<'a> {
     cluster: &'a Cluster,
     lost: &'a [String],
     state: ClusterState,
-}
-
-/// Looks at the survivors and changes nothing. Fails when the cluster was not formed from here, a
-/// name is none of its nodes', a node that is said to be lost is there, a survivor is not, or the
-/// survivors are a quorum.
-pub(crate) fn look_at_survivors(
-    cluster: &Cluster,
-    lost: &[String],
-) -> Result<SurvivorReport, Failure> {
-    let state = cluster.formed()?;
-    let recovery = Recovery { cluster, lost, state };
-    let seen = recovery.see()?;
-    let state = &seen.state;
-    let survivor = |name: String| {
-        let remains = &seen.held[&name];
-        let running = seen.running.contains(&name);
-        Survivor {
-            running,
-            votes: votes(state, &name, remains),
-            chosen_slot: (!seen.silent.contains(&name)).then_some(remains.chosen),
-            last_slot: (!running).then_some(remains.last),
-            written_seconds: remains.idle.map(|idle| idle.as_secs()),
-            name,
-        }
-    };
-    let open = recovery.state.recoveries.iter().find(|recovery| !recovery.done);
-    Ok(SurvivorReport {
-        survivors: ranking(state, &seen.held).into_iter().map(survivor).collect(),
-        loses_nothing: open.is_none_or(|open| open.loses_nothing)
-            && loses_nothing(state, &seen.held),
-    })
+    /// At which revision the operator wants it to continue.
+    revision: Option<u64>,
 }
 
 /// Has the cluster go on from the log of `from`, without the nodes that are `lost`; or goes on with
@@ -152,6 +128,7 @@ pub(crate) fn recover(
     cluster: &Cluster,
     from: &str,
     lost: &[String],
+    revision: Option<u64>,
     say: Progress<'_>,
 ) -> Result<Recovered, Failure> {
     let from = cluster.known(from)?;
@@ -167,7 +144,7 @@ pub(crate) fn recover(
     }
     manager.must_be_newest(issuer.keys())?;
     let _exclusive = Exclusive::of_all(cluster, "recover")?;
-    let mut recovery = Recovery { cluster, lost, state: cluster.formed()? };
+    let mut recovery = Recovery { cluster, lost, state: cluster.formed()?, revision };
     recovery.carry_out(from, &mut issuer, say)
 }
 
@@ -182,16 +159,19 @@ fn is_to_revoke(issuer: &Issuer, lost: &[String]) -> bool {
 impl<'a> Recovery<'a> {
     fn carry_out(
         &mut self,
-        from: &NodeSpec,
+        from: &'a NodeSpec,
         issuer: &mut Issuer,
         say: Progress<'_>,
     ) -> Result<Recovered, Failure> {
         let (cluster, lost) = (self.cluster, self.lost);
         let begun = begun(&mut self.state, &from.name, lost)?;
         let seen = self.see()?;
-        let decision = self.decision(begun.as_ref(), &seen, from, say)?;
-        if let Some(decision) = &decision {
-            say(&format!("give up {}", lost.join(", ")))?;
+        self.must_help(&seen)?;
+        let decided = self.decision(begun.as_ref(), &seen, from, say)?;
+        let from = decided.as_ref().map_or(from, |decided| decided.from);
+        if let Some(Decided { decision, .. }) = &decided {
+            let names = if lost.is_empty() { "the lost votes".to_owned() } else { lost.join(", ") };
+            say(&format!("give up {names}"))?;
             give_up(&mut self.state, begun, &from.name, lost, decision);
             self.state.save(&cluster.keys_dir)?;
         }
@@ -199,12 +179,12 @@ impl<'a> Recovery<'a> {
         let mut not_there = cluster.node_names();
         not_there.retain(|name| self.state.lost(name).is_some());
         KeyManager::of(cluster).leaving_out(&not_there)?.deliver(issuer.keys(), say)?;
-        if let Some(decision) = &decision {
+        if let Some(Decided { decision, .. }) = &decided {
             let number = decision.recovery.configuration.number.0;
             say(&format!("{}: write configuration {number}", from.name))?;
             self.send_recovery(from, decision)?;
         }
-        self.start_survivors(from, &seen.nodes, say)?;
+        let revision = self.start_survivors(from, &seen.nodes, say)?;
         for recovery in &mut self.state.recoveries {
             recovery.done = true;
         }
@@ -217,153 +197,14 @@ impl<'a> Recovery<'a> {
             configuration: last.map_or(1, |recovery| recovery.configuration),
             loses_nothing: last.is_none_or(|recovery| recovery.loses_nothing),
             unrevoked,
-            carried: decision.map(|decision| Carried {
-                last: decision.recovery.last.0,
+            revision,
+            promoted: decided.iter().flat_map(|decided| decided.grants.described()).collect(),
+            carried: decided.map(|Decided { decision, last, .. }| Carried {
+                last,
                 taken_over: decision.taken_over,
                 empty: decision.empty,
             }),
         })
-    }
-
-    /// What to write; none if the log has it, or a recovery file waits for the node to start.
-    fn decision(
-        &self,
-        begun: Option<&Begun>,
-        seen: &Survivors<'_>,
-        from: &NodeSpec,
-        say: Progress<'_>,
-    ) -> Result<Option<Decision>, Failure> {
-        let open = begun.filter(|begun| begun.goes_on).map(|begun| &begun.recovery);
-        let waits = self.waiting_recovery(from)?;
-        if open.is_some_and(|open| waits == Some(open.configuration)) {
-            // A node that runs beside its recovery file has not applied it.
-            halt(self.cluster, &[from], Halt::Gently)?;
-            return Ok(None);
-        }
-        let decide = |state: &ClusterState, held| {
-            decide(state, held, &from.name, self.lost).map(Some).map_err(undecided)
-        };
-        if seen.silent.is_empty() && open.is_none() {
-            // What can be known to be wrong is reported while all survivors run.
-            decide(&seen.state, &seen.held)?;
-        }
-        let survivors: Vec<&str> = seen.nodes.iter().map(|node| node.name.as_str()).collect();
-        say(&format!("stop the survivors: {}", survivors.join(", ")))?;
-        halt(self.cluster, &seen.nodes, Halt::Gently)?;
-        say("read what their logs hold")?;
-        let read = in_parallel(&seen.nodes, |node| self.survey(node));
-        let named = seen.nodes.iter().zip(read);
-        let held = named.map(|(node, remains)| Ok((node.name.clone(), remains?)));
-        let held: BTreeMap<String, Remains> = held.collect::<Result<_, Failure>>()?;
-        // Whether the log to go on from holds the unsafe recovery.
-        let knows = |open: &RecoveryRecord| {
-            held.get(&from.name).is_some_and(|log| log.configuration >= open.configuration)
-        };
-        if open.is_some_and(knows) {
-            return Ok(None);
-        }
-        decide(&as_logged(&self.state, &held), &held)
-    }
-
-    /// Those that are not lost, and how they look.
-    fn see(&self) -> Result<Survivors<'a>, Failure> {
-        let (cluster, state) = (self.cluster, &self.state);
-        let members: Vec<String> = state.known().members.into_iter().map(|m| m.name).collect();
-        let is_known = |name: &String| {
-            members.contains(name) || state.node(name).is_some() || state.lost(name).is_some()
-        };
-        if let Some(name) = self.lost.iter().find(|name| !is_known(name)) {
-            let message = format!("{name} is no node of cluster {}", cluster.inventory.cluster);
-            let hint = format!("its nodes are {}", members.join(", "));
-            return Err(Failure::new(Code::NotFound, message, hint));
-        }
-        must_be_here(cluster, &cluster.named(&[])?)?;
-        self.must_be_gone()?;
-        let (nodes, found) = self.survivors()?;
-        let running = nodes.iter().zip(&found).filter(|(_, found)| found.running.is_some());
-        let running: Vec<&NodeSpec> = running.map(|(node, _)| *node).collect();
-        let answers = cluster.node_client()?.ask(&running, ASK_LIMIT);
-        let (mut held, mut silent) = (BTreeMap::new(), Vec::new());
-        let stopped = nodes.iter().filter(|node| !running.iter().any(|runs| runs == *node));
-        for node in stopped {
-            held.insert(node.name.clone(), self.survey(node)?);
-        }
-        let known = if held.is_empty() { as_reported(state, &answers) } else { None };
-        let known = known.unwrap_or_else(|| as_logged(state, &held));
-        for node in &running {
-            let told = answers.get(&node.name).and_then(|answer| answer.as_ref().ok());
-            silent.extend(told.is_none().then(|| node.name.clone()));
-            let chosen = told.map_or(0, |status| status.chosen_slot);
-            held.insert(node.name.clone(), assumed(&known, &node.name, chosen));
-        }
-        let is_open = state.recoveries.iter().any(|recovery| !recovery.done);
-        if is_quorum(&known, &held) && !is_open {
-            let message = "the remaining nodes are a quorum; no recovery is needed";
-            let hint = "start them: paxos-ctl deploy; if one of them is fenced (paxos-ctl status), \
-                        stop it and try again";
-            return Err(Failure::new(Code::BadSettings, message, hint));
-        }
-        let running = running.iter().map(|node| node.name.clone()).collect();
-        Ok(Survivors { nodes, running, silent, held, state: known })
-    }
-
-    fn survivors(&self) -> Result<(Vec<&'a NodeSpec>, Vec<HostState>), Failure> {
-        let members = self.state.known().members.into_iter();
-        let mut survivors = Vec::new();
-        for member in members.filter(|member| !self.lost.contains(&member.name)) {
-            survivors.push(self.cluster.inventory.node(&member.name).ok_or_else(|| {
-                let message = format!("{} is a member and not in the inventory", member.name);
-                let hint = "put it back into the inventory, so that its host can be looked at";
-                Failure::new(Code::BadSettings, message, hint)
-            })?);
-        }
-        if survivors.is_empty() {
-            let message = "no survivor is left";
-            let hint = "to start over without the data: paxos-ctl destroy, then deploy";
-            return Err(Failure::new(Code::BadSettings, message, hint));
-        }
-        let looked = in_parallel(&survivors, |node| self.cluster.look_at(node));
-        let mut found = Vec::new();
-        for (node, looked) in survivors.iter().zip(looked) {
-            let looked = looked.map_err(|error| {
-                let hint = format!("{}; or name {} among the lost", error.hint, error.node);
-                Failure { hint, ..Failure::from(error) }
-            })?;
-            if !looked.log {
-                let message = format!("{} has no log to continue from", node.name);
-                let hint = format!("name {} among the lost", node.name);
-                return Err(Failure::new(Code::BadSettings, message, hint));
-            }
-            found.push(looked);
-        }
-        Ok((survivors, found))
-    }
-
-    /// A node whose host answers and has its log may vote again, and so is not lost. For one that
-    /// was given up already there is no way back.
-    fn must_be_gone(&self) -> Result<(), Failure> {
-        let mut named = Vec::new();
-        for name in self.lost.iter().filter(|name| self.state.lost(name).is_none()) {
-            named.push(self.cluster.inventory.node(name).ok_or_else(|| {
-                let message = format!(
-                    "{name} is not in the inventory, so it was not checked whether it is lost"
-                );
-                let hint = format!("put {name} back into the inventory until this is done");
-                Failure::new(Code::BadSettings, message, hint)
-            })?);
-        }
-        let found = in_parallel(&named, |node| self.cluster.look_at(node));
-        let is_there = |found: &HostState| found.log || found.running.is_some();
-        let mut looked = named.iter().zip(found);
-        let there = looked.find(|(_, found)| found.as_ref().is_ok_and(is_there));
-        let Some((node, _)) = there else { return Ok(()) };
-        let message = format!("{} is not lost: its host answers and has its log", node.name);
-        let hint = format!(
-            "leave it out of --lost and start it: paxos-ctl deploy; if its log is to be given up, \
-             stop it and remove {} on its host first",
-            node.data_dir.display()
-        );
-        Err(Failure::new(Code::BadSettings, message, hint))
     }
 
     fn survey(&self, node: &NodeSpec) -> Result<Remains, Failure> {
@@ -408,31 +249,57 @@ impl<'a> Recovery<'a> {
         Ok(host.receive(&paths, names::UNSAFE_RECOVERY, 0o600, text.as_bytes())?)
     }
 
-    /// Starts the one that goes on first, so that the others learn from it.
+    /// Starts a survivor at the address of the inventory. The next deployment changes that address
+    /// in the log, if it is another one.
+    fn start(&self, node: &NodeSpec) -> Result<(), Failure> {
+        let (cluster, members) = (self.cluster, self.state.known().members);
+        let moves = |node: &NodeSpec| {
+            members.iter().any(|m| m.name == node.name && m.address != node.address())
+        };
+        if cluster.inventory.nodes.iter().any(moves) {
+            send_addresses(cluster, &[node]);
+        }
+        if moves(node) {
+            install_settings(cluster, Some(&self.state), node, false)?;
+        }
+        cluster.host.start(&NodePaths::of(node))?;
+        Ok(())
+    }
+
+    /// Starts the one that goes on first, so that the others learn from it. Returns the revision,
+    /// if it jumped.
     fn start_survivors(
         &self,
         from: &NodeSpec,
         survivors: &[&NodeSpec],
         say: Progress<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<u64>, Failure> {
         let mut order = survivors.to_vec();
         order.sort_by_key(|node| node.name != from.name);
         let manager = NodeManager::new(self.cluster)?;
         for node in &order {
             if !self.cluster.runs(node)? {
                 say(&format!("{}: start", node.name))?;
-                self.cluster.host.start(&NodePaths::of(node))?;
+                self.start(node)?;
             }
             manager.wait_answers(&[node])?;
         }
         say("wait until they serve")?;
         manager.wait_leader(&order)?;
-        order.iter().try_for_each(|node| manager.wait_caught_up(node))?;
+        let members = Membership::from(&self.state);
+        for node in &order {
+            let learner = members.member(&node.name).is_some_and(|member| member.has("learner"));
+            manager.wait_caught_up(&NodeSpec { learner, ..(*node).clone() })?;
+        }
+        let answers = manager.client.ask(&order, ASK_LIMIT);
+        let stores = answers.values().flatten();
+        let jumped = stores.filter(|status| status.cluster_version >= Some(COORDINATION_VERSION));
+        let revision = jumped.filter_map(|status| status.revision).max();
         // The newest configuration that the survivors report must hold no other member.
-        let told = Membership::told(&manager.client.ask(&order, ASK_LIMIT));
+        let told = Membership::told(&answers);
         let mut told = told.into_iter().flat_map(|told| told.members);
         match told.find(|member| survivors.iter().all(|node| node.name != member.name)) {
-            None => Ok(()),
+            None => Ok(revision),
             Some(member) => {
                 let message = format!("the survivors still count {} as a member", member.name);
                 let hint = "see paxos-ctl status and paxos-ctl logs, and recover again";
@@ -511,29 +378,6 @@ fn give_up(
     }
     state.recoveries.push(recovery);
     state.note(configuration.into());
-}
-
-/// The cluster with the members that a node reports; none if no node does. Which voter each log is
-/// does not matter for nodes that run.
-fn as_reported(
-    state: &ClusterState,
-    answers: &BTreeMap<String, NodeAnswer>,
-) -> Option<ClusterState> {
-    let mut reported = state.clone();
-    reported.follow(newest(answers)?);
-    Some(reported.with_known_members())
-}
-
-/// What is assumed of a node that runs.
-fn assumed(state: &ClusterState, name: &str, chosen: u64) -> Remains {
-    let voter = state.node(name).and_then(|founder| founder.voter().ok().flatten());
-    Remains {
-        cluster_id: Some(state.cluster_id.clone()),
-        generation: voter.map(|life| life.0),
-        chosen,
-        last: chosen,
-        ..Remains::default()
-    }
 }
 
 fn undecided(why: String) -> Failure {

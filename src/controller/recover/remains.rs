@@ -52,7 +52,8 @@ pub struct Remains {
     pub fenced: bool,
     /// The number of the newest configuration that it knows to be chosen.
     pub configuration: u64,
-    /// That configuration, as a [`known_chosen`] vote; none from older programs.
+    /// That configuration, as a [`known_chosen`] vote whose slot is the first that the log holds.
+    /// Older programs tell none, or slot 0.
     #[serde(default)]
     pub members: Option<ByteBuf>,
     /// Every slot up to here is chosen.
@@ -96,7 +97,7 @@ impl Remains {
             members: recovered.members().map(|newest| {
                 let payload = Payload::Configuration(newest.clone());
                 let entry = Arc::new(Entry { payload, ..Entry::noop() });
-                ByteBuf::from(encode_vote(&known_chosen(Slot(0), entry)))
+                ByteBuf::from(encode_vote(&known_chosen(recovered.truncation_point, entry)))
             }),
             chosen: recovered.chosen.0,
             last: last.0,

@@ -1,14 +1,15 @@
 //! From whose log a cluster goes on, of which so many acceptors were lost that the others are no
 //! quorum; a pure function of what the survivors' logs hold.
 //!
-//! The one must have a vote, and be as far as any other in what is known to be chosen: a survivor
-//! that applied more would contradict it. Among those that are, any will do, for the votes of all
-//! survivors are counted: of each slot the entry that a survivor knows to be chosen, else the vote
-//! of the highest ballot, wherever it lies. See [`crate::paxos::unsafe_recovery`] for what is made
-//! of them. What must never happen: a survivor's vote or a chosen entry is left out without a word,
-//! or nothing is said to be lost where votes are gone.
+//! The one must have or get a vote, and be as far as any other in what is known to be chosen: a
+//! survivor that applied more would contradict it. Among those that are, any will do, for the votes
+//! of all survivors are counted: of each slot the entry that a survivor knows to be chosen, else
+//! the vote of the highest ballot, wherever it lies. See [`crate::paxos::unsafe_recovery`] for what
+//! is made of them. What must never happen: a survivor's vote or a chosen entry is left out without
+//! a word, or nothing is said to be lost where votes are gone.
 
 use super::remains::{Remains, VOTES_BYTES_MAX};
+use super::roles::Grants;
 use crate::controller::state::ClusterState;
 use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
@@ -37,12 +38,16 @@ pub struct Decision {
 /// The state with the members that the logs name, which know them better than the notes here. Logs
 /// that an older program read name none.
 pub fn as_logged(state: &ClusterState, held: &BTreeMap<String, Remains>) -> ClusterState {
+    newest_logged(held).map_or_else(|| state.clone(), |newest| state.with_members(&newest))
+}
+
+/// The newest configuration that the logs name.
+pub(super) fn newest_logged(held: &BTreeMap<String, Remains>) -> Option<Configuration> {
     let votes = held.values().filter_map(|remains| {
         let bytes = remains.members.as_ref()?;
         decode_vote(&Bytes::copy_from_slice(bytes)).ok()
     });
-    let newest = votes.filter_map(|vote| configuration_in(&vote)).max_by_key(|known| known.number);
-    newest.map_or_else(|| state.clone(), |newest| state.with_members(&newest))
+    votes.filter_map(|vote| configuration_in(&vote)).max_by_key(|known| known.number)
 }
 
 fn configuration_in(vote: &Vote<Bytes>) -> Option<Configuration> {
@@ -61,6 +66,17 @@ pub fn ranking(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> V
     names.into_iter().map(|(name, _)| name.clone()).collect()
 }
 
+/// As [`ranking`], where a survivor without a vote can get one: what is known to be chosen counts
+/// first.
+pub(super) fn by_progress(
+    state: &ClusterState,
+    survivors: &BTreeMap<String, Remains>,
+) -> Vec<String> {
+    let mut names = ranking(state, survivors);
+    names.sort_by_key(|name| Reverse(survivors[name].chosen));
+    names
+}
+
 /// Whether a survivor's vote counts, and its log is the one that cast it.
 pub fn votes(state: &ClusterState, name: &str, remains: &Remains) -> bool {
     let due = state.acceptors().find(|founder| founder.name == name);
@@ -77,11 +93,23 @@ pub fn decide(
     from: &str,
     lost: &[String],
 ) -> Result<Decision, String> {
-    let base = must_be_the_base(state, survivors, from)?;
+    decide_with(state, survivors, from, lost, &Grants::default())
+}
+
+/// As [`decide`], where survivors get roles that they did not have.
+pub(super) fn decide_with(
+    state: &ClusterState,
+    survivors: &BTreeMap<String, Remains>,
+    from: &str,
+    lost: &[String],
+    grants: &Grants,
+) -> Result<Decision, String> {
+    let base = must_be_the_base(state, survivors, from, grants)?;
     let best = best_votes(survivors)?;
     let last = survivors.values().map(|remains| remains.last).max().unwrap_or(0);
-    let own: BTreeMap<Slot, Ballot> =
-        votes_of(base)?.map(|vote| (vote.slot, vote.ballot)).collect();
+    // A log that becomes a new voter drops its votes.
+    let own = votes_of(base)?.filter(|_| !grants.is_new_voter);
+    let own: BTreeMap<Slot, Ballot> = own.map(|vote| (vote.slot, vote.ballot)).collect();
     let above = || best.values().filter(|vote| vote.slot.0 > base.chosen);
     let learned = |slot: u64| base.learned.contains(&slot);
     let is_chosen = |vote: &&Vote<Bytes>| learned(vote.slot.0) || is_known_chosen(vote);
@@ -105,7 +133,7 @@ pub fn decide(
         loses_nothing: loses_nothing(state, survivors),
         recovery: UnsafeRecovery {
             cluster: ClusterId(cluster),
-            configuration: configuration(state, survivors, lost, &best)
+            configuration: configuration(state, survivors, lost, &best, grants)
                 .map_err(|error| error.to_string())?,
             last: Slot(last),
             votes: carried,
@@ -118,6 +146,7 @@ fn must_be_the_base<'a>(
     state: &ClusterState,
     survivors: &'a BTreeMap<String, Remains>,
     from: &str,
+    grants: &Grants,
 ) -> Result<&'a Remains, String> {
     let Some(base) = survivors.get(from) else {
         return Err(format!("{from} is not a survivor"));
@@ -138,7 +167,7 @@ fn must_be_the_base<'a>(
             _ => {}
         }
     }
-    if !votes(state, from, base) {
+    if !votes(state, from, base) && grants.acceptor.is_none() {
         return Err(format!(
             "{from} does not vote, or its log lost the right to; choose an \
                             acceptor with --from"
@@ -151,10 +180,10 @@ fn must_be_the_base<'a>(
                  {from} would undo what {name} has applied; use --from {}",
                 remains.chosen,
                 base.chosen,
-                ranking(state, survivors).first().map_or(name.as_str(), String::as_str)
+                by_progress(state, survivors).first().map_or(name.as_str(), String::as_str)
             ));
         }
-        if name != from
+        if (name != from || grants.is_new_voter)
             && let Some(slot) = remains.left_out.iter().find(|slot| **slot > base.chosen)
         {
             return Err(format!(
@@ -214,6 +243,7 @@ fn configuration(
     survivors: &BTreeMap<String, Remains>,
     lost: &[String],
     best: &BTreeMap<Slot, Vote<Bytes>>,
+    grants: &Grants,
 ) -> Result<Configuration, Box<dyn Error>> {
     let genesis = state.genesis()?;
     let mut members = BTreeMap::new();
@@ -223,6 +253,7 @@ fn configuration(
         let remains = survivors.get(&founder.name);
         let may_vote = remains.is_some_and(|remains| votes(state, &founder.name, remains));
         let roles = Roles { acceptor: formed.roles.acceptor.filter(|_| may_vote), ..formed.roles };
+        let roles = grants.added_to(&founder.name, id, roles);
         members.insert(id, Member { roles, ..formed.clone() });
     }
     let acceptors = members.values().filter(|member| member.roles.acceptor.is_some()).count();

@@ -1,0 +1,76 @@
+//! At which revision a cluster continues after a restore or a recovery.
+//!
+//! The lost nodes may have given out revisions that no survivor and no backup knows. If these were
+//! given out again, a stale `--if-revision` would succeed. So revisions continue at the
+//! microseconds since 2026, which no cluster catches up with. A fixed jump would repeat when one
+//! backup is restored twice.
+
+use crate::wire::failure::{Code, Failure};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// The beginning of 2026, since 1970.
+const EPOCH: Duration = Duration::from_secs(1_767_225_600);
+
+/// Readers of JSON keep numbers exact only below this. The clock stays below it for 285 years.
+const REVISION_END: u64 = 1 << 53;
+
+/// How the journal of a run keeps `--revision`.
+const FLAG: &str = "--revision=";
+
+/// The revision that an operator gave, or else that of the clock. Fails unless it is above the
+/// stored one.
+pub(crate) fn next_revision(
+    given: Option<u64>,
+    stored: u64,
+    now: SystemTime,
+) -> Result<u64, Failure> {
+    let micros = now.duration_since(UNIX_EPOCH + EPOCH).unwrap_or_default().as_micros();
+    let next = given.unwrap_or(u64::try_from(micros).unwrap_or(u64::MAX));
+    if stored < next && next < REVISION_END {
+        return Ok(next);
+    }
+    let why = if next > stored {
+        format!("is not below {REVISION_END}")
+    } else {
+        format!("is not above the stored revision, {stored}")
+    };
+    let hint = "give --revision with a number above every revision that the cluster gave out";
+    Err(match given {
+        Some(_) => Failure::usage(format!("revision {next} {why}; nothing was changed"), hint),
+        None => {
+            let message = format!(
+                "by the clock of this machine revisions would continue at {next}, which {why}; \
+                 nothing was changed"
+            );
+            Failure::new(Code::BadSettings, message, format!("set the clock, or {hint}"))
+        }
+    })
+}
+
+/// The word for a journal.
+pub(crate) fn to_word(given: Option<u64>) -> Option<String> {
+    given.map(|revision| format!("{FLAG}{revision}"))
+}
+
+/// The revision among the words of a journal, and the other words.
+pub(crate) fn from_words(words: &[String]) -> (Option<u64>, Vec<String>) {
+    let given = words.iter().find_map(|word| word.strip_prefix(FLAG)?.parse().ok());
+    (given, words.iter().filter(|word| !word.starts_with(FLAG)).cloned().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revisions_continue_at_the_microseconds_since_2026_and_only_upwards() {
+        let now = humantime::parse_rfc3339("2026-01-01T00:00:02Z").unwrap();
+        let code = |given, stored, now| next_revision(given, stored, now).map_err(|e| e.code);
+        assert_eq!(code(None, 1_999_999, now), Ok(2_000_000));
+        assert_eq!(code(None, 2_000_000, now), Err(Code::BadSettings));
+        assert_eq!(code(None, 0, UNIX_EPOCH), Err(Code::BadSettings));
+        assert_eq!(code(Some(3_000_000), 2_000_000, now), Ok(3_000_000));
+        assert_eq!(code(Some(7), 7, now), Err(Code::Usage));
+        assert_eq!(code(Some(REVISION_END), 7, now), Err(Code::Usage));
+    }
+}

@@ -1,0 +1,91 @@
+//! Members at other addresses than the log has: by mistake, or because the hosts moved.
+
+use crate::beside_others;
+use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, poll_until};
+use std::fs;
+
+const BEFORE: &str = "127.0.0.1";
+const AFTER: &str = "127.0.0.2";
+
+fn assert_moved(cluster: &Cluster) {
+    assert_eq!(cluster.ask("node1", "get /k").expect(0).out(), "v\n");
+    let status = cluster.ask("node1", "status -o json").json();
+    let members = status["members"].as_array().unwrap();
+    let has_moved =
+        |member: &serde_json::Value| member["address"].as_str().unwrap().starts_with(AFTER);
+    assert!(members.iter().all(has_moved), "{status}");
+    cluster.ctl(&["plan"]).expect(0);
+}
+
+#[test]
+fn a_wrong_address_is_refused_where_the_quorum_needs_the_node() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    cluster.lose("node3");
+    poll_until("node1 misses node3", || {
+        cluster.status("node1").filter(|s| s["health"] == "degraded")
+    });
+    // One of the two is the leader.
+    for node in ["node1", "node2"] {
+        let words = format!("members address {node} {BEFORE}:{} --timeout 20s", free_port());
+        let refused = cluster.ask("node1", &words).expect(3).said();
+        assert!(refused.contains(&format!("does not reach {node}")), "{refused}");
+    }
+    cluster.ask("node1", "put /k v").expect(0);
+}
+
+#[test]
+fn a_second_wrong_address_is_refused_and_a_deployment_corrects_the_first() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    let leader = cluster.leader();
+    let others: Vec<&str> = NODES.into_iter().filter(|node| *node != leader).collect();
+    let wrong = |node| {
+        cluster
+            .ask(leader, &format!("members address {node} {BEFORE}:{} --timeout 20s", free_port()))
+    };
+    wrong(others[0]).expect(0);
+    wrong(others[1]).expect(3);
+    cluster.deploy().expect(0);
+    cluster.ctl(&["plan"]).expect(0);
+}
+
+#[test]
+fn stopped_nodes_come_up_at_new_addresses() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    cluster.ask("node1", "put /k v").expect(0);
+    cluster.ctl(&["stop"]).expect(0);
+    cluster.edit_inventory(|text| text.replace(BEFORE, AFTER));
+    let refused = cluster.ctl(&["start"]).expect(78).said();
+    cluster.run_printed(&refused, "deploy").expect(0);
+    assert_moved(&cluster);
+}
+
+#[test]
+fn nodes_that_run_at_new_addresses_find_each_other() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    cluster.ask("node1", "put /k v").expect(0);
+    cluster.ctl(&["stop"]).expect(0);
+    for node in NODES {
+        // As if its host had come back with another address.
+        let path = cluster.directory(node).join("config.yaml");
+        fs::write(&path, fs::read_to_string(&path).unwrap().replacen(BEFORE, AFTER, 1)).unwrap();
+        cluster.start(node);
+    }
+    cluster.edit_inventory(|text| text.replace(BEFORE, AFTER));
+    cluster.deploy().expect(0);
+    assert_moved(&cluster);
+}
+
+#[test]
+fn two_nodes_that_need_each_other_move() {
+    let _share = beside_others();
+    let cluster =
+        Cluster::found_with(&[("node1", ALL_ROLES), ("node2", ALL_ROLES)], Quorums::Majority);
+    cluster.ask("node1", "put /k v").expect(0);
+    cluster.edit_inventory(|text| text.replace(BEFORE, AFTER));
+    cluster.deploy().expect(0);
+    assert_moved(&cluster);
+}

@@ -1,0 +1,132 @@
+//! For each way to lose the quorum or the stores, the commands that `status` and `recover` print
+//! work as they are typed, and no revision is given out twice.
+
+use crate::beside_others;
+use crate::harness::{
+    ALL_ROLES, CLUSTER, Cluster, Quorums, free_port, inventory, paxos_ctl, poll_until,
+};
+
+fn put(cluster: &Cluster, node: &str, value: &str) -> u64 {
+    let put = cluster.ask(node, &format!("put /k {value} -o json --timeout 20s")).expect(0);
+    put.json()["revision"].as_u64().unwrap()
+}
+
+fn wait_until_known(cluster: &Cluster, node: &str, at: &str) {
+    let chosen = |node| cluster.status(node)?["chosen_slot"].as_u64();
+    let slot = chosen(at);
+    poll_until("the write is known", || (chosen(node) >= slot).then_some(()));
+}
+
+/// Loses node1, and follows the advice. Returns what the recovery printed.
+fn recover_without_node1(nodes: &[(&'static str, &str)], is_stopped: bool) -> String {
+    let _share = beside_others();
+    let cluster = Cluster::found_with(nodes, Quorums::Majority);
+    let before = put(&cluster, "node1", "kept");
+    wait_until_known(&cluster, "node2", "node1");
+    cluster.lose("node1");
+    if is_stopped {
+        cluster.ctl(&["stop"]).expect(0);
+    }
+    let status = cluster.ctl(&["status"]).out();
+    assert!(!status.lines().any(|line| line.starts_with("next") && line.contains("--replace")));
+    let look = cluster.run_printed(&status, "recover").expect(2).out();
+    let done = cluster.run_printed(&look, "recover").expect(0).out();
+    assert_eq!(cluster.ask("node2", "get /k").expect(0).out(), "kept\n");
+    assert!(put(&cluster, "node2", "new") > before + 1_000_000, "{done}");
+    cluster.ctl(&["stop"]).expect(0);
+    cluster.nodes[1..].iter().for_each(|node| cluster.start(node));
+    let again = poll_until("it serves", || {
+        Some(cluster.ask("node2", "get /k")).filter(|got| got.exit() == 0)
+    });
+    assert_eq!(again.out(), "new\n");
+    done
+}
+
+#[test]
+fn a_learner_continues_when_all_voters_are_lost() {
+    for is_stopped in [false, true] {
+        let done = recover_without_node1(&[("node1", ALL_ROLES), ("node2", "learner")], is_stopped);
+        assert!(done.contains("node2 becomes an acceptor"), "{done}");
+    }
+}
+
+#[test]
+fn a_witness_continues_when_it_is_all_that_is_left() {
+    let done = recover_without_node1(&[("node1", ALL_ROLES), ("node2", "acceptor")], false);
+    assert!(done.contains("node2 becomes a learner"), "{done}");
+}
+
+#[test]
+fn a_quorum_continues_when_all_stores_are_lost() {
+    let voter = "proposer acceptor";
+    let done =
+        recover_without_node1(&[("node1", ALL_ROLES), ("node2", voter), ("node3", voter)], false);
+    assert!(done.contains("becomes a learner"), "{done}");
+}
+
+#[test]
+fn a_quorum_continues_when_all_proposers_are_lost() {
+    let other = "acceptor learner";
+    let done =
+        recover_without_node1(&[("node1", ALL_ROLES), ("node2", other), ("node3", other)], true);
+    assert!(done.contains("becomes a proposer"), "{done}");
+}
+
+#[test]
+fn a_revision_of_a_lost_write_is_not_given_out_again() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    put(&cluster, "node1", "nobody");
+    cluster.ctl(&["stop", "node1"]).expect(0);
+    let lost = put(&cluster, "node2", "alice");
+    cluster.lose("node2");
+    cluster.lose("node3");
+    let replaced = cluster.ctl(&["deploy", "--yes", "--replace", "node2,node3"]).expect(78).said();
+    let look = cluster.run_printed(&replaced, "recover").expect(2).out();
+    let words = ["recover", "--from", "node1", "--lost", "node2,node3", "--confirm", CLUSTER];
+    cluster.ctl(&[&words[..], &["--revision", "1"]].concat()).expect(64);
+    cluster.run_printed(&look, "recover").expect(0);
+    assert!(put(&cluster, "node1", "bob") > lost);
+    cluster.ask("node1", &format!("put /k alice --if-revision {lost}")).expect(3);
+}
+
+#[test]
+fn below_version_4_a_recovery_says_that_revisions_cannot_jump() {
+    let _share = beside_others();
+    let nodes = [("node1", ALL_ROLES), ("node2", ALL_ROLES)];
+    let cluster = Cluster::planned(vec!["node1", "node2"]);
+    // With a program named in the inventory, a new cluster stays at the first version.
+    let binary = format!("  vars:\n    paxos_binary: {}\n", paxos_ctl().display());
+    let text = inventory(&nodes, &nodes.map(|_| free_port()), Quorums::Majority);
+    cluster.found_by(&text.replace("  vars:\n", &binary));
+    let before = put(&cluster, "node1", "kept");
+    cluster.lose("node2");
+    let look = cluster.ctl(&["recover"]).expect(2).out();
+    let done = cluster.run_printed(&look, "recover").expect(0).out();
+    assert!(look.contains("cannot jump") && done.contains("cannot jump"), "{look}{done}");
+    assert_eq!(put(&cluster, "node1", "new"), before + 1);
+}
+
+/// The log of a restored cluster does not hold the beginning, so a witness cannot build a store.
+#[test]
+fn a_backup_is_named_when_no_survivor_can_have_the_data_and_revisions_jump_with_each_restore() {
+    let _share = beside_others();
+    let voter = "proposer acceptor";
+    let nodes = [("node1", ALL_ROLES), ("node2", voter), ("node3", voter)];
+    let cluster = Cluster::found_with(&nodes, Quorums::Majority);
+    put(&cluster, "node1", "kept");
+    let backup = cluster.path("my.snapshot");
+    let backup = backup.to_str().unwrap();
+    cluster.ctl(&["backup", backup]).expect(0);
+    cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
+    cluster.ctl(&["restore", backup, "--yes", "--revision", "1"]).expect(64);
+    cluster.ctl(&["restore", backup, "--yes", "--revision", "500"]).expect(0);
+    assert_eq!(put(&cluster, "node1", "lost"), 501);
+
+    cluster.lose("node1");
+    let refused = cluster.ctl(&["recover", "--lost", "node1"]).expect(78).said();
+    assert!(refused.contains("cannot serve") && refused.contains("backup"), "{refused}");
+    cluster.run_printed(&cluster.ctl(&["status"]).expect(69).out(), "destroy").expect(0);
+    cluster.ctl(&["restore", backup, "--yes"]).expect(0);
+    assert!(put(&cluster, "node1", "new") > 501);
+}

@@ -1,0 +1,47 @@
+//! No output and no journal holds a private key, whatever other programs print or people type.
+
+use crate::beside_others;
+use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+/// Quotes the Secret as it is, in base64, and in short pieces, and refuses it.
+const KUBECTL: &str = "#!/bin/sh
+secret=$(cat)
+{
+    printf '%s\\n' \"$secret\" | base64
+    printf 'error when applying patch: %s\\n' \"$secret\"
+    sed -n 4p \"$KEY\" | fold -w 20 | tr '\\n' ' '
+    printf '\\nsecrets \"paxos-client\" is forbidden\\n'
+} >&2
+exit 1
+";
+
+#[test]
+fn a_private_key_is_in_no_error_and_no_journal() {
+    let _share = beside_others();
+    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    cluster.keys(&["issue", "app", "--role", "write"]).expect(0);
+    let (key_file, kubectl) = (cluster.path("keys/people/app"), cluster.path("kubectl"));
+    let key = fs::read_to_string(&key_file).unwrap();
+    fs::write(&kubectl, KUBECTL).unwrap();
+    fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755)).unwrap();
+
+    let mut renew = Command::new(crate::harness::paxos_ctl());
+    let path = format!("{}:{}", cluster.path("").display(), std::env::var("PATH").unwrap());
+    renew.env("PATH", path).env("KEY", &key_file).env("XDG_STATE_HOME", cluster.path("state"));
+    renew.args(["keys", "renew", "--secret", "app=shop/paxos-client", "--keys-dir"]);
+    let mut printed = run(renew.arg(cluster.path("keys")).arg(cluster.path("inventory.yaml")), b"")
+        .expect(1)
+        .said();
+    assert!(printed.contains("is forbidden"), "{printed}");
+    // The key in the place of its file.
+    printed += &cluster.keys(&["revoke", "--", &key]).said();
+    printed += &cluster.keys(&["diagnose", &key]).said();
+
+    for journal in fs::read_dir(cluster.path("keys/runs")).unwrap() {
+        printed += &fs::read_to_string(journal.unwrap().path()).unwrap();
+    }
+    assert!(!printed.contains(&key.lines().nth(3).unwrap()[..20]), "{printed}");
+}

@@ -45,18 +45,17 @@ pub(super) fn note_hosts(cluster: &Cluster) {
     for node in &cluster.inventory.nodes {
         let path = note_path(cluster, &node.name);
         if path.parent().is_some_and(|folder| folder.is_dir()) {
-            note(cluster, node, &path);
+            // A place where the node is not must not replace the one where it is.
+            note(node, &path, || {
+                let found = left_at(cluster, &NodePaths::of(node)).ok().flatten();
+                found.is_some_and(|found| found.log || found.genesis)
+            });
         }
     }
 }
 
-fn note(cluster: &Cluster, node: &NodeSpec, path: &std::path::Path) {
+fn note(node: &NodeSpec, path: &std::path::Path, is_there: impl FnOnce() -> bool) {
     let Ok(text) = serde_saphyr::to_string(&HostNote::of(node)) else { return };
-    // A place where the node is not must not replace the one where it is.
-    let is_there = || {
-        let found = left_at(cluster, &NodePaths::of(node)).ok().flatten();
-        found.is_some_and(|found| found.log || found.genesis)
-    };
     if fs::read_to_string(path).ok().as_ref() != Some(&text) && is_there() {
         let _not_noted = certify::write_file(path, text.as_bytes(), 0o600);
     }
@@ -125,7 +124,7 @@ mod tests {
         // The home directory there, and not the one here.
         node.data_dir = "~/data".into();
         let path = folder.path().join(NOTE);
-        note(&node, &path);
+        note(&node, &path, || true);
         let text = fs::read_to_string(path).unwrap();
         let note: HostNote = serde_saphyr::from_str(&text).unwrap();
         assert_eq!(note.into_paths(), NodePaths::of(&node), "{text}");

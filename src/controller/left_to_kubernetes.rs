@@ -95,9 +95,9 @@ mod tests {
             (Task::Upgrade, "kubectl --namespace demo set image statefulset/paxos paxos=IMAGE"),
             (Task::Recover, "paxos_data_dir"),
             (Task::FollowLogs, "kubectl --namespace demo logs --follow --container paxos paxos-0"),
-            (Task::Destroy, "kubectl --namespace demo delete pvc data-paxos-0"),
+            (Task::Destroy, "kubectl --namespace demo delete statefulset/paxos"),
         ] {
-            let failure = refusal("n1", &pod(), task, "/keys");
+            let failure = refusal("n1", &pod(), task);
             assert!(failure.message.starts_with("n1 runs in a pod: "), "{}", failure.message);
             assert!(failure.hint.contains(command), "{task:?}: {}", failure.hint);
         }

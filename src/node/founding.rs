@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(FoundingError::Slow(FIRST_SYNC_MAX).code(), Code::Internal);
         assert_eq!(failed(io::ErrorKind::PermissionDenied.into()), Code::BadSettings);
         let path = PathBuf::from(GENESIS_FILE);
-        let source = decode_genesis("no genesis").unwrap_err();
+        let source = decode_genesis_at("no genesis").unwrap_err();
         assert_eq!(FoundingError::Genesis { path, source }.code(), Code::BadSettings);
     }
 }

@@ -279,6 +279,7 @@ fn pods_that_wait_for_their_keys_become_a_cluster_and_live_on() {
         (&["logs", "-f"], "logs --follow --container paxos paxos-0"),
         (&["rollback", "--yes"], "set image statefulset/paxos paxos=IMAGE"),
         (&["destroy", "--confirm", CLUSTER], "delete statefulset/paxos"),
+        (&["destroy", "--confirm", CLUSTER], "delete pvc data-paxos-0 data-paxos-1"),
     ] {
         let refused = pods.ctl(words).expect(64).said();
         assert!(refused.contains(instead), "{words:?}: {refused}");

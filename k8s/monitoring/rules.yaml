@@ -132,7 +132,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Fewer than two nodes of Paxos cluster {{ $labels.cluster }} answer with its data
-          description: The nodes of {{ $labels.cluster }} without a store drop old entries, and fewer than two learners answer. One disk may hold the only copy of some data.
+          description: Too few learners of {{ $labels.cluster }} answer. The logs of nodes without a store grow, or one disk may hold the only copy of some data.
           runbook_url: docs/runbooks.md#paxossinglestore
       # `paxos-ctl keys renew` renews certificates in their last 30 days: a daily run failed for five days.
       - alert: PaxosRenewalMissed

@@ -4,7 +4,7 @@
 //! without a quorum, or full.
 
 use crate::node::event::RequestError;
-use crate::node::handle::{NodeHandle, Sight, SnapshotStream};
+use crate::node::handle::{NodeHandle, Sight, SnapshotStream, ViewOrigin};
 use crate::node::recorder::Recalled;
 use crate::node::status::NodeStatus;
 use crate::node::trace::Traced;
@@ -106,6 +106,11 @@ pub trait Reads: Send + Sync + 'static {
         limit: usize,
         keys_only: bool,
     ) -> impl Future<Output = Result<Found, RequestError>> + Send;
+
+    /// Which store it shows, and of when, if it keeps rows in this node's memory.
+    fn origin(&self) -> Option<ViewOrigin> {
+        None
+    }
 }
 
 impl Backend for NodeHandle {
@@ -183,6 +188,13 @@ impl Backend for NodeHandle {
 }
 
 impl Reads for Sight {
+    fn origin(&self) -> Option<ViewOrigin> {
+        match self {
+            Sight::Here(view) => Some(view.rows().origin()),
+            Sight::Elsewhere(_) => None,
+        }
+    }
+
     async fn get(&self, key: &Bytes) -> Result<Option<Record>, RequestError> {
         match self {
             Sight::Here(view) => {

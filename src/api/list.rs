@@ -5,24 +5,29 @@ use super::access::Access;
 use super::backend::{Backend, Reads};
 use super::execute::{Executor, failure};
 use super::send;
+use crate::node::handle::{OldView, VIEW_ENDED};
 use crate::transport::session::{Gone, Output};
 use crate::wire::answer::{Page, Record, write_record, write_row};
-use crate::wire::failure::Failure;
+use crate::wire::failure::{Code, Failure};
 use crate::wire::request::{Format, LIST_ANSWER_BYTES_MAX, Verb};
 use crate::wire::store_call::{Found, LISTED_MAX};
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// Keys taken from the view at a time: some tens of kilobytes with values of usual size. Another
 /// node's view gives no more at once.
 const PAGE_KEYS: usize = LISTED_MAX;
 
+/// A page keeps its values in memory until the client has read them, so it ends at this size.
+const PAGE_BYTES: usize = 1 << 20;
+
 /// Bytes of rendered output that are sent at once.
 const OUTPUT_BYTES: usize = 64 << 10;
 
 /// A list being read.
 pub(super) struct Listing<'a, V> {
-    view: V,
+    view: OldView<Arc<V>>,
     access: &'a Access,
     prefix: Bytes,
     after: Option<Bytes>,
@@ -40,8 +45,16 @@ impl<V: Reads> Listing<'_, V> {
     /// Reads the next keys.
     async fn read(&mut self) -> Result<(), Failure> {
         let left = self.left.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS as u64) as usize);
-        let found = self.view.list(&self.prefix, self.after.as_ref(), left, self.keys_only).await;
-        let found = found.map_err(|error| failure(error, "read"))?;
+        let view = self.view.with(|view| Arc::clone(view)).ok_or_else(|| {
+            let hint = "list again and read the output at once, or in parts: --limit N --after KEY";
+            Failure::new(Code::Busy, format!("the list is incomplete: {VIEW_ENDED}"), hint)
+        })?;
+        let found = view.list(&self.prefix, self.after.as_ref(), left, self.keys_only).await;
+        let mut found = found.map_err(|error| failure(error, "read"))?;
+        // Another node has cut its page already, and lets the view go after the last one.
+        if view.origin().is_some() {
+            shorten(&mut found, self.keys_only);
+        }
         self.more = !found.ended;
         self.revision = found.revision;
         self.after = found.records.last().map(|record| record.key.clone()).or(self.after.take());
@@ -131,6 +144,20 @@ impl<V: Reads> Listing<'_, V> {
     }
 }
 
+/// Cuts a page after the record with which it reaches [`PAGE_BYTES`].
+fn shorten(page: &mut Found, keys_only: bool) {
+    let mut bytes = 0;
+    let last = page.records.iter_mut().position(|record| {
+        record.value.take_if(|_| keys_only);
+        bytes += record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
+        bytes >= PAGE_BYTES
+    });
+    if let Some(last) = last.filter(|last| last + 1 < page.records.len()) {
+        page.records.truncate(last + 1);
+        page.ended = false;
+    }
+}
+
 /// Makes a list ready: rights, and the read that it starts from.
 pub(super) async fn open<'a, B: Backend>(
     executor: &Executor<B>,
@@ -143,6 +170,8 @@ pub(super) async fn open<'a, B: Backend>(
     };
     access.list(&prefix)?;
     let view = executor.view(consistency, deadline).await?;
+    let origin = view.origin();
+    let view = OldView::new(Arc::new(view), origin);
     let (left, ready, more, revision) = (limit, None, true, 0);
     let mut listing =
         Listing { view, access, prefix, after, left, keys_only, ready, more, revision };

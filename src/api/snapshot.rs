@@ -4,11 +4,11 @@
 //! it.
 
 use super::access::Access;
-use super::backend::Backend;
+use super::backend::{Backend, Reads};
 use super::execute::{Executor, failure, in_time};
 use super::{send, status};
 use crate::node::event::RequestError;
-use crate::node::handle::SnapshotStream;
+use crate::node::handle::{OldView, SnapshotStream, VIEW_ENDED};
 use crate::node::status::NodeStatus;
 use crate::transport::session::{Gone, Output};
 use crate::wire::answer::Answer;
@@ -19,7 +19,7 @@ use std::time::Instant;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// How many clients get a copy at once. Each copy keeps rows in memory that were changed since it
-/// was begun, which may double the store.
+/// was begun; `disk::old_views` bounds that.
 const COPIES_MAX: usize = 2;
 
 /// Parts of a file that wait to be sent, about a mebibyte each.
@@ -66,18 +66,23 @@ pub(super) async fn save<B: Backend>(
     };
     let (parts, mut made) = mpsc::channel(PARTS_WAITING);
     // Making a part takes a millisecond, and freeing what the copy kept in memory much longer.
-    tokio::task::spawn_blocking(move || {
+    let making = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        for part in stream {
-            if parts.blocking_send(part).is_err() {
-                return;
+        while let Some(part) = stream.with(Iterator::next) {
+            if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
+                return true;
             }
         }
+        false
     });
     while let Some(part) = made.recv().await {
         send(output, part).await?;
     }
-    Ok(Ok(()))
+    if making.await.unwrap_or(false) {
+        return Ok(Ok(()));
+    }
+    let hint = "delete the incomplete file, and save again over a faster connection";
+    Ok(Err(Failure::new(Code::Busy, format!("the copy is incomplete: {VIEW_ENDED}"), hint)))
 }
 
 async fn begin<B: Backend>(
@@ -85,7 +90,7 @@ async fn begin<B: Backend>(
     access: &Access,
     consistency: Consistency,
     deadline: Instant,
-) -> Result<(SnapshotStream, OwnedSemaphorePermit), Failure> {
+) -> Result<(OldView<SnapshotStream>, OwnedSemaphorePermit), Failure> {
     access.administer("copy the whole store")?;
     let turn = executor.copies().try_acquire_owned().map_err(|_| {
         let message = format!("{COPIES_MAX} clients copy the store of this node already");
@@ -100,5 +105,7 @@ async fn begin<B: Backend>(
         Failure::new(Code::NotFound, message, "ask a learner: \"paxos members\" lists them")
     })?;
     tracing::info!(principal = access.name(), "copies the store");
-    Ok((stream, turn))
+    // The store has hardly changed since the snapshot was taken.
+    let origin = executor.view(Consistency::Local, deadline).await?.origin();
+    Ok((OldView::new(stream, origin), turn))
 }

@@ -8,7 +8,7 @@ use super::inventory::NodeSpec;
 use super::membership::{Membership, newest};
 use super::nodes::NodeManager;
 use super::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader, say};
-use super::wait::poll_until;
+use super::wait::{poll_until, poll_while_advancing};
 use crate::paxos::member_change::{MemberChange, RoleSet};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::report::StatusReport;
@@ -30,6 +30,10 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(15);
 /// How long a node may get no further with what it lacks. It may be at work on a snapshot of some
 /// gigabytes.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(120);
+
+/// How long the learners may get no further before a deletion is refused. Nothing is lost by that,
+/// so it need not outlast the loading of the largest snapshot.
+const STORED_LIMIT: Duration = Duration::from_secs(30);
 
 /// Between two questions.
 const ASK_EVERY: Duration = Duration::from_millis(100);
@@ -64,6 +68,45 @@ fn may_pass(failure: &Failure, waited: Duration) -> bool {
         Code::ConditionFailed => waited < REFUSAL_LIMIT,
         _ => false,
     }
+}
+
+/// Too few learners hold what the logs have dropped.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Lack {
+    /// The last slot that a log has dropped.
+    dropped: u64,
+    holding: usize,
+    needed: usize,
+    /// How many hold it; and of the others, the sums of their slots and of their bytes received.
+    progress: (usize, u64, u64),
+}
+
+/// None if min(Q2, learners that stay) have durably applied all that the logs have dropped. While
+/// the logs are whole, one learner with a store is enough.
+fn lacking_copies(
+    members: &Membership,
+    answers: &BTreeMap<String, NodeAnswer>,
+    leaving: &str,
+) -> Option<Lack> {
+    let first_kept = answers.values().flatten().map(|status| status.log_first_slot).max();
+    let dropped = first_kept.unwrap_or(0).saturating_sub(1);
+    let mut staying = members.having("learner");
+    staying.retain(|name| *name != leaving);
+    let needed = if dropped == 0 { 1 } else { members.phase2.min(staying.len()).max(1) };
+    let holds = |status: &&StatusReport| {
+        status.revision.is_some() && status.applied_slot.min(status.durable_slot) >= dropped
+    };
+    let answering = staying.iter().filter_map(|name| answers.get(*name)?.as_ref().ok());
+    let (holding, behind): (Vec<&StatusReport>, Vec<&StatusReport>) = answering.partition(holds);
+    let slots = behind.iter().map(|status| status.applied_slot.min(status.durable_slot)).sum();
+    let transfers = behind.iter().filter_map(|status| status.snapshot_transfer.as_ref());
+    let (holding, bytes) = (holding.len(), transfers.map(|t| t.received_bytes).sum());
+    (holding < needed).then_some(Lack {
+        dropped,
+        holding,
+        needed,
+        progress: (holding, slots, bytes),
+    })
 }
 
 impl NodeManager<'_> {
@@ -143,6 +186,7 @@ impl NodeManager<'_> {
 
     /// Ends a membership, if there is one.
     pub(super) fn remove(&self, node: &str) -> Result<(), Failure> {
+        self.let_stores_catch_up(node);
         match self.change(MemberChange::Remove { name: node.to_owned() }) {
             // An earlier run was cut short after that.
             Err(failure) if failure.code == Code::NotFound => Ok(()),
@@ -162,7 +206,12 @@ impl NodeManager<'_> {
     /// Gives a member these roles and no others. It votes and proposes only once it has caught up.
     pub(super) fn set_roles(&self, node: &NodeSpec, wanted: RoleSet) -> Result<(), Failure> {
         let name = || node.name.clone();
-        let demote = || self.change(MemberChange::Demote { name: name(), to: wanted });
+        let demote = || {
+            if !wanted.learner {
+                self.let_stores_catch_up(&node.name);
+            }
+            self.change(MemberChange::Demote { name: name(), to: wanted })
+        };
         if self.roles_of(&node.name).is_ok_and(|has| has != wanted && has.with(wanted) == has) {
             // The node itself need not answer.
             return demote().map(|_restart| ());
@@ -254,6 +303,45 @@ impl NodeManager<'_> {
         Err(Failure::new(Code::Busy, message, hint))
     }
 
+    /// What the learners other than this node lack, if too few of them hold what the logs have
+    /// dropped.
+    fn lacking_copies(&self, leaving: &str) -> Option<Lack> {
+        match self.ask_members() {
+            Ok((Some(members), answers)) => lacking_copies(&members, &answers, leaving),
+            _ => Some(Lack::default()),
+        }
+    }
+
+    /// Waits for as long as the learners that stay get on with what they lack. The leader decides
+    /// afterwards whether this one may leave.
+    fn let_stores_catch_up(&self, leaving: &str) {
+        if self.roles_of(leaving).is_ok_and(|roles| roles.learner) {
+            let lack = || self.lacking_copies(leaving).map(|lack| lack.progress);
+            let _stands_still = poll_while_advancing(REFUSAL_LIMIT, ASK_EVERY, lack);
+        }
+    }
+
+    /// Waits until enough learners hold what the logs have dropped, so that the data of this node
+    /// may be deleted.
+    pub(super) fn wait_until_stored(&self, leaving: &str) -> Result<(), Failure> {
+        let mut last = Lack::default();
+        let lack = || {
+            last = self.lacking_copies(leaving)?;
+            Some(last.progress)
+        };
+        poll_while_advancing(STORED_LIMIT, ASK_EVERY, lack).map_err(|_| {
+            let Lack { dropped, holding, needed, .. } = last;
+            let message = format!(
+                "the data of {leaving} was not deleted: the logs have dropped the entries up to \
+                 slot {dropped}, and only {holding} learners answer that hold them, of {} needed",
+                needed.max(1)
+            );
+            let hint = "start the learners that paxos-ctl status shows as missing, and continue \
+                        when they have caught up: paxos-ctl resume";
+            Failure::new(Code::Busy, message, hint)
+        })
+    }
+
     /// Waits until enough acceptors durably hold all that was chosen when this began: some of it
     /// may have been chosen by votes of a node that is no member any more.
     pub(super) fn wait_until_held(&self) -> Result<(), Failure> {
@@ -282,6 +370,8 @@ impl NodeManager<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::controller::membership::MemberRoles;
+    use crate::wire::report::tests::sample;
 
     #[test]
     fn answers_of_nodes_are_understood() {
@@ -294,6 +384,39 @@ mod tests {
         let refused = r#"{"ok":false,"error":{"code":"busy","message":"m","hint":"h"}}"#;
         assert_eq!(said(refused).unwrap_err().code, Code::Busy);
         assert_eq!(said("").unwrap_err().code, Code::Internal);
+    }
+
+    #[test]
+    fn data_is_deleted_only_when_enough_learners_hold_what_the_logs_dropped() {
+        let member = |name: &str, role: &str| MemberRoles {
+            name: name.to_owned(),
+            address: String::new(),
+            roles: vec![role.to_owned()],
+        };
+        let members = [member("a", "acceptor"), member("l1", "learner"), member("l2", "learner")];
+        let members = Membership { phase1: 2, phase2: 2, members: members.into() };
+        let holding = |log_first_slot, second: Option<(u64, u64, Option<u64>)>| {
+            let learner = |(applied_slot, durable_slot, revision)| StatusReport {
+                applied_slot,
+                durable_slot,
+                revision,
+                log_first_slot: 1,
+                ..sample()
+            };
+            let answers = [
+                ("a", Some(StatusReport { log_first_slot, ..sample() })),
+                ("l1", Some(learner((100, 100, Some(9))))),
+                ("l2", second.map(learner)),
+            ];
+            let answers = answers.into_iter().filter_map(|(n, s)| Some((n.to_owned(), Ok(s?))));
+            lacking_copies(&members, &answers.collect(), "gone").map(|lack| lack.holding)
+        };
+        assert_eq!(holding(101, Some((100, 100, Some(9)))), None);
+        assert_eq!(holding(101, None), Some(1), "it does not answer");
+        assert_eq!(holding(101, Some((99, 100, Some(9)))), Some(1), "it is behind");
+        assert_eq!(holding(101, Some((100, 99, Some(9)))), Some(1), "a crash would take a slot");
+        assert_eq!(holding(101, Some((100, 100, None))), Some(1), "it has no store");
+        assert_eq!(holding(1, None), None, "the logs are whole");
     }
 
     #[test]

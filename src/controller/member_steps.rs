@@ -89,9 +89,13 @@ impl Deployer<'_> {
         start(cluster, node)
     }
 
-    /// Stops a node that is no member any more, once the others can do without its log.
+    /// Stops a node that is no member any more, once the others can do without its log, and
+    /// deletes its data only once they can do without its store.
     fn retire(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
         self.manager()?.wait_until_held()?;
+        if purge {
+            self.manager()?.wait_until_stored(name)?;
+        }
         let cluster = self.cluster;
         let Some(paths) = noted_paths(cluster, name) else { return Ok(()) };
         // This deployment may have given its place to another node.

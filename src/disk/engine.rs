@@ -6,11 +6,13 @@
 //!
 //! The cost: everything must fit in memory.
 
+use super::old_views::{Age, OldViews, ViewOrigin};
 use super::tree::{Tree, Value};
 use crate::paxos::ballot::Slot;
 use crate::store::engine::{Batch, Engine, ReadEngine, Space};
 use bytes::Bytes;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// All data, and what a snapshot of it is.
 #[derive(Debug, Clone, Default)]
@@ -20,12 +22,22 @@ pub struct MemoryEngine {
     /// Of the keys and values of each space.
     bytes: [u64; Space::COUNT],
     rows: u64,
+    /// Memory of all rows that were replaced or deleted so far.
+    replaced: u64,
+    old_views: Arc<OldViews>,
 }
 
 impl MemoryEngine {
     /// An empty one.
     pub fn new() -> MemoryEngine {
         MemoryEngine::default()
+    }
+
+    /// Which store this is a state of, and of when.
+    pub(crate) fn origin(&self) -> ViewOrigin {
+        let memory = self.bytes() + self.rows * MemoryEngine::ROW_OVERHEAD;
+        let age = Age { replaced: self.replaced, memory };
+        ViewOrigin { views: Arc::clone(&self.old_views), age }
     }
 
     fn space(&self, space: Space) -> &Tree {
@@ -112,6 +124,7 @@ impl Engine for MemoryEngine {
             if let Some(before) = before {
                 self.rows -= 1;
                 self.bytes[change.space as usize] -= (key.len() + before) as u64;
+                self.replaced += (key.len() + before) as u64 + MemoryEngine::ROW_OVERHEAD;
             }
         }
         self.applied = batch.applied;

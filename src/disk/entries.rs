@@ -30,8 +30,6 @@ pub(super) struct Entries {
     shared: Arc<Shared>,
     directory: PathBuf,
     storage: Arc<dyn Storage>,
-    /// That something cannot be read back was said once; the metric counts the rest.
-    has_complained: bool,
 }
 
 /// Bytes of a segment, read in one go.
@@ -59,7 +57,7 @@ impl Chunk {
 impl Entries {
     pub(super) fn new(shared: Arc<Shared>, directory: &Path, storage: Arc<dyn Storage>) -> Entries {
         let directory = directory.to_owned();
-        Entries { shared, directory, storage, has_complained: false }
+        Entries { shared, directory, storage }
     }
 
     /// The same entries, for another thread.
@@ -74,7 +72,7 @@ impl Entries {
 
     /// As [`super::Log::read`].
     pub(super) fn read(
-        &mut self,
+        &self,
         first: Slot,
         last: Slot,
         bytes_max: usize,
@@ -94,7 +92,7 @@ impl Entries {
                         // Its segment was deleted after the place was looked up.
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
-                            self.complain(&error);
+                            self.shared.found_damage(place.in_file().0, Some(slot), &error);
                             // What comes before it is good.
                             if entries.is_empty() {
                                 return Err(error);
@@ -115,18 +113,6 @@ impl Entries {
             return Err(LogError::Missing { slot: first });
         }
         Ok(entries)
-    }
-
-    /// What was durable cannot be read back any more.
-    fn complain(&mut self, error: &LogError) {
-        self.shared.metrics.unreadable.inc();
-        if !std::mem::replace(&mut self.has_complained, true) {
-            tracing::error!(
-                %error,
-                "an entry of the log cannot be read back; peers that miss it have to ask others. \
-                 Have this node's disk checked: a start over a damaged log is refused"
-            );
-        }
     }
 
     fn read_entry(

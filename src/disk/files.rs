@@ -8,7 +8,7 @@
 //! The cost is one indirect call beside each system call.
 
 use super::large_files;
-use rustix::fs::FallocateFlags;
+use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::Errno;
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -102,6 +102,9 @@ pub trait Handle: Send + Sync {
     /// # Errors
     /// The kernel's; the data may be lost even if a later call succeeds.
     fn sync(&self) -> io::Result<()>;
+
+    /// Has the next reads come from the disk, and not from the kernel's cache, where possible.
+    fn drop_cache(&self) {}
 }
 
 /// The real thing.
@@ -171,6 +174,10 @@ impl Handle for File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+
+    fn drop_cache(&self) {
+        let _only_advice = rustix::fs::fadvise(self, 0, None, Advice::DontNeed);
     }
 }
 

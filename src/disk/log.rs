@@ -18,10 +18,11 @@ use super::index::SlotIndex;
 use super::queue::Shared;
 use super::reader::{Reader, ReaderThread, Requests};
 use super::recovery::{Replayed, read, replay};
+use super::scrub::LogScrub;
 use super::segment::{BLOCK_ALIGNMENT, HEADER_BYTES, NAME_BYTES_MAX, is_segment};
 use super::spare::first_segment;
 use super::writer::Writer;
-use super::{Log, LogError, LogEvent, LogOwner, thread, watched_reader};
+use super::{Log, LogDamage, LogError, LogEvent, LogOwner, thread, watched_reader};
 use crate::paxos::ballot::Slot;
 use crate::paxos::effects::LogRead;
 use crate::paxos::message::Entry;
@@ -109,6 +110,8 @@ pub struct DiskLog {
     entries: Entries,
     /// For those that may not.
     requests: Arc<Requests>,
+    /// Each reader gets one like this.
+    scrub: LogScrub,
     /// None if the caller has the writer.
     writer: Option<JoinHandle<()>>,
     /// None if the caller has the reader.
@@ -210,9 +213,10 @@ pub fn open_stepped(
     let files = Arc::clone(&storage);
     let writer =
         Writer::new(Arc::clone(&shared), directory, segment, retention, end, settings, files);
-    let entries = Entries::new(Arc::clone(&shared), directory, storage);
-    let requests = Arc::default();
-    let log = DiskLog { shared, end, entries, requests, writer: None, reader: None, _lock: None };
+    let entries = Entries::new(Arc::clone(&shared), directory, Arc::clone(&storage));
+    let scrub = LogScrub::new(Arc::clone(&shared), directory.to_owned(), owner, storage);
+    let (requests, _lock) = (Arc::default(), None);
+    let log = DiskLog { shared, end, entries, requests, scrub, writer: None, reader: None, _lock };
     Ok((log, writer, recovered))
 }
 
@@ -321,6 +325,14 @@ impl Log for DiskLog {
     fn read_for_peer(&mut self, read: LogRead) {
         self.requests.push(read);
     }
+
+    fn expect_truncation(&mut self) {
+        self.shared.expect_truncation();
+    }
+
+    fn damage(&self) -> Option<LogDamage> {
+        self.shared.damage()
+    }
 }
 
 /// Where a slot's value was found.
@@ -339,7 +351,7 @@ impl DiskLog {
 
     /// The end that reads for peers, for a caller that takes its steps.
     pub fn reader(&self) -> Reader {
-        Reader::new(self.entries.again(), Arc::clone(&self.requests))
+        Reader::new(self.entries.again(), Arc::clone(&self.requests), self.scrub.again())
     }
 }
 

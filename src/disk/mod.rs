@@ -19,12 +19,14 @@ mod index;
 mod large_files;
 pub mod log;
 pub mod memory;
+pub mod old_views;
 mod queue;
 pub mod read_ahead;
 pub mod reader;
 mod reader_pace;
 mod recovery;
 mod retention;
+mod scrub;
 mod segment;
 mod segment_reader;
 mod snapshot_file;
@@ -37,6 +39,7 @@ pub mod snapshot_thread;
 pub mod snapshot_worker;
 pub mod snapshots;
 mod spare;
+pub mod store_notes;
 mod thread;
 mod tree;
 mod tree_keys;
@@ -127,6 +130,25 @@ pub trait Log: Send {
     /// [`LogEvent::ReadBack`], or not at all, as if the network had lost them: the peer asks again,
     /// or asks another node. A log that has nothing to read with does the latter.
     fn read_for_peer(&mut self, _read: LogRead) {}
+
+    /// The cluster is at a version at which logs end. New segments begin with a checkpoint from now
+    /// on, so that older ones can go without room for another.
+    fn expect_truncation(&mut self) {}
+
+    /// What the log found damaged and still needs.
+    fn damage(&self) -> Option<LogDamage> {
+        None
+    }
+}
+
+/// A segment of the log cannot be read back. It is deleted once a snapshot holds its entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogDamage {
+    /// The highest slot that a peer asked for in vain; 0 if none did.
+    pub(crate) unreadable: Slot,
+    /// The slot that a snapshot must include for the segment to go; none until a later segment
+    /// begins with a checkpoint.
+    pub(crate) last: Option<Slot>,
 }
 
 /// Whose log it is. A directory that was begun for one owner is refused to any other.

@@ -3,7 +3,8 @@
 
 use super::index::SlotIndex;
 use super::log::{Books, Found, FrameLocation};
-use super::{LAZY_SYNC, command_bytes};
+use super::scrub::Extent;
+use super::{LAZY_SYNC, LogDamage, LogError, command_bytes};
 use crate::paxos::ballot::Slot;
 use crate::paxos::record::{LogPosition, Record};
 use crate::telemetry::metrics::LogMetrics;
@@ -28,6 +29,8 @@ pub(super) struct Shared {
     wake: Condvar,
     /// Whether the disk had no room when the next segment was to be made.
     lacks_room: AtomicBool,
+    /// See [`super::Log::expect_truncation`].
+    expects_truncation: AtomicBool,
     pub metrics: LogMetrics,
     /// The writer's.
     pub beat: Beat,
@@ -43,6 +46,11 @@ struct QueueState {
     is_asleep: bool,
     stopping: bool,
     books: Books,
+    extent: Extent,
+    /// The newest segment that is damaged and still needed.
+    damage: Option<(u64, LogDamage)>,
+    /// The writer has not looked at the damage yet.
+    is_damage_new: bool,
 }
 
 /// What must be known of a record once it is in a block.
@@ -70,9 +78,13 @@ impl Shared {
             is_asleep: false,
             stopping: false,
             books,
+            extent: Extent::default(),
+            damage: None,
+            is_damage_new: false,
         };
-        let (state, wake, lacks_room) = (Mutex::new(state), Condvar::new(), AtomicBool::new(false));
-        Shared { state, wake, lacks_room, metrics, beat }
+        let (state, wake) = (Mutex::new(state), Condvar::new());
+        let (lacks_room, expects_truncation) = (AtomicBool::new(false), AtomicBool::new(false));
+        Shared { state, wake, lacks_room, expects_truncation, metrics, beat }
     }
 
     fn state(&self) -> MutexGuard<'_, QueueState> {
@@ -124,6 +136,76 @@ impl Shared {
         self.lacks_room.store(!has_room, Ordering::Relaxed);
     }
 
+    pub(super) fn expects_truncation(&self) -> bool {
+        self.expects_truncation.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn expect_truncation(&self) {
+        self.expects_truncation.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn extent(&self) -> Extent {
+        self.state().extent
+    }
+
+    /// The log consists of these segments now. Damage to earlier ones no longer matters.
+    pub(super) fn set_extent(&self, extent: Extent) {
+        let mut state = self.state();
+        state.extent = extent;
+        state.damage.take_if(|(segment, _)| *segment < extent.first_segment);
+    }
+
+    /// A segment cannot be read back, perhaps at the entry of this slot.
+    pub(super) fn found_damage(&self, segment: u64, slot: Option<Slot>, error: &LogError) {
+        let mut state = self.state();
+        if segment < state.extent.first_segment {
+            return;
+        }
+        let is_new = state.damage.is_none_or(|(known, _)| known < segment);
+        let fresh = (segment, LogDamage { unreadable: Slot(0), last: None });
+        let (known, damage) = state.damage.get_or_insert(fresh);
+        damage.unreadable = damage.unreadable.max(slot.unwrap_or_default());
+        if is_new {
+            (*known, damage.last) = (segment, None);
+            state.is_damage_new = true;
+        }
+        drop(state);
+        self.metrics.unreadable.inc();
+        if is_new {
+            // The advice that comes with this error is for a node that starts.
+            let error = match error {
+                LogError::Corrupt { path, offset, why } => {
+                    format!("{} is damaged at byte {offset}: {why}", path.display())
+                }
+                other => other.to_string(),
+            };
+            tracing::error!(
+                %error,
+                "a file of the log cannot be read back; a snapshot will replace it. Do not restart \
+                 this node while its status reports the damage, and have its disk checked"
+            );
+            self.sync();
+        }
+    }
+
+    pub(super) fn damage(&self) -> Option<LogDamage> {
+        self.state().damage.map(|(_, damage)| damage)
+    }
+
+    /// The damaged segment, as long as no later one is known that the log could begin with.
+    pub(super) fn take_damaged_segment(&self) -> Option<u64> {
+        let mut state = self.state();
+        state.is_damage_new = false;
+        state.damage.filter(|(_, damage)| damage.last.is_none()).map(|(segment, _)| segment)
+    }
+
+    /// The damaged segment may go once a snapshot includes this slot.
+    pub(super) fn damage_ends_at(&self, segment: u64, last: Slot) {
+        if let Some((_, damage)) = self.state().damage.as_mut().filter(|(at, _)| *at == segment) {
+            damage.last = Some(last);
+        }
+    }
+
     pub(super) fn look_up(&self, first: Slot, last: Slot, count_max: usize) -> Vec<Found> {
         self.state().books.look_up(first, last, count_max)
     }
@@ -144,10 +226,10 @@ impl Shared {
         self.state().stopping
     }
 
-    /// Whether a sync was requested for what is in the queue.
+    /// Whether a sync was requested for what is in the queue, or damage was found.
     pub(super) fn is_wanted(&self) -> bool {
         let state = self.state();
-        state.wanted && !state.queue.is_empty()
+        (state.wanted && !state.queue.is_empty()) || state.is_damage_new
     }
 
     /// Everything that waits; returns at once.
@@ -168,7 +250,7 @@ impl Shared {
             let waited = self.wake.wait_timeout_while(state, LAZY_SYNC, idle);
             let (mut state, _) = waited.expect("see state()");
             state.is_asleep = false;
-            if !state.queue.is_empty() {
+            if !state.queue.is_empty() || state.is_damage_new {
                 return true;
             }
             state.wanted = false;

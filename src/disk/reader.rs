@@ -5,11 +5,14 @@
 //! [`LogEvent::ReadBack`], piece by piece. A queue that is full drops what comes, as the network
 //! might have: the peer asks again, or asks another node.
 //!
+//! While no peer waits, the reader checks the segments; see `scrub`.
+//!
 //! As with [`super::writer`], the caller of [`Reader::step`] decides when the next step happens: a
 //! thread in production, the simulator in a simulation.
 
 use super::entries::Entries;
 use super::reader_pace::{ReaderPace, SMALL_PIECE_BYTES, SMALL_PIECE_EVERY};
+use super::scrub::{LogScrub, STEP_PAUSE};
 use super::thread::AbortOnPanic;
 use super::{LogEvent, ReadBack, command_bytes};
 use crate::paxos::ballot::Slot;
@@ -34,6 +37,9 @@ const PEERS_WAITING_MAX: usize = 64;
 /// How long the end of the log waits for a read that is under way. Nothing is lost with it, and a
 /// disk that hangs must not hold up the end of the process.
 const END_MAX: Duration = Duration::from_secs(1);
+
+/// How often a reader without work looks whether the segments are due for a check.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// What peers want, in the order in which they first asked.
 #[derive(Default)]
@@ -75,11 +81,11 @@ impl Requests {
         self.state().waiting.pop_front()
     }
 
-    /// Waits until something is wanted; answers false if the reader is to end instead.
-    fn wait(&self) -> bool {
+    /// Waits until something is wanted, at most for `limit`; answers false if the reader is to end.
+    fn wait(&self, limit: Duration) -> bool {
         let idle = |state: &mut ReaderState| state.waiting.is_empty() && !state.stopping;
-        let waited = self.wake.wait_while(self.state(), idle);
-        !waited.expect("see state()").stopping
+        let waited = self.wake.wait_timeout_while(self.state(), limit, idle);
+        !waited.expect("see state()").0.stopping
     }
 
     /// Waits for so long, unless the reader is to end.
@@ -94,11 +100,19 @@ pub struct Reader {
     requests: Arc<Requests>,
     /// What is left of the request that is being served, and how many bytes it may still get.
     left: Option<(LogRead, usize)>,
+    scrub: LogScrub,
 }
 
 impl Reader {
-    pub(super) fn new(entries: Entries, requests: Arc<Requests>) -> Reader {
-        Reader { entries, requests, left: None }
+    pub(super) fn new(entries: Entries, requests: Arc<Requests>, scrub: LogScrub) -> Reader {
+        Reader { entries, requests, left: None, scrub }
+    }
+
+    /// Checks the next piece of the segments, if it is time for that; what it finds is in
+    /// [`Log::damage`](super::Log::damage). Answers whether a pass is under way. `now` is read from
+    /// a clock that never goes back.
+    pub fn scrub(&mut self, now: Duration) -> bool {
+        self.scrub.step(now)
     }
 
     /// Whether a peer waits for the next step.
@@ -138,7 +152,8 @@ impl Reader {
     /// Takes steps until the log ends.
     fn run(&mut self, beat: &Beat, on_event: impl Fn(LogEvent)) {
         let (clock, mut pace) = (Instant::now(), ReaderPace::default());
-        while self.requests.wait() {
+        let mut is_scrubbing = false;
+        while self.requests.wait(if is_scrubbing { STEP_PAUSE } else { LOOK_EVERY }) {
             while self.is_wanted() && !self.requests.state().stopping {
                 beat.busy(Work::Reading);
                 let begun = clock.elapsed();
@@ -153,6 +168,8 @@ impl Reader {
                     self.requests.rest(next.saturating_sub(clock.elapsed()));
                 }
             }
+            beat.busy(Work::Reading);
+            is_scrubbing = self.scrub(clock.elapsed());
             beat.idle();
         }
     }

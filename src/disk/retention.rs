@@ -99,11 +99,23 @@ impl Retention {
     }
 
     /// What the next segment begins with, and the highest slot that has a value before it; none if
-    /// the log was never truncated, or the checkpoint would leave something out.
-    pub(super) fn checkpoint(&self) -> Option<(&Checkpoint, Slot)> {
+    /// the checkpoint would leave something out, or no truncation was made or is expected.
+    pub(super) fn checkpoint(&self, expects_truncation: bool) -> Option<(&Checkpoint, Slot)> {
         let checkpoint = self.summary.checkpoint()?;
-        let is_truncated = checkpoint.truncation_point > Slot(1);
-        (is_truncated && self.summary.is_complete()).then_some((checkpoint, self.highest))
+        let may_end = expects_truncation || checkpoint.truncation_point > Slot(1);
+        (may_end && self.summary.is_complete()).then_some((checkpoint, self.highest))
+    }
+
+    /// The slot that a snapshot must include for this segment to go; none if no later segment
+    /// begins with a checkpoint.
+    pub(super) fn last_needed_for(&self, segment: u64) -> Option<Slot> {
+        self.held.iter().filter(|held| held.number > segment).find_map(|held| held.highest_before)
+    }
+
+    /// The oldest segment that is needed.
+    pub(super) fn first_needed(&self) -> u64 {
+        let first = self.held.iter().rfind(|held| self.may_begin(held)).or(self.held.front());
+        first.map_or(0, |held| held.number)
     }
 
     /// Whether the log could begin with this segment.

@@ -167,6 +167,17 @@ impl SegmentReader {
         }
     }
 
+    /// Where the next block begins.
+    pub(super) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// The blocks end here, although more were written.
+    pub(super) fn cut_short(&self) -> LogError {
+        let why = "a block that was written is missing".to_owned();
+        LogError::Corrupt { path: self.path.clone(), offset: self.offset, why }
+    }
+
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), LogError> {
         let path = &self.path;
         let failed = |source| LogError::Io { action: "read", path: path.clone(), source };

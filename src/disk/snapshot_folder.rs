@@ -4,6 +4,7 @@
 //! <directory>/00000000000000012345.snapshot   everything up to that slot
 //! <directory>/00000000000000012345.damaged    one that was damaged, for inspection
 //! <directory>/discarded                       the last one of a store that was discarded
+//! <directory>/comparison                      see `store_notes`
 //! <directory>/snapshot-written                a snapshot while it is written
 //! <directory>/snapshot-received               a peer's while it comes in
 //! ```
@@ -12,7 +13,8 @@
 
 use super::files::{Handle, Storage};
 use super::snapshot_reader::{Purpose, SnapshotError, SnapshotReader};
-use super::snapshots::Loaded;
+use super::snapshot_worker::write_head;
+use super::snapshots::{Loaded, PIECE_BYTES};
 use crate::paxos::ballot::{ClusterId, Slot};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -136,25 +138,63 @@ impl SnapshotFolder {
         }
     }
 
-    /// The newest sound snapshot at or below this slot. One that is damaged gets another name, so
-    /// that no peer receives it.
+    /// The same folder, of whose snapshots only the heads are read.
+    pub(super) fn of_heads(&self) -> SnapshotFolder {
+        SnapshotFolder { keeps_store: false, ..self.clone() }
+    }
+
+    /// The newest sound snapshot at or below this slot, or else the head of the newest. One that is
+    /// damaged gets another name, so that no peer receives it.
     pub(super) fn load_newest(&self, up_to: Slot) -> Result<Option<Loaded>, SnapshotError> {
-        let mut first_error = None;
-        let slots = self.slots()?.into_iter().rev();
-        for slot in slots.filter(|slot| *slot <= up_to) {
+        let mut damaged = Vec::new();
+        let mut loaded = None;
+        for slot in self.slots()?.into_iter().rev().filter(|slot| *slot <= up_to) {
             match self.load(slot) {
-                Ok(loaded) => return Ok(Some(loaded)),
+                Ok(sound) => {
+                    loaded = Some(sound);
+                    break;
+                }
                 Err(error @ SnapshotError::Corrupt { .. }) => {
                     tracing::error!(%error, "a snapshot is damaged; have this node's disk checked");
-                    let path = self.path(slot);
-                    let renamed = self.storage.rename(&path, &path.with_extension(DAMAGED));
-                    renamed.map_err(failed("rename", &path))?;
-                    first_error.get_or_insert(error);
+                    damaged.push((slot, error));
                 }
                 Err(error) => return Err(error),
             }
         }
-        first_error.map_or(Ok(None), Err)
+        if loaded.is_none()
+            && let Some((newest, _)) = damaged.first()
+            && let Some(head) = self.keep_head(*newest)?
+        {
+            loaded = Some(head);
+            damaged.remove(0);
+        }
+        for (slot, _) in &damaged {
+            let path = self.path(*slot);
+            let renamed = self.storage.rename(&path, &path.with_extension(DAMAGED));
+            renamed.map_err(failed("rename", &path))?;
+        }
+        match damaged.into_iter().next() {
+            Some((_, error)) if loaded.is_none() => Err(error),
+            _ => Ok(loaded),
+        }
+    }
+
+    /// Replaces a damaged snapshot by its head, if that is sound and names another learner. The
+    /// node can then start and vote, and gets the rows from a peer.
+    fn keep_head(&self, slot: Slot) -> Result<Option<Loaded>, SnapshotError> {
+        let has_peers = |loaded: &Loaded| {
+            let members = loaded.head.point.configurations.last();
+            members.is_some_and(|(_, members)| members.learners().count() > 1)
+        };
+        let Some(loaded) = self.of_heads().load(slot).ok().filter(has_peers) else {
+            return Ok(None);
+        };
+        let path = self.path(slot);
+        if let Err(error) = self.storage.link(&path, &path.with_extension(DAMAGED)) {
+            tracing::warn!(%error, "no copy of the damaged snapshot is kept");
+        }
+        write_head(self, loaded.head.clone(), PIECE_BYTES)?;
+        Ok(Some(loaded))
     }
 
     pub(super) fn load(&self, slot: Slot) -> Result<Loaded, SnapshotError> {

@@ -1,14 +1,12 @@
 //! What the node wants done about its snapshots, until their thread comes to it.
 
+use super::old_views::free_elsewhere;
 use super::snapshots::{PieceWanted, RebuildStep, Snapshot, SnapshotPiece};
+use super::store_notes::StoreNotes;
 use crate::paxos::ballot::Slot;
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
-
-/// How many snapshots wait. Only the newest is written. The thread frees the memory of the others,
-/// so that the node's own does not spend time on that.
-const SNAPSHOTS_MAX: usize = 4;
 
 /// How many pieces of this node's snapshots wait to be read: a few for each of the peers that get a
 /// snapshot at once, and what a disk in order reads in a second.
@@ -19,12 +17,17 @@ const WANTED_MAX: usize = 64;
 const PIECES_MAX: usize = 16;
 
 /// How long the thread waits when there is nothing to do. After that it looks for old snapshots
-/// that no peer gets any more.
+/// that no peer gets any more, and whether the newest is due for a check.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct SnapshotQueueState {
-    snapshots: Vec<Snapshot>,
+    /// Only the newest waits: each keeps the rows that the store has replaced since.
+    snapshot: Option<Snapshot>,
+    notes: Option<StoreNotes>,
+    rejected: Option<Slot>,
+    /// The start of the node has changed files.
+    are_files_changed: bool,
     wanted: VecDeque<PieceWanted>,
     pieces: VecDeque<SnapshotPiece>,
     /// The slot of the snapshot that the log needs.
@@ -40,8 +43,9 @@ struct SnapshotQueueState {
 
 impl SnapshotQueueState {
     fn is_idle(&self) -> bool {
-        let has_work = !self.snapshots.is_empty() || self.has_peers() || self.has_risen;
-        !has_work && self.rebuild.is_empty() && !self.is_ending
+        let has_work = self.snapshot.is_some() || self.has_peers() || self.has_risen;
+        let has_news = self.notes.is_some() || self.rejected.is_some();
+        !has_work && !has_news && self.rebuild.is_empty() && !self.is_ending
     }
 
     /// Whether a peer waits, or this node for a peer.
@@ -64,10 +68,37 @@ impl Requests {
     }
 
     pub(super) fn take(&self, snapshot: Snapshot) {
-        let mut state = self.state();
-        state.snapshots.truncate(SNAPSHOTS_MAX - 1);
-        state.snapshots.push(snapshot);
+        let older = self.state().snapshot.replace(snapshot);
         self.wake.notify_one();
+        if let Some(older) = older {
+            free_elsewhere(older);
+        }
+    }
+
+    pub(super) fn note(&self, notes: StoreNotes) {
+        self.state().notes = Some(notes);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn next_notes(&self) -> Option<StoreNotes> {
+        self.state().notes.take()
+    }
+
+    pub(super) fn reject(&self, slot: Slot) {
+        self.state().rejected = Some(slot);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn files_changed(&self) {
+        self.state().are_files_changed = true;
+    }
+
+    pub(super) fn take_files_changed(&self) -> bool {
+        std::mem::take(&mut self.state().are_files_changed)
+    }
+
+    pub(super) fn next_rejected(&self) -> Option<Slot> {
+        self.state().rejected.take()
     }
 
     pub(super) fn read(&self, wanted: PieceWanted) {
@@ -99,7 +130,7 @@ impl Requests {
     /// Bytes of entries since the snapshot that is being written; none if the next one is due.
     pub(super) fn logged(&self) -> Option<u64> {
         let state = self.state();
-        state.snapshots.is_empty().then_some(state.logged)
+        state.snapshot.is_none().then_some(state.logged)
     }
 
     pub(super) fn rebuild(&self, step: RebuildStep) {
@@ -123,13 +154,11 @@ impl Requests {
     /// Whether a snapshot, a peer that wants one, and a piece of a peer's wait.
     pub(super) fn waiting(&self) -> [bool; 3] {
         let state = self.state();
-        [!state.snapshots.is_empty(), !state.wanted.is_empty(), !state.pieces.is_empty()]
+        [state.snapshot.is_some(), !state.wanted.is_empty(), !state.pieces.is_empty()]
     }
 
-    /// The newest snapshot. The others are freed here.
     pub(super) fn next_snapshot(&self) -> Option<Snapshot> {
-        let mut waiting = std::mem::take(&mut self.state().snapshots);
-        waiting.pop()
+        self.state().snapshot.take()
     }
 
     pub(super) fn next_wanted(&self) -> Option<PieceWanted> {

@@ -348,13 +348,15 @@ impl SnapshotReader {
     }
 }
 
+/// The head in the first bytes of a file. Its checksum is not looked at.
+pub(crate) fn head_in(start: &[u8]) -> Option<FileHead> {
+    let (header, content) = start.get(START_BYTES..)?.split_at_checked(BLOCK_HEADER_BYTES)?;
+    decode_head(content.get(1..read_u32(header, 0) as usize)?).ok()
+}
+
 /// Whether the first bytes of a file say that it comes from a node without a store.
 pub fn lacks_rows(start: &[u8]) -> bool {
-    let head = || {
-        let (header, content) = start.get(START_BYTES..)?.split_at_checked(BLOCK_HEADER_BYTES)?;
-        decode_head(content.get(1..read_u32(header, 0) as usize)?).ok()
-    };
-    head().is_some_and(|head| !head.has_store)
+    head_in(start).is_some_and(|head| !head.has_store)
 }
 
 /// Adds the rows of a block that was checked.

@@ -1,9 +1,11 @@
 //! The complete snapshots on a node's disk: reads them for peers, and removes old ones.
 //!
 //! Pieces are sent as they are on disk, and the peer checks them. A peer that finds damage begins
-//! anew, and that makes this node check its own file.
+//! anew, and that makes this node check its own file. It also checks its newest
+//! file from time to time; see `scrub`.
 
 use super::files::Handle;
+use super::scrub::ScrubPace;
 use super::snapshot_folder::{SnapshotFolder, failed};
 use super::snapshot_reader::{Purpose, SnapshotError, SnapshotReader};
 use super::snapshots::{PIECE_BYTES, PieceWanted, SnapshotEvent, SnapshotPiece};
@@ -27,6 +29,7 @@ pub(super) struct SnapshotSender {
     folder: SnapshotFolder,
     /// In the order of their slots.
     held: Vec<Held>,
+    pace: ScrubPace,
 }
 
 /// One file.
@@ -39,6 +42,10 @@ struct Held {
     /// The peers that began a transfer of it.
     readers: BTreeSet<NodeId>,
     state: FileState,
+    /// Its check is a routine, for which no peer waits.
+    is_scrubbed: bool,
+    /// The start of the node removed it.
+    is_gone: bool,
 }
 
 enum FileState {
@@ -53,7 +60,7 @@ enum FileState {
 impl SnapshotSender {
     /// Of the snapshots that are in the folder.
     pub(super) fn new(folder: SnapshotFolder) -> Result<SnapshotSender, SnapshotError> {
-        let mut sender = SnapshotSender { folder, held: Vec::new() };
+        let mut sender = SnapshotSender { folder, held: Vec::new(), pace: ScrubPace::default() };
         for slot in sender.folder.slots()? {
             let (_, bytes) = sender.folder.open(slot)?;
             sender.add(slot, bytes);
@@ -66,7 +73,38 @@ impl SnapshotSender {
         self.held.retain(|held| held.slot != slot);
         let place = self.held.partition_point(|held| held.slot < slot);
         let (readers, state) = (BTreeSet::new(), FileState::Sound);
-        self.held.insert(place, Held { slot, bytes, file: None, asked: None, readers, state });
+        let (file, asked, is_scrubbed, is_gone) = (None, None, false, false);
+        let held = Held { slot, bytes, file, asked, readers, state, is_scrubbed, is_gone };
+        self.held.insert(place, held);
+        self.pace = ScrubPace::default();
+    }
+
+    /// Begins a check of the newest file, if it is time for that.
+    pub(super) fn scrub(&mut self, now: Duration) {
+        if self.pace.is_due(now)
+            && let Some(newest) = self.held.iter_mut().rfind(|held| !held.is_gone)
+        {
+            self.pace.passed(newest.bytes, now);
+            if !newest.is_in_doubt() {
+                (newest.state, newest.is_scrubbed) = (FileState::Checking(None, 0), true);
+            }
+        }
+    }
+
+    /// Whether the only checks under way are routine.
+    pub(super) fn is_scrubbing(&self) -> bool {
+        let mut checked = self.held.iter().filter(|held| held.is_in_doubt());
+        self.is_checking() && checked.all(|held| held.is_scrubbed)
+    }
+
+    /// Looks at the files anew: a start removes some, and replaces others.
+    pub(super) fn measure(&mut self) {
+        for held in &mut self.held {
+            match self.folder.open(held.slot) {
+                Ok((_, bytes)) => held.bytes = bytes,
+                Err(_) => held.is_gone = true,
+            }
+        }
     }
 
     /// Of all files, the oldest first.
@@ -91,8 +129,11 @@ impl SnapshotSender {
             held.asked = Some(now);
             let read = held.read(&self.folder, offset, bytes_max);
             let is_anew = slot.is_none() && !held.readers.insert(to);
-            if (is_anew || read.is_err()) && !held.is_in_doubt() {
-                held.state = FileState::Checking(None, 0);
+            if is_anew || read.is_err() {
+                held.is_scrubbed = false;
+                if !held.is_in_doubt() {
+                    held.state = FileState::Checking(None, 0);
+                }
             }
             Some((held.slot, held.bytes, read.ok()?))
         });
@@ -173,6 +214,7 @@ impl Held {
             Some(reader) => reader,
             None => {
                 let (path, file) = (folder.path(self.slot), folder.open(self.slot)?.0);
+                file.drop_cache();
                 let expected = Some((folder.cluster, self.slot));
                 Box::new(SnapshotReader::new(path, file, self.bytes, Purpose::Check, expected))
             }

@@ -9,6 +9,7 @@ use super::snapshot_worker::SnapshotWorker;
 use super::snapshots::{
     Loaded, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotPiece, Snapshots,
 };
+use super::store_notes::StoreNotes;
 use super::thread::AbortOnPanic;
 use crate::paxos::ballot::{ClusterId, Slot};
 use crate::telemetry::watchdog::{Beat, Watched, Work};
@@ -41,6 +42,8 @@ pub fn watched() -> Watched {
 pub struct DiskSnapshots {
     requests: Arc<Requests>,
     folder: SnapshotFolder,
+    /// As the process found them.
+    notes: StoreNotes,
     /// None if the caller has the worker.
     thread: Option<Thread>,
 }
@@ -90,17 +93,21 @@ pub fn open_stepped(
     let folder = SnapshotFolder { directory: directory.to_owned(), cluster, keeps_store, storage };
     let requests = Arc::<Requests>::default();
     let worker = SnapshotWorker::new(Arc::clone(&requests), folder.clone())?;
-    Ok((DiskSnapshots { requests, folder, thread: None }, worker))
+    let notes = StoreNotes::read(&folder)?;
+    Ok((DiskSnapshots { requests, folder, notes, thread: None }, worker))
 }
 
 impl DiskSnapshots {
-    /// The newest sound snapshot at or below `up_to`; none if there is no snapshot. This waits for
-    /// the disk, so it is for a node that starts.
+    /// The newest sound snapshot at or below `up_to`; none if there is no snapshot. If all are
+    /// damaged and other learners can supply the rows, the head of the newest. This waits for the
+    /// disk, so it is for a node that starts.
     ///
     /// # Errors
     /// When there are snapshots, and none can be used.
     pub fn load_newest(&self, up_to: Slot) -> Result<Option<Loaded>, SnapshotError> {
-        self.folder.load_newest(up_to)
+        let loaded = self.folder.load_newest(up_to);
+        self.requests.files_changed();
+        loaded
     }
 
     /// Removes, for good, the snapshots that include more than the log, which knows everything up
@@ -137,6 +144,18 @@ impl Snapshots for DiskSnapshots {
 
     fn rebuild(&mut self, step: RebuildStep) {
         self.requests.rebuild(step);
+    }
+
+    fn reject(&mut self, slot: Slot) {
+        self.requests.reject(slot);
+    }
+
+    fn notes(&self) -> StoreNotes {
+        self.notes.clone()
+    }
+
+    fn note(&mut self, notes: StoreNotes) {
+        self.requests.note(notes);
     }
 }
 

@@ -9,13 +9,17 @@
 //! so that the log's own syncs never wait behind more than one.
 
 use super::files::{Handle, is_no_room};
+use super::scrub::STEP_PAUSE;
 use super::snapshot_file::{Encoder, bytes_min};
 use super::snapshot_folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};
 use super::snapshot_pace::{Pace, Pacer};
 use super::snapshot_queue::Requests;
 use super::snapshot_reader::{SnapshotError, SnapshotReader};
 use super::snapshot_sender::SnapshotSender;
-use super::snapshots::{Loaded, PIECE_BYTES, RebuildStep, Snapshot, SnapshotEvent, SnapshotPiece};
+use super::snapshots::{
+    Loaded, PIECE_BYTES, RebuildStep, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece,
+};
+use super::store_notes::StoreNotes;
 use crate::paxos::ballot::Slot;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +53,8 @@ pub struct SnapshotWorker {
     part_bytes: usize,
     /// See [`RebuildStep`].
     is_rebuilding: bool,
+    /// Notes that could not be written; each step tries again.
+    unwritten_notes: Option<StoreNotes>,
 }
 
 /// A snapshot that is being written.
@@ -121,6 +127,18 @@ impl Writing {
         self.bytes += bytes.len() as u64;
         Ok(false)
     }
+}
+
+/// Replaces a snapshot by this head of it. Answers the length of the file.
+pub(super) fn write_head(
+    folder: &SnapshotFolder,
+    head: SnapshotHead,
+    part_bytes: usize,
+) -> Result<u64, SnapshotError> {
+    let writing = Writing::new(Snapshot { head, store: None }, part_bytes, WRITTEN, Duration::ZERO);
+    let mut writing = Writing { replaces: true, ..writing };
+    while !writing.step(folder)? {}
+    Ok(writing.bytes)
 }
 
 /// A peer's snapshot that comes in.
@@ -212,6 +230,7 @@ impl SnapshotWorker {
             received,
             part_bytes,
             is_rebuilding: false,
+            unwritten_notes: None,
         })
     }
 
@@ -234,6 +253,9 @@ impl SnapshotWorker {
     /// How long to pause after a step that took so long; none unless a snapshot is being written
     /// or checked.
     pub(super) fn pause(&self, took: Duration) -> Option<Duration> {
+        if !self.is_writing() && self.held.is_scrubbing() && self.requests.is_idle() {
+            return Some(STEP_PAUSE);
+        }
         let checking = self.held.is_checking().then_some(Pace::Hurried);
         let pace = self.writing.as_ref().map(|writing| writing.pace).or(checking);
         pace.map(|pace| pace.pause(took))
@@ -242,10 +264,21 @@ impl SnapshotWorker {
     /// Does what is next, and says what came of it. `now` is read from a clock that never goes
     /// back.
     pub fn step(&mut self, now: Duration) -> Option<SnapshotEvent> {
+        if self.requests.take_files_changed() {
+            self.held.measure();
+        }
         if let Some(step) = self.requests.next_rebuild_step() {
-            return self.rebuild(step, now);
+            return self.rebuild(step);
+        }
+        if let Some(slot) = self.requests.next_rejected() {
+            self.received = None;
+            self.held.remove_between(slot.previous(), slot);
+        }
+        if let Err(error) = self.write_notes() {
+            tracing::debug!(%error, "the next step tries again");
         }
         self.remove_old(now);
+        self.held.scrub(now);
         self.give_up_transfer(now);
         let mut has_work = self.requests.waiting();
         let is_due = |(_, when): &(Snapshot, Duration)| now >= *when + RETRY_AFTER;
@@ -261,7 +294,13 @@ impl SnapshotWorker {
         }
     }
 
-    fn rebuild(&mut self, step: RebuildStep, now: Duration) -> Option<SnapshotEvent> {
+    fn write_notes(&mut self) -> Result<(), SnapshotError> {
+        let earlier = self.unwritten_notes.take();
+        let Some(notes) = self.requests.next_notes().or(earlier) else { return Ok(()) };
+        notes.write(&self.folder).inspect_err(|_| self.unwritten_notes = Some(notes))
+    }
+
+    fn rebuild(&mut self, step: RebuildStep) -> Option<SnapshotEvent> {
         self.is_rebuilding =
             matches!(step, RebuildStep::Begin { .. } | RebuildStep::LoadOwn { .. });
         self.folder.keeps_store = step != RebuildStep::Cancel;
@@ -272,7 +311,7 @@ impl SnapshotWorker {
                 drop(self.requests.next_snapshot());
                 while self.requests.next_piece().is_some() {}
                 self.folder.remove_unfinished(RECEIVED);
-                if was_damaged && let Err(error) = self.drop_rows(now) {
+                if was_damaged && let Err(error) = self.drop_rows() {
                     // A node that starts with it compares its digest again.
                     tracing::warn!(%error, "a snapshot of the damaged store stays on the disk");
                 }
@@ -305,17 +344,14 @@ impl SnapshotWorker {
     }
 
     /// Replaces each snapshot by its head, with which the node can start and vote.
-    fn drop_rows(&mut self, now: Duration) -> Result<(), SnapshotError> {
-        let heads = SnapshotFolder { keeps_store: false, ..self.folder.clone() };
+    fn drop_rows(&mut self) -> Result<(), SnapshotError> {
+        let heads = self.folder.of_heads();
         if let Some(newest) = self.held.slots().next_back() {
             self.folder.keep_for_inspection(newest);
         }
         for slot in heads.slots()?.into_iter().rev() {
-            let snapshot = Snapshot { head: heads.load(slot)?.head, store: None };
-            let mut writing = Writing::new(snapshot, self.part_bytes, WRITTEN, now);
-            writing.replaces = true;
-            while !writing.step(&heads)? {}
-            self.held.add(slot, writing.bytes);
+            let bytes = write_head(&heads, heads.load(slot)?.head, self.part_bytes)?;
+            self.held.add(slot, bytes);
         }
         Ok(())
     }
@@ -416,6 +452,8 @@ impl SnapshotWorker {
             if loaded.store.is_none() {
                 return Err(refused(&self.folder, 0, "it comes from a node without a store"));
             }
+            // A start must know that this store is a copy.
+            self.write_notes()?;
             self.folder.take_into_use(RECEIVED, slot, self.is_rebuilding)?;
             self.held.add(slot, file_bytes);
         } else {

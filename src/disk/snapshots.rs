@@ -9,6 +9,7 @@
 //! [`SnapshotEvent`]s.
 
 use super::engine::MemoryEngine;
+use super::store_notes::StoreNotes;
 use crate::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
 use crate::paxos::snapshot::SnapshotPoint;
 use crate::store::bundles::BUNDLES_VERSION;
@@ -196,6 +197,17 @@ pub trait Snapshots: Send {
 
     /// The node builds a store. It takes no snapshot meanwhile.
     fn rebuild(&mut self, _step: RebuildStep) {}
+
+    /// The snapshot that was loaded last is not to be used, and the log does not need it.
+    fn reject(&mut self, _slot: Slot) {}
+
+    /// What was noted when the process began.
+    fn notes(&self) -> StoreNotes {
+        StoreNotes::default()
+    }
+
+    /// Makes these the notes, before any piece is kept that comes later.
+    fn note(&mut self, _notes: StoreNotes) {}
 }
 
 /// For a node that neither takes nor gets snapshots.

@@ -12,6 +12,9 @@
 //! What is no step: the next segment is prepared ([`Writer::preparation`]) and old ones are deleted
 //! ([`Writer::removal`]) anywhere, while the writer goes on.
 //!
+//! When a segment is found damaged and no later one begins with a checkpoint, the writer begins a
+//! new segment early. The damaged one can then go with the next snapshot.
+//!
 //! Two things can go wrong. No room: the same step is to be tried again. Anything else is a
 //! [`Failure`], and the writer is not to be used after it: what the disk then holds is unknown, and
 //! a voter that is not sure of its memory must not vote.
@@ -22,6 +25,7 @@ use super::log::LogSettings;
 use super::queue::{Shared, Written};
 pub use super::retention::Removal;
 use super::retention::Retention;
+use super::scrub::Extent;
 use super::segment::{BLOCK_BYTES_MAX, BlockBuilder};
 use super::segment_reader::Segment;
 use super::spare::Beginning;
@@ -89,6 +93,8 @@ pub struct Writer {
     spare: Option<Spare>,
     /// Whether the node was told that there is no room.
     full: bool,
+    /// The damaged segment for which a new one was begun last.
+    left_damaged: Option<u64>,
 }
 
 /// What the next step does.
@@ -102,6 +108,8 @@ enum WriterState {
     Unsynced,
     /// Begin a new segment.
     SegmentFull,
+    /// Begin a new segment if there is room, because one is damaged.
+    SegmentDamaged,
 }
 
 impl Writer {
@@ -114,7 +122,7 @@ impl Writer {
         settings: LogSettings,
         storage: Arc<dyn Storage>,
     ) -> Writer {
-        Writer {
+        let writer = Writer {
             shared,
             directory: directory.to_owned(),
             segment,
@@ -128,7 +136,41 @@ impl Writer {
             state: WriterState::Between,
             spare: None,
             full: false,
+            left_damaged: None,
+        };
+        writer.publish_extent();
+        writer
+    }
+
+    fn publish_extent(&self) {
+        let (first_segment, last_segment) =
+            (self.retention.first_needed(), self.segment.header.number);
+        self.shared.set_extent(Extent { first_segment, last_segment, end: self.segment.offset });
+    }
+
+    /// Tells the node which snapshot a damaged segment waits for. Answers whether that needs a new
+    /// segment first.
+    fn must_leave_segment(&mut self) -> bool {
+        let Some(damaged) = self.shared.take_damaged_segment() else { return false };
+        if let Some(last) = self.retention.last_needed_for(damaged) {
+            self.shared.damage_ends_at(damaged, last);
+            return false;
         }
+        self.retention.checkpoint(self.shared.expects_truncation()).is_some()
+            && self.left_damaged.replace(damaged) != Some(damaged)
+    }
+
+    /// Begins a new segment early. Without room the log goes on in the current one.
+    fn leave_segment(&mut self) -> Result<Step, Failure> {
+        self.shared.beat.busy(Work::NewSegment);
+        let make = || Spare::make(&self.directory, self.settings.segment_bytes, &*self.storage);
+        self.spare = self.spare.take().or_else(|| make().ok());
+        if self.spare.is_none() {
+            self.state = WriterState::Between;
+            return self.step();
+        }
+        self.state = WriterState::SegmentFull;
+        self.rotate()
     }
 
     /// Whether all that was taken from the queue is durable, so that a step would take more.
@@ -148,6 +190,10 @@ impl Writer {
     pub fn step(&mut self) -> Result<Step, Failure> {
         match self.state {
             WriterState::Between => {
+                if self.must_leave_segment() {
+                    self.state = WriterState::SegmentDamaged;
+                    return Ok(Step::SegmentFull);
+                }
                 if self.batch.is_empty() {
                     self.batch = self.shared.take_queue();
                 }
@@ -164,6 +210,7 @@ impl Writer {
             WriterState::Filled => self.write_block(),
             WriterState::Unsynced => self.sync_block(),
             WriterState::SegmentFull => self.rotate(),
+            WriterState::SegmentDamaged => self.leave_segment(),
         }
     }
 
@@ -283,6 +330,7 @@ impl Writer {
         *offset += block_bytes;
         self.position = LogPosition(self.position.0 + self.written.len() as u64);
         self.retention.settle();
+        self.publish_extent();
         self.state = WriterState::Between;
         if planted!(PositionOffByOne) {
             return Ok(Step::Durable(LogPosition(self.position.0 + 1)));
@@ -303,7 +351,7 @@ impl Writer {
             number: header.number + 1,
             first: self.position,
             owner: &header.owner,
-            checkpoint: self.retention.checkpoint(),
+            checkpoint: self.retention.checkpoint(self.shared.expects_truncation()),
         };
         let made = spare.and_then(|spare| spare.take_into_use(directory, &beginning, storage));
         match made {
@@ -315,6 +363,10 @@ impl Writer {
                 self.shared.metrics.bytes.inc_by(bytes);
                 self.shared.found_room(true);
                 self.state = WriterState::Between;
+                self.publish_extent();
+                if self.must_leave_segment() {
+                    self.state = WriterState::SegmentDamaged;
+                }
                 Ok(Step::Rotated)
             }
             Err(error) if is_no_room(&error) => Ok(Step::NoRoom),

@@ -2,7 +2,7 @@
 //! may have pledged. No pledge leaves here before its record is durable.
 
 use super::own_votes::OwnVotes;
-use crate::disk::Log;
+use crate::disk::{Log, LogDamage};
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::{Effects, Held, LogRead, Note};
@@ -73,6 +73,16 @@ impl<L: Log> AcceptorLog<L> {
     /// Whether the disk has room for the next file of the log.
     pub(super) fn has_room(&self) -> bool {
         self.log.has_room()
+    }
+
+    /// See [`Log::expect_truncation`].
+    pub(super) fn expect_truncation(&mut self) {
+        self.log.expect_truncation();
+    }
+
+    /// See [`Log::damage`].
+    pub(super) fn damage(&self) -> Option<LogDamage> {
+        self.log.damage()
     }
 
     /// Hands records over, and has those made durable for which a pledge waits.

@@ -13,6 +13,7 @@ use super::due_snapshots::{Due, DueSnapshots};
 use super::founding::may_pass;
 use super::world::World;
 use crate::disk::engine::MemoryEngine;
+pub(super) use crate::disk::old_views::free_elsewhere;
 use crate::disk::read_ahead::read_ahead;
 use crate::disk::snapshots::{Loaded, Snapshot};
 use crate::disk::{Log, LogError};
@@ -367,6 +368,11 @@ impl Applied {
         self.snapshots.as_ref().map_or(Slot(0), DueSnapshots::droppable)
     }
 
+    /// The slot of the last entry that asked all stores for a snapshot.
+    pub(super) fn compared_at(&self) -> Slot {
+        self.snapshots.as_ref().map_or(Slot(0), DueSnapshots::compared_at)
+    }
+
     /// Bytes of entries since the last snapshot.
     pub(super) fn since_snapshot(&self) -> u64 {
         self.snapshots.as_ref().map_or(0, DueSnapshots::counted)
@@ -379,8 +385,12 @@ impl Applied {
 
     /// A snapshot of the store as it is now; none on a node that keeps none.
     pub(super) fn snapshot(&self) -> Option<Snapshot> {
-        let store = self.store.as_ref()?;
-        Some(self.snapshots.as_ref()?.snapshot(self.slot, Some(store)))
+        self.snapshot_or_head().filter(|snapshot| snapshot.store.is_some())
+    }
+
+    /// The same, or its head on a node that keeps no store.
+    pub(super) fn snapshot_or_head(&self) -> Option<Snapshot> {
+        Some(self.snapshots.as_ref()?.snapshot(self.slot, self.store.as_ref()))
     }
 
     /// The last slot taken in.
@@ -447,14 +457,6 @@ fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     let command = is_wanted.then(|| decode_command(&inner).ok()).flatten();
     let upkeep = command.is_none().then(|| decode_upkeep(&inner).ok()).flatten();
     Contents { mark, command, upkeep }
-}
-
-/// Frees memory on a thread of its own: for a store of some gigabytes that takes seconds, and other
-/// nodes wait for the votes of this one.
-pub(super) fn free_elsewhere(memory: impl Send + 'static) {
-    // Without a thread it is freed here.
-    let _thread =
-        std::thread::Builder::new().name("free-memory".into()).spawn(move || drop(memory));
 }
 
 #[cfg(test)]

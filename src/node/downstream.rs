@@ -12,6 +12,7 @@ use super::requests::Requests;
 use super::this_node::Node;
 use super::world::{Peers, World};
 use crate::disk::engine::MemoryEngine;
+use crate::disk::old_views::{OldView, VIEW_ENDED};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
 use crate::store::Store;
@@ -31,7 +32,7 @@ use std::time::Duration;
 const SUBSCRIPTION: Duration = Duration::from_secs(1);
 
 /// Views kept for one downstream node's lists that are read page by page, so that slow lists at one
-/// node take no view from another. Each holds on to what the store has replaced since.
+/// node take no view from another. `disk::old_views` bounds the memory that they keep.
 const VIEWS_MAX: usize = 32;
 
 /// How long a view is kept after its last page. A downstream node whose client reads slowly asks
@@ -64,7 +65,7 @@ struct Downstream {
 }
 
 struct Kept {
-    view: Arc<StoreView>,
+    view: OldView<Arc<StoreView>>,
     until: Duration,
 }
 
@@ -180,8 +181,10 @@ impl Downstreams {
                     None
                 } else if let Some(kept) = self.views.get(&(from, token)) {
                     // Also for a first page that is asked for again: one token is one view.
-                    let view = Arc::clone(&kept.view);
-                    Some(self.answer_lookup(from, place, &query, &view, now))
+                    Some(match kept.view.with(|view| Arc::clone(view)) {
+                        Some(view) => self.answer_lookup(from, place, &query, &view, now),
+                        None => place.unreadable(true, VIEW_ENDED),
+                    })
                 } else if page > 0 {
                     Some(place.unreadable(false, "the view is gone"))
                 } else if self.left.contains_key(&(from, token)) {
@@ -292,7 +295,8 @@ impl Downstreams {
                 return place.unreadable(true, why);
             }
             let until = now + VIEW_KEPT;
-            self.views.insert((to, token), Kept { view: Arc::clone(view), until });
+            let view = OldView::new(Arc::clone(view), Some(view.rows().origin()));
+            self.views.insert((to, token), Kept { view, until });
         } else if let Some(kept) = self.views.get_mut(&(to, token)) {
             kept.until = kept.until.min(now + ENDED_KEPT);
         }

@@ -91,7 +91,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // The process before may have ended before its log said that it goes on from this one.
         let loaded = loaded.filter(|loaded| loaded.head.point.slot <= chosen);
         let numbers = metrics.snapshots.clone();
-        let mut snapshots = NodeSnapshots::new(snapshots, loaded.as_ref(), end, numbers);
+        let mut snapshots = NodeSnapshots::new(id, snapshots, loaded.as_ref(), end, numbers);
         let foundation = Foundation { judge, loaded, snapshot_after };
         let removed = RemovedIds::new(recovered.genesis.as_ref());
         let network = Network::new(peers, bounds.into());
@@ -458,7 +458,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.admission.tick(self.log.has_room(), may_tell, &self.node, &mut self.network);
         let Driver { autopilot, members, node, network, recorder, .. } = self;
         autopilot.tick(members, node, network, recorder);
-        self.snapshots.tick(&mut self.node, &mut self.network);
+        self.snapshots.tick(&mut self.log, may_tell, &mut self.node, &mut self.network);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;
         self.handout.hand_out_again(retry, &backlogged, &mut self.node);
     }
@@ -539,6 +539,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// than what is known here. Nothing chosen may be applied between the first step and the last:
     /// writes of this node may have been executed in slots that it never applies.
     fn install(&mut self, loaded: Loaded) {
+        if self.snapshots.rejects(&loaded, &self.node) {
+            return free_elsewhere(loaded);
+        }
         let source = self.snapshots.progress().map(|progress| progress.from);
         // A node without a store keeps the head alone.
         let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());

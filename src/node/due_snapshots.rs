@@ -9,6 +9,9 @@
 //!
 //! A node without a store may drop entries once enough stores hold a snapshot of them. An entry of
 //! the log says so, and then the node takes a snapshot that has no rows.
+//!
+//! From cluster version [`COORDINATION_VERSION`] on, such an entry that drops nothing makes a
+//! snapshot due on all stores. The leader proposes it to have a quiet cluster compare its stores.
 
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::{Snapshot, SnapshotHead};
@@ -18,7 +21,7 @@ use crate::paxos::message::{Entry, Payload};
 use crate::paxos::snapshot::SnapshotPoint;
 use crate::store::Store;
 use crate::store::bundles::{BUNDLES_MAX, place_to_drop};
-use crate::wire::build::SNAPSHOTS_VERSION;
+use crate::wire::build::{COORDINATION_VERSION, SNAPSHOTS_VERSION};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -57,6 +60,8 @@ pub(super) struct DueSnapshots {
     due: Option<Due>,
     /// Nodes without a store may drop entries up to here, as the log says.
     droppable: Slot,
+    /// The last entry that asked all stores for a snapshot.
+    compared_at: Slot,
 }
 
 impl DueSnapshots {
@@ -72,6 +77,7 @@ impl DueSnapshots {
             counted_min: after,
             due: None,
             droppable: Slot(0),
+            compared_at: Slot(0),
         }
     }
 
@@ -128,18 +134,24 @@ impl DueSnapshots {
         if let Payload::TruncationPoint(first_kept) = &entry.payload {
             self.droppable = self.droppable.max(first_kept.previous());
         }
+        let is_asked = entry.payload == Payload::TruncationPoint(Slot(1));
+        if is_asked {
+            self.compared_at = slot;
+        }
         match (store, &entry.payload) {
             (Some(_), _) if before < SNAPSHOTS_VERSION => {}
             (Some(store), payload) => {
                 self.counted = self.counted.saturating_add(SLOT_BYTES + command_bytes(payload));
                 let times = store.bytes() / STORE_PARTS / self.counted_min.max(1);
-                if self.counted >= self.counted_min * times.max(1) {
+                if self.counted >= self.counted_min * times.max(1)
+                    || (is_asked && before >= COORDINATION_VERSION)
+                {
                     self.counted = 0;
                     self.due =
                         Some(Due { snapshot: self.snapshot(slot, Some(store)), covers: slot });
                 }
             }
-            (None, Payload::TruncationPoint(first_kept)) => {
+            (None, Payload::TruncationPoint(first_kept)) if !is_asked => {
                 // No node may drop what it has not applied, whatever the entry says.
                 let covers = first_kept.previous().min(slot);
                 self.due = Some(Due { snapshot: self.snapshot(slot, None), covers });
@@ -152,6 +164,10 @@ impl DueSnapshots {
     /// this process applied.
     pub(super) fn droppable(&self) -> Slot {
         self.droppable
+    }
+
+    pub(super) fn compared_at(&self) -> Slot {
+        self.compared_at
     }
 
     /// Bytes of entries since the last snapshot.

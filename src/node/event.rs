@@ -46,7 +46,7 @@ impl RequestError {
     /// No majority says which of two stores is right.
     pub(super) fn stores_differ() -> RequestError {
         let why = "the stores of two nodes differ, and no majority says which is right; nothing \
-                   was written: see PaxosStoresDiffer in docs/runbooks.md";
+                   was written: `paxos status` shows how to name the sound store";
         RequestError::Busy(why.to_owned())
     }
 

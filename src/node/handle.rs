@@ -21,6 +21,8 @@ use super::status::{HttpStatus, NodeStatus};
 use super::trace::Traced;
 use super::upstream::list_lost;
 pub use crate::disk::backup::SnapshotStream;
+pub use crate::disk::old_views::ViewOrigin;
+pub(crate) use crate::disk::old_views::{OldView, VIEW_ENDED};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::member_change::MemberChange;
 use crate::settings::live::LiveSettings;

@@ -2,6 +2,7 @@
 //! them: a configuration that governs once is replaced only by a quorum of its own.
 
 use super::network::Network;
+use super::store_copies::copies_needed;
 use super::this_node::Node;
 use super::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
@@ -121,7 +122,8 @@ fn no_quorum(
 }
 
 /// A learner drops its store when it leaves, and logs may no longer hold the data. So one that
-/// stays must answer, have a store, and have caught up.
+/// stays must answer, have a store, and have caught up; and enough of them must hold durably what
+/// the logs have dropped.
 fn last_store(
     now: &Configuration,
     next: &Configuration,
@@ -129,20 +131,51 @@ fn last_store(
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
     let leaves = now.learners().find(|id| !next.keeps_store(*id))?;
-    let has_store = |id: NodeId| {
-        if id == node.id() {
+    let name = node.name(leaves);
+    let has_store = |id: &NodeId| {
+        if *id == node.id() {
             return node.applied.store().is_some();
         }
         // The founding learners begin with one.
-        let is_silent = network.outlook.peer(id).is_none_or(|peer| peer.keeps_store.is_none());
-        let has_one = network.outlook.has_reported_store(id) || (is_silent && now.number.0 == 1);
-        has_one && network.answers(id, node.now()) && lag(id, node, network).is_none()
+        let is_silent = network.outlook.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
+        let has_one = network.outlook.has_reported_store(*id) || (is_silent && now.number.0 == 1);
+        has_one && network.answers(*id, node.now())
     };
-    (!next.learners().any(|id| now.keeps_store(id) && has_store(id))).then(|| {
-        let name = node.name(leaves);
+    let staying = || next.learners().filter(|id| now.keeps_store(*id));
+    if !staying().any(|id| has_store(&id) && lag(id, node, network).is_none()) {
         let message =
             format!("{name} may have the only store: no other learner answers with a current one");
-        refused(message, "repeat this when another learner runs and has caught up")
+        return Some(refused(message, "repeat this when another learner runs and has caught up"));
+    }
+    let dropped = network.copies.dropped(node);
+    let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =
+        staying().partition(|id| has_store(id) && holds(*id, dropped, node, network));
+    // The others get no snapshot before a store in dispute is given up.
+    let is_disputed = network.copies.disputed.contains(&leaves);
+    let needed = if is_disputed { 1 } else { copies_needed(next, staying().count()) };
+    let is_short = holding.len() < needed && dropped > Slot(0) && !planted!(LastCopyLeaves);
+    is_short.then(|| {
+        let lacking: Vec<String> = lacking.into_iter().map(|id| node.name(id)).collect();
+        let message = format!(
+            "{name} cannot give up its store yet: the logs have dropped the entries up to slot \
+             {dropped}, which {needed} of the other learners must hold, and {} do (not: {})",
+            holding.len(),
+            lacking.join(", ")
+        );
+        refused(message, "repeat this when these run and have caught up, or add another learner")
+    })
+}
+
+/// Whether a learner with a store has applied this slot, and would still have after a crash. Below
+/// cluster version 4 only its snapshots prove that, so a disk that keeps up will do.
+fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
+    let is_durable = network.copies.durable(id) >= slot;
+    if id == node.id() {
+        return is_durable;
+    }
+    network.outlook.peer(id).is_some_and(|peer| {
+        let keeps_up = !network.copies.are_reported && peer.disk == DiskHealth::Healthy;
+        peer.chosen >= Some(slot) && (is_durable || keeps_up)
     })
 }
 

@@ -22,6 +22,8 @@
 //! * `snapshots`: those of this node (`due_snapshots`), what becomes of the log after them, and, in
 //!   `snapshot_transfer` and `snapshot_readers`, those that nodes get from one another;
 //!   `store_changes` and `store_rebuild` replace the store while the node runs;
+//!   `store_copies` counts the disks that hold the data, `store_comparison` (with `held_snapshots`
+//!   and `dispute`) finds damaged stores, and `snapshot_repair` replaces damaged files;
 //! * `transfer`, `trace`: requests for another leader, and for how a slot was chosen;
 //! * `members` (with `member_checks` and `contacts`): requests for other members, and what follows
 //!   the members while the node runs; `autopilot` replaces dead acceptors by `autopilot_rules`;
@@ -71,10 +73,13 @@ pub mod runner;
 mod session;
 pub mod settings;
 mod snapshot_readers;
+mod snapshot_repair;
 mod snapshot_transfer;
 mod snapshots;
 pub mod status;
 mod store_changes;
+mod store_comparison;
+mod store_copies;
 mod store_rebuild;
 pub mod story;
 mod this_node;

@@ -5,6 +5,7 @@ use super::estimate::{self, Measured, Smoothed};
 use super::outlook::{Peer, PeerTable, Silence};
 use super::settings::Timeouts;
 use super::status::PeerState;
+use super::store_copies::StoreCopies;
 use super::this_node::Node;
 use super::world::{Peers, TICK, World};
 use crate::paxos::ballot::NodeId;
@@ -26,6 +27,7 @@ pub(super) const SILENT_ELECTIONS: u32 = 2;
 pub(super) struct Network<P> {
     links: P,
     pub(super) outlook: PeerTable,
+    pub(super) copies: StoreCopies,
     /// The highest pledge of each acceptor that was seen.
     highest_pledges: BTreeMap<NodeId, HighestPledge>,
     timeouts: Timeouts,
@@ -40,6 +42,7 @@ impl<P: Peers> Network<P> {
         Network {
             links,
             outlook: PeerTable::default(),
+            copies: StoreCopies::default(),
             highest_pledges: BTreeMap::new(),
             timeouts,
             sync_time: Smoothed::default(),
@@ -65,6 +68,7 @@ impl<P: Peers> Network<P> {
     /// This node's link to a peer stands. The peer learns what its acceptor was seen to pledge.
     pub(super) fn link_up(&mut self, peer: NodeId, now: Duration) {
         self.outlook.link_up(peer, now);
+        self.copies.link_up(peer);
         if let Some(seen) = self.highest_pledges.get(&peer) {
             self.links.send(&[peer], PeerMessage::RollbackCheck(*seen));
         }
@@ -97,6 +101,11 @@ impl<P: Peers> Network<P> {
         let limit = self.election_timeout() * SILENT_ELECTIONS;
         let state = |peer: &Peer| peer.state(now, limit, Silence::AfterQuestion);
         self.outlook.peer(id).map(state) == Some(PeerState::Up)
+    }
+
+    /// Whether a peer said that it keeps no store.
+    pub(super) fn lacks_store(&self, id: NodeId) -> bool {
+        self.outlook.peer(id).is_some_and(|peer| peer.keeps_store == Some(false))
     }
 
     /// A sync of this node's log took so long.

@@ -79,6 +79,7 @@ pub(super) fn status(
     // A learner has caught up only when its store has.
     let built = snapshots.rebuild.as_ref().and_then(StoreRebuild::slot).unwrap_or_default();
     let problem = snapshots.problem();
+    ailments.extend(snapshots.ailments(node));
     let snapshots = snapshot_status(node, snapshots);
     ailments.extend(snapshot_ailments(&snapshots, problem));
     ailments.extend(lag.of_this_node(node).filter(|_| snapshots.transfer.is_none()));

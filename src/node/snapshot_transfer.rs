@@ -70,20 +70,17 @@ pub(super) struct Progress {
     pub(super) bytes: u64,
 }
 
-/// The snapshot that a learner without a store needs, though it lacks no entries.
-#[derive(Debug)]
-pub(super) struct RowsWanted {
-    /// Of this slot or a later one.
-    pub(super) from: Slot,
-    /// Not from these peers.
-    pub(super) shunned: BTreeSet<NodeId>,
-}
-
 /// See the module's documentation.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotTransfer {
     current: Option<Incoming>,
-    rows: Option<RowsWanted>,
+    /// A learner without a store needs a snapshot of this slot or a later one, though it may lack
+    /// no entries.
+    rows: Option<Slot>,
+    /// No rows are taken from these peers.
+    shunned: BTreeSet<NodeId>,
+    /// The snapshot whose last piece came just now, and from which peer.
+    source: Option<(Slot, NodeId)>,
     /// How long each peer took for a piece. One that has nothing of use takes for ever.
     paces: BTreeMap<NodeId, Duration>,
     /// The last slot applied here, and since when it is the last.
@@ -198,10 +195,29 @@ impl SnapshotTransfer {
         })
     }
 
+    /// No rows are taken from these peers from now on.
+    pub(super) fn shun(&mut self, peers: BTreeSet<NodeId>) {
+        if !self.shunned.is_subset(&peers) {
+            // A peer that refused may send now.
+            (self.failed, self.not_before) = (0, Duration::ZERO);
+        }
+        self.shunned = peers;
+    }
+
+    fn shuns(&self, peer: NodeId, node: &Node<impl World>) -> bool {
+        needs_rows(node) && self.shunned.contains(&peer)
+    }
+
+    /// The snapshot with rows whose last piece has come since the last call, and the peer that sent
+    /// that piece. It has the digest of all rows, so the store will equal that of this peer.
+    pub(super) fn take_source(&mut self) -> Option<(Slot, NodeId)> {
+        self.source.take()
+    }
+
     /// Begins a transfer when one is needed, and leaves peers that do not answer.
     pub(super) fn tick(
         &mut self,
-        rows: Option<RowsWanted>,
+        rows: Option<Slot>,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -210,8 +226,7 @@ impl SnapshotTransfer {
             self.applied = (applied, now);
         }
         self.rows = rows;
-        let for_rows =
-            || self.rows.as_ref().and_then(|_| self.sources(node, network).first().copied());
+        let for_rows = || self.rows.and_then(|_| self.sources(node, network).first().copied());
         let Some(hint) = node.replica().and_then(Replica::needs_snapshot).or_else(for_rows) else {
             (self.current, self.failed) = (None, 0);
             self.paces.clear();
@@ -257,6 +272,9 @@ impl SnapshotTransfer {
         // Each in turn: the file of one may be damaged.
         let turn = (first + self.failed.div_ceil(2) as usize) % sources.len().max(1);
         let from = sources.get(turn).copied().unwrap_or(hint);
+        if self.shuns(from, node) {
+            return;
+        }
         let now = node.now();
         let mut incoming = Incoming {
             from,
@@ -329,13 +347,14 @@ impl SnapshotTransfer {
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> Vec<SnapshotPiece> {
+        let is_shunned = self.shuns(from, node);
         let Some(incoming) = self.current.as_mut() else { return Vec::new() };
         let is_asked = incoming.from == from;
         let is_first = is_asked && incoming.slot.is_none() && piece.offset == 0;
-        let rows = self.rows.as_ref().filter(|_| !node.lacks_entries());
-        let oldest = rows.map_or(node.applied.slot().next(), |rows| rows.from);
+        let rows = self.rows.filter(|_| !node.lacks_entries());
+        let oldest = rows.unwrap_or(node.applied.slot().next());
         let is_head = is_first && needs_rows(node) && lacks_rows(&piece.bytes);
-        if piece.bytes.is_empty() || piece.slot < oldest || is_head {
+        if piece.bytes.is_empty() || piece.slot < oldest || is_head || is_shunned {
             if is_asked {
                 self.change_source(Duration::MAX, node, network);
             }
@@ -345,6 +364,10 @@ impl SnapshotTransfer {
             incoming.begins_with(&piece);
         }
         incoming.sender = Some(from);
+        let is_last = piece.offset.saturating_add(piece.bytes.len() as u64) == piece.file_bytes;
+        if is_last && incoming.lacks(&piece) && needs_rows(node) {
+            self.source = Some((piece.slot, from));
+        }
         let next = incoming.take_in(piece, network);
         incoming.ask_on(network);
         next
@@ -402,10 +425,9 @@ impl SnapshotTransfer {
 
     /// The peers that may have a snapshot which is of use here.
     fn sources(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> Vec<NodeId> {
-        let is_shunned = |id| self.rows.as_ref().is_some_and(|rows| rows.shunned.contains(&id));
         let Some(newest) = node.newest() else { return Vec::new() };
         let peers = newest.members().keys().copied().filter(|id| {
-            *id != node.id() && network.outlook.link(*id) != Some(false) && !is_shunned(*id)
+            *id != node.id() && network.outlook.link(*id) != Some(false) && !self.shuns(*id, node)
         });
         let (mut sources, others): (Vec<NodeId>, Vec<NodeId>) = peers.partition(|id| {
             has_store(*id, node, network) || (!needs_rows(node) && newest.takes_part(*id))

@@ -9,34 +9,46 @@
 //! their own, and get the snapshot from here if they lack entries. While one does, the entries
 //! after that snapshot stay in the log, or the next truncation would make the transfer useless.
 
+use super::acceptor_log::AcceptorLog;
+use super::applied::free_elsewhere;
 use super::dispute::Dispute;
 use super::due_snapshots::Due;
 use super::held_snapshots::HeldSnapshots;
 use super::network::Network;
 use super::snapshot_readers::Readers;
-use super::snapshot_transfer::{Progress, RowsWanted, SnapshotTransfer};
-use super::store_changes::{LARGE_STORE_BYTES, Room, learners};
+use super::snapshot_repair::LogRepair;
+use super::snapshot_transfer::{Progress, SnapshotTransfer};
+use super::store_changes::{LARGE_STORE_BYTES, Room};
+use super::store_comparison::Comparison;
+use super::store_copies::{MORE_COPIES, TOO_FEW_COPIES};
 use super::store_rebuild::StoreRebuild;
 use super::this_node::Node;
 use super::world::{Peers, World};
+use crate::disk::Log;
+use crate::disk::old_views::ViewOrigin;
+use crate::disk::snapshot_reader::head_in;
 use crate::disk::snapshots::{
     Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
 };
 use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
-use crate::paxos::configuration::Configuration;
 use crate::paxos::depths::Depth;
 use crate::paxos::record::LogPosition;
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
 use crate::wire::peer::PeerMessage;
 use crate::wire::snapshot_call::SnapshotMessage;
+use crate::wire::store_claim::StoreClaim;
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 /// How often other nodes are told again which snapshot this one holds. They may have missed it, or
 /// started since.
 pub(super) const TELL_EVERY: Duration = Duration::from_secs(10);
+
+/// How often the leader looks whether nodes without a store may drop entries. One that has run
+/// out of room has half a segment left.
+const RELEASE_EVERY: Duration = Duration::from_millis(100);
 
 /// Snapshots that are remembered while they are written: the disk writes one, and a newer one takes
 /// the place of one that waits.
@@ -53,8 +65,8 @@ pub(super) struct Writing {
     time: ClusterTime,
     /// Once it is durable, the log needs no entry up to this slot.
     covers: Slot,
-    /// It takes the place of a damaged one, at a slot at which no other node takes one.
-    is_extra: bool,
+    /// It takes the place of a damaged file, at a slot at which no other node takes one.
+    pub(super) is_extra: bool,
 }
 
 /// The newest snapshot of this node.
@@ -108,9 +120,21 @@ pub(super) struct NodeSnapshots {
     /// Once the log is durable up to the position, snapshots before this one may go.
     pub(super) obsolete: Option<(LogPosition, Slot)>,
     durable: LogPosition,
+    /// Before this position the log says that it goes on from the last snapshot of a peer.
+    installed_at: LogPosition,
     /// When the other nodes were last told again what this one holds.
     told: Duration,
+    /// When it last looked whether nodes without a store may drop entries.
+    released: Duration,
+    /// The last slot that it proposed they drop, and when.
+    pub(super) proposed: (Slot, Duration),
+    pub(super) comparison: Comparison,
     pub(super) dispute: Dispute,
+    pub(super) repair: Option<LogRepair>,
+    /// This node leads, and let the logs drop up to this slot though too few stores hold it.
+    pub(super) too_few_copies: Option<Slot>,
+    /// The store whose old views are kept within their bound.
+    viewed: Option<ViewOrigin>,
     /// Why the last snapshot was not written, or not taken over from a peer.
     pub(super) problem: Option<String>,
     pub(super) numbers: SnapshotMetrics,
@@ -119,6 +143,7 @@ pub(super) struct NodeSnapshots {
 impl NodeSnapshots {
     /// Of a node that starts, perhaps from a snapshot, over a log that holds so many records.
     pub(super) fn new(
+        id: NodeId,
         disk: Box<dyn Snapshots>,
         loaded: Option<&Loaded>,
         end: LogPosition,
@@ -131,11 +156,13 @@ impl NodeSnapshots {
             let covers = if loaded.store.is_some() { snapshot } else { Slot(0) };
             Truncation { snapshot, covers, is_overdue: false }
         });
-        let mut held = HeldSnapshots::default();
+        let mut held = HeldSnapshots::new(id, disk.notes());
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
-            held.loaded(loaded.head.point.slot, loaded.digest);
+            held.taken(loaded.head.point.slot, loaded.digest);
         }
         NodeSnapshots {
+            comparison: Comparison::new(disk.notes()),
+            dispute: Dispute::new(held.is_in_doubt()),
             disk,
             transfer: SnapshotTransfer::default(),
             readers: Readers::default(),
@@ -153,7 +180,12 @@ impl NodeSnapshots {
             obsolete: None,
             durable: end,
             told: Duration::ZERO,
-            dispute: Dispute::default(),
+            released: Duration::ZERO,
+            proposed: (Slot(0), Duration::ZERO),
+            installed_at: end,
+            repair: None,
+            too_few_copies: None,
+            viewed: None,
             problem: None,
             numbers,
         }
@@ -169,6 +201,12 @@ impl NodeSnapshots {
 
     pub(super) fn problem(&self) -> Option<&str> {
         self.problem.as_deref()
+    }
+
+    /// What is wrong with stores or files, beside [`NodeSnapshots::problem`], and what to do.
+    pub(super) fn ailments(&self, node: &Node<impl World>) -> Vec<(String, String)> {
+        let too_few = self.too_few_copies.map(|_| (TOO_FEW_COPIES.into(), MORE_COPIES.into()));
+        [self.dispute.ailment(node), self.repair_ailment(), too_few].into_iter().flatten().collect()
     }
 
     /// The snapshot that comes from a peer, if one does.
@@ -201,20 +239,12 @@ impl NodeSnapshots {
         self.write(due, false, node);
     }
 
-    /// Writes the store as it is now in place of the newest snapshot, which is damaged. Peers may
-    /// need it to catch up, and this node needs it at its next start.
-    fn replace_damaged(&mut self, node: &Node<impl World>) {
-        let covers = node.applied.slot();
-        if self.writing.get(&covers).is_none_or(|writing| writing.is_extra)
-            && !planted!(DamagedSnapshotStays)
-            && let Some(mut snapshot) = node.applied.snapshot()
-        {
-            snapshot.head.counted = node.applied.since_snapshot();
-            self.write(Due { snapshot, covers }, true, node);
-        }
-    }
-
-    fn write(&mut self, Due { snapshot, covers }: Due, is_extra: bool, node: &Node<impl World>) {
+    pub(super) fn write(
+        &mut self,
+        Due { snapshot, covers }: Due,
+        is_extra: bool,
+        node: &Node<impl World>,
+    ) {
         let (slot, time) = (snapshot.head.point.slot, snapshot.head.time);
         if self.writing.len() == WRITING_MAX {
             self.writing.pop_first();
@@ -248,67 +278,66 @@ impl NodeSnapshots {
         }
     }
 
-    /// A tick passed.
-    pub(super) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
+    /// A tick passed. `logs_end` says whether the cluster's version is known to have snapshots.
+    pub(super) fn tick(
+        &mut self,
+        log: &mut AcceptorLog<impl Log>,
+        logs_end: bool,
+        node: &mut Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
         let now = node.now();
+        if logs_end {
+            log.expect_truncation();
+        }
         self.follow_role(node);
         self.make_room(node);
-        self.dispute.tick(&self.held, node);
-        self.held.forget_discarded(|id| lacks_store(id, network));
+        self.end_old_views(node);
+        self.tick_comparison(log.durable_slot(), node, network);
+        self.repair_log(log.damage(), node);
         self.readers.serve(&mut *self.disk, now);
         self.disk.logged(node.applied.since_snapshot());
         self.truncate(node);
         self.persisted(self.durable);
-        match self.rebuild {
-            Some(StoreRebuild::Clearing) => {}
-            Some(StoreRebuild::Fetching(from)) => {
-                let shunned = self.held.outvoted_peers(&learners(node));
-                self.transfer.tick(Some(RowsWanted { from, shunned }), node, network);
-            }
-            Some(StoreRebuild::Replaying(_)) | None => self.transfer.tick(None, node, network),
-        }
+        self.tick_transfer(node, network);
         // New snapshots do not put this off: under load they come more often than this.
         if now.saturating_sub(self.told) >= TELL_EVERY {
             self.told = now;
-
             self.tell(node, network);
-            self.release_entries(node, network);
+            self.ask_for_snapshots(node, network);
+        }
+        if now.saturating_sub(self.released) >= RELEASE_EVERY {
+            self.released = now;
+            self.release_entries(log.has_room(), node, network);
         }
     }
 
-    /// Has the log say, if this node leads, up to where nodes without a store may drop entries: as
-    /// far as enough stores hold an equal snapshot. One that is lost then can be replaced.
-    fn release_entries(&self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
-        let (me, droppable) = (node.id(), node.applied.droppable());
-        let has_store = node.applied.store().is_some();
-        let Some((replica, effects)) = node.protocol().filter(|(replica, _)| replica.is_leading())
-        else {
-            self.numbers.single_store.set(0);
-            return;
+    fn tick_transfer(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+        let rows_from = match self.rebuild {
+            Some(StoreRebuild::Clearing) => return,
+            Some(StoreRebuild::Fetching(from)) => Some(from),
+            Some(StoreRebuild::Replaying(_)) | None => None,
         };
-        let followers = replica.followed_by();
-        let governing = replica.governing();
-        // A node that became a learner while it ran may keep no store yet.
-        let keeps_store =
-            |id: &NodeId| if *id == me { has_store } else { !lacks_store(*id, network) };
-        let mut stores: BTreeSet<NodeId> = governing.learners().filter(keeps_store).collect();
-        let waits = governing.participants().any(|id| !stores.contains(&id));
-        stores.retain(|id| *id == me || followers.contains(id));
-        let needed = governing.quorums().phase2().min(stores.len()).max(1);
-        let agreed = self.held.agreed(me, &stores, needed);
-        let has_dropped = droppable.max(replica.truncation_point()) > Slot(0);
-        let is_single = waits && stores.len() < 2 && (agreed.is_some() || has_dropped);
-        self.numbers.single_store.set(i64::from(is_single));
-        if let Some(slot) = agreed.filter(|slot| waits && *slot > droppable) {
-            if is_single {
-                tracing::warn!(
-                    %slot,
-                    "only one store will hold the data up to this slot; start or add another \
-                     learner, and make a backup"
-                );
-            }
-            replica.propose_truncation(slot, effects);
+        if rows_from.is_some() || node.lacks_entries() {
+            let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
+            self.transfer.shun(if self.awaits_verdict(node) {
+                members.copied().collect()
+            } else {
+                self.held.outvoted_peers()
+            });
         }
+        self.transfer.tick(rows_from, node, network);
+    }
+
+    /// Ends the views that keep too much memory, and all of a store that was given up.
+    fn end_old_views(&mut self, node: &Node<impl World>) {
+        let origin = node.applied.view().map(|view| view.rows().origin());
+        let is_same = |before: &ViewOrigin| origin.iter().any(|now| now.is_of_same_store(before));
+        let given_up = self.viewed.take().filter(|before| !is_same(before));
+        let ended =
+            [given_up.and_then(|store| store.close()), origin.iter().find_map(|o| o.trim())];
+        ended.into_iter().flatten().for_each(free_elsewhere);
+        self.viewed = origin;
     }
 
     /// Drops from the log what a durable snapshot holds, unless a peer will ask for it soon.
@@ -322,17 +351,6 @@ impl NodeSnapshots {
         let Some((replica, effects)) = node.protocol() else { return };
         replica.truncate(covers, effects);
         self.obsolete = Some((effects.end(), snapshot));
-    }
-
-    /// Tells the other nodes which snapshot this one holds.
-    fn tell(&self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
-        let Some((slot, digest)) = self.held.newest() else { return };
-        let members = node.newest().into_iter().flat_map(Configuration::participants);
-        let others: Vec<NodeId> = members.filter(|id| *id != node.id()).collect();
-        if !others.is_empty() {
-            let held = SnapshotMessage::Held { slot, digest };
-            network.send(&others, PeerMessage::Snapshot(held));
-        }
     }
 
     /// Another node says something about snapshots.
@@ -360,20 +378,33 @@ impl NodeSnapshots {
                     return;
                 }
                 let piece = SnapshotPiece { slot, file_bytes, offset, bytes };
-                for piece in self.transfer.on_piece(from, piece, node, network) {
-                    self.numbers.received_bytes.inc_by(piece.bytes.len() as u64);
-                    self.disk.receive(piece);
-                }
+                self.on_piece(from, piece, node, network);
             }
             SnapshotMessage::Held { slot, digest } => {
-                if node.newest().is_some_and(|newest| newest.learners().any(|id| id == from))
-                    && self.held.told(from, slot, digest)
-                {
-                    differs(&node.name(from), slot);
-                }
-                self.dispute.heard(from, node.now());
-                self.discard_if_outvoted(node);
+                self.on_claim(from, StoreClaim::of(slot, digest), node, network);
             }
+        }
+    }
+
+    fn on_piece(
+        &mut self,
+        from: NodeId,
+        piece: SnapshotPiece,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        let pieces = self.transfer.on_piece(from, piece, node, network);
+        let first = pieces.first().filter(|piece| piece.offset == 0);
+        if let Some(head) = first.and_then(|piece| head_in(&piece.bytes)) {
+            self.comparison.saw_version(head.cluster_version);
+        }
+        if let Some((slot, source)) = self.transfer.take_source() {
+            self.held.copies(slot, source);
+            self.keep_notes();
+        }
+        for piece in pieces {
+            self.numbers.received_bytes.inc_by(piece.bytes.len() as u64);
+            self.disk.receive(piece);
         }
     }
 
@@ -391,12 +422,9 @@ impl NodeSnapshots {
                 let is_extra = self.writing.get(&slot).is_some_and(|writing| writing.is_extra);
                 self.taken(slot, bytes);
                 if node.applied.store().is_some() && !is_extra {
-                    for peer in self.held.taken(slot, digest) {
-                        differs(&node.name(peer), slot);
-                    }
+                    self.compare(slot, digest, node);
                     self.tell(node, network);
                 }
-                self.discard_if_outvoted(node);
                 self.truncate(node);
             }
             SnapshotEvent::Cleared => self.cleared(node),
@@ -408,10 +436,12 @@ impl NodeSnapshots {
                     return warn!(why, "peers do not get this snapshot any more");
                 }
                 self.fail(format!("the newest snapshot of this node cannot be read: {why}"));
-                self.replace_damaged(node);
+                if !planted!(DamagedSnapshotStays) {
+                    self.write_from_memory(node);
+                }
             }
             SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes }) => {
-                if self.is_damaged {
+                if self.withholds(to, node, network) {
                     // The peer turns to another node.
                     bytes.clear();
                 }
@@ -459,26 +489,20 @@ impl NodeSnapshots {
         bytes
     }
 
+    /// Whether a start would still remove the snapshot that came from a peer.
+    pub(super) fn is_install_unlogged(&self) -> bool {
+        self.durable < self.installed_at
+    }
+
     /// The node went on from a peer's snapshot, and the log says so before this position.
     pub(super) fn installed(&mut self, newest: Newest, end: LogPosition) {
         info!(slot = %newest.slot, "goes on from a snapshot of a peer");
         self.numbers.installed.inc();
+        self.held.forget_own();
+        self.installed_at = end;
         self.problem = None;
         self.newest = Some(newest);
         self.truncation = None;
         self.obsolete = Some((end, newest.slot));
     }
-}
-
-/// Whether a peer said that it keeps no store.
-fn lacks_store(peer: NodeId, network: &Network<impl Peers>) -> bool {
-    network.outlook.peer(peer).is_some_and(|peer| peer.keeps_store == Some(false))
-}
-
-fn differs(peer: &str, slot: Slot) {
-    error!(
-        peer, %slot,
-        "the store of this peer differs from the one here: one of them was damaged; see \
-         `paxos status`"
-    );
 }

@@ -8,11 +8,9 @@ use super::store_rebuild::StoreRebuild;
 use super::this_node::Node;
 use super::world::World;
 use crate::disk::snapshots::{Loaded, RebuildStep};
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::configuration::Configuration;
-use std::collections::BTreeSet;
+use crate::paxos::ballot::Slot;
 use std::time::Duration;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 /// A store that takes so much memory is dropped before a peer's snapshot is loaded. A smaller one
 /// fits twice into what a node keeps free for buffers.
@@ -68,31 +66,28 @@ impl NodeSnapshots {
     /// Builds a store for as long as the node is a learner without one.
     pub(super) fn follow_role(&mut self, node: &Node<impl World>) {
         match (&self.rebuild, node.lacks_store()) {
-            (None, true) => self.begin_rebuild(false),
+            (None, true) => self.begin_rebuild(self.held.is_in_doubt()),
             (Some(StoreRebuild::Clearing), _) => {}
             // From now on a peer's snapshot without rows will do.
             (_, false) if self.wants_rows && node.applied.store().is_none() => {
+                if self.held.is_in_doubt() {
+                    warn!("this node is no learner any more, and discards its disputed store");
+                    self.numbers.stores_discarded.inc();
+                    self.clear(true);
+                }
                 self.wants_rows = false;
-                self.is_damaged |= self.dispute.stops_writes();
                 self.set_rebuild(None);
                 self.held.forget_own();
+                self.look_for_dispute(node);
                 self.disk.rebuild(RebuildStep::Cancel);
             }
             _ => {}
         }
     }
 
-    /// A store is loaded from this snapshot of a peer, whose damage may not have been known yet.
-    pub(super) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
-        self.held.loaded(slot, digest);
-        self.discard_if_outvoted(node);
-    }
-
+    /// Another digest is known.
     pub(super) fn discard_if_outvoted(&mut self, node: &mut Node<impl World>) {
-        self.dispute.look(&self.held, node);
-        let stores = learners(node);
-        let outvoted = self.held.outvoted_at(&stores).filter(|_| stores.contains(&node.id()));
-        let Some(slot) = outvoted else { return };
+        let Some(slot) = self.held.outvoted_at() else { return self.look_for_dispute(node) };
         error!(
             %slot,
             "the store of this node differs from those of a majority, and is rebuilt from a peer's \
@@ -101,13 +96,19 @@ impl NodeSnapshots {
         self.numbers.stores_discarded.inc();
         node.applied.drop_store();
         self.begin_rebuild(true);
+        self.look_for_dispute(node);
     }
 
     fn begin_rebuild(&mut self, was_damaged: bool) {
         info!("builds a store, and serves its clients from that of a peer meanwhile");
-        self.is_damaged |= was_damaged;
         (self.wants_rows, self.room) = (true, Room::Used);
         self.set_rebuild(Some(StoreRebuild::Clearing));
+        self.clear(was_damaged);
+    }
+
+    /// Ends all work on the snapshots of the store that is gone.
+    fn clear(&mut self, was_damaged: bool) {
+        self.is_damaged |= was_damaged;
         self.held.forget_own();
         self.writing.clear();
         self.unlogged.clear();
@@ -124,7 +125,7 @@ impl NodeSnapshots {
     pub(super) fn cleared(&mut self, node: &Node<impl World>) {
         let Some(StoreRebuild::Clearing) = self.rebuild else { return };
         if matches!(self.room, Room::Made { .. }) {
-            self.rebuild = Some(StoreRebuild::Fetching(dropped(node)));
+            self.rebuild = Some(StoreRebuild::Fetching(node.dropped()));
         } else {
             self.rebuild_from_own_disk(node);
         }
@@ -133,10 +134,10 @@ impl NodeSnapshots {
     /// A peer's snapshot is asked for as well, unless the log is whole.
     fn rebuild_from_own_disk(&mut self, node: &Node<impl World>) {
         // A store that was damaged never comes from this node alone: the damage might come again.
-        if !self.is_damaged && dropped(node) > Slot(0) {
-            self.disk.rebuild(RebuildStep::LoadOwn { from: dropped(node) });
+        if !self.is_damaged && node.dropped() > Slot(0) {
+            self.disk.rebuild(RebuildStep::LoadOwn { from: node.dropped() });
         }
-        self.rebuild = Some(match dropped(node) {
+        self.rebuild = Some(match node.dropped() {
             Slot(0) if !self.is_damaged => StoreRebuild::replaying(node, None),
             slot => StoreRebuild::Fetching(slot),
         });
@@ -150,12 +151,13 @@ impl NodeSnapshots {
         node: &mut Node<impl World>,
     ) {
         let is_early = matches!(self.rebuild, Some(StoreRebuild::Clearing));
-        if is_early || loaded.store.is_none() || newest.slot < dropped(node) {
+        if is_early || loaded.store.is_none() || newest.slot < node.dropped() {
             return free_elsewhere(loaded);
         }
         let digest = loaded.digest;
         self.room = Room::Used;
         self.set_rebuild(Some(StoreRebuild::replaying(node, Some((newest, loaded)))));
+        self.held.forget_own();
         self.compare(newest.slot, digest, node);
     }
 
@@ -168,14 +170,10 @@ impl NodeSnapshots {
         };
         info!(slot = %applied, "the new store is in use");
         node.applied.adopt(replay.applied);
-        let was_damaged = std::mem::take(&mut self.is_damaged);
+        self.is_damaged = false;
         (self.newest, self.obsolete, self.problem) = (None, None, None);
-        if let Some((newest @ Newest { slot, .. }, digest)) = replay.base {
+        if let Some(newest @ Newest { slot, .. }) = replay.base {
             self.newest = Some(newest);
-            if was_damaged {
-                // It ends the alarm. Any other copy would count as a second vote for its source.
-                self.held.taken(slot, digest);
-            }
             self.truncation = Some(Truncation { snapshot: slot, covers: slot, is_overdue: true });
         }
         let base = self.newest.map_or(Slot(0), |newest| newest.slot);
@@ -185,13 +183,4 @@ impl NodeSnapshots {
         }
         true
     }
-}
-
-pub(super) fn learners(node: &Node<impl World>) -> BTreeSet<NodeId> {
-    node.newest().into_iter().flat_map(Configuration::learners).collect()
-}
-
-/// The last slot that the log no longer holds.
-fn dropped(node: &Node<impl World>) -> Slot {
-    node.replica().map_or(Slot(0), |replica| replica.truncation_point().previous())
 }

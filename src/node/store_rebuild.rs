@@ -46,8 +46,8 @@ pub(super) enum StoreRebuild {
 /// A store that catches up with the node.
 pub(super) struct Replay {
     pub(super) applied: Applied,
-    /// The snapshot that it began with, and the digest of that.
-    pub(super) base: Option<(Newest, u64)>,
+    /// The snapshot that it began with.
+    pub(super) base: Option<Newest>,
     /// What the node applied since the log was asked. Without these, a store would always be one
     /// read behind while clients write.
     recent: Vec<(Slot, Arc<Entry<Bytes>>)>,
@@ -61,7 +61,7 @@ impl StoreRebuild {
         node: &Node<impl World>,
         from: Option<(Newest, Loaded)>,
     ) -> StoreRebuild {
-        let base = from.as_ref().map(|(newest, loaded)| (*newest, loaded.digest));
+        let base = from.as_ref().map(|(newest, _)| *newest);
         let applied = node.applied.anew(from.map(|(_, loaded)| loaded));
         let replay = Replay { applied, base, recent: Vec::new(), asked: None, unanswered: 0 };
         StoreRebuild::Replaying(Box::new(replay))

@@ -138,6 +138,11 @@ impl<W: World> Node<W> {
         self.replica.as_ref().is_some_and(|replica| replica.needs_snapshot().is_some())
     }
 
+    /// The last slot that its log no longer holds.
+    pub(super) fn dropped(&self) -> Slot {
+        self.replica.as_ref().map_or(Slot(0), |replica| replica.truncation_point().previous())
+    }
+
     /// What a member is called, or its id.
     pub(super) fn name(&self, id: NodeId) -> String {
         self.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())

@@ -420,8 +420,8 @@ impl Upstream {
                 }
                 self.begun.remove(&token);
                 let error = match (page > 0, busy) {
-                    (true, _) => list_lost(),
-                    (false, true) => RequestError::Busy(why),
+                    (_, true) => RequestError::Busy(why),
+                    (true, false) => list_lost(),
                     (false, false) => RequestError::NoQuorum(why),
                 };
                 self.end_lookup(token, Err(error));

@@ -215,6 +215,18 @@ mod switch {
         SnapshotsAtOwnSlots = "snapshots-at-own-slots",
         /// A node whose snapshot is damaged on disk writes no other before the next is due.
         DamagedSnapshotStays = "damaged-snapshot-stays",
+        /// A node that cannot read a chosen entry back writes no snapshot in its place.
+        DamagedEntryStays = "damaged-entry-stays",
+        /// Nodes without a store drop entries once the stores that answer hold them.
+        OnlyLiveStoresCount = "only-live-stores-count",
+        /// A learner leaves though too few others hold what the logs have dropped.
+        LastCopyLeaves = "last-copy-leaves",
+        /// A snapshot is sent and installed though another store differs from it.
+        DisputedSnapshotSent = "disputed-snapshot-sent",
+        /// A store that was copied counts towards a majority with its source.
+        CopyIsSecondOpinion = "copy-is-second-opinion",
+        /// A node that restarts forgets that its store differs from another.
+        DisputeForgotten = "dispute-forgotten",
         /// The log drops entries before the snapshot that includes them is durable.
         TruncatedBeforeSnapshot = "truncated-before-snapshot",
         /// A node goes on from a snapshot that is older than what it knows.

@@ -53,6 +53,7 @@ pub mod snapshot_file;
 pub mod snapshot_head;
 pub mod spelling;
 pub mod store_call;
+pub(crate) mod store_claim;
 mod table;
 pub mod trace;
 pub mod trace_call;

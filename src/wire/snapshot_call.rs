@@ -45,7 +45,7 @@ pub enum SnapshotMessage {
         /// Empty if the sender has no such snapshot any more; `slot` is then that of its newest.
         bytes: Bytes,
     },
-    /// The sender has a durable snapshot.
+    /// The sender has a durable snapshot; see `store_claim` for what else it can say.
     Held {
         /// The last slot that it includes.
         slot: Slot,

@@ -38,6 +38,7 @@ mod revocation;
 mod rotation;
 mod secrets;
 mod sidecar;
+mod slow_readers;
 mod terminal;
 mod threads;
 mod verify;

@@ -3,6 +3,7 @@
 //! and the disk with the snapshots.
 
 mod rebuild;
+mod views;
 
 use bytes::Bytes;
 use paxos_ssh::disk::Log;

@@ -127,6 +127,10 @@ impl Atlas {
         self.damaged.contains(&machine)
     }
 
+    pub fn has_damage(&self) -> bool {
+        !self.damaged.is_empty()
+    }
+
     pub fn is_damaged(&self, machine: Machine) -> bool {
         self.damaged.contains(&machine)
     }

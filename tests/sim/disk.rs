@@ -379,6 +379,20 @@ impl SimDisk {
         *state.files[file].cache.last_mut().expect("it is not empty") ^= 1;
     }
 
+    /// A bit changes wherever a file of this directory first has these bytes. Says whether any has.
+    pub fn flip_bit_in(&self, directory: &Path, bytes: &[u8]) -> bool {
+        let State { names, files, .. } = &mut *self.state();
+        let mut is_found = false;
+        for (_, file) in names.iter().filter(|(name, _)| name.parent() == Some(directory)) {
+            let cache = &mut files[*file].cache;
+            if let Some(at) = cache.windows(bytes.len()).position(|found| found == bytes) {
+                cache[at] ^= 1;
+                is_found = true;
+            }
+        }
+        is_found
+    }
+
     /// A write to another place of the disk lands on records: whole sectors show what is elsewhere.
     pub fn misdirect(&self) -> Option<String> {
         let state = &mut *self.state();

@@ -28,6 +28,9 @@ const OPERATIONS_MAX: u64 = 30;
 /// A machine that starts again at once.
 const SOON_MICROS: u64 = 1_000;
 
+/// The log is checked by a clock that runs so many times as fast, or no history would see a check.
+const SCRUB_SPEED: u32 = 10;
+
 /// A disk that lies does so for a time between these.
 const LIE_MICROS: (u64, u64) = (1_000, 400_000);
 
@@ -90,8 +93,14 @@ impl World {
         self.read_soon(machine);
     }
 
-    /// Has written what nobody waits for, in time.
+    /// A tick passed: has written what nobody waits for, in time, and files checked.
     pub fn write_lazily(&mut self, machine: Machine) {
+        let now = self.now();
+        if let Some(reader) = &mut self.nodes.get_mut(&machine).unwrap().reader {
+            reader.scrub(now * SCRUB_SPEED);
+        }
+        self.wake_snapshots(machine);
+        self.remove_segments(machine);
         let node = &self.nodes[&machine];
         let since = self.micros() - node.wrote_at;
         if node.writer.is_some() && !node.writing && since >= LAZY_SYNC.as_micros() as u64 {
@@ -135,10 +144,8 @@ impl World {
                 writer.provide(spare);
             }
         }
-        if let Some(mut removal) = writer.removal() {
-            // The process may end before all is deleted.
-            while removal.step().unwrap_or(false) && !self.random.per_mille(100) {}
-        }
+        node.removals.extend(writer.removal());
+        self.remove_segments(machine);
         let wait = match step {
             Step::Idle => None,
             Step::Written => Some(self.sync_micros(machine)),
@@ -152,6 +159,18 @@ impl World {
             self.log_event(machine, event);
         }
         self.write_soon(machine);
+    }
+
+    /// Deletes some of the segments that may go: the process may end before all are gone.
+    fn remove_segments(&mut self, machine: Machine) {
+        let removals = &mut self.nodes.get_mut(&machine).unwrap().removals;
+        while let Some(removal) = removals.first_mut() {
+            if !removal.step().unwrap_or(false) {
+                removals.remove(0);
+            } else if self.random.per_mille(100) {
+                return;
+            }
+        }
     }
 
     fn log_event(&mut self, machine: Machine, event: LogEvent) {
@@ -200,6 +219,7 @@ impl World {
             Kind::DiskFull => {
                 self.note(&format!("the disk of {machine} is full"));
                 disk.set_full(true);
+                self.checks.copies.was_disk_full = true;
                 self.after(length, Action::Room(machine));
             }
             _ => {

@@ -52,10 +52,12 @@ pub enum Kind {
     Forget,
     /// Two machines are given each other's directories.
     Swap,
+    /// Memory changes a value in one store.
+    Memory,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 20] = [
+    pub const ALL: [Kind; 21] = [
         Kind::Crash,
         Kind::Absence,
         Kind::Storm,
@@ -76,6 +78,7 @@ impl Kind {
         Kind::Damage,
         Kind::Forget,
         Kind::Swap,
+        Kind::Memory,
     ];
 
     pub fn name(self) -> &'static str {
@@ -100,6 +103,7 @@ impl Kind {
             Kind::Damage => "damaged log",
             Kind::Forget => "forgotten log",
             Kind::Swap => "swapped directories",
+            Kind::Memory => "damaged memory",
         }
     }
 }
@@ -129,6 +133,8 @@ impl World {
         let kind = self.shape.kinds[at];
         let length = self.random.between(LENGTH_MICROS.0, LENGTH_MICROS.1);
         let happens = match kind {
+            Kind::Damage | Kind::Forget if !self.memory.tainted.is_empty() => false,
+            Kind::Memory => self.damage_memory(),
             Kind::Damage => self.damage(length),
             Kind::Forget => self.make_forget(length),
             Kind::Swap => self.swap(length),
@@ -205,7 +211,7 @@ impl World {
             Kind::PowerCut | Kind::SyncFails | Kind::DiskFull | Kind::DiskStall => {
                 self.disk_fault(kind, length);
             }
-            Kind::Damage | Kind::Forget | Kind::Swap => return false,
+            Kind::Damage | Kind::Forget | Kind::Swap | Kind::Memory => return false,
         }
         true
     }

@@ -27,6 +27,7 @@ mod changes;
 mod checks;
 mod clients;
 mod connectivity;
+mod damaged_memory;
 mod disk;
 mod disk_faults;
 #[cfg(not(feature = "planted"))]
@@ -42,6 +43,7 @@ mod laggard;
 #[cfg(not(feature = "planted"))]
 mod last_quorum;
 mod log_reads;
+mod losses;
 mod lossy_links;
 mod lost_proposal;
 mod network;
@@ -67,6 +69,7 @@ mod snapshot_installs;
 mod snapshots;
 mod stats;
 mod store_limit;
+mod stores;
 #[cfg(not(feature = "planted"))]
 mod storms;
 mod survivors;

@@ -8,7 +8,7 @@ use paxos_ssh::disk::snapshot_reader::SnapshotError;
 use paxos_ssh::disk::snapshot_thread;
 use paxos_ssh::disk::snapshot_worker::SnapshotWorker;
 use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots};
-use paxos_ssh::disk::writer::{Step, Writer};
+use paxos_ssh::disk::writer::{Removal, Step, Writer};
 use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
 use paxos_ssh::node::settings::TimeoutBounds;
@@ -149,6 +149,8 @@ pub struct SimNode {
     pub writer: Option<Writer>,
     /// Whether the next step is on the clock.
     pub writing: bool,
+    /// Segments that this life has yet to delete.
+    pub removals: Vec<Removal>,
     /// Reads the log for peers, step by step, when the world says so.
     pub reader: Option<Reader>,
     /// Whether its next step is on the clock.
@@ -172,6 +174,10 @@ pub struct SimNode {
     pub paused: bool,
     /// Look-ups of this life; they are named by their number.
     pub lookups: u64,
+    /// Of all its lives together.
+    pub metrics: ConsensusMetrics,
+    /// Its next start changes a value of the snapshot that it loads.
+    pub damages_memory: bool,
 }
 
 /// The two ends of a log, and what it held.
@@ -198,6 +204,7 @@ impl SimNode {
             driver: None,
             writer: None,
             writing: false,
+            removals: Vec::new(),
             reader: None,
             reading: false,
             snapshots: None,
@@ -211,6 +218,8 @@ impl SimNode {
             life: 0,
             paused: false,
             lookups: 0,
+            metrics: ConsensusMetrics::default(),
+            damages_memory: false,
         }
     }
 
@@ -255,7 +264,10 @@ impl SimNode {
         assert!(self.driver.is_none(), "{} runs already", self.id);
         self.life += 1;
         let (log, writer, recovered) = self.open().map_err(StartError::Log)?;
-        let (snapshots, worker, loaded) = self.open_snapshots(&recovered)?;
+        let (snapshots, worker, mut loaded) = self.open_snapshots(&recovered)?;
+        if std::mem::take(&mut self.damages_memory) {
+            loaded.iter_mut().for_each(crate::damaged_memory::damage);
+        }
         self.paused = false;
         self.lookups = 0;
         self.writing = false;
@@ -277,7 +289,7 @@ impl SimNode {
                 started_micros: self.clocks.monotonic_micros.load(Ordering::Relaxed),
                 random: Random::new(random.next()),
             },
-            metrics: ConsensusMetrics::default(),
+            metrics: self.metrics.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(2) },
             judge: Box::new(|_, _| None),
             snapshots,
@@ -300,6 +312,7 @@ impl SimNode {
     pub fn kill(&mut self) {
         self.driver = None;
         self.writer = None;
+        self.removals.clear();
         self.reader = None;
         self.snapshots = None;
         self.life += 1;

@@ -33,11 +33,14 @@ const DONE_WITHIN: Duration = Duration::from_secs(10);
 impl World {
     /// An operator looks at the cluster, and does what is next.
     pub fn operate(&mut self) {
+        let has_damaged_stores = self.tend_stores();
+        if self.faulty || has_damaged_stores {
+            let wait = self.random.between(LOOK_MICROS.0, LOOK_MICROS.1);
+            self.after(wait, Action::Operate);
+        }
         if !self.faulty {
             return;
         }
-        let wait = self.random.between(LOOK_MICROS.0, LOOK_MICROS.1);
-        self.after(wait, Action::Operate);
         let stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
         let Some(version) = stores.map(Store::cluster_version).max() else { return };
         if version < self.shape.version {

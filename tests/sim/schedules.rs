@@ -5,7 +5,7 @@ use crate::tape::Tape;
 use crate::{
     addresses, bad_hub, changes, full_votes, laggard, log_reads, lossy_links, lost_proposal,
     old_writes, overload, replicated_time, request_ids, slow_disk, slow_links, snapshot_installs,
-    store_limit, survivors, voters,
+    store_limit, stores, survivors, voters,
 };
 use paxos_ssh::planted::Bug;
 
@@ -36,6 +36,14 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
             Bug::DamagedSnapshotStays,
         ],
     ),
+    (stores::a_witness_keeps_the_second_copy, &[Bug::OnlyLiveStoresCount]),
+    (stores::a_learner_stays_until_others_hold_its_data, &[Bug::LastCopyLeaves]),
+    (
+        stores::a_dispute_lasts_until_an_operator_ends_it,
+        &[Bug::DisputedSnapshotSent, Bug::DisputeForgotten],
+    ),
+    (stores::a_copy_outvotes_no_store, &[Bug::CopyIsSecondOpinion]),
+    (stores::an_unreadable_entry_is_replaced, &[Bug::DamagedEntryStays]),
     (slow_disk::schedule, &[Bug::SlowPromiseGivenUp]),
     (slow_disk::a_session_is_opened_once, &[Bug::SessionOpenedTwice]),
     (addresses::schedule, &[Bug::NewAddressUnchecked]),

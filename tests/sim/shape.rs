@@ -271,8 +271,8 @@ impl Shape {
         shape
     }
 
-    /// Operators change the members. Disks keep what they hold, but for one that is replaced: what
-    /// may be lost depends on who the members are.
+    /// Operators change the members. No disk forgets unnoticed, for which of them may depends on
+    /// the members; `losses` says what is demanded after damage that a start notices.
     fn change_members(&mut self, random: &mut Random) {
         self.changes = Some([Changes::Any, Changes::Replacement][random.below(2) as usize]);
         self.raised_after_millis = 0;
@@ -284,7 +284,8 @@ impl Shape {
             self.joining = random.below(3);
             self.roles.extend(vec![Mix::CLIENT; self.joining as usize]);
         }
-        self.kinds.retain(|kind| !matches!(kind, Kind::Damage | Kind::Forget));
+        let replaces = self.changes == Some(Changes::Replacement);
+        self.kinds.retain(|kind| *kind != Kind::Forget && !(replaces && *kind == Kind::Damage));
         self.cloned = None;
     }
 

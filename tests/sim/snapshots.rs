@@ -4,12 +4,15 @@
 //! and reader, so a crash may come between any two.
 
 use crate::checks::{Machine, violated};
+use crate::damaged_memory::{DAMAGED, is_damaged};
 use crate::node::{LOG, SNAPSHOTS};
 use crate::world::{Action, World};
 use bytes::Bytes;
+use paxos_ssh::disk::snapshot_reader::lacks_rows;
 use paxos_ssh::disk::snapshot_worker::SnapshotWorker;
 use paxos_ssh::disk::snapshots::SnapshotEvent;
 use paxos_ssh::node::event::Event;
+use paxos_ssh::node::world::TICK;
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
@@ -31,6 +34,13 @@ const CUT_MICROS: (u64, u64) = (1_000, 50_000);
 /// at most: twice what the largest of a thousand histories takes.
 const LOG_PERCENT_MAX: u64 = 1_000;
 
+/// A small snapshot is written and the log cut within this time and so many syncs.
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3);
+const SNAPSHOT_SYNCS: u32 = 20;
+
+/// How often a worker without requests takes a step, as its thread does.
+const LOOK_MICROS: u64 = 10_000_000;
+
 /// The last slot that a snapshot includes, by the name of its file.
 fn slot_of(file: &Path) -> Option<Slot> {
     let is_snapshot = file.extension().is_some_and(|extension| extension == "snapshot");
@@ -47,7 +57,21 @@ impl World {
     pub fn snapshot_soon(&mut self, machine: Machine) {
         let node = &self.nodes[&machine];
         let is_wanted = node.snapshots.as_ref().is_some_and(SnapshotWorker::is_wanted);
-        if !is_wanted || node.snapshotting || node.paused {
+        if is_wanted {
+            self.schedule_snapshot_step(machine);
+        }
+    }
+
+    /// A tick passed: the worker looks by itself for what is due, from time to time.
+    pub fn wake_snapshots(&mut self, machine: Machine) {
+        if self.micros() % LOOK_MICROS < TICK.as_micros() as u64 {
+            self.schedule_snapshot_step(machine);
+        }
+    }
+
+    fn schedule_snapshot_step(&mut self, machine: Machine) {
+        let node = &self.nodes[&machine];
+        if node.snapshotting || node.paused {
             return;
         }
         let micros = self.sync_micros(machine);
@@ -69,6 +93,14 @@ impl World {
         if let Some(event) = worker.step(now) {
             if let SnapshotEvent::Taken { slot, .. } = event {
                 self.taken(machine, slot);
+            }
+            if let SnapshotEvent::Loaded(loaded) = &event
+                && let Some(store) = &loaded.store
+            {
+                self.checks.copies.snapshot(machine, store.applied());
+                // It may have given up a sound store for this one.
+                self.check_discarded();
+                self.memory.tainted.extend(is_damaged(&store.view()).then_some(machine));
             }
             if let SnapshotEvent::Piece(to, piece) = &event
                 && !self.faulty
@@ -104,11 +136,24 @@ impl World {
         self.stats.snapshots += 1;
         let node = &self.nodes[&machine];
         let has_store = node.driver.as_ref().is_some_and(|driver| driver.store().is_some());
-        if has_store
-            && !self.atlas.is_damaged(machine)
-            && let Some(file) = node.disk.contents(&path_of(slot))
-        {
+        let Some(file) = node.disk.contents(&path_of(slot)).filter(|file| !lacks_rows(file)) else {
+            return;
+        };
+        self.checks.copies.snapshot(machine, slot);
+        let is_tainted = self.memory.tainted.contains(&machine)
+            && file.windows(DAMAGED.len()).any(|bytes| bytes == DAMAGED);
+        if has_store && !self.atlas.is_damaged(machine) && !is_tainted {
             self.checks.snapshots.taken(machine, slot, &file);
+        }
+    }
+
+    /// A process starts: a crash may have come between a snapshot and the news of it.
+    pub fn find_snapshots(&mut self, machine: Machine) {
+        let driver = self.nodes[&machine].driver.as_ref();
+        let status =
+            self.status_at(machine).filter(|_| driver.is_some_and(|d| d.store().is_some()));
+        if let Some(slot) = status.and_then(|status| status.snapshots.slot) {
+            self.checks.copies.snapshot(machine, slot);
         }
     }
 
@@ -151,24 +196,27 @@ impl World {
         }
     }
 
-    /// Checks and notes how much room the logs take whose entries go into snapshots.
+    /// The size of each log whose entries go into snapshots, in hundredths of its data.
+    fn log_percents(&self) -> impl Iterator<Item = u64> {
+        let spared = 4 * self.shape.segment_bytes + self.shape.snapshot_after;
+        self.nodes.values().filter_map(move |node| {
+            let store = node.driver.as_ref()?.store()?;
+            let log = node.disk.used_bytes(Path::new(LOG));
+            let percent = log * 100 / (store.bytes() + spared);
+            (store.cluster_version() >= SNAPSHOTS_VERSION).then_some(percent)
+        })
+    }
+
+    /// Checks and notes how much room the logs take. A change of the members may have filled a
+    /// whole window a moment ago, so the snapshot that is being written is waited for.
     pub fn measure_logs(&mut self) {
-        for node in self.nodes.values() {
-            let Some(store) = node.driver.as_ref().and_then(|driver| driver.store()) else {
-                continue;
-            };
-            if store.cluster_version() >= SNAPSHOTS_VERSION {
-                let log = node.disk.used_bytes(Path::new(LOG));
-                let spared = 4 * self.shape.segment_bytes + self.shape.snapshot_after;
-                let percent = log * 100 / (store.bytes() + spared);
-                if percent > LOG_PERCENT_MAX {
-                    violated(
-                        "snapshots",
-                        &format!("a log has {log} bytes, {percent} % of its data"),
-                    );
-                }
-                self.stats.log_percent.push(percent);
-            }
+        let are_short = |world: &mut World| world.log_percents().all(|of| of <= LOG_PERCENT_MAX);
+        let bound = self.now() + SNAPSHOT_WITHIN + self.slowest_sync() * SNAPSHOT_SYNCS;
+        let is_done = are_short(self) || self.run(bound, are_short);
+        let percents: Vec<u64> = self.log_percents().collect();
+        if !is_done {
+            violated("snapshots", &format!("the logs have {percents:?} % of their data"));
         }
+        self.stats.log_percent.extend(percents);
     }
 }

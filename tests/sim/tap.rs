@@ -2,7 +2,7 @@
 //! tells when the driver waited for the disk itself.
 
 use bytes::Bytes;
-use paxos_ssh::disk::{Log, LogError};
+use paxos_ssh::disk::{Log, LogDamage, LogError};
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::effects::LogRead;
 use paxos_ssh::paxos::message::Entry;
@@ -59,5 +59,13 @@ impl<L: Log> Log for Tap<L> {
 
     fn read_for_peer(&mut self, read: LogRead) {
         self.log.read_for_peer(read);
+    }
+
+    fn expect_truncation(&mut self) {
+        self.log.expect_truncation();
+    }
+
+    fn damage(&self) -> Option<LogDamage> {
+        self.log.damage()
     }
 }

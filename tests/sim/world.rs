@@ -7,6 +7,7 @@
 use crate::atlas::Atlas;
 use crate::checks::{Checks, Machine, violated};
 use crate::clients::Clients;
+use crate::damaged_memory::Memory;
 use crate::disk::SimDisk;
 use crate::network::{Fate, Link, Network, Parcel, Weather};
 use crate::node::{SimNode, StartError};
@@ -154,6 +155,7 @@ pub struct World {
     pub clients: Clients,
     pub faulty: bool,
     pub atlas: Atlas,
+    pub memory: Memory,
     pub checks: Checks,
     pub stats: Stats,
     pub tape: Tape,
@@ -192,6 +194,7 @@ impl World {
             clients: Clients::default(),
             faulty: true,
             atlas: Atlas::new(&shape),
+            memory: Memory::default(),
             checks: Checks::new(&shape),
             stats: Stats::default(),
             tape: tape.clone(),
@@ -339,6 +342,7 @@ impl World {
         } else {
             self.checks.started(machine, &found);
         }
+        self.find_snapshots(machine);
         self.recorders.insert(machine, (life, 0));
         if let Some(bytes) = self.shape.store_limit {
             self.event(machine, Event::StoreLimit(StoreLimit { bytes, is_default: false }));
@@ -455,7 +459,7 @@ impl World {
     /// Ends all faults, then demands that every node answers writes and reads, and that all agree.
     pub fn heal_and_check(&mut self) {
         self.heal();
-        if self.atlas.goes_beyond() {
+        if self.atlas.goes_beyond() || self.has_lost_too_much() {
             // Nobody promises that the rest goes on, or that it knows all.
             let end = self.now() + LIVENESS_BOUND / 4;
             self.run(end, |_| false);
@@ -777,6 +781,7 @@ impl World {
         }
         let Some(driver) = &self.nodes[&machine].driver else { return };
         if let Some(store) = driver.store() {
+            self.checks.copies.applied(machine, store.applied(), store.cluster_version());
             self.checks.digests.applied(machine, store.applied(), store.digest());
             self.checks.time.applied(machine, store.applied(), store.time());
         }

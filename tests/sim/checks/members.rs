@@ -93,6 +93,11 @@ impl Members {
         self.by_first_slot.range(..=slot).next_back().expect("the genesis governs slot 1").1
     }
 
+    /// The newest configuration and the one before, which may still govern.
+    pub fn last_two(&self) -> impl Iterator<Item = &Configuration> {
+        self.by_first_slot.values().rev().take(2)
+    }
+
     /// The newest configuration, and the first slot that it governs.
     pub fn newest(&self) -> (Slot, &Configuration) {
         let (first, newest) = self.by_first_slot.last_key_value().expect("there is the genesis");

@@ -28,6 +28,8 @@
 //! * `snapshots.rs`: all stores take snapshots at the same slots, and those of one slot are equal,
 //!   byte for byte.
 //!   Source: ours; transfers go on from other nodes.
+//! * `copies.rs`: logs drop entries, and learners leave, only while enough stores hold the data.
+//!   Source: ours, after Lamport and Massa, "Cheap Paxos" (2004).
 //! * `members.rs`: which votes count for a slot; the checks above go by it. Configurations name
 //!   durable voters, and no snapshot leaves one out.
 //!   Source: Lamport, Malkhi, Zhou, "Reconfiguring a State Machine" (2010), §3.
@@ -52,6 +54,7 @@ pub mod acknowledged;
 pub mod agreement;
 pub mod ballots;
 pub mod chosen;
+pub mod copies;
 pub mod digests;
 pub mod durability;
 pub mod elections;
@@ -95,6 +98,7 @@ pub fn digest(value: &impl Hash) -> u64 {
 pub struct Checks {
     pub agreement: agreement::Agreement,
     pub chosen: chosen::Chosen,
+    pub copies: copies::Copies,
     pub validity: validity::Validity,
     pub promises: promises::Promises,
     pub ballots: ballots::Ballots,
@@ -116,6 +120,7 @@ impl Checks {
         Checks {
             agreement: Default::default(),
             chosen: Default::default(),
+            copies: Default::default(),
             validity: Default::default(),
             promises: Default::default(),
             ballots: Default::default(),
@@ -183,12 +188,14 @@ impl Checks {
                     self.chosen.proposed(vote.slot, vote.ballot, entry);
                     self.time.proposed(vote.slot, entry);
                     self.agreement.holds(machine, vote.slot, entry, &vote.entry);
+                    self.copies.accepted(&vote.entry);
                 }
                 Record::Learned { slot, entry } => {
                     self.agreement.holds(machine, *slot, entry_digest(entry), entry);
                 }
                 Record::Chosen(up_to) => {
                     for (slot, entry, what) in self.agreement.learned(machine, *up_to) {
+                        self.copies.learned(slot, &what, &self.members);
                         self.members.learned(slot, &what);
                         self.chosen.learned(machine, slot, entry);
                         self.validity.learned(slot, &what);
@@ -201,10 +208,8 @@ impl Checks {
                     self.members.installed(machine, point);
                 }
                 Record::Voter(_) => self.promises.reborn(machine),
-                Record::Genesis { .. }
-                | Record::Promised(_)
-                | Record::TruncationPoint(_)
-                | Record::Fenced => {}
+                Record::TruncationPoint(first) => self.copies.drops(machine, first.previous()),
+                Record::Genesis { .. } | Record::Promised(_) | Record::Fenced => {}
             }
         }
         self.durability.appended(machine, records);
@@ -237,6 +242,7 @@ impl Checks {
                 }
                 Record::Chosen(up_to) => {
                     self.promises.chosen(machine, up_to);
+                    self.copies.logged(machine, up_to);
                     self.agreement.learned_durably(machine, up_to);
                 }
                 Record::Installed(point) => {

@@ -33,6 +33,8 @@ impl Snapshots {
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let command = match &entry.payload {
             Payload::Command(command) => command.len() as u64,
+            // It makes a snapshot due.
+            Payload::TruncationPoint(Slot(1)) => self.after,
             _ => 0,
         };
         self.entries.insert(slot, SLOT_BYTES + command);

@@ -1,0 +1,159 @@
+//! Checks files at rest, so that damage is found while memory can still replace them.
+//!
+//! [`ScrubPace`] says when: the log and the snapshots each have one. [`LogScrub`] reads the
+//! segments with the code that a start uses; `snapshot_sender` checks the snapshots.
+
+use super::files::Storage;
+use super::queue::Shared;
+use super::segment::segment_path;
+use super::segment_reader::SegmentReader;
+use super::{LogError, LogOwner};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The shortest pause between two passes. Files that a busy node replaces sooner are never read.
+const PASS_PAUSE_MIN: Duration = Duration::from_secs(30);
+
+/// The pause after a pass is a second for so many bytes that it read: a hundredth of a slow disk.
+const BYTES_PER_SECOND: u64 = 1 << 20;
+
+/// A step reads about so many bytes.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// The pause between two steps of a pass: 16 MiB a second at most.
+pub(super) const STEP_PAUSE: Duration = Duration::from_millis(64);
+
+/// When the next pass over some files begins.
+#[derive(Debug, Default)]
+pub(super) struct ScrubPace {
+    /// None before the first look at the clock.
+    next: Option<Duration>,
+}
+
+impl ScrubPace {
+    pub(super) fn is_due(&mut self, now: Duration) -> bool {
+        now >= *self.next.get_or_insert(now + PASS_PAUSE_MIN)
+    }
+
+    /// A pass over so many bytes ends.
+    pub(super) fn passed(&mut self, bytes: u64, now: Duration) {
+        let pause = Duration::from_secs(bytes / BYTES_PER_SECOND);
+        self.next = Some(now + pause.max(PASS_PAUSE_MIN));
+    }
+}
+
+/// The part of a log that is needed and durable.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Extent {
+    pub first_segment: u64,
+    pub last_segment: u64,
+    /// Where the durable blocks of the last segment end.
+    pub end: u64,
+}
+
+/// Reads all segments of a log, again and again.
+pub(super) struct LogScrub {
+    shared: Arc<Shared>,
+    directory: PathBuf,
+    owner: LogOwner,
+    storage: Arc<dyn Storage>,
+    pace: ScrubPace,
+    pass: Option<Pass>,
+}
+
+struct Pass {
+    /// As it was when the pass began; the first segment is the one that is being read.
+    left: Extent,
+    reader: Option<SegmentReader>,
+    bytes: u64,
+}
+
+impl LogScrub {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        directory: PathBuf,
+        owner: LogOwner,
+        storage: Arc<dyn Storage>,
+    ) -> LogScrub {
+        LogScrub { shared, directory, owner, storage, pace: ScrubPace::default(), pass: None }
+    }
+
+    /// Checks the same log, for another thread.
+    pub(super) fn again(&self) -> LogScrub {
+        let (shared, storage) = (Arc::clone(&self.shared), Arc::clone(&self.storage));
+        LogScrub::new(shared, self.directory.clone(), self.owner.clone(), storage)
+    }
+
+    /// Checks the next piece, if it is time for that. Answers whether a pass is under way.
+    pub(super) fn step(&mut self, now: Duration) -> bool {
+        let mut pass = match self.pass.take() {
+            Some(pass) => pass,
+            None if self.pace.is_due(now) => {
+                Pass { left: self.shared.extent(), reader: None, bytes: 0 }
+            }
+            None => return false,
+        };
+        let segment = pass.left.first_segment;
+        let has_more = self.read(&mut pass).unwrap_or_else(|error| {
+            self.shared.found_damage(segment, None, &error);
+            false
+        });
+        if !has_more {
+            pass.left.first_segment = self.shared.extent().first_segment.max(segment + 1);
+        }
+        if pass.left.first_segment > pass.left.last_segment {
+            self.pace.passed(pass.bytes, now);
+            return false;
+        }
+        self.pass = Some(pass);
+        true
+    }
+
+    /// Reads on in the first segment that is left. Answers whether it has more.
+    fn read(&self, pass: &mut Pass) -> Result<bool, LogError> {
+        let Extent { first_segment: number, last_segment, end } = pass.left;
+        let mut reader = match pass.reader.take() {
+            Some(reader) => reader,
+            None => self.open(number)?,
+        };
+        let begun = reader.offset();
+        while reader.offset() < begun + STEP_BYTES {
+            let before = reader.offset();
+            if number == last_segment && before >= end {
+                return Ok(false);
+            }
+            if reader.next_block(false)?.is_none() {
+                return if number < last_segment { Ok(false) } else { Err(reader.cut_short()) };
+            }
+            pass.bytes += reader.offset() - before;
+        }
+        pass.reader = Some(reader);
+        Ok(true)
+    }
+
+    fn open(&self, number: u64) -> Result<SegmentReader, LogError> {
+        // If it cannot be opened, the next line says why.
+        if let Ok(file) = self.storage.open(&segment_path(&self.directory, number)) {
+            file.drop_cache();
+        }
+        let mut reader = SegmentReader::open(&self.directory, number, &self.owner, &*self.storage)?;
+        reader.checkpoint()?;
+        Ok(reader)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_more_a_pass_reads_the_later_the_next_begins() {
+        let (mut pace, at) = (ScrubPace::default(), Duration::from_secs);
+        assert_eq!([100, 129, 130].map(|now| pace.is_due(at(now))), [false, false, true]);
+        pace.passed(1 << 20, at(130));
+        assert_eq!([159, 160].map(|now| pace.is_due(at(now))), [false, true]);
+        pace.passed(600 << 20, at(200));
+        assert_eq!([799, 800].map(|now| pace.is_due(at(now))), [false, true]);
+    }
+}

@@ -1,0 +1,100 @@
+//! What a node says of its store in a [`SnapshotMessage::Held`].
+//!
+//! The message has a slot and a digest. Slot 0 says that the sender holds no snapshot with rows.
+//! From cluster version 4 on, the four highest bits of the slot are flags; no log reaches them.
+
+use super::snapshot_call::SnapshotMessage;
+use crate::paxos::ballot::Slot;
+
+const COPY: u64 = 1 << 63;
+const DISPUTED: u64 = 1 << 62;
+const DURABLE: u64 = 1 << 61;
+const WANTED: u64 = 1 << 60;
+const FLAGS: u64 = COPY | DISPUTED | DURABLE | WANTED;
+
+/// A durable snapshot with rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Holding {
+    pub(crate) slot: Slot,
+    pub(crate) digest: u64,
+    /// The store was copied, and has not yet agreed with a store other than its source.
+    pub(crate) is_copy: bool,
+    /// The store differs from another, and no majority backs it.
+    pub(crate) is_disputed: bool,
+}
+
+/// See the module's documentation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StoreClaim {
+    /// The sender no longer has the store of which it may have told.
+    Nothing,
+    /// Its newest snapshot.
+    Snapshot(Holding),
+    /// After a crash its store would include this slot.
+    Durable(Slot),
+    /// It needs the stores to take a snapshot of this slot or a later one.
+    Wanted(Slot),
+}
+
+impl StoreClaim {
+    /// Reads the fields of a message.
+    pub(crate) fn of(Slot(word): Slot, digest: u64) -> StoreClaim {
+        let (slot, has) = (Slot(word & !FLAGS), |flag| word & flag != 0);
+        if has(WANTED) {
+            StoreClaim::Wanted(slot)
+        } else if has(DURABLE) {
+            StoreClaim::Durable(slot)
+        } else if slot == Slot(0) {
+            StoreClaim::Nothing
+        } else {
+            let (is_copy, is_disputed) = (has(COPY), has(DISPUTED));
+            StoreClaim::Snapshot(Holding { slot, digest, is_copy, is_disputed })
+        }
+    }
+
+    fn fields(self) -> (u64, u64) {
+        match self {
+            StoreClaim::Nothing => (0, 0),
+            StoreClaim::Snapshot(Holding { slot, digest, is_copy, is_disputed }) => {
+                let flag = |is_set, flag| if is_set { flag } else { 0 };
+                (slot.0 | flag(is_copy, COPY) | flag(is_disputed, DISPUTED), digest)
+            }
+            StoreClaim::Durable(slot) => (slot.0 | DURABLE, 0),
+            StoreClaim::Wanted(slot) => (slot.0 | WANTED, 0),
+        }
+    }
+
+    /// Whether only a cluster of version 4 or later sends it.
+    pub(crate) fn has_flags(self) -> bool {
+        self.fields().0 & FLAGS != 0
+    }
+
+    pub(crate) fn message(self) -> SnapshotMessage {
+        let (slot, digest) = self.fields();
+        SnapshotMessage::Held { slot: Slot(slot), digest }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claims_come_back_and_keep_their_layout() {
+        let holding = |is_copy, is_disputed| {
+            StoreClaim::Snapshot(Holding { slot: Slot(7), digest: 6, is_copy, is_disputed })
+        };
+        for (claim, slot, digest) in [
+            (StoreClaim::Nothing, 0, 0),
+            (holding(false, false), 7, 6),
+            (holding(true, false), 0x8000_0000_0000_0007, 6),
+            (holding(true, true), 0xc000_0000_0000_0007, 6),
+            (StoreClaim::Durable(Slot(7)), 0x2000_0000_0000_0007, 0),
+            (StoreClaim::Wanted(Slot(7)), 0x1000_0000_0000_0007, 0),
+        ] {
+            assert_eq!(claim.message(), SnapshotMessage::Held { slot: Slot(slot), digest });
+            assert_eq!(StoreClaim::of(Slot(slot), digest), claim);
+            assert_eq!(claim.has_flags(), slot > 7);
+        }
+    }
+}

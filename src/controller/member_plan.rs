@@ -349,7 +349,7 @@ mod tests {
         assert_eq!(found[found.len() - 2..], joins("n4")[1..]);
         // And after it got its genesis: that of the founders must not take its place.
         at(&mut facts, "n4").genesis_waiting = true;
-        facts.version = Some(3);
+        facts.version = Some(crate::wire::build::CLUSTER_VERSIONS.1);
         assert_eq!(steps(&some_nodes(4, ""), &facts), found);
         *at(&mut facts, "n4") = running(14);
         assert_eq!(steps(&some_nodes(4, ""), &facts), joins("n4")[2..]);

@@ -6,6 +6,7 @@ use super::delivery::Delivered;
 use super::issued::{Revoked, Target};
 use crate::controller::cluster::Progress;
 use crate::wire::failure::Failure;
+use std::time::SystemTime;
 
 impl KeyManager<'_> {
     /// Revokes a certificate or key, and delivers the new bundle to every node. Nodes cut the
@@ -20,16 +21,17 @@ impl KeyManager<'_> {
         say: Progress<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
         let mut issuer = self.bundle_issuer()?;
-        // By a clock that is ahead, certificates would seem to have expired, and stay valid.
         let now = self.time_of_nodes();
+        // By a clock that is ahead, certificates would seem to have expired, and stay valid.
+        let earliest = now.min(SystemTime::now());
         // Check the target first: a mistyped name must not interrupt another paxos-ctl.
-        if issuer.keys().may_revoke(target, now)? {
+        if issuer.keys().may_revoke(target, earliest)? {
             issuer.prepare(Signing::Bundle)?;
         }
         let _exclusive = self.lock_hosts("keys revoke", take_over)?;
         self.must_be_newest(issuer.keys())?;
         say("sign a bundle of the next epoch")?;
-        let revoked = issuer.revoke(target, reason, now)?;
+        let revoked = issuer.revoke(target, reason, earliest)?;
         let delivered = self.deliver(issuer.keys(), say);
         // The revoked certificate may be the operator's own. It is renewed after the delivery,
         // which must not wait for that.

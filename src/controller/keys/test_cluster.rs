@@ -36,6 +36,8 @@ pub(super) struct TestHost {
     pub(super) running: bool,
     /// What the node uses: epoch and serials.
     pub(super) active: (u64, u64, u64),
+    /// When its active host certificate expires, in seconds since 1970.
+    ends: u64,
     pub(super) reloads: usize,
     /// Whether the host cannot be reached.
     pub(super) away: bool,
@@ -140,12 +142,16 @@ fn reload(host: &mut TestHost) -> Option<u32> {
     let own = serial_in(host, identity::HOST_CERTIFICATE);
     let peer = serial_in(host, identity::PEER_CERTIFICATE);
     host.active = (epoch.unwrap_or("0").parse().unwrap(), own, peer);
+    let certificate = certificate_in(host, identity::HOST_CERTIFICATE);
+    host.ends = certificate.map_or(0, |certificate| certificate.valid_before());
     Some(7)
 }
 
 fn status(host: &TestHost) -> StatusReport {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let remaining_seconds = host.ends.cast_signed() - now.cast_signed();
     let (epoch, host, peer) = host.active;
-    let life = |serial| CertificateReport { serial: JsonId(serial), remaining_seconds: 1 };
+    let life = |serial| CertificateReport { serial: JsonId(serial), remaining_seconds };
     let bundle = BundleReport { epoch, revocations: 0, problem: None, in_log: None };
     StatusReport {
         bundle: Some(bundle),

@@ -64,7 +64,13 @@ impl NodeSnapshots {
     }
 
     /// Builds a store for as long as the node is a learner without one.
-    pub(super) fn follow_role(&mut self, node: &Node<impl World>) {
+    pub(super) fn follow_role(&mut self, node: &mut Node<impl World>) {
+        // A node that joins begins with a store. As a client it reads no more of the log, and so
+        // may never see the configuration govern that takes the store away.
+        let is_client = node.replica().is_some_and(|now| now.is_client() && !now.is_outdated());
+        if is_client && node.newest().is_some_and(|newest| newest.member(node.id()).is_some()) {
+            node.applied.drop_store();
+        }
         match (&self.rebuild, node.lacks_store()) {
             (None, true) => self.begin_rebuild(self.held.is_in_doubt()),
             (Some(StoreRebuild::Clearing), _) => {}

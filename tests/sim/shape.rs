@@ -110,6 +110,10 @@ const BULKY_STORE_LIMIT: u64 = 96 << 20;
 /// that many slots.
 const REAL_WINDOW_PER_MILLE: u64 = 60;
 
+/// What the no-ops of one such change count for. In real clusters they are far less than a snapshot
+/// covers, and the bound on logs relies on that.
+const REAL_WINDOW_SNAPSHOT_AFTER: u64 = 4096 * 64;
+
 /// Of seeds with a proposer that is not an acceptor, so many have it run on two machines.
 const CLONED_PER_MILLE: u64 = 100;
 
@@ -263,6 +267,10 @@ impl Shape {
             shape.snapshot_after = BULKY_SNAPSHOT_AFTER;
             shape.part_bytes = BULKY_PART_BYTES;
         }
+        if shape.store_limit.is_some() {
+            // Below it, nodes without a store are not told that the stores are full.
+            shape.version = shape.version.max(SNAPSHOTS_VERSION);
+        }
         shape.draw_slowness(random);
         let may_change = shape.version >= SNAPSHOTS_VERSION && shape.roles.len() >= 3;
         if may_change && random.per_mille(CHANGES_PER_MILLE) {
@@ -279,6 +287,7 @@ impl Shape {
         self.window = [4, 16, 64][random.below(3) as usize];
         if random.per_mille(REAL_WINDOW_PER_MILLE) {
             self.window = 4096;
+            self.snapshot_after = self.snapshot_after.max(REAL_WINDOW_SNAPSHOT_AFTER);
         }
         if self.changes == Some(Changes::Any) {
             self.joining = random.below(3);

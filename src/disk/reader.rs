@@ -130,6 +130,8 @@ impl Reader {
         let whole = |read: LogRead| (read, read.pieces as usize * PIECE_BYTES);
         let (read, allowed) = self.left.take().or_else(|| self.requests.take().map(whole))?;
         let LogRead { to, first, chosen, .. } = read;
+        // The pace may change within an answer.
+        let piece_bytes = piece_bytes.min(allowed);
         let entries = self.entries.read(first, chosen, piece_bytes).ok()?;
         let next = Slot(first.0 + entries.len() as u64);
         // One value may be larger than a small piece.

@@ -34,17 +34,19 @@ impl World {
     /// An operator looks at the cluster, and does what is next.
     pub fn operate(&mut self) {
         let has_damaged_stores = self.tend_stores();
-        if self.faulty || has_damaged_stores {
+        let stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+        let version = stores.map(Store::cluster_version).max();
+        let is_raised = version.is_some_and(|version| version >= self.shape.version);
+        if self.faulty || has_damaged_stores || !is_raised {
             let wait = self.random.between(LOOK_MICROS.0, LOOK_MICROS.1);
             self.after(wait, Action::Operate);
         }
+        let Some(version) = version else { return };
+        if !is_raised {
+            return self.raise_version(version + 1);
+        }
         if !self.faulty {
             return;
-        }
-        let stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
-        let Some(version) = stores.map(Store::cluster_version).max() else { return };
-        if version < self.shape.version {
-            return self.raise_version(version + 1);
         }
         match self.shape.changes {
             Some(_) if version < MEMBERS_VERSION => {}

@@ -65,7 +65,7 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (log_reads::schedule, &[Bug::NodeThreadReads]),
     (bad_hub::schedule, &[Bug::TransfersInVain]),
     (lost_proposal::schedule, &[Bug::LostReadWaits]),
-    (survivors::schedule, &[Bug::LearnedNotCarried]),
+    (survivors::schedule, &[Bug::LearnedNotCarried, Bug::RevisionsRepeat]),
     (lossy_links::schedule, &[Bug::LossesTakenForSlowness]),
     (laggard::schedule, &[Bug::ValuesSentToLaggards, Bug::FetchedTwiceAtOnce]),
 ];

@@ -7,6 +7,8 @@
 //! * What any survivor's log knows to be chosen stays chosen. That is more than its chosen prefix:
 //!   a node that catches up writes the entries first, and then that its prefix covers them.
 //! * Where the controller says that nothing is lost, each acknowledged write is there.
+//!
+//! And no revision that a client was told is given out again.
 
 use crate::checks::violated;
 use crate::disk::SimDisk;
@@ -26,11 +28,12 @@ use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
 use paxos_ssh::disk::writer::{Step, Writer};
 use paxos_ssh::disk::{Log, LogOwner, watched};
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, Slot, VoterGeneration};
-use paxos_ssh::paxos::message::Entry;
+use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::paxos::record::{Record, Recovered};
-use paxos_ssh::paxos::unsafe_recovery::recovery_records;
+use paxos_ssh::paxos::unsafe_recovery::{known_chosen, recovery_records};
 use paxos_ssh::telemetry::metrics::LogMetrics;
 use paxos_ssh::telemetry::watchdog::Watchdog;
+use paxos_ssh::wire::marks::revision_jump;
 use paxos_ssh::wire::recovery_file::{decode_recovery, encode_recovery};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -51,6 +54,9 @@ const WORK: Duration = Duration::from_millis(200);
 
 /// Events within which a node that fetched everything has written it.
 const WRITING_MAX: usize = 5_000;
+
+/// Where the controller has revisions continue: the microseconds of about a year.
+const REVISION: u64 = 31_000_000_000_000;
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
@@ -139,7 +145,10 @@ fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
     let lost = world.nodes.keys().filter(|id| !ids.contains(id)).map(|id| name(*id));
     let from = ranking(&state, &held).swap_remove(0);
     let decision = decide(&state, &held, &from, &lost.collect::<Vec<_>>());
-    let decision = decision.unwrap_or_else(|why| violated("survivors", &why));
+    let mut decision = decision.unwrap_or_else(|why| violated("survivors", &why));
+    let jump = Entry { payload: Payload::Command(revision_jump(REVISION)), ..Entry::noop() };
+    decision.recovery.last = decision.recovery.last.next();
+    decision.recovery.votes.push(known_chosen(decision.recovery.last, Arc::new(jump)));
     let text = encode_recovery(&decision.recovery).expect("it was decided");
     let recovery = decode_recovery(&text).expect("it was encoded");
 
@@ -160,12 +169,16 @@ fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
             beyond += usize::from(slot > base.holds.chosen);
         }
     }
+    let (life, disk) = (base.holds.generation, base.disk.clone());
+    let mut node = SimNode::new(base.id, life, disk, &world.shape);
+    node.start(&mut Random::new(world.seed)).expect("it goes on from this log");
+    let view = node.driver.as_ref().and_then(|driver| driver.views().load_full());
+    let view = view.expect("it keeps a store");
+    if view.revision() < world.checks.acknowledged.revision() {
+        violated("survivors", &format!("revisions above {} are given again", view.revision()));
+    }
     if decision.loses_nothing {
-        let (life, disk) = (base.holds.generation, base.disk.clone());
-        let mut node = SimNode::new(base.id, life, disk, &world.shape);
-        node.start(&mut Random::new(world.seed)).expect("it goes on from this log");
-        let view = node.driver.as_ref().and_then(|driver| driver.views().load_full());
-        world.checks.acknowledged.complete(&view.expect("it keeps a store"));
+        world.checks.acknowledged.complete(&view);
     }
     (beyond, decision.loses_nothing)
 }

@@ -35,7 +35,7 @@ pub fn save<'a>(
     let renewed = renew_operator(cluster);
     // A certificate that was not renewed may serve still.
     let client = cluster.node_client().map_err(|failure| renewed.err().unwrap_or(failure))?;
-    let (nodes, mut last) = sources(cluster, &client);
+    let (nodes, mut last) = sources(cluster, &client, consistency);
     for node in nodes {
         let mut file = create(path).map_err(|error| unwritten(path, &error))?;
         let endpoint = client.endpoint(&Contact::of(node));
@@ -62,12 +62,20 @@ fn renew_operator(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// The nodes with a store, the best first, and the failure if none of them serves.
-fn sources<'a>(cluster: &'a Cluster, client: &NodeClient) -> (Vec<&'a NodeSpec>, Failure) {
+fn sources<'a>(
+    cluster: &'a Cluster,
+    client: &NodeClient,
+    consistency: Consistency,
+) -> (Vec<&'a NodeSpec>, Failure) {
     let all: Vec<&NodeSpec> = cluster.inventory.nodes.iter().collect();
     let answers = client.ask(&all, ASK_LIMIT);
-    let rank = |status: &StatusReport| (status.state == "leader", u64::MAX - status.applied_slot);
+    // The leader is spared, unless a copy is only as new as the store that it comes from.
+    let rank = |status: &StatusReport| {
+        let (leads, behind) = (u64::from(status.state == "leader"), u64::MAX - status.applied_slot);
+        if consistency == Consistency::Local { (behind, leads) } else { (leads, behind) }
+    };
     let keeps_store = |status: &StatusReport| status.roles.iter().any(|role| role == "learner");
-    let mut sources: Vec<((bool, u64), &NodeSpec)> = Vec::new();
+    let mut sources: Vec<((u64, u64), &NodeSpec)> = Vec::new();
     let mut why = "no node of the inventory keeps a store".to_owned();
     for node in all {
         match answers.get(&node.name) {

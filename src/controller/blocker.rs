@@ -306,12 +306,13 @@ fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String
 }
 
 /// The commands that form a cluster anew: from what a running node holds, or from an older backup.
+/// They may be pasted as a block, so nothing is destroyed unless the backup succeeded.
 pub(super) fn from_backup(cluster: &str, can_save: bool) -> String {
     let destroy = format!("paxos-ctl destroy --confirm {cluster}");
     if can_save {
         format!(
             "save the data, and form the cluster anew from it:\n  paxos-ctl backup \
-             rescued.snapshot --local\n  {destroy}\n  paxos-ctl restore rescued.snapshot"
+             rescued.snapshot --local &&\n  {destroy} &&\n  paxos-ctl restore rescued.snapshot"
         )
     } else {
         format!(

@@ -20,7 +20,8 @@ pub(in crate::controller) fn advise(cluster: &Cluster, seen: &Observed, overview
         return;
     }
     let (mut wiped, mut unreached, mut all_run) = (Vec::new(), Vec::new(), true);
-    for name in remembered_members(cluster).into_iter().map(|member| member.name) {
+    let names: Vec<String> = remembered_members(cluster).into_iter().map(|m| m.name).collect();
+    for name in names.iter().cloned() {
         let answers = seen.answers.get(&name).is_some_and(Result::is_ok);
         match seen.found.get(&name) {
             Some(Ok(HostState { running: None, log: false, genesis: false, .. })) => {
@@ -31,6 +32,10 @@ pub(in crate::controller) fn advise(cluster: &Cluster, seen: &Observed, overview
         }
     }
     let members = Membership::told(&seen.answers).unwrap_or_else(|| Membership::from(&state));
+    if members.having("learner").iter().any(|learner| !names.iter().any(|name| name == *learner)) {
+        // It was added by hand or by an interrupted run, and may hold all data.
+        return;
+    }
     let mut is_needed = !can_do_without(&members, &wiped);
     // The logs of stopped nodes take too long to read here.
     if all_run && unreached.is_empty() && (!wiped.is_empty() || overview.health == "no_quorum") {

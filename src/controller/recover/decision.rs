@@ -67,7 +67,7 @@ impl<'a> Recovery<'a> {
             decide(&seen.state, &seen.held, &seen.extents, &from.name, self.lost)?;
         }
         let stored = self.stored(seen, say)?;
-        let revision = self.revision_to_continue_at(stored)?;
+        let revision = self.revision_to_continue_at(stored, seen)?;
         let held = self.stop_and_read(&seen.nodes, say)?;
         // Whether the log to go on from holds the unsafe recovery.
         let knows = |open: &RecoveryRecord| {
@@ -136,7 +136,11 @@ impl<'a> Recovery<'a> {
 
     /// None below the cluster version at which revisions can jump. Where no store tells the version
     /// the jump is written, and has no effect below it.
-    fn revision_to_continue_at(&self, stored: Option<Stored>) -> Result<Option<u64>, Failure> {
+    fn revision_to_continue_at(
+        &self,
+        stored: Option<Stored>,
+        seen: &Survivors<'_>,
+    ) -> Result<Option<u64>, Failure> {
         if let Some(Stored { version, .. }) = stored.filter(|s| s.version < COORDINATION_VERSION) {
             let message =
                 format!("at cluster version {version} revisions cannot jump; no log was changed");
@@ -146,7 +150,10 @@ impl<'a> Recovery<'a> {
         if self.revision.is_none() {
             KeyManager::of(self.cluster).must_agree_on_time()?;
         }
-        next_revision(self.revision, stored.map_or(0, |s| s.revision), SystemTime::now()).map(Some)
+        // Without a store, each chosen slot may have made a revision.
+        let slots = || seen.extents.values().map(|extent| extent.chosen).max().unwrap_or(0);
+        next_revision(self.revision, stored.map_or_else(slots, |s| s.revision), SystemTime::now())
+            .map(Some)
     }
 
     /// Older programs do not make their log a voter's for a recovery, so the node gets the one that

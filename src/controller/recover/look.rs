@@ -157,7 +157,7 @@ impl Survivors<'_> {
         });
         format!(
             "{}if a lost node may come back, wait for it; otherwise replace hosts that are gone in \
-             the inventory, and {}",
+             the inventory (destroy then names them, and asks for a second confirmation), and {}",
             start.unwrap_or_default(),
             from_backup(&self.state.cluster, best.is_some())
         )

@@ -338,8 +338,9 @@ fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option
         "a recovery from {} without {names} was begun at {} and is not done",
         open.from, open.at
     );
+    let lost = if names.is_empty() { String::new() } else { format!(" --lost {names}") };
     let hint = format!(
-        "continue it: paxos-ctl recover --from {} --lost {names} --confirm {}; if {} is lost as \
+        "continue it: paxos-ctl recover --from {}{lost} --confirm {}; if {} is lost as \
          well, add it to --lost",
         open.from, state.cluster, open.from
     );

@@ -330,7 +330,9 @@ impl Applied {
     ) -> (Verdict, Option<Outcome>) {
         assert_eq!(slot, self.slot.next(), "slots are applied in order and without gaps");
         self.slot = slot;
-        let operation = contents.command.as_ref().map(|command| &command.operation);
+        let verdict = self.order.judge(contents.mark, contents.upkeep);
+        let command = contents.command.as_ref().filter(|_| verdict != Verdict::Void);
+        let operation = command.map(|command| &command.operation);
         if let Some(Operation::PublishBundle { epoch, signed }) = operation {
             self.judge_bundle(*epoch, signed);
             if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.store.is_none()) {
@@ -340,7 +342,6 @@ impl Applied {
         let before = self.store.as_ref().map_or(0, Store::cluster_version);
         let store = self.store.as_mut();
         let outcome = store.and_then(|store| store.apply_contents(slot, entry.stamp, contents));
-        let verdict = self.order.judge(contents.mark);
         if verdict == Verdict::Counts {
             self.time = self.time.max(entry.stamp);
         }

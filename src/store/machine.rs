@@ -261,9 +261,11 @@ impl<E: Engine> Store<E> {
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
         let mut draft = Draft::new(&self.engine, self.meta, &mut self.early_bundles);
         let before = self.order.latest();
-        let counts = self.order.judge(mark) == Verdict::Counts;
-        if let Some(latest) = self.order.latest().filter(|latest| Some(*latest) != before) {
-            draft.put(Space::Meta, LEADERSHIP_KEY, encode_leadership(latest));
+        let counts = self.order.judge(mark, upkeep) == Verdict::Counts;
+        match self.order.latest() {
+            latest if latest == before => {}
+            Some(latest) => draft.put(Space::Meta, LEADERSHIP_KEY, encode_leadership(latest)),
+            None => draft.delete(Space::Meta, LEADERSHIP_KEY),
         }
         if counts {
             draft.meta.time = draft.meta.time.max(stamp);

@@ -5,7 +5,11 @@
 //! after their clients gave up. From cluster version 4 on an entry names the leader that proposed
 //! it first. It is *void* if an earlier slot names a later leader: its command and its stamp change
 //! nothing. An entry without a mark is older than all marks.
+//!
+//! An unsafe recovery ends the order. It takes over votes that may name configurations which no
+//! survivor knows, and all later leaders would count as earlier ones.
 
+use super::upkeep::Upkeep;
 use crate::paxos::ballot::Slot;
 use crate::paxos::stamps::{Leadership, Mark};
 
@@ -43,8 +47,11 @@ impl Order {
         self.latest
     }
 
-    /// Takes in the mark of the next slot.
-    pub(crate) fn judge(&mut self, mark: Option<Mark>) -> Verdict {
+    /// Takes in the next slot.
+    pub(crate) fn judge(&mut self, mark: Option<Mark>, upkeep: Option<Upkeep>) -> Verdict {
+        if matches!(upkeep, Some(Upkeep::RevisionJump(_))) {
+            *self = Order::default();
+        }
         let leadership = mark.map(|mark| mark.leadership);
         if leadership < self.latest && !planted!(OldEntriesCount) {
             return Verdict::Void;
@@ -75,7 +82,7 @@ mod tests {
         let marks =
             [None, mark(1, 101, 0), mark(1, 202, 0), mark(1, 101, 0), None, mark(1, 202, 0)];
         assert_eq!(
-            marks.map(|mark| order.judge(mark)),
+            marks.map(|mark| order.judge(mark, None)),
             [Counts, Counts, Counts, Void, Void, Counts]
         );
     }
@@ -83,8 +90,16 @@ mod tests {
     #[test]
     fn the_next_configuration_may_begin_with_a_lower_ballot() {
         let mut order = Order::default();
-        let verdicts = [mark(1, 901, 0), mark(2, 4, 0)].map(|mark| order.judge(mark));
+        let verdicts = [mark(1, 901, 0), mark(2, 4, 0)].map(|mark| order.judge(mark, None));
         assert_eq!(verdicts, [Verdict::Counts; 2]);
+    }
+
+    #[test]
+    fn a_recovery_may_continue_in_a_lower_configuration_than_a_vote_named() {
+        let mut order = Order::default();
+        order.judge(mark(3, 901, 0), None);
+        order.judge(None, Some(Upkeep::RevisionJump(7)));
+        assert_eq!(order.judge(mark(2, 4, 0), None), Verdict::Counts);
     }
 
     #[test]
@@ -92,6 +107,9 @@ mod tests {
         use Verdict::{Counts, Unknown, Void};
         let mut order = Order::after_unseen(Slot(50));
         let marks = [mark(1, 101, 49), None, mark(1, 202, 0), mark(1, 202, 50), mark(1, 202, 0)];
-        assert_eq!(marks.map(|mark| order.judge(mark)), [Unknown, Void, Unknown, Counts, Counts]);
+        assert_eq!(
+            marks.map(|mark| order.judge(mark, None)),
+            [Unknown, Void, Unknown, Counts, Counts]
+        );
     }
 }

@@ -39,7 +39,7 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
 use crate::settings::StoreLimit;
 use crate::store::Store;
-use crate::store::command::Operation;
+use crate::store::command::{Command, Operation};
 use crate::wire::command::decode_command;
 use crate::wire::member_call::{MemberMessage, MemberSpace};
 use crate::wire::peer::PeerMessage;
@@ -271,7 +271,8 @@ impl Admission {
         }
     }
 
-    /// Takes out the forwarded commands that would add data to a store which is far too large.
+    /// Takes out the forwarded commands that would add data or request ids to a store which has
+    /// far too much of them.
     pub(super) fn hold_back(
         &self,
         commands: &mut Vec<Bytes>,
@@ -283,12 +284,27 @@ impl Admission {
             return;
         };
         let excess = tightest.bytes.saturating_sub(tightest.bytes_max);
-        if excess <= tightest.bytes_max / EXCESS_PART {
+        let has_too_much = excess > tightest.bytes_max / EXCESS_PART;
+        let has_too_many_ids = IdBudget::new(store, tightest.bytes_max).is_exceeded(node.time());
+        if !has_too_much && !has_too_many_ids {
             return;
         }
-        commands.retain(|command| match decode_command(command).map(|known| known.operation) {
-            Ok(Operation::Put { key, value, .. }) => store.growth(&key, &value) == 0,
-            _ => true,
+        commands.retain(|command| {
+            let Ok(Command { operation, request_id, .. }) = decode_command(command) else {
+                return true;
+            };
+            let adds_id = || request_id.is_some_and(|id| !store.has_request_id(&id));
+            match operation {
+                Operation::Put { key, value, .. }
+                    if has_too_much && store.growth(&key, &value) > 0 =>
+                {
+                    false
+                }
+                Operation::Put { .. } | Operation::Delete { .. } => {
+                    !(has_too_many_ids && adds_id())
+                }
+                _ => true,
+            }
         });
     }
 

@@ -24,6 +24,10 @@ const OWN_PART: u64 = 8;
 /// They may borrow one part in so many.
 const BORROWED_PART: u64 = 2;
 
+/// Nodes that admit writes at the same time may exceed the budget by one part in so many of the
+/// limit.
+const EXCESS_PART: u64 = 16;
+
 /// What one id is expected to take: two rows, each with a UUID and the name of a client.
 const ID_BYTES: u64 = 400;
 
@@ -60,8 +64,18 @@ impl<'a> IdBudget<'a> {
 
     /// Whether one more id fits at this time, while so many writes are under way.
     pub(super) fn has_room(&self, under_way: usize, now: ClusterTime) -> bool {
+        self.admits(self.ids + (under_way as u64 + 1) * ID_BYTES, now)
+    }
+
+    /// Whether the ids take more than nodes with a store would have admitted. The others cannot
+    /// see the ids, so the leader has to hold their writes back.
+    pub(super) fn is_exceeded(&self, now: ClusterTime) -> bool {
+        !self.admits(self.ids.saturating_sub(self.limit / EXCESS_PART), now)
+    }
+
+    fn admits(&self, ids: u64, now: ClusterTime) -> bool {
         let lent = self.limit.saturating_sub(self.data).min(self.limit / BORROWED_PART);
-        let fits = self.ids + (under_way as u64 + 1) * ID_BYTES <= self.limit / OWN_PART + lent;
+        let fits = ids <= self.limit / OWN_PART + lent;
         let replaces_one =
             || self.store.request_ids().0 <= REQUEST_IDS_MAX || self.store.has_old_request_ids(now);
         fits || (!self.can_drop_all() && replaces_one())

@@ -5,6 +5,8 @@
 
 use crate::checks::{Machine, violated};
 use crate::requests::{TIMEOUT, put};
+#[cfg(not(feature = "planted"))]
+use crate::shape::Mix;
 use crate::shape::Shape;
 use crate::tape::Tape;
 use crate::world::World;
@@ -53,6 +55,19 @@ pub fn schedule(seed: u64, tape: &Tape) {
     let keys = keys + fill(&mut world, keys);
     check_memory(&world);
     assert!(keys * 4096 > LIMIT * 7 / 8, "[space] the data gets {keys} keys of its limit");
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
+    let roles = vec![Mix::ALL, Mix::CLIENT];
+    let shape = Shape { roles, store_limit: Some(LIMIT), ..Shape::calm(1) };
+    let mut world = World::new(0, shape, &Tape::off());
+    let leader = world.run_until_raised();
+    let client = *world.nodes.keys().last().expect("there are two");
+    let taken = (0..IDS).take_while(|id| write(&mut world, client, *id).is_ok()).count();
+    check_memory(&world);
+    assert!(taken > 0 && world.write_at(leader, put("key", "value")).is_ok());
 }
 
 #[cfg(not(feature = "planted"))]

@@ -348,10 +348,11 @@ impl SnapshotReader {
     }
 }
 
-/// The head in the first bytes of a file. Its checksum is not looked at.
+/// The head in the first bytes of a file, unless it is damaged.
 pub(crate) fn head_in(start: &[u8]) -> Option<FileHead> {
     let (header, content) = start.get(START_BYTES..)?.split_at_checked(BLOCK_HEADER_BYTES)?;
-    decode_head(content.get(1..read_u32(header, 0) as usize)?).ok()
+    let block = content.get(..read_u32(header, 0) as usize)?;
+    decode_head(block.get(1..).filter(|_| crc32c::crc32c(block) == read_u32(header, 4))?).ok()
 }
 
 /// Whether the first bytes of a file say that it comes from a node without a store.

@@ -31,6 +31,8 @@ pub(super) struct HeldSnapshots {
     differing: BTreeMap<NodeId, Slot>,
     /// The snapshot that was copied and its source, until another store has agreed.
     copy: Option<(Slot, NodeId)>,
+    /// What that was before a transfer whose snapshot has not replaced the store yet.
+    copy_before: Option<Option<(Slot, NodeId)>>,
     /// The last slot at which a majority was seen to agree.
     settled_at: Slot,
     /// The last slot at which a majority was seen to agree with this node.
@@ -47,6 +49,7 @@ impl HeldSnapshots {
             peers: BTreeMap::new(),
             differing: if planted!(DisputeForgotten) { BTreeMap::new() } else { differing },
             copy,
+            copy_before: None,
             settled_at: Slot(0),
             backed_at: Slot(0),
         }
@@ -98,12 +101,26 @@ impl HeldSnapshots {
 
     /// This node's store is about to be the snapshot of this slot that the peer sent.
     pub(super) fn copies(&mut self, slot: Slot, source: NodeId) {
+        self.copy_before.get_or_insert(self.copy);
         self.copy = Some((slot, source)).filter(|_| !planted!(CopyIsSecondOpinion));
+    }
+
+    /// The snapshot that a peer sent has replaced the store.
+    pub(super) fn copied(&mut self) {
+        self.copy_before = None;
+    }
+
+    /// The snapshot that a peer sent is not used: the store is what it was.
+    pub(super) fn not_copied(&mut self) {
+        if let Some(before) = self.copy_before.take() {
+            self.copy = before;
+        }
     }
 
     /// This node's store is gone.
     pub(super) fn forget_own(&mut self) {
         self.own.clear();
+        self.copy_before = None;
         self.differing.clear();
         self.backed_at = Slot(0);
     }
@@ -306,6 +323,19 @@ mod tests {
         assert_eq!((held.outvoted_at(), held.disputing(|_| true).len()), (None, 3));
         held.told(OTHER, at(10, 9));
         assert_eq!((held.outvoted_at(), held.disputing(|_| true).len()), (Some(Slot(10)), 0));
+    }
+
+    #[test]
+    fn a_snapshot_that_is_not_installed_makes_no_copy() {
+        let mut held = among(3);
+        held.copies(Slot(10), PEER);
+        held.not_copied();
+        assert_eq!(held.notes().copy, None);
+        held.copies(Slot(10), PEER);
+        held.copied();
+        held.copies(Slot(20), OTHER);
+        held.not_copied();
+        assert_eq!(held.notes().copy, Some((Slot(10), PEER)));
     }
 
     #[test]

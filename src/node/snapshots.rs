@@ -458,6 +458,7 @@ impl NodeSnapshots {
             }
             SnapshotEvent::Refused { slot, why } => {
                 self.transfer.refused(node.now());
+                self.not_installed(node);
                 self.fail(format!("a peer's snapshot of slot {slot} is of no use here: {why}"));
             }
             SnapshotEvent::Loaded(_) => {}

@@ -176,6 +176,7 @@ impl NodeSnapshots {
         };
         info!(slot = %applied, "the new store is in use");
         node.applied.adopt(replay.applied);
+        self.held.copied();
         self.is_damaged = false;
         (self.newest, self.obsolete, self.problem) = (None, None, None);
         if let Some(newest @ Newest { slot, .. }) = replay.base {

@@ -297,9 +297,18 @@ impl NodeSnapshots {
         if is_rejected {
             warn!(%slot, "a peer's snapshot is not installed: another store differs from it");
             self.disk.reject(slot);
+            self.not_installed(node);
             self.transfer.refused(node.now());
         }
         is_rejected
+    }
+
+    /// A peer's snapshot is not kept. A node that still has its store holds no copy of it.
+    pub(super) fn not_installed(&mut self, node: &Node<impl World>) {
+        if node.applied.store().is_some() {
+            self.held.not_copied();
+            self.keep_notes();
+        }
     }
 }
 

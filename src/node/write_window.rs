@@ -21,6 +21,9 @@ const EARLY_PART: u32 = 8;
 /// It is late beyond one part in so many.
 const LATE_PART: u32 = 4;
 
+/// Late outcomes shrink the window towards one part in so many, between early and late.
+const AIM_PART: u32 = 5;
+
 /// What a write of so many bytes takes of the window, where the leader may propose `alpha` slots.
 pub(super) fn cost(bytes: usize, alpha: u64) -> u64 {
     bytes as u64 + WINDOW_BYTES_MIN / alpha.max(1)
@@ -60,7 +63,9 @@ impl WriteWindow {
         self.latency = took;
         let timeout = timeout.min(TIMEOUT_COUNTED_MAX);
         if took > timeout / LATE_PART {
-            self.size = self.size.saturating_sub(cost / 2).max(WINDOW_BYTES_MIN);
+            // Over one window of writes, it shrinks to what would have taken the aim.
+            let kept = u128::from(cost) * (timeout / AIM_PART).as_nanos() / took.as_nanos();
+            self.size = self.size.saturating_sub(cost - kept as u64).max(WINDOW_BYTES_MIN);
         } else if took <= timeout / EARLY_PART && 2 * self.used >= self.size {
             self.size += cost;
         }

@@ -109,7 +109,7 @@ pub static DEFINITIONS: &[Definition] = &[
         kind: Kind::Nodes(|s| &mut s.peers),
         otherwise: Otherwise::Follows("the other members"),
         reloads: false,
-        meaning: "The other nodes, for as long as the log names no members. A member that does not \
+        meaning: "The other nodes, for as long as the log names no members; a member that does not \
                   answer at its address in the log is also dialled at the one given here.",
     },
     Definition {

@@ -25,7 +25,7 @@ const STEPS_MAX: usize = 40;
 /// What a build says of itself, here and in the second version.
 const MARKS: [&str; 2] = [
     concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-4;"),
-    "version=0.9.9 cluster-versions=1-4;",
+    "version=0.9.9 cluster-versions=1-5;",
 ];
 
 fn write_inventory(cluster: &Cluster) {
@@ -84,7 +84,7 @@ fn a_first_deployment_that_was_killed_before_the_raise_leaves_it_to_the_next_one
         child.0.kill().expect("it is our child");
         child.0.wait().expect("it is our child");
         let state = || fs::read_to_string(keys.join("state.yaml")).unwrap();
-        assert!(state().contains("raise_to: 3"), "turn {turn}: {}", state());
+        assert!(state().contains("raise_to: 4"), "turn {turn}: {}", state());
         ctl_now(&cluster, &keys, &[next, "--yes"]).expect(0);
         log_in_with(&cluster, &keys);
         for node in NODES {
@@ -459,7 +459,7 @@ fn the_way_back_is_open_until_the_version_is_raised() {
     ctl_now(&cluster, &keys, &raise).expect(0);
     for node in NODES {
         poll_until("the version is raised", || {
-            cluster.status(node).filter(|status| status["cluster_version"] == 4)
+            cluster.status(node).filter(|status| status["cluster_version"] == 5)
         });
     }
     let closed = ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(78);
@@ -470,7 +470,7 @@ fn the_way_back_is_open_until_the_version_is_raised() {
     let mut old = Command::new(env!("CARGO_BIN_EXE_paxos"));
     old.arg("node").arg("--config").arg(cluster.directory("node3").join("config.yaml"));
     let refused = run(&mut old, b"").expect(78);
-    assert!(refused.said().contains("the cluster is at version 4"), "{}", refused.said());
+    assert!(refused.said().contains("the cluster is at version 5"), "{}", refused.said());
     ctl_now(&cluster, &keys, &["deploy", "--yes"]).expect(0);
     is_settled(&cluster, &keys, "0.9.9");
 }

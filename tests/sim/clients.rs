@@ -326,7 +326,7 @@ impl World {
     }
 
     /// How long a node has for an answer.
-    fn answers_within(&self) -> Duration {
+    pub fn answers_within(&self) -> Duration {
         let rate = self.shape.bytes_per_second.filter(|_| self.shape.large_every.is_some());
         let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
         let transfers = Duration::from_micros(transfer * CLIENT_TRANSFERS);

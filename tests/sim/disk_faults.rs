@@ -162,7 +162,7 @@ impl World {
     }
 
     /// Deletes some of the segments that may go: the process may end before all are gone.
-    fn remove_segments(&mut self, machine: Machine) {
+    pub fn remove_segments(&mut self, machine: Machine) {
         let removals = &mut self.nodes.get_mut(&machine).unwrap().removals;
         while let Some(removal) = removals.first_mut() {
             if !removal.step().unwrap_or(false) {

@@ -4,7 +4,7 @@
 use crate::checks::Machine;
 use crate::shape::Changes;
 use crate::world::{Action, World};
-use paxos_ssh::node::event::{ChangeMembers, Event, Write};
+use paxos_ssh::node::event::{ChangeMembers, Event};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
 use paxos_ssh::store::Store;
@@ -64,19 +64,12 @@ impl World {
 
     fn raise_version(&mut self, to: u16) {
         let machine = self.any_machine();
-        if !self.is_up(machine) {
-            return;
+        // After the repair an operator waits for the answer, as `paxos-ctl` does.
+        let waits = !self.faulty && self.raise.as_ref().is_some_and(|raise| !raise.is_over());
+        if self.is_up(machine) && !waits {
+            let (operation, timeout) = (Operation::RaiseVersion { to }, self.answers_within());
+            self.raise = Some(self.send_write(machine, operation, None, timeout));
         }
-        let operation = Operation::RaiseVersion { to };
-        self.checks.validity.asked(&operation);
-        let write = Write {
-            principal: "operator".to_owned(),
-            operation,
-            request_id: None,
-            deadline: self.deadline(machine),
-            reply: Box::new(|_| ()),
-        };
-        self.event(machine, Event::Write(write));
     }
 
     /// A member becomes a learner, or ceases to be one.

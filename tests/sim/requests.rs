@@ -28,6 +28,11 @@ impl<T: Send + 'static> Pending<T> {
         self.0.lock().unwrap().take()
     }
 
+    /// Whether the node has answered, or has died.
+    pub fn is_over(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+
     /// Runs the world until the answer has come.
     pub fn wait(&self, world: &mut World) -> Result<T, RequestError> {
         let bound = world.now() + 2 * TIMEOUT;

@@ -210,7 +210,16 @@ impl World {
     /// Checks and notes how much room the logs take. A change of the members may have filled a
     /// whole window a moment ago, so the snapshot that is being written is waited for.
     pub fn measure_logs(&mut self) {
-        let are_short = |world: &mut World| world.log_percents().all(|of| of <= LOG_PERCENT_MAX);
+        let machines: Vec<Machine> = self.nodes.keys().copied().collect();
+        let are_short = |world: &mut World| {
+            // A real node has a thread for this, which does not wait for the next write.
+            for machine in &machines {
+                if world.is_up(*machine) {
+                    world.remove_segments(*machine);
+                }
+            }
+            world.log_percents().all(|of| of <= LOG_PERCENT_MAX)
+        };
         let bound = self.now() + SNAPSHOT_WITHIN + self.slowest_sync() * SNAPSHOT_SYNCS;
         let is_done = are_short(self) || self.run(bound, are_short);
         let percents: Vec<u64> = self.log_percents().collect();

@@ -12,6 +12,7 @@ use crate::disk::SimDisk;
 use crate::network::{Fate, Link, Network, Parcel, Weather};
 use crate::node::{SimNode, StartError};
 use crate::random::Random;
+use crate::requests::Pending;
 use crate::shape::Shape;
 use crate::stats::Stats;
 use crate::tape::Tape;
@@ -26,6 +27,7 @@ use paxos_ssh::paxos::effects::Note;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::settings::StoreLimit;
+use paxos_ssh::store::command::Outcome;
 use paxos_ssh::wire::event::Columns;
 use paxos_ssh::wire::peer::{PeerMessage, decode_peer, encode_peer};
 use std::cmp::Reverse;
@@ -153,6 +155,8 @@ pub struct World {
     undialled: BTreeSet<Link>,
     asleep: BTreeMap<Machine, Vec<Event>>,
     pub clients: Clients,
+    /// The last request to raise the cluster version.
+    pub raise: Option<Pending<Outcome>>,
     pub faulty: bool,
     pub atlas: Atlas,
     pub memory: Memory,
@@ -192,6 +196,7 @@ impl World {
             undialled: BTreeSet::new(),
             asleep: BTreeMap::new(),
             clients: Clients::default(),
+            raise: None,
             faulty: true,
             atlas: Atlas::new(&shape),
             memory: Memory::default(),

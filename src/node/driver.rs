@@ -362,8 +362,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn on_peer(&mut self, from: NodeId, mut message: Message<Bytes>, now: Duration) {
         self.network.outlook.heard(from, &message, now);
-        let is_repeated = self.network.is_answered_already(from, &message);
-        if is_repeated || (self.log.is_full() && fills_the_log(&message)) {
+        if self.log.is_full() && fills_the_log(&message) {
             return;
         }
         if let Message::Statement(Statement::Forward { commands, .. }) = &mut message {

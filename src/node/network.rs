@@ -9,7 +9,7 @@ use super::store_copies::StoreCopies;
 use super::this_node::Node;
 use super::world::{Peers, TICK, World};
 use crate::paxos::ballot::NodeId;
-use crate::paxos::message::{Message, Pledge, Statement};
+use crate::paxos::message::Pledge;
 use crate::paxos::replica::Replica;
 use crate::paxos::rollback::HighestPledge;
 use crate::paxos::timing::Timing;
@@ -22,10 +22,6 @@ use std::time::Duration;
 
 /// Silence for so many election timeouts means something.
 pub(super) const SILENT_ELECTIONS: u32 = 2;
-
-/// While its link is full, one in so many repetitions of a fetch is answered: the first answer may
-/// have been dropped.
-const FETCH_REPEATS: u32 = 4;
 
 /// See the module's documentation.
 pub(super) struct Network<P> {
@@ -62,15 +58,6 @@ impl<P: Peers> Network<P> {
     /// The peers for which earlier messages still wait to be sent.
     pub(super) fn backlogged(&self) -> BTreeSet<NodeId> {
         self.links.backlogged()
-    }
-
-    /// Whether a peer fetches again what probably still waits to be sent to it. On a narrow link
-    /// each further answer would delay the entries that it needs next.
-    pub(super) fn is_answered_already(&mut self, from: NodeId, message: &Message<Bytes>) -> bool {
-        let Message::Statement(Statement::Fetch { first }) = message else { return false };
-        !self.outlook.fetches(from, *first).is_multiple_of(FETCH_REPEATS)
-            && self.links.backlogged().contains(&from)
-            && !planted!(FetchedTwiceAtOnce)
     }
 
     /// See [`Peers::reach`].

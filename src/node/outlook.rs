@@ -62,8 +62,6 @@ pub(super) struct Peer {
     said_in: Option<ConfigurationNumber>,
     /// The last configuration in which it may have been no learner, and dropped its store.
     no_learner_in: Option<ConfigurationNumber>,
-    /// The first slot that it fetched last, and how often it has asked for that again.
-    fetched: (Slot, u32),
     /// Whether this node told it of the members over the link that stands.
     is_told: bool,
     /// See [`PeerTable::link`].
@@ -142,14 +140,6 @@ impl PeerTable {
     /// Whether this node's own link to a peer stands; none if it was never tried.
     pub(super) fn link(&self, id: NodeId) -> Option<bool> {
         self.peer(id).and_then(|peer| peer.linked)
-    }
-
-    /// A peer fetches entries from this slot on. Answers how often it did so before.
-    pub(super) fn fetches(&mut self, from: NodeId, first: Slot) -> u32 {
-        let (last, repeats) = &mut self.peers.entry(from).or_default().fetched;
-        *repeats =
-            if std::mem::replace(last, first) == first { repeats.wrapping_add(1) } else { 0 };
-        *repeats
     }
 
     /// A peer said something beside the protocol: it is there.

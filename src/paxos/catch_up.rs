@@ -250,7 +250,14 @@ impl<V: Value> Replica<V> {
         if is_answer {
             self.took_a_piece();
         }
-        self.catch_up.ended |= !more && (is_answer || planted!(FetchedTwiceAtOnce));
+        // This piece answers an earlier question, so the answer to the last one is behind it on the
+        // line. If each such piece led to a new question, the line would stay full of old answers.
+        let is_earlier = is_asked_for && !entries.is_empty() && first < self.catch_up.since;
+        if is_earlier {
+            self.catch_up.left = self.patience();
+        }
+        self.catch_up.ended |=
+            !more && ((is_answer && !is_earlier) || planted!(FetchedTwiceAtOnce));
         let missing = self.learner.first_missing();
         if missing > chosen && is_answer {
             // This peer has no more.

@@ -3,6 +3,7 @@
 //! A step of the snapshots' worker is an entry of the world's queue, like those of the log's writer
 //! and reader, so a crash may come between any two.
 
+use crate::checks::snapshots::SLOT_BYTES;
 use crate::checks::{Machine, violated};
 use crate::damaged_memory::{DAMAGED, is_damaged};
 use crate::node::{LOG, SNAPSHOTS};
@@ -198,7 +199,10 @@ impl World {
 
     /// The size of each log whose entries go into snapshots, in hundredths of its data.
     fn log_percents(&self) -> impl Iterator<Item = u64> {
-        let spared = 4 * self.shape.segment_bytes + self.shape.snapshot_after;
+        // The no-ops of a change come at once, so they may all lie between two snapshots.
+        let has_changed = self.checks.members.newest().1.number.0 > 1;
+        let burst = if has_changed { u64::from(self.shape.window) * SLOT_BYTES } else { 0 };
+        let spared = 4 * self.shape.segment_bytes + self.shape.snapshot_after.max(burst);
         self.nodes.values().filter_map(move |node| {
             let store = node.driver.as_ref()?.store()?;
             let log = node.disk.used_bytes(Path::new(LOG));

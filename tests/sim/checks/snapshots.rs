@@ -21,7 +21,7 @@ pub struct Snapshots {
 }
 
 /// What each slot counts beside its command.
-const SLOT_BYTES: u64 = 64;
+pub const SLOT_BYTES: u64 = 64;
 
 impl Snapshots {
     /// For a cluster whose snapshots cover entries of so many bytes at least.

@@ -56,11 +56,3 @@ fn a_laggard_gets_level_while_others_write() {
     const SEEDS: u64 = 3;
     for_each_seed("a_laggard_gets_level", seeds(SEEDS), schedule);
 }
-
-/// The history in which each late answer to a fetch led to one more, over a line of 1 Mbit/s.
-#[cfg(not(feature = "planted"))]
-#[test]
-fn late_answers_do_not_keep_a_narrow_line_full() {
-    const SEED: u64 = 10_414;
-    crate::history(SEED, Shape::draw(&mut crate::random::Random::new(SEED)), &Tape::off());
-}

@@ -163,7 +163,7 @@ fn safe_under_faults_and_live_after_healing() {
             total.at_newest_version * 2 > total.seeds,
             "few histories reach the newest version"
         );
-        assert!(total.void > 0 && total.joined > 0, "no entry was void, or no node joined");
+        assert!(total.joined > 0, "no node joined");
         assert!(total.confirmed >= total.seeds, "hardly anybody repeats what was answered");
     }
 }

@@ -13,6 +13,10 @@ use std::time::Duration;
 /// A node lags if it lacks what was chosen so long ago: the default timeout of a read.
 const LAGS_AFTER: Duration = Duration::from_secs(5);
 
+/// A node also lags if it has been so far behind for all of [`LAGS_AFTER`]: each of its
+/// linearizable reads then takes that long, and a client with a short timeout gets none.
+const TRAILS_BY: Duration = Duration::from_secs(1);
+
 /// How often the end of the log is noted.
 const NOTE_EVERY: Duration = Duration::from_millis(500);
 
@@ -23,6 +27,8 @@ pub(super) struct Lag {
     noted: VecDeque<(Duration, Slot)>,
     /// What was chosen [`LAGS_AFTER`] ago.
     expected: Slot,
+    /// When this node last had what was chosen [`TRAILS_BY`] before.
+    level_at: Duration,
 }
 
 impl Lag {
@@ -35,6 +41,10 @@ impl Lag {
         if self.noted.back().is_none_or(|(when, _)| *when + NOTE_EVERY <= now) {
             let status = replica.status();
             let leaders = status.leader.and_then(|leader| network.outlook.peer(leader)?.chosen);
+            let mut older = self.noted.iter().rev().filter(|(when, _)| *when + TRAILS_BY <= now);
+            if older.next().is_none_or(|(_, slot)| status.chosen >= *slot) {
+                self.level_at = now;
+            }
             self.noted.push_back((now, status.chosen.max(leaders.unwrap_or_default())));
         }
     }
@@ -43,7 +53,10 @@ impl Lag {
     pub(super) fn of_this_node(&self, node: &Node<impl World>) -> Option<(String, String)> {
         let replica = node.replica().filter(|replica| !replica.is_client())?;
         let newest = self.noted.back().map_or(self.expected, |(_, slot)| *slot);
-        self.ailment("this node", replica.status().chosen, newest)
+        let chosen = replica.status().chosen;
+        let trails = self.level_at + LAGS_AFTER <= node.now() && chosen < newest;
+        let by = self.behind(chosen).or(trails.then_some(TRAILS_BY))?;
+        ailment("this node", by, chosen, newest)
     }
 
     /// The same for each peer that lags. Only the leader knows how far they are.
@@ -58,22 +71,25 @@ impl Lag {
         let peers = replica.governing().participants().filter(|id| *id != node.id());
         let lagging = peers.filter_map(|id| {
             let chosen = replica.position_of(id).filter(|_| network.answers(id, node.now()))?;
-            self.ailment(&node.name(id), chosen, replica.status().chosen)
+            ailment(&node.name(id), self.behind(chosen)?, chosen, replica.status().chosen)
         });
         lagging.collect()
     }
 
-    fn ailment(&self, name: &str, chosen: Slot, newest: Slot) -> Option<(String, String)> {
-        (chosen < self.expected && !planted!(LagUnreported)).then(|| {
-            let why = format!(
-                "{name} is lagging by more than {} s: it is at slot {chosen} of {newest}",
-                LAGS_AFTER.as_secs()
-            );
-            let next = format!(
-                "if {name} does not catch up, its disk or its link is slower than the writes: \
-                 check them, or write less"
-            );
-            (why, next)
-        })
+    /// How far a node at this slot is behind at least, if that makes it lag.
+    fn behind(&self, chosen: Slot) -> Option<Duration> {
+        (chosen < self.expected).then_some(LAGS_AFTER)
     }
+}
+
+fn ailment(name: &str, by: Duration, chosen: Slot, newest: Slot) -> Option<(String, String)> {
+    let why = format!(
+        "{name} is lagging by more than {} s: it is at slot {chosen} of {newest}",
+        by.as_secs()
+    );
+    let next = format!(
+        "if {name} does not catch up, its disk or its link is slower than the writes: check \
+         them, or write less"
+    );
+    (!planted!(LagUnreported)).then_some((why, next))
 }

@@ -44,6 +44,8 @@ pub(super) struct CatchUp {
     known: Slot,
     /// Ticks since something was asked for, or a piece came.
     age: u32,
+    /// Ticks since a piece came, or since the first question after the end of an answer.
+    quiet: u32,
     /// How long a piece took, in ticks: the longest time of late.
     pace: u32,
     /// The peer that said last that its log no longer holds what was asked for, and the first slot
@@ -82,6 +84,7 @@ impl<V: Value> Replica<V> {
             return;
         }
         self.catch_up.age = self.catch_up.age.saturating_add(1);
+        self.catch_up.quiet = self.catch_up.quiet.saturating_add(1);
         let known = std::mem::replace(&mut self.catch_up.known, self.learner.chosen());
         let goes_on = self.learner.chosen() > known;
         let Some(source) = self.learner.behind().filter(|_| !planted!(NeverCatchesUp)) else {
@@ -166,8 +169,8 @@ impl<V: Value> Replica<V> {
             ended: false,
             known: self.learner.chosen(),
             age: 0,
-            pace: self.catch_up.pace,
-            truncated: self.catch_up.truncated,
+            quiet: if self.catch_up.ended { 0 } else { self.catch_up.quiet },
+            ..self.catch_up
         };
         self.catch_up.left = self.patience();
         effects.say(source, Statement::Fetch { first });
@@ -241,24 +244,21 @@ impl<V: Value> Replica<V> {
             self.catch_up.truncated = Some((from, truncation_point));
         }
         self.learner.on_fetched(first, &entries, self.configurations.window());
-        // Another peer, asked before, or an answer that comes twice may help, but asks for nothing:
-        // the same entries would come again, over a line that is full already. Nor does it show how
-        // long a piece takes.
-        let end = first.0 + entries.len() as u64;
-        let is_asked_for = self.catch_up.asked.0 != 0 && self.catch_up.from == Some(from);
-        let is_answer = is_asked_for && !entries.is_empty() && end > self.catch_up.since.0;
-        if is_answer {
-            self.took_a_piece();
-        }
-        // This piece answers an earlier question, so the answer to the last one is behind it on the
-        // line. If each such piece led to a new question, the line would stay full of old answers.
-        let is_earlier = is_asked_for && !entries.is_empty() && first < self.catch_up.since;
-        if is_earlier {
-            self.catch_up.left = self.patience();
-        }
-        self.catch_up.ended |=
-            !more && ((is_answer && !is_earlier) || planted!(FetchedTwiceAtOnce));
+        // Another peer, asked before, may help, but asks for nothing: the same entries would come
+        // again, over a line that is full already.
+        let CatchUp { asked, since, ended, .. } = self.catch_up;
+        let is_awaited = self.catch_up.from == Some(from) && (asked.0 != 0 || !ended);
+        let is_answer = is_awaited && !entries.is_empty();
         let missing = self.learner.first_missing();
+        if is_answer && first < since {
+            self.took_an_earlier_piece(missing);
+            return Ok(());
+        }
+        if is_answer {
+            self.catch_up.asked = asked.max(since);
+            self.took_a_piece(self.catch_up.age);
+        }
+        self.catch_up.ended |= !more && (is_answer || planted!(FetchedTwiceAtOnce));
         if missing > chosen && is_answer {
             // This peer has no more.
             self.catch_up.asked = Slot(0);
@@ -278,12 +278,22 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Measures how long the piece took that just came.
-    fn took_a_piece(&mut self) {
+    /// A piece answered an earlier question, so the answer to the last one is behind it on the
+    /// line, and is waited for. If such pieces led to new questions, the line would stay full of
+    /// old answers. What they say of the peer's log is old, too.
+    fn took_an_earlier_piece(&mut self, missing: Slot) {
+        self.took_a_piece(self.catch_up.quiet);
+        self.catch_up.asked = self.catch_up.asked.max(missing);
+        self.catch_up.sources = 1;
+        self.catch_up.left = self.patience();
+    }
+
+    /// A piece came after so many ticks.
+    fn took_a_piece(&mut self, ticks: u32) {
         let longest = self.election.timing().request.saturating_mul(PACE_REQUESTS_MAX);
-        let CatchUp { age, pace, .. } = &mut self.catch_up;
-        let took = std::mem::take(age).min(longest);
-        *pace = took.max(*pace - pace.div_ceil(PACE_DECAY));
+        let CatchUp { age, quiet, pace, .. } = &mut self.catch_up;
+        (*age, *quiet) = (0, 0);
+        *pace = ticks.min(longest).max(*pace - pace.div_ceil(PACE_DECAY));
     }
 
     /// The other nodes that hold a log and can be asked, in order of their ids.

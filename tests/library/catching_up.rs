@@ -11,6 +11,7 @@ use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::paxos::replica::{Replica, Start};
 use paxos_ssh::paxos::timing::Timing;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };
@@ -233,4 +234,38 @@ fn an_answer_has_several_pieces_and_an_end() {
     let pieces = [(Slot(1), true), (Slot(2), true), (Slot(3), true), (Slot(4), false)];
     assert_eq!(holder.answers(NodeId(1)), pieces, "one that is asked for so much never ends");
     assert_eq!(holder.answers(CLIENT), [(Slot(1), false)], "hundreds may ask at once");
+}
+
+/// The line carries one piece at a time, in order, and each takes ten request timeouts. The log
+/// grows at first, so answers to repeated questions reach further than the first one did.
+#[test]
+fn answers_to_repeated_questions_do_not_keep_a_slow_line_full() {
+    const PIECE_TICKS: u32 = 10 * TIMING.request;
+    const GROWING_TICKS: u32 = 10 * PIECE_TICKS;
+    let mut laggard = Laggard::new();
+    laggard.replica.unlinked(NodeId(1));
+    let number = ProposalNumber::from_raw(100 + LEADER.0);
+    let ballot = Ballot { number, incarnation: Incarnation(9) };
+    let mut line: VecDeque<(u32, Slot, Slot)> = VecDeque::new();
+    let mut chosen = CHOSEN;
+    for now in 0..2 * GROWING_TICKS {
+        chosen.0 += u64::from(now < GROWING_TICKS);
+        let (round, configuration) = (u64::from(now), ConfigurationNumber(1));
+        laggard.hears(LEADER, Statement::Heartbeat { ballot, round, chosen, configuration });
+        laggard.replica.tick(&mut laggard.effects);
+        if let Some((_, first, chosen)) = line.pop_front_if(|(arrives, ..)| *arrives <= now) {
+            let entries = (first.0..=chosen.0).map(|_| Arc::new(Entry::noop())).collect();
+            let (truncation_point, more) = (Slot(1), false);
+            let piece = Statement::Fetched { first, entries, chosen, truncation_point, more };
+            laggard.hears(LEADER, piece);
+        }
+        for said in laggard.effects.take_statements() {
+            if let Statement::Fetch { first } = said.statement {
+                let begins = line.back().map_or(now, |(arrives, ..)| *arrives);
+                line.push_back((begins + PIECE_TICKS, first, chosen));
+            }
+        }
+        assert!(now < GROWING_TICKS || line.len() <= 1, "answers wait on the line: {line:?}");
+    }
+    assert_eq!((laggard.replica.status().chosen, line.len()), (chosen, 0));
 }

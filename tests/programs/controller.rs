@@ -1,6 +1,7 @@
 //! What the controller answers about hosts on which no node runs yet, as a program and as a library
 //! that starts programs there.
 
+use crate::harness::{free_port, poll_until};
 use paxos_ssh::controller::check::report::{Grade, Row};
 use paxos_ssh::controller::cluster::Cluster;
 use paxos_ssh::controller::host::local::LocalHost;
@@ -38,8 +39,7 @@ fn who_asks_shows_the_plan_first_and_an_answer_says_that_it_is_one() {
 
 /// Ports on which nobody listens, as far as that can be.
 fn free_ports() -> [u16; 2] {
-    let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    sockets.map(|socket| socket.local_addr().unwrap().port())
+    [free_port(), free_port()]
 }
 
 #[test]
@@ -80,7 +80,9 @@ fn a_check_finds_a_port_that_is_taken_and_leaves_nothing_behind() {
             assert!(passed, "{node} {check}: {verdict:?}");
         }
     }
-    let taken = TcpListener::bind(("127.0.0.1", second)).expect("whoever stood in is gone");
+    // A process that another test starts holds the socket, too, until its program begins.
+    let bind = || TcpListener::bind(("127.0.0.1", second)).ok();
+    let taken = poll_until("the test listener is gone", bind);
     let report = cluster.check(&mut |_text| Ok(())).unwrap();
     assert!(!report.ok);
     let (grade, detail) = verdict(&report.rows, "n2", "port").unwrap();

@@ -202,7 +202,7 @@ async fn any_node_is_one_that_answers() {
     let port = stock.node.address.port();
     // The first takes connections and says nothing, as a stopped process does; the second is gone.
     let stopped = TcpListener::bind("127.0.0.1:0").unwrap();
-    let gone = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let gone = crate::harness::free_port();
     let stopped_port = stopped.local_addr().unwrap().port();
     let targets = [target("a", stopped_port), target("b", gone), target("c", port)];
     let config = issuer.write_ssh_config(&targets).unwrap();

@@ -174,7 +174,7 @@ fn run(config: &Path, words: &[&str], stdin: &[u8]) -> Output {
 
 /// A port on which nobody listens.
 fn dead_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    crate::harness::free_port()
 }
 
 #[test]

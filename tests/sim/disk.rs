@@ -17,7 +17,7 @@
 
 use crate::random::Random;
 use paxos_ssh::disk::files::{Handle, Storage};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -85,6 +85,8 @@ impl Rename {
 #[derive(Clone, Default)]
 struct File {
     cache: Vec<u8>,
+    /// Each open handle holds a clone.
+    handles: Arc<()>,
     /// Whether it was written to its end once, as new segments are.
     filled: bool,
     /// How far it was written since then.
@@ -200,6 +202,22 @@ impl State {
     /// The length of all files that have a name.
     fn used(&self) -> usize {
         self.names.values().map(|file| self.files[*file].cache.len()).sum()
+    }
+
+    /// Frees the memory of files that neither a process nor a power cut can bring back.
+    fn free_deleted(&mut self) {
+        let created = self.renames.iter().filter_map(|rename| match rename {
+            Rename::Create(_, file) => Some(file),
+            Rename::Move(..) | Rename::Remove(_) => None,
+        });
+        let named = self.names.values().chain(self.durable_names.values()).chain(created);
+        let named: BTreeSet<usize> = named.copied().collect();
+        for (number, file) in self.files.iter_mut().enumerate() {
+            let is_closed = Arc::strong_count(&file.handles) == 1;
+            if !file.cache.is_empty() && is_closed && !named.contains(&number) {
+                *file = File::default();
+            }
+        }
     }
 
     /// Whether there is room for a file to be so long.
@@ -467,19 +485,21 @@ impl Storage for SimDisk {
         state.check_power()?;
         let missing = || io::Error::from(io::ErrorKind::NotFound);
         let file = *state.names.get(path).ok_or_else(missing)?;
-        Ok(Box::new(Opened { disk: self.clone(), file }))
+        Ok(Box::new(Opened { disk: self.clone(), file, _open: state.files[file].handles.clone() }))
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
         let name = path.to_owned();
+        let handles = Arc::new(());
         let file = self.state().change(|state| {
+            state.free_deleted();
             let file = state.files.len();
-            state.files.push(File::default());
+            state.files.push(File { handles: handles.clone(), ..File::default() });
             state.names.insert(name.clone(), file);
             state.renames.push(Rename::Create(name, file));
             Ok(file)
         })?;
-        Ok(Box::new(Opened { disk: self.clone(), file }))
+        Ok(Box::new(Opened { disk: self.clone(), file, _open: handles }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -525,6 +545,7 @@ impl Storage for SimDisk {
 struct Opened {
     disk: SimDisk,
     file: usize,
+    _open: Arc<()>,
 }
 
 impl Handle for Opened {

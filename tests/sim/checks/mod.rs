@@ -74,7 +74,7 @@ use paxos_ssh::paxos::ballot::{Ballot, NodeId};
 use paxos_ssh::paxos::effects::Note;
 use paxos_ssh::paxos::message::{Entry, Message, Payload, Statement};
 use paxos_ssh::paxos::record::{LogPosition, Record, Recovered};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, Hash};
 
 /// A machine: a clone of a node is a machine of its own with the node's id.
 pub type Machine = NodeId;
@@ -89,9 +89,7 @@ pub fn violated(check: &str, what: &str) -> ! {
 
 /// A digest that is the same in every run.
 pub fn digest(value: &impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
+    foldhash::quality::FixedState::default().hash_one(value)
 }
 
 /// See the module's documentation.

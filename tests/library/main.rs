@@ -31,6 +31,7 @@ mod node_snapshots;
 mod overruled;
 mod phases;
 mod protocol;
+mod released_paths;
 mod restored;
 mod roles_apart;
 mod settings;

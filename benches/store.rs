@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::files::Kernel;
-use paxos_ssh::disk::snapshot_thread::open_stepped;
+use paxos_ssh::disk::snapshots::thread::open_stepped;
 use paxos_ssh::disk::snapshots::{Snapshot, SnapshotEvent, SnapshotHead, Snapshots};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
@@ -17,7 +17,7 @@ use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
 use paxos_ssh::store::command::*;
 use paxos_ssh::store::engine::Engine;
-use paxos_ssh::wire::command::{decode_command, encode_command};
+use paxos_ssh::wire::log::command::{decode_command, encode_command};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;

@@ -29,7 +29,8 @@
 //! 13. [`cli`]: words on a command line, output, exit codes. Both executables are one call into it.
 //!
 //! [`planted`] holds the mistakes that the simulator must find; it is empty in every program.
-//! [`telemetry`] (logging and metrics) is used from [`disk`] upwards.
+//! [`telemetry`] (logging and metrics) is used from [`disk`] upwards, and [`files`] reads what
+//! people write.
 //!
 //! # Arrows
 //!
@@ -100,19 +101,38 @@
 //! * There is no `unsafe` code, no second SSH implementation, and no TLS.
 
 #[macro_use]
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod planted;
 
-pub mod api;
-pub mod cli;
 pub mod client;
+
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod api;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod cli;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod controller;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod disk;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod files;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod gossip;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod node;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod paxos;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod settings;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod sidecar;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod store;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod telemetry;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod transport;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod wire;
+
+mod released;

@@ -26,6 +26,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("paxos", &[]),
     ("gossip", &["paxos"]),
     ("store", &["paxos"]),
+    ("files", &[]),
     ("wire", &["paxos", "gossip", "store"]),
     ("disk", &["paxos", "store", "wire", "telemetry"]),
     ("transport", &["paxos", "wire", "telemetry"]),
@@ -106,6 +107,12 @@ const CALLERS_OF: &[(&str, &str)] = &[("russh", "transport"), ("ssh_key", "trans
 /// where nothing but the simulator decides what runs next.
 const WAITING: &[&str] = &["tokio", "russh"];
 const NEVER_WAITS: &[&str] = &["tests/sim/", "src/paxos/", "src/gossip/", "src/store/"];
+
+/// Every folder may import these: `files` imports nobody, and `released` holds only old paths.
+const OPEN_TO_ALL: &[&str] = &["files", "released"];
+
+/// Source files in one folder: what a reader takes in at once.
+const FOLDER_FILES_MAX: usize = 25;
 
 /// Lines of a file before its tests.
 const FILE_LINES_MAX: usize = 600;
@@ -367,14 +374,27 @@ mod limit_rules {
     }
 
     #[test]
-    fn folders_are_flat_and_named_for_a_subject() {
+    fn folders_are_shallow_and_named_for_a_subject() {
         demand_none(&limits::places(tree()));
+    }
+
+    #[test]
+    fn folders_are_small() {
+        demand_none(&limits::folder_size(tree()));
+    }
+
+    #[test]
+    fn a_crowded_folder_is_seen() {
+        let file = |number| Source::new(&format!("src/node/x{number}.rs"), "");
+        let files: Vec<Source> = (0..=FOLDER_FILES_MAX).map(file).collect();
+        assert_eq!(limits::folder_size(&files).len(), 1);
+        assert!(limits::folder_size(&files[1..]).is_empty());
     }
 
     #[test]
     fn a_deep_or_nameless_file_is_seen() {
         for path in [
-            "src/node/inner/x.rs",
+            "src/node/state/inner/x.rs",
             "src/controller/host/inner/x.rs",
             "src/util/mod.rs",
             "src/node/helpers.rs",

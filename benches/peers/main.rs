@@ -32,7 +32,7 @@ use floor::FloorClient;
 use harness::Cluster;
 use measure::{FILLING, Row, To, connect, fill, from_environment, measure, pids};
 use paxos_ssh::controller::bench::load::{Client, Kind};
-use paxos_ssh::wire::request::Consistency;
+use paxos_ssh::wire::words::request::Consistency;
 use processes::Peer;
 use serde_json::{Value, json};
 use std::path::PathBuf;

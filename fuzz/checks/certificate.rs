@@ -8,10 +8,10 @@
 
 use super::input::Input;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh::transport::bundle::{Bundle, Ca, CaRole, CaStage};
-use paxos_ssh::transport::identity::{self, ListedKey, Principal, Trust};
-use paxos_ssh::transport::rights::Rights;
-use paxos_ssh::transport::source::AddressList;
+use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
+use paxos_ssh::transport::pki::identity::{self, ListedKey, Principal, Trust};
+use paxos_ssh::transport::pki::rights::Rights;
+use paxos_ssh::transport::pki::source::AddressList;
 use russh::keys::ssh_key::certificate::{Builder, CertType};
 use russh::keys::ssh_key::private::Ed25519Keypair;
 use russh::keys::{Certificate, PrivateKey, PublicKey};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use paxos_ssh::gossip::exchange::Gossip;
 use paxos_ssh::gossip::record::{Health, Report};
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::wire::gossip::{decode_gossip, encode_gossip};
+use paxos_ssh::wire::peer::gossip::{decode_gossip, encode_gossip};
 
 const MEMBER: NodeId = NodeId(2);
 

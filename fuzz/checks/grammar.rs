@@ -4,12 +4,12 @@
 //! into a line, is understood as the same again. What is refused is told in words that leave the
 //! reader's terminal alone.
 
-use paxos_ssh::wire::answer::render_failure;
 use paxos_ssh::wire::failure::Failure;
-use paxos_ssh::wire::request::{
+use paxos_ssh::wire::show::answer::render_failure;
+use paxos_ssh::wire::words::request::{
     Format, Request, TIMEOUT_DEFAULT, parse, parse_batch_line, parse_command, parse_timeout,
 };
-use paxos_ssh::wire::{grammar, words};
+use paxos_ssh::wire::words::{self, grammar};
 
 /// Input: a line.
 ///

@@ -10,11 +10,11 @@ use paxos_ssh::controller::inventory::problem::InventoryError;
 use paxos_ssh::controller::inventory::settings::settings_text;
 use paxos_ssh::controller::inventory::{Inventory, NodeSpec};
 use paxos_ssh::controller::state::ClusterState;
-use paxos_ssh::node::settings::Settings;
+use paxos_ssh::files::encoding::decode_lossy;
+use paxos_ssh::files::home_path;
+use paxos_ssh::node::state::settings::Settings;
 use paxos_ssh::paxos::ballot::ClusterId;
-use paxos_ssh::wire::encoding::decode_lossy;
-use paxos_ssh::wire::genesis::decode_genesis;
-use paxos_ssh::wire::home_path;
+use paxos_ssh::wire::log::genesis::decode_genesis;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

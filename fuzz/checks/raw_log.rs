@@ -1,4 +1,4 @@
-//! Segments of the log, written by hand: the layout of `src/disk/segment.rs` a second time.
+//! Segments of the log, written by hand: the layout of `src/disk/log/segment.rs` a second time.
 //!
 //! Checksums hide the reader's later steps from a fuzzer. Here they are computed for whatever the
 //! input says, so records that no node would write, and lengths that do not agree, arrive where

@@ -7,8 +7,8 @@
 use super::scratch;
 use paxos_ssh::client::ssh_config::SshConfig;
 use paxos_ssh::controller::state::{ClusterState, STATE};
-use paxos_ssh::node::settings::Settings;
-use paxos_ssh::wire::genesis::{decode_genesis, encode_genesis};
+use paxos_ssh::node::state::settings::Settings;
+use paxos_ssh::wire::log::genesis::{decode_genesis, encode_genesis};
 use std::time::Duration;
 
 /// The cluster whose state is asked for.

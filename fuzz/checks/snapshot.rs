@@ -1,10 +1,10 @@
 //! Snapshots' files whose blocks hold anything, while their checksums and totals are right: the
-//! layout of `src/disk/snapshot_file.rs` a second time.
+//! layout of `src/disk/snapshots/file.rs` a second time.
 //!
 //! What is loaded can be written and loaded again, and is the same.
 
 use super::memory_files::MemoryFiles;
-use paxos_ssh::disk::snapshot_thread::open_stepped;
+use paxos_ssh::disk::snapshots::thread::open_stepped;
 use paxos_ssh::disk::snapshots::{Loaded, Snapshot, Snapshots};
 use paxos_ssh::paxos::ballot::{ClusterId, Slot};
 use paxos_ssh::store::RowsDigest;

@@ -1,9 +1,9 @@
 //! The client's identity, and what it may do. Checked before anything is proposed, read or shown.
 
-use crate::transport::identity::Principal;
-use crate::transport::rights::Rights;
+use crate::transport::pki::identity::Principal;
+use crate::transport::pki::rights::Rights;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::visible::printable;
+use crate::wire::show::escape::printable;
 
 /// A client and its rights.
 #[derive(Debug, Clone)]

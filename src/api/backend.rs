@@ -3,21 +3,21 @@
 //! The node implements it; so does the small imitation in the tests, which can be told to be slow,
 //! without a quorum, or full.
 
-use crate::node::event::RequestError;
-use crate::node::handle::{NodeHandle, Sight, SnapshotStream, ViewOrigin};
-use crate::node::recorder::Recalled;
-use crate::node::status::NodeStatus;
-use crate::node::trace::Traced;
+use crate::node::observe::recorder::Recalled;
+use crate::node::observe::status::NodeStatus;
+use crate::node::observe::trace::Traced;
+use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, ViewOrigin};
+use crate::node::state::event::RequestError;
 use crate::paxos::ballot::NodeId;
-use crate::paxos::member_change::MemberChange;
+use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
 use crate::store::command::{Operation, Outcome};
-use crate::transport::keyring::SignedBundle;
-use crate::wire::answer::Record;
+use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::failure::Failure;
-use crate::wire::member_call::MembersChanged;
-use crate::wire::request::Consistency;
-use crate::wire::store_call::{Found, Query};
+use crate::wire::peer::member_call::MembersChanged;
+use crate::wire::peer::store_call::{Found, Query};
+use crate::wire::show::answer::Record;
+use crate::wire::words::request::Consistency;
 use bytes::Bytes;
 use std::future::Future;
 use std::sync::Arc;

@@ -6,12 +6,12 @@ use super::execute::Executor;
 use super::{batch, complain, finish, list, logs, rpc, send, snapshot};
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::transport::RPC_SUBSYSTEM;
-use crate::transport::identity::Principal;
-use crate::transport::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
-use crate::wire::answer::render_failure;
+use crate::transport::pki::identity::Principal;
+use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::help;
-use crate::wire::request::{
+use crate::wire::show::answer::render_failure;
+use crate::wire::words::help;
+use crate::wire::words::request::{
     Format, Request, SnapshotVerb, ValueSource, Verb, check_value_length, parse_command,
     value_too_large,
 };

@@ -4,24 +4,24 @@ use super::access::Access;
 use super::backend::{Backend, Reads};
 use super::protocol::{self, Show, Tape};
 use super::{health, list, logs, settings, snapshot, status};
-use crate::node::event::RequestError;
-use crate::node::recorder::Recorded;
-use crate::node::status::NodeStatus;
+use crate::node::observe::recorder::Recorded;
+use crate::node::observe::status::NodeStatus;
+use crate::node::state::event::RequestError;
 use crate::paxos::ballot::NodeId;
-use crate::paxos::member_change::MemberChange;
+use crate::paxos::members::change::MemberChange;
 use crate::store::command::{Operation, Outcome};
 use crate::store::sessions::REQUEST_IDS_FULL;
 use crate::telemetry::metrics::{self, ApiMetrics, VerbMetrics};
-use crate::transport::keyring::SignedBundle;
-use crate::wire::answer::{Answer, not_found};
+use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::grammar::VERBS;
-use crate::wire::help;
-use crate::wire::logs::LogQuery;
-use crate::wire::request::{Consistency, Format, MetricsFormat, ValueSource, Verb};
-use crate::wire::trace::TraceReport;
-use crate::wire::visible::printable;
+use crate::wire::show::answer::{Answer, not_found};
+use crate::wire::show::escape::printable;
+use crate::wire::show::trace::TraceReport;
+use crate::wire::words::grammar::VERBS;
+use crate::wire::words::help;
+use crate::wire::words::logs::LogQuery;
+use crate::wire::words::request::{Consistency, Format, MetricsFormat, ValueSource, Verb};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -421,7 +421,7 @@ pub(super) fn version() -> Answer {
 }
 
 /// What `help` says.
-fn help_answer(about: Option<&'static crate::wire::grammar::VerbSpec>) -> Answer {
+fn help_answer(about: Option<&'static crate::wire::words::grammar::VerbSpec>) -> Answer {
     Answer::Text { name: "help", text: about.map_or_else(help::overview, help::about) }
 }
 

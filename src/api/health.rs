@@ -11,10 +11,10 @@
 //! longer than a moment. So it comes at once while the node is flooded, its disk hangs, or there is
 //! no leader.
 
-use crate::node::handle::NodeHandle;
-use crate::node::status::{Health as Word, NODE_LOOP, NodeStatus, RUNTIME_LOOP, RoleName};
+use crate::node::observe::status::{Health as Word, NODE_LOOP, NodeStatus, RUNTIME_LOOP, RoleName};
+use crate::node::runtime::handle::NodeHandle;
 use crate::paxos::message::DiskHealth;
-use crate::wire::probe::{Check, Probe, ProbeReport};
+use crate::wire::show::probe::{Check, Probe, ProbeReport};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 
@@ -133,7 +133,7 @@ fn leader(status: &NodeStatus) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::status::MemberStatus;
+    use crate::node::observe::status::MemberStatus;
     use crate::paxos::ballot::{NodeId, Slot};
     use crate::telemetry::watchdog::{Stall, Work};
     use std::time::Duration;
@@ -193,7 +193,7 @@ mod tests {
             id: NodeId(2),
             roles: Vec::new(),
             address: String::new(),
-            state: crate::node::status::PeerState::Up,
+            state: crate::node::observe::status::PeerState::Up,
             round_trip: None,
             chosen: Some(Slot(200_000)),
             applied: None,

@@ -6,9 +6,9 @@
 
 use super::health::Health;
 use super::http::{self, Answer, Limits, Method, Request, Response, Service, StatusCode, header};
-use crate::node::status::HttpStatus;
+use crate::node::observe::status::HttpStatus;
 use crate::telemetry::metrics::{Metrics, to_prometheus};
-use crate::wire::probe::{Probe, ProbeReport};
+use crate::wire::show::probe::{Probe, ProbeReport};
 use arc_swap::ArcSwapOption;
 use std::io;
 use std::net::SocketAddr;

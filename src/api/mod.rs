@@ -36,7 +36,7 @@ mod status;
 
 use crate::telemetry::metrics::Metrics;
 use crate::transport::server::Sessions;
-use crate::transport::session::{ExecSession, Gone, Output};
+use crate::transport::server::session::{ExecSession, Gone, Output};
 use backend::Backend;
 use bytes::Bytes;
 use execute::Executor;

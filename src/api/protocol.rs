@@ -3,15 +3,15 @@
 
 use super::backend::Backend;
 use super::execute::{failure, in_time};
-use crate::node::event::RequestError;
-use crate::node::recorder::{EVENTS_MAX, Recorded};
-use crate::node::status::NodeStatus;
-use crate::node::story;
-use crate::wire::event::{Columns, ProtocolEvent};
+use crate::node::observe::recorder::{EVENTS_MAX, Recorded};
+use crate::node::observe::status::NodeStatus;
+use crate::node::observe::story;
+use crate::node::state::event::RequestError;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::logs::LogQuery;
-use crate::wire::request::Format;
-use crate::wire::trace::TraceReport;
+use crate::wire::show::event::{Columns, ProtocolEvent};
+use crate::wire::show::trace::TraceReport;
+use crate::wire::words::logs::LogQuery;
+use crate::wire::words::request::Format;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;

@@ -3,9 +3,9 @@
 use super::access::Access;
 use crate::settings::live::{Change, LiveSettings};
 use crate::settings::{SettingsError, report};
-use crate::wire::answer::Answer;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::verb::ConfigVerb;
+use crate::wire::show::answer::Answer;
+use crate::wire::words::verb::ConfigVerb;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;

@@ -1,13 +1,13 @@
 //! What the node knows, put into the fields that `paxos status` shows.
 
-use crate::node::status::{
+use crate::node::observe::status::{
     AutopilotStatus, Gossiped, Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName,
     SnapshotStatus, TransferStatus,
 };
 use crate::telemetry::watchdog::Stall;
-use crate::transport::keyring::{CertificateLife, Standing};
+use crate::transport::pki::keyring::{CertificateLife, Standing};
 use crate::wire::build::Build;
-use crate::wire::report::{
+use crate::wire::show::report::{
     AutopilotReport, BallotReport, BundleReport, CertificateReport, CertificatesReport,
     GossipReport, HealthReport, HttpReport, JsonId, MemberReport, QuorumReport, SnapshotReport,
     SnapshotTransferReport, StallReport, StatusReport, StoreReport, UnreachableMember,

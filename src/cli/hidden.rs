@@ -1,8 +1,9 @@
 //! Words that this program says to itself, and that no help mentions.
 
-use super::{exit, output, supervise, survey};
-use crate::controller::host::agent::{self, AGENT};
-use crate::controller::host::background::{self, DAEMONISE, SUPERVISE};
+use super::daemon::supervise;
+use super::{exit, output, survey};
+use crate::controller::agent::background::{self, DAEMONISE, SUPERVISE};
+use crate::controller::agent::{self, AGENT};
 use crate::controller::host::tunnel::{self, TUNNEL};
 use crate::controller::host::unit::SERVE;
 use crate::controller::recover::remains::SURVEY;

@@ -3,12 +3,13 @@
 //!
 //! The reader may be gone (`paxos list | head`): that is no failure of ours.
 
-use crate::wire::answer::{Answer, render_failure};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::request::Format;
+use crate::wire::show::answer::{Answer, render_failure};
+use crate::wire::words::request::Format;
 use std::io::{self, Write};
 
-use super::{advice, exit, foot};
+use super::ctl::{advice, progress_view};
+use super::exit;
 
 /// Writes an answer to standard output and says how to exit.
 pub fn answer(answer: &Answer, format: Format) -> u8 {
@@ -47,7 +48,7 @@ pub fn stdout(bytes: &[u8]) -> Written {
         let mut out = io::stdout().lock();
         out.write_all(bytes).and_then(|()| out.flush())
     };
-    match foot::beside(write) {
+    match progress_view::beside(write) {
         Ok(()) => Written::Done,
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Written::Unread,
         Err(error) => {
@@ -59,7 +60,7 @@ pub fn stdout(bytes: &[u8]) -> Written {
 
 /// Writes to standard error; an error of that cannot be reported anywhere.
 pub fn stderr(bytes: &[u8]) {
-    foot::beside(|| {
+    progress_view::beside(|| {
         let mut err = io::stderr().lock();
         let _nobody_left = err.write_all(bytes).and_then(|()| err.flush());
     });

@@ -1,12 +1,12 @@
 //! `paxos sidecar`: its flags, and the signals that stop it.
 
-use super::daemon_stop::LOG_LINES_MAX;
+use super::daemon::stop::LOG_LINES_MAX;
 use super::output;
 use crate::sidecar::settings::{SETTINGS, Settings, Values};
 use crate::telemetry::log_lines;
 use crate::telemetry::logging::{self, LogFormat};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::request::Format;
+use crate::wire::words::request::Format;
 use clap::{Arg, Command};
 use std::ffi::OsString;
 use std::future::Future;

@@ -5,7 +5,7 @@ use super::{exit, output};
 use crate::controller::recover::remains::Remains;
 use crate::disk::LogOwner;
 use crate::disk::log::survey;
-use crate::node::settings::Settings;
+use crate::node::state::settings::Settings;
 use crate::wire::agent_frame::write_frame;
 use crate::wire::failure::Code;
 use std::ffi::OsString;

@@ -6,16 +6,16 @@
 //! host is trusted: these are errors, because doing half of them would be worse.
 //!
 //! Quotes, tokens and variables mean what they mean to `ssh`; see
-//! [`config_text`](crate::transport::config_text).
+//! [`config_text`](crate::transport::client::config_text).
 
-use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
-use crate::transport::config_text::{
+use crate::files::{encoding, home_path};
+use crate::transport::client::config_text::{
     ANY_NODE, arguments, escape_tokens, expand_tokens, expand_variables, split_line,
 };
-use crate::transport::credentials::{
+use crate::transport::client::credentials::{
     CredentialsError, load_host_check, load_identity, with_suffix,
 };
-use crate::wire::{encoding, home_path};
+use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
 use std::env;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use thiserror::Error;
 
 /// The name that this function was released with.
 #[doc(hidden)]
-pub use crate::wire::home_path::resolved as expanded;
+pub use crate::files::home_path::resolved as expanded;
 
 /// A node that can be dialled.
 #[derive(Clone)]

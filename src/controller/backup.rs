@@ -6,11 +6,11 @@
 use super::cluster::Cluster;
 use super::inventory::NodeSpec;
 use super::keys::KeyManager;
-use super::observe::{ASK_LIMIT, Contact, NodeClient};
+use super::status::observe::{ASK_LIMIT, Contact, NodeClient};
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::report::StatusReport;
-use crate::wire::request::{Consistency, Request, SnapshotVerb, Verb};
+use crate::wire::show::report::StatusReport;
+use crate::wire::words::request::{Consistency, Request, SnapshotVerb, Verb};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

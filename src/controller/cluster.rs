@@ -2,14 +2,14 @@
 
 use super::check::preflight;
 use super::check::report::Report;
+use super::deploy::restore::Backup;
 use super::host::{Host, HostError, HostState, NodePaths, Wanted};
 use super::inventory::{Inventory, NodeSpec};
 use super::keys::issuer::Issuer;
 use super::keys::signers::AskPassphrase;
 use super::keys::{ClusterKeys, SshTarget};
-use super::observe::{Contact, NodeClient};
-use super::restore::Backup;
 use super::state::ClusterState;
+use super::status::observe::{Contact, NodeClient};
 use super::wait::in_parallel;
 use crate::wire::failure::{Code, Failure};
 use std::path::PathBuf;

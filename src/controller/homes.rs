@@ -9,15 +9,16 @@
 //! What must never happen: something is changed or deleted because a node was looked for in the
 //! wrong place.
 
+use super::agent::ownership;
 use super::cluster::Cluster;
-use super::destroy::key_names;
-use super::facts::OtherNode;
-use super::host::{HostState, names, ownership};
+use super::deploy::destroy::key_names;
+use super::host::{HostState, names};
 use super::inventory::{Connection, NodeSpec};
-use super::observe::NodeClient;
+use super::plan::facts::OtherNode;
+use super::status::observe::NodeClient;
 use super::wait::in_parallel;
-use crate::transport::certify::{self, PublicKey};
-use crate::transport::{confined, identity};
+use crate::transport::pki::certify::{self, PublicKey};
+use crate::transport::pki::{identity, no_follow};
 use crate::wire::failure::{Code, Failure};
 use std::fmt;
 use std::fs;
@@ -166,7 +167,7 @@ fn usual_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
     let home = ownership::home_of_owner(&cluster.keys_dir)?;
     let below = Path::new(".local/state/paxos").join(&cluster.inventory.cluster).join(node);
     let directory = home.join(below);
-    let root = confined::read(&directory.join(names::KEYS).join(identity::ROOT)).ok()?;
+    let root = no_follow::read(&directory.join(names::KEYS).join(identity::ROOT)).ok()?;
     let root = PublicKey::from_openssh(std::str::from_utf8(&root).ok()?.trim()).ok()?;
     cluster.keys().ok()??.had_root(&root).then_some(directory)
 }

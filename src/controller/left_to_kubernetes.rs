@@ -3,7 +3,7 @@
 //! `kubectl` which does it.
 
 use super::cluster::Cluster;
-use super::destroy_check::must_be_meant;
+use super::deploy::destroy_check::must_be_meant;
 use super::host::pod::Pod;
 use crate::wire::failure::{Code, Failure};
 

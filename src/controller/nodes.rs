@@ -2,18 +2,18 @@
 //! the one before takes part again, and nothing at all while the others cannot do without it.
 
 use super::cluster::{Cluster, Progress};
-use super::exclusive::Exclusive;
+use super::deploy::exclusive::Exclusive;
+use super::deploy::stop::stop_node;
 use super::homes::must_be_here;
 use super::host::unit;
 use super::host::{Layout, NodePaths, names};
 use super::inventory::{Connection, NodeSpec};
-use super::membership::Membership;
-use super::observe::{ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader};
-use super::starting::is_progress;
-use super::stop::stop_node;
+use super::status::membership::Membership;
+use super::status::observe::{ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader};
+use super::status::starting::is_progress;
 use super::wait::{poll_until, poll_while_advancing};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::report::StatusReport;
+use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -8,15 +8,15 @@
 //! What changes later in the cluster (members, quorums) is decided by the cluster's log. Here is a
 //! copy of what a node reported last, for deployments that find no node running.
 
+use super::deploy::program::Program;
+use super::deploy::restore::Backup;
 use super::inventory::{Inventory, NodeSpec};
-use super::program::Program;
-use super::restore::Backup;
 use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use crate::paxos::quorum::QuorumSystem;
-use crate::transport::certify;
-use crate::wire::genesis::{GenesisFile, Restored, encode_genesis_at};
-use crate::wire::report::{MemberReport, StatusReport};
+use crate::transport::pki::certify;
+use crate::wire::log::genesis::{GenesisFile, Restored, encode_genesis_at};
+use crate::wire::show::report::{MemberReport, StatusReport};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -540,7 +540,7 @@ fn generation(node: &Founder) -> Result<Option<VoterGeneration>, StateError> {
 mod tests {
     use super::*;
     use crate::controller::plan::tests::three_nodes;
-    use crate::wire::genesis::decode_genesis;
+    use crate::wire::log::genesis::decode_genesis;
     use std::os::unix::fs::PermissionsExt;
 
     fn formed() -> ClusterState {

@@ -11,39 +11,16 @@
 //! pages, and a second sync would report success for data that is not there). It deletes old
 //! records once snapshots hold what they say: see `retention` for the order in which that is safe.
 
-pub mod backup;
 pub mod engine;
-mod entries;
 pub mod files;
-mod index;
 mod large_files;
 pub mod log;
-pub mod memory;
-pub mod old_views;
-mod queue;
 pub mod read_ahead;
-pub mod reader;
-mod reader_pace;
-mod recovery;
-mod retention;
 mod scrub;
-mod segment;
-mod segment_reader;
-mod snapshot_file;
-mod snapshot_folder;
-mod snapshot_pace;
-mod snapshot_queue;
-pub mod snapshot_reader;
-mod snapshot_sender;
-pub mod snapshot_thread;
-pub mod snapshot_worker;
 pub mod snapshots;
-mod spare;
-pub mod store_notes;
-mod thread;
-mod tree;
-mod tree_keys;
-pub mod writer;
+
+#[doc(hidden)]
+pub use crate::released::disk::*;
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::effects::LogRead;

@@ -4,9 +4,9 @@
 //! segments with the code that a start uses; `snapshot_sender` checks the snapshots.
 
 use super::files::Storage;
-use super::queue::Shared;
-use super::segment::segment_path;
-use super::segment_reader::SegmentReader;
+use super::log::queue::Shared;
+use super::log::segment::segment_path;
+use super::log::segment_reader::SegmentReader;
 use super::{LogError, LogOwner};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl ScrubPace {
 
 /// The part of a log that is needed and durable.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Extent {
+pub(crate) struct Extent {
     pub first_segment: u64,
     pub last_segment: u64,
     /// Where the durable blocks of the last segment end.
@@ -53,7 +53,7 @@ pub(super) struct Extent {
 }
 
 /// Reads all segments of a log, again and again.
-pub(super) struct LogScrub {
+pub(crate) struct LogScrub {
     shared: Arc<Shared>,
     directory: PathBuf,
     owner: LogOwner,

@@ -13,7 +13,7 @@
 
 use super::ballot::{Ballot, ClusterTime, NodeId, Slot, VoterGeneration};
 use super::configuration::{Configuration, ConfigurationNumber};
-use super::stamps::Mark;
+use super::proposer::stamps::Mark;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;

@@ -6,7 +6,6 @@
 
 pub mod acceptor;
 pub mod ballot;
-mod candidate;
 mod catch_up;
 pub mod checkpoint;
 mod clients;
@@ -16,23 +15,19 @@ mod dispatch;
 pub mod effects;
 pub mod election;
 mod forward;
-mod found;
 pub mod leadership_transfer;
 pub mod learner;
-pub mod member_change;
+pub mod members;
 pub mod message;
 mod observed;
 mod outbox;
-mod pipeline;
 pub mod proposer;
-mod queue;
 pub mod quorum;
-mod reads;
-pub mod reconfiguration;
 pub mod record;
 pub mod replica;
 pub mod rollback;
 pub mod snapshot;
-pub mod stamps;
 pub mod timing;
-pub mod unsafe_recovery;
+
+#[doc(hidden)]
+pub use crate::released::paxos::*;

@@ -39,7 +39,7 @@ impl<V> Loopback<V> {
 }
 
 /// The way out of a role for the length of one call.
-pub(super) struct Outbox<'a, V> {
+pub(crate) struct Outbox<'a, V> {
     pub(super) me: NodeId,
     pub(super) loopback: &'a mut Loopback<V>,
     pub(super) effects: &'a mut Effects<V>,

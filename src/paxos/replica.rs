@@ -16,7 +16,6 @@
 
 use super::acceptor::Acceptor;
 use super::ballot::{Ballot, Incarnation, NodeId, Slot};
-use super::candidate::GivenUp;
 use super::catch_up::CatchUp;
 use super::configuration::{Configuration, ConfigurationNumber, Configurations};
 use super::effects::{ConfirmedRead, Effects, Note, Rejection, StepDown, Token};
@@ -26,10 +25,11 @@ use super::leadership_transfer::Relief;
 use super::learner::Learner;
 use super::message::{DiskHealth, Message, Payload, Statement, Value};
 use super::outbox::{Loopback, Outbox};
+use super::proposer::candidate::GivenUp;
+use super::proposer::reads::{Reader, Reads};
+use super::proposer::stamps::Stamps;
 use super::proposer::{Follower, Phase, Proposer};
-use super::reads::{Reader, Reads};
 use super::record::{LogPosition, Record, Recovered};
-use super::stamps::Stamps;
 use super::timing::Timing;
 use std::collections::BTreeSet;
 use std::sync::Arc;

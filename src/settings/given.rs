@@ -2,8 +2,8 @@
 
 use super::definitions::{DEFINITIONS, Definition, VARIABLE_PREFIX, named};
 use super::memory;
-use crate::wire::grammar::nearest;
-use crate::wire::yaml::{self, Entry, Form, Node, Scalar, Value};
+use crate::files::yaml::{self, Entry, Form, Node, Scalar, Value};
+use crate::wire::words::grammar::nearest;
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -2,9 +2,9 @@
 
 use super::autopilot::AutopilotMode;
 use super::{PeerHint, Settings};
+use crate::files::yaml::{Node, Value};
 use crate::telemetry::logging;
-use crate::wire::grammar::nearest;
-use crate::wire::yaml::{Node, Value};
+use crate::wire::words::grammar::nearest;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -123,7 +123,7 @@ impl Kind {
         match self {
             Kind::Name(field) => *field(settings) = name(text).ok_or(None)?,
             Kind::Id(field) => *field(settings) = id(text).ok_or(None)?,
-            Kind::Path(field) => *field(settings) = crate::wire::home_path::resolved(text),
+            Kind::Path(field) => *field(settings) = crate::files::home_path::resolved(text),
             Kind::Time(field, bounds) => {
                 let time = time(text)?;
                 *field(settings) = within(time, bounds, time_text)?;

@@ -5,7 +5,7 @@ use super::given::meant;
 use super::live::{Change, LiveSettings};
 use super::{Environment, Loaded, SettingsError};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::settings_report::{
+use crate::wire::show::settings_report::{
     ChangeReport, ChangesReport, SettingHelp, SettingReport, SettingsReport,
 };
 use std::path::Path;

@@ -7,10 +7,10 @@ use super::target::Query;
 use crate::client::TIMEOUT_MAX;
 use crate::store::command::Condition;
 use crate::wire::failure::Failure;
-use crate::wire::request::{
+use crate::wire::show::escape::printable;
+use crate::wire::words::request::{
     Consistency, LIST_LIMIT_MAX, ValueSource, Verb, number, parse_id, parse_timeout,
 };
-use crate::wire::visible::printable;
 use bytes::Bytes;
 use std::time::Duration;
 

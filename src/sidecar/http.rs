@@ -14,9 +14,9 @@ use crate::api::http::{
 };
 use crate::api::http::{Service, header};
 use crate::store::command::VALUE_BYTES_MAX;
-use crate::wire::answer::{Answer, render_failure};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::request::{Format, Verb, value_too_large};
+use crate::wire::show::answer::{Answer, render_failure};
+use crate::wire::words::request::{Format, Verb, value_too_large};
 use bytes::Bytes;
 use header::{HeaderName, HeaderValue};
 use std::path::PathBuf;

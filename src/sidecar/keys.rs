@@ -4,10 +4,10 @@
 //! again where a node dies, and applied once.
 
 use crate::client::{Client, TIMEOUT_MAX};
-use crate::wire::answer::{Answer, Record};
 use crate::wire::failure::Failure;
-use crate::wire::request::{Request, ValueSource, Verb};
 use crate::wire::rpc::{Call, Reply};
+use crate::wire::show::answer::{Answer, Record};
+use crate::wire::words::request::{Request, ValueSource, Verb};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ pub async fn run(client: &Client, verb: Verb, timeout: Duration) -> Result<Answe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::request::parse_command;
+    use crate::wire::words::request::parse_command;
 
     #[test]
     fn requests_with_a_long_timeout_are_left_to_a_node() {

@@ -5,9 +5,10 @@
 
 use crate::api::socket::Access;
 use crate::client::TIMEOUT_MAX;
+use crate::files::{encoding, home_path};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::request::parse_timeout;
-use crate::wire::{encoding, grammar, home_path};
+use crate::wire::words::grammar;
+use crate::wire::words::request::parse_timeout;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -5,9 +5,9 @@
 //! `..` and what is not UTF-8. A mistake is an error that names it; nothing is guessed.
 
 use crate::wire::failure::{Code, Failure};
-use crate::wire::grammar::nearest;
-use crate::wire::probe::Probe;
-use crate::wire::visible::printable;
+use crate::wire::show::escape::printable;
+use crate::wire::show::probe::Probe;
+use crate::wire::words::grammar::nearest;
 use percent_encoding::percent_decode_str;
 
 /// What the path of a key begins with.

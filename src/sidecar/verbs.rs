@@ -17,10 +17,10 @@ use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
 use crate::transport::client::{ChannelGone, ChannelSender};
 use crate::transport::server::Sessions;
-use crate::transport::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
-use crate::wire::answer::Answer;
+use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::request::{Format, Request, Verb, parse_command};
+use crate::wire::show::answer::Answer;
+use crate::wire::words::request::{Format, Request, Verb, parse_command};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,7 @@
 //!
 //! Plain atomics, read when metrics are published. Nothing decides by them.
 
-use super::refusal::Refusal;
+use super::pki::refusal::Refusal;
 use crate::telemetry::labelled::Labelled;
 use crate::telemetry::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter as Handle;

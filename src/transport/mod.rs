@@ -1,17 +1,18 @@
 //! SSH: the identity of the other end, and bytes to and from it. The only user of russh.
 //!
-//! * [`server`] accepts connections, admits the clients that [`identity`] accepts, and hands out
-//!   two things: frames of peers ([`server::PeerEvents`]) and requests of people
+//! * [`server`] accepts connections, admits the clients that [`pki::identity`] accepts, and hands
+//!   out two things: frames of peers ([`server::PeerEvents`]) and requests of people
 //!   ([`server::Sessions`]).
 //! * [`peers`] keeps a connection of our own to each peer and lane, and sends frames on it.
-//!   [`routes`] has the addresses to try.
-//! * [`gossip`] has connections of its own, which last for as long as they are used.
+//!   [`peers::routes`] has the addresses to try.
+//! * [`peers::gossip`] has connections of its own, which last for as long as they are used.
 //! * [`client`] dials, for peers and for people's programs.
-//! * [`keyring`] holds a node's keys, certificates and trust; it can be replaced while the node
-//!   runs, and [`live`] has open connections judged by it again. [`succession`] judges the trust
-//!   bundles that the log brings.
-//! * [`confined`] is a directory into which another account may write.
-//! * [`config_text`] is how OpenSSH writes and reads an ssh_config, [`credentials`] what one names.
+//! * [`pki::keyring`] holds a node's keys, certificates and trust; it can be replaced while the
+//!   node runs, and [`pki::live`] has open connections judged by it again. [`pki::succession`]
+//!   judges the trust bundles that the log brings.
+//! * [`pki::no_follow`] is a directory into which another account may write.
+//! * [`client::config_text`] is how OpenSSH writes and reads an ssh_config, [`client::credentials`]
+//!   what one names.
 //! * [`settings`] holds every limit and timeout, [`counters`] what happened.
 //!
 //! What must hold:
@@ -27,46 +28,16 @@
 //! * A stranger learns nothing: a refusal has one look from outside; reasons are in our log and
 //!   counters.
 
-mod agent;
-pub mod bundle;
-pub mod ca_key;
-mod callbacks;
-pub mod certify;
-mod channel;
-mod checks;
 pub mod client;
-pub mod config_text;
-pub mod confined;
-mod connection;
 pub mod counters;
-pub mod credentials;
-pub mod diagnosis;
-mod farewell;
-pub mod gossip;
-pub mod identity;
-mod inbound;
-mod keyfiles;
-pub mod keyring;
-mod last_valid;
-mod lifesign;
-mod limits;
-mod link;
-pub mod live;
-pub mod node_key;
-mod outbound;
-mod outbox;
 pub mod peers;
-mod refusal;
-pub mod rights;
-pub mod routes;
+pub mod pki;
 pub mod server;
-pub mod session;
 pub mod settings;
 mod socket;
-pub mod source;
-pub mod succession;
-mod terminal;
-mod through;
+
+#[doc(hidden)]
+pub use crate::released::transport::*;
 
 use crate::paxos::ballot::NodeId;
 

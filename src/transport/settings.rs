@@ -4,7 +4,7 @@
 //! its defaults accept passwords, offer SHA-1 and compression, leave Nagle's algorithm on, never
 //! notice a dead peer, and delay each stock client by a second.
 
-use super::identity::NodeKeys;
+use super::pki::identity::NodeKeys;
 use russh::keys::ssh_key::{Algorithm, EcdsaCurve};
 use russh::{
     MethodKind, MethodSet, Preferred, SshId, cipher, client, compression, kex, mac, server,

@@ -48,7 +48,7 @@ const KEPT_CAPACITY_BYTES: usize = 64 << 10;
 
 /// Reaches into a connection from outside of russh.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SocketControl {
+pub(crate) struct SocketControl {
     /// Milliseconds between two reads.
     brake: Arc<AtomicU32>,
     cut: CancellationToken,

@@ -4,7 +4,7 @@
 //! failure never claims more than is known: `no_quorum` means certainly not applied,
 //! `unknown_outcome` means perhaps.
 
-use super::redact::without_private_keys;
+use super::show::redact::without_private_keys;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 

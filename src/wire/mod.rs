@@ -14,54 +14,18 @@
 //! are slices that keep the input alive, so code that holds a small value for long copies it first.
 
 pub mod agent_frame;
-pub mod answer;
 pub mod build;
-pub mod command;
-pub mod configuration;
-pub mod encoding;
-pub mod entry;
-pub mod event;
 pub mod failure;
-pub mod file_lock;
-mod foreign;
 pub mod frame;
-pub mod genesis;
-pub mod gossip;
-pub mod grammar;
-pub mod help;
-pub mod home_path;
 pub mod local;
-pub mod logs;
-pub mod marks;
-pub mod member_call;
-pub mod member_words;
-mod members;
-mod members_table;
-pub mod message;
+pub mod log;
 pub mod peer;
-pub mod probe;
-pub mod record;
-pub mod recovery_file;
-pub(crate) mod redact;
-pub mod report;
-pub mod request;
-mod rollback;
 pub mod rpc;
-pub mod settings_report;
-pub mod snapshot_call;
-pub mod snapshot_file;
-pub mod snapshot_head;
-pub mod spelling;
-pub mod store_call;
-pub(crate) mod store_claim;
-mod table;
-pub mod trace;
-pub mod trace_call;
-pub mod verb;
-pub mod visible;
+pub mod show;
 pub mod words;
-pub mod yaml;
-pub mod yaml_slips;
+
+#[doc(hidden)]
+pub use crate::released::wire::*;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -4,10 +4,10 @@
 //! Only what programs do often is here: reading and writing keys. Everything else has words, and an
 //! exec channel on the same connection.
 
-use super::answer::{Page, Record};
-use super::command::WireCondition;
 use super::failure::{Code, Failure};
-use super::request::{
+use super::log::command::WireCondition;
+use super::show::answer::{Page, Record};
+use super::words::request::{
     Consistency, TIMEOUT_MAX, ValueSource, Verb, check_key_length, check_value_length,
 };
 use super::{DecodeError, decode, encode, share, split};

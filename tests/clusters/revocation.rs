@@ -4,10 +4,10 @@
 use crate::beside_others;
 use crate::harness::{CLUSTER, Cluster, Guarded, NODES, poll_until, run};
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::transport::certify::{
+use paxos_ssh::transport::pki::certify::{
     self, Certificate, PersonGrant, PublicKey, Validity, certificate_line,
 };
-use paxos_ssh::transport::identity::{HOST_CERTIFICATE, MEMBERS, PEER_CERTIFICATE};
+use paxos_ssh::transport::pki::identity::{HOST_CERTIFICATE, MEMBERS, PEER_CERTIFICATE};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;

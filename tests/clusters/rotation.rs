@@ -3,8 +3,8 @@
 
 use crate::beside_others;
 use crate::harness::{Cluster, NODES, Ran, paxos_ctl, poll_until, run};
-use paxos_ssh::transport::bundle::{Bundle, CaRole, Revocation};
-use paxos_ssh::transport::certify::load_private_key;
+use paxos_ssh::transport::pki::bundle::{Bundle, CaRole, Revocation};
+use paxos_ssh::transport::pki::certify::load_private_key;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -4,19 +4,19 @@
 
 use crate::backend::{Fake, Mood};
 use bytes::{Bytes, BytesMut};
-use paxos_ssh::node::recorder::{Detail, Peers, Recorded};
-use paxos_ssh::node::status::Health;
+use paxos_ssh::node::observe::recorder::{Detail, Peers, Recorded};
+use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::{NodeId, ProposalNumber, Slot};
 use paxos_ssh::store::command::Condition;
-use paxos_ssh::transport::identity::Principal;
-use paxos_ssh::transport::rights::Rights;
-use paxos_ssh::transport::session::{Attachment, ExecRequest, ExecSession, OutputEvent};
-use paxos_ssh::wire::event::{Direction, Moment, ProtocolEvent, What};
+use paxos_ssh::transport::pki::identity::Principal;
+use paxos_ssh::transport::pki::rights::Rights;
+use paxos_ssh::transport::server::session::{Attachment, ExecRequest, ExecSession, OutputEvent};
 use paxos_ssh::wire::failure::Code;
 use paxos_ssh::wire::frame::{FrameDecoder, FrameKind, put_frame};
-use paxos_ssh::wire::report::JsonId;
-use paxos_ssh::wire::request::Consistency;
 use paxos_ssh::wire::rpc::{self, Call, Reply, Request};
+use paxos_ssh::wire::show::event::{Direction, Moment, ProtocolEvent, What};
+use paxos_ssh::wire::show::report::JsonId;
+use paxos_ssh::wire::words::request::Consistency;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;

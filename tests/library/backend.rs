@@ -4,28 +4,28 @@
 use bytes::Bytes;
 use paxos_ssh::api::Api;
 use paxos_ssh::api::backend::{Backend, Reads};
-use paxos_ssh::node::event::RequestError;
-use paxos_ssh::node::handle::SnapshotStream;
-use paxos_ssh::node::recorder::{Recalled, Recorded};
-use paxos_ssh::node::status::{
+use paxos_ssh::node::observe::recorder::{Recalled, Recorded};
+use paxos_ssh::node::observe::status::{
     AutopilotStatus, Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName,
     SnapshotStatus,
 };
-use paxos_ssh::node::trace::Traced;
+use paxos_ssh::node::observe::trace::Traced;
+use paxos_ssh::node::runtime::handle::SnapshotStream;
+use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::paxos::ballot::{Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot};
 use paxos_ssh::paxos::configuration::ConfigurationNumber;
-use paxos_ssh::paxos::member_change::MemberChange;
+use paxos_ssh::paxos::members::change::MemberChange;
 use paxos_ssh::paxos::message::DiskHealth;
 use paxos_ssh::settings::autopilot::AutopilotMode;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
 use paxos_ssh::telemetry::metrics::Metrics;
-use paxos_ssh::transport::keyring::SignedBundle;
-use paxos_ssh::wire::answer::Record;
-use paxos_ssh::wire::event::ProtocolEvent;
+use paxos_ssh::transport::pki::keyring::SignedBundle;
 use paxos_ssh::wire::failure::Failure;
-use paxos_ssh::wire::member_call::MembersChanged;
-use paxos_ssh::wire::request::Consistency;
-use paxos_ssh::wire::store_call::Found;
+use paxos_ssh::wire::peer::member_call::MembersChanged;
+use paxos_ssh::wire::peer::store_call::Found;
+use paxos_ssh::wire::show::answer::Record;
+use paxos_ssh::wire::show::event::ProtocolEvent;
+use paxos_ssh::wire::words::request::Consistency;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -19,11 +19,11 @@ use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, delete, put, with_pattern, 
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::files::Kernel;
+use paxos_ssh::disk::log::writer::{Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped, survey};
-use paxos_ssh::disk::snapshot_reader::check;
-use paxos_ssh::disk::snapshot_thread;
+use paxos_ssh::disk::snapshots::reader::check;
+use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::snapshots::{Snapshot, SnapshotEvent, SnapshotHead, Snapshots};
-use paxos_ssh::disk::writer::{Step, Writer};
 use paxos_ssh::disk::{Log, watched};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
@@ -35,7 +35,7 @@ use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Command, Operation, Outcome, SessionId};
 use paxos_ssh::telemetry::metrics::LogMetrics;
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::wire::command::encode_command;
+use paxos_ssh::wire::log::command::encode_command;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -227,7 +227,7 @@ fn vote(slot: u64) -> Vote<Bytes> {
 }
 
 fn write_snapshot(directory: &Path) {
-    let opened = snapshot_thread::open_stepped(directory, CLUSTER, true, Arc::new(Kernel));
+    let opened = thread::open_stepped(directory, CLUSTER, true, Arc::new(Kernel));
     let (mut snapshots, mut worker) = opened.unwrap();
     snapshots.take(Snapshot { head: head(), store: Some(store().view()) });
     let mut events = Vec::new();
@@ -314,8 +314,7 @@ fn a_snapshot_is_read_whole_and_written_the_same() {
         let path = directory.path().join(SNAPSHOTS).join(&name);
         let checked = check(&path).unwrap();
         assert_eq!((checked.head, checked.revision, checked.keys), (head(), Some(5), 2));
-        let opened =
-            snapshot_thread::open_stepped(path.parent().unwrap(), CLUSTER, true, Arc::new(Kernel));
+        let opened = thread::open_stepped(path.parent().unwrap(), CLUSTER, true, Arc::new(Kernel));
         let loaded = opened.unwrap().0.load_newest(TAKEN).unwrap().unwrap();
         let store = loaded.store.expect("it has rows");
         assert_eq!(store.session_of(CLIENT, NONCE), Some(SESSION));

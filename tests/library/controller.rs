@@ -1,11 +1,10 @@
 //! What the controller does to a machine, short of running anything there: that is in
 //! `tests/programs/controller.rs`, and whole clusters are in `tests/clusters/`.
 
+use paxos_ssh::controller::agent::local::LocalHost;
 use paxos_ssh::controller::cluster::Cluster;
-use paxos_ssh::controller::destroy::destroy;
-use paxos_ssh::controller::gather::facts;
+use paxos_ssh::controller::deploy::destroy::destroy;
 use paxos_ssh::controller::host::agent_call::{Answer, Call};
-use paxos_ssh::controller::host::local::LocalHost;
 use paxos_ssh::controller::host::{Halted, Host, HostError, HostState, NodePaths};
 use paxos_ssh::controller::inventory::Inventory;
 use paxos_ssh::controller::inventory::groups::Sources;
@@ -13,10 +12,11 @@ use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
 use paxos_ssh::controller::nodes::{NodeManager, restart};
 use paxos_ssh::controller::plan::FileState;
+use paxos_ssh::controller::plan::gather::facts;
 use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::controller::status::status;
 use paxos_ssh::paxos::ballot::ClusterId;
-use paxos_ssh::transport::bundle::CaRole;
+use paxos_ssh::transport::pki::bundle::CaRole;
 use paxos_ssh::wire::failure::Code;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

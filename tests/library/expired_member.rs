@@ -6,17 +6,17 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::transport::bundle::{Bundle, Ca, CaRole, CaStage};
-use paxos_ssh::transport::certify::{self, PrivateKey, PublicKey, Validity};
 use paxos_ssh::transport::client::{
     self, ClientIdentity, Connection, DialError, Endpoint, HostCheck,
 };
 use paxos_ssh::transport::counters::Counters;
-use paxos_ssh::transport::identity::{NodeKeys, PeerExpiry, Trust};
-use paxos_ssh::transport::live::LiveTrust;
 use paxos_ssh::transport::peers::{PeerAddress, Peers, PeersOptions};
+use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
+use paxos_ssh::transport::pki::certify::{self, PrivateKey, PublicKey, Validity};
+use paxos_ssh::transport::pki::identity::{NodeKeys, PeerExpiry, Trust};
+use paxos_ssh::transport::pki::live::LiveTrust;
+use paxos_ssh::transport::server::session::ExecSession;
 use paxos_ssh::transport::server::{LinkDown, PeerEvents, Server, ServerOptions, Sessions};
-use paxos_ssh::transport::session::ExecSession;
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::transport::{Lane, LocalNode};
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@ use paxos_ssh::gossip::record::{Health, Report, State};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::timing::Jitter;
 use paxos_ssh::wire::frame::HEADER_BYTES;
-use paxos_ssh::wire::gossip::encode_gossip;
+use paxos_ssh::wire::peer::gossip::encode_gossip;
 use std::collections::BTreeMap;
 
 /// Nodes 1 to 3 vote.

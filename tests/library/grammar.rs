@@ -4,16 +4,16 @@
 
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::store::command::Condition;
 use paxos_ssh::wire::failure::{Code, Failure};
-use paxos_ssh::wire::logs::LogQuery;
-use paxos_ssh::wire::probe::Probe;
-use paxos_ssh::wire::request::{
+use paxos_ssh::wire::show::probe::Probe;
+use paxos_ssh::wire::words::logs::LogQuery;
+use paxos_ssh::wire::words::request::{
     self, Consistency, Format, MetricsFormat, Request, SnapshotVerb, TIMEOUT_DEFAULT, ValueSource,
     Verb,
 };
-use paxos_ssh::wire::{grammar, help, words};
+use paxos_ssh::wire::words::{self, grammar, help};
 use proptest::prelude::*;
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use paxos_ssh::controller::plan::{Facts, NodeFacts, plan};
 use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::paxos::ballot::ClusterId;
 use paxos_ssh::wire::failure::{Code, Failure};
-use paxos_ssh::wire::genesis::decode_genesis;
+use paxos_ssh::wire::log::genesis::decode_genesis;
 use std::path::Path;
 
 fn load(text: &str) -> Result<Inventory, InventoryError> {

@@ -2,12 +2,12 @@
 //! restart.
 
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh::transport::bundle::{Bundle, Ca, CaRole, CaStage, Replay, Revocation};
-use paxos_ssh::transport::certify::{self, PrivateKey, Validity};
-use paxos_ssh::transport::confined::Confined;
-use paxos_ssh::transport::identity;
-use paxos_ssh::transport::keyring::{KEPT, Keyring, ReloadError};
-use paxos_ssh::transport::node_key;
+use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage, Replay, Revocation};
+use paxos_ssh::transport::pki::certify::{self, PrivateKey, Validity};
+use paxos_ssh::transport::pki::identity;
+use paxos_ssh::transport::pki::keyring::{KEPT, Keyring, ReloadError};
+use paxos_ssh::transport::pki::no_follow::Confined;
+use paxos_ssh::transport::pki::node_key;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;

@@ -10,7 +10,7 @@ use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
 use paxos_ssh::controller::kubernetes::{manifests, secret, yaml};
 use paxos_ssh::settings::{Environment, Loaded};
-use paxos_ssh::transport::certify::PersonGrant;
+use paxos_ssh::transport::pki::certify::PersonGrant;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

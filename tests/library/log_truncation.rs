@@ -7,8 +7,8 @@ use crate::disk::{
 use crate::disk_fixture::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use bytes::Bytes;
 use paxos_ssh::disk::files::{Handle, Kernel, Storage};
+use paxos_ssh::disk::log::writer::{Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped, survey};
-use paxos_ssh::disk::writer::{Step, Writer};
 use paxos_ssh::disk::{Log, LogError};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
@@ -19,7 +19,7 @@ use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::telemetry::metrics::LogMetrics;
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::wire::record::{decode_record, encode_record};
+use paxos_ssh::wire::log::record::{decode_record, encode_record};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;

@@ -8,15 +8,15 @@ mod views;
 use bytes::Bytes;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::engine::MemoryEngine;
-use paxos_ssh::disk::memory::{MemoryDisk, MemoryLog};
+use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::{
     Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
 };
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
-use paxos_ssh::node::event::{Event, RequestError, Write};
-use paxos_ssh::node::report::Identity;
-use paxos_ssh::node::settings::TimeoutBounds;
-use paxos_ssh::node::world::{Peers, TICK, World};
+use paxos_ssh::node::observe::report::Identity;
+use paxos_ssh::node::state::event::{Event, RequestError, Write};
+use paxos_ssh::node::state::settings::TimeoutBounds;
+use paxos_ssh::node::state::world::{Peers, TICK, World};
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, ClusterTime, Incarnation, NodeId, ProposalNumber, ProposerId, Slot,
     VoterGeneration,
@@ -31,9 +31,9 @@ use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh::wire::command::{decode_command, encode_command};
+use paxos_ssh::wire::log::command::{decode_command, encode_command};
 use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::snapshot_call::SnapshotMessage;
+use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

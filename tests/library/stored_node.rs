@@ -6,14 +6,14 @@
 
 use crate::disk_fixture::SMALL;
 use paxos_ssh::disk::files::Kernel;
+use paxos_ssh::disk::log::writer::{Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, open_stepped};
-use paxos_ssh::disk::snapshot_thread;
-use paxos_ssh::disk::writer::{Step, Writer};
+use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::{LogEvent, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::{Event, RequestError, Write};
-use paxos_ssh::node::settings::TimeoutBounds;
-use paxos_ssh::node::world::{Peers, TICK, World};
+use paxos_ssh::node::state::event::{Event, RequestError, Write};
+use paxos_ssh::node::state::settings::TimeoutBounds;
+use paxos_ssh::node::state::world::{Peers, TICK, World};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
@@ -111,7 +111,7 @@ impl StoredNode {
         let cluster_id = recovered.genesis.as_ref().expect("every log has a genesis").cluster;
         let store = directory.join(SNAPSHOTS);
         fs::create_dir_all(&store).unwrap();
-        let opened = snapshot_thread::open_stepped(&store, cluster_id, true, kernel);
+        let opened = thread::open_stepped(&store, cluster_id, true, kernel);
         let (snapshots, _worker) = opened.expect("the snapshots can be read");
         let loaded = snapshots.load_newest(recovered.chosen).expect("the snapshot is in order");
         let clock = Clock::default();

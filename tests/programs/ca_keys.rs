@@ -3,8 +3,8 @@
 use crate::harness::{Guarded, poll_until, run};
 use crate::terminal::AtTerminal;
 use paxos_ssh::controller::keys::ClusterKeys;
-use paxos_ssh::transport::bundle::CaRole;
-use paxos_ssh::transport::certify::{load_key_file, print};
+use paxos_ssh::transport::pki::bundle::CaRole;
+use paxos_ssh::transport::pki::certify::{load_key_file, print};
 use rustix::termios::LocalModes;
 use std::ffi::OsStr;
 use std::fs;

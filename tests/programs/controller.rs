@@ -2,9 +2,9 @@
 //! that starts programs there.
 
 use crate::harness::{free_port, poll_until};
+use paxos_ssh::controller::agent::local::LocalHost;
 use paxos_ssh::controller::check::report::{Grade, Row};
 use paxos_ssh::controller::cluster::Cluster;
-use paxos_ssh::controller::host::local::LocalHost;
 use paxos_ssh::controller::inventory::Inventory;
 use paxos_ssh::controller::inventory::groups::Sources;
 use paxos_ssh::controller::keys::signers::nobody;

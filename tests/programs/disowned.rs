@@ -5,9 +5,9 @@ use crate::transport_fixture::*;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::Lane;
-use paxos_ssh::transport::bundle::{CaRole, Revocation};
 use paxos_ssh::transport::client::{ChannelEvent, Connection, DialError, ExecChannel};
-use paxos_ssh::transport::rights::Rights;
+use paxos_ssh::transport::pki::bundle::{CaRole, Revocation};
+use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::settings::Settings;
 use std::time::{Duration, Instant, SystemTime};
 

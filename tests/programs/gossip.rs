@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::Lane;
 use paxos_ssh::transport::client::{ChannelEvent, ExecChannel};
-use paxos_ssh::transport::gossip::GOSSIP_SUBSYSTEM;
+use paxos_ssh::transport::peers::gossip::GOSSIP_SUBSYSTEM;
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::wire::frame::{FrameKind, Hello, PROTOCOL_VERSIONS, encode_hello, put_frame};
 use std::time::{Duration, Instant};

@@ -5,15 +5,15 @@
 //! stranger would.
 
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh::transport::bundle::{
+use paxos_ssh::transport::pki::bundle::{
     Bundle, BundleError, Ca, CaRole, CaStage, Revocation, fingerprint,
 };
-use paxos_ssh::transport::certify::{self, PersonGrant, Validity};
-use paxos_ssh::transport::confined::Confined;
-use paxos_ssh::transport::identity::{
+use paxos_ssh::transport::pki::certify::{self, PersonGrant, Validity};
+use paxos_ssh::transport::pki::identity::{
     self, ListedKey, NodeKeys, PeerExpiry, Principal, Refusal, Trust, TrustError,
 };
-use paxos_ssh::transport::node_key;
+use paxos_ssh::transport::pki::no_follow::Confined;
+use paxos_ssh::transport::pki::node_key;
 use russh::keys::ssh_key::certificate::{Builder, CertType};
 use russh::keys::ssh_key::{EcdsaCurve, LineEnding};
 use russh::keys::{Algorithm, Certificate, PrivateKey, PublicKey};
@@ -559,7 +559,7 @@ fn a_bundle_is_believed_only_as_root_signed_it() {
         ("cluster local\n", ""),
     ] {
         let text = text.replace(from, to);
-        let namespace = paxos_ssh::transport::bundle::NAMESPACE;
+        let namespace = paxos_ssh::transport::pki::bundle::NAMESPACE;
         let signature = cluster.root.sign(namespace, Default::default(), text.as_bytes()).unwrap();
         let signed = format!("{text}{}", signature.to_pem(LineEnding::LF).unwrap());
         let judged = Bundle::verify(&signed, root);
@@ -699,7 +699,8 @@ fn openssh_reads_what_we_write() {
     std::fs::write(path("text.sig"), signature).unwrap();
     let root = certify::public_line(cluster.root.public_key());
     std::fs::write(path("signers"), format!("root {root}")).unwrap();
-    let words = ["-Y", "verify", "-I", "root", "-n", paxos_ssh::transport::bundle::NAMESPACE, "-f"];
+    let words =
+        ["-Y", "verify", "-I", "root", "-n", paxos_ssh::transport::pki::bundle::NAMESPACE, "-f"];
     let output = Command::new("ssh-keygen")
         .args(words)
         .arg(path("signers"))

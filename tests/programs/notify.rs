@@ -2,7 +2,7 @@
 //! once it listens, with nobody to agree with; and that it ends. And with which exit status a start
 //! ends that may succeed later, for two of them keep it from being started again.
 
-use paxos_ssh::controller::host::local::LocalHost;
+use paxos_ssh::controller::agent::local::LocalHost;
 use paxos_ssh::controller::host::{Host, NodePaths};
 use paxos_ssh::controller::inventory::Inventory;
 use paxos_ssh::controller::inventory::groups::Sources;

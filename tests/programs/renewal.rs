@@ -3,8 +3,8 @@
 
 use crate::harness::{CLUSTER, Cluster, NODES, Ran, paxos_ctl, poll_until, run};
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::transport::certify::{self, PublicKey, Validity, certificate_line};
-use paxos_ssh::transport::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
+use paxos_ssh::transport::pki::certify::{self, PublicKey, Validity, certificate_line};
+use paxos_ssh::transport::pki::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;

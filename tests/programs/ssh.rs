@@ -11,15 +11,15 @@ use paxos_ssh::client::ssh_config::SshConfig;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::store::command::Condition;
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::transport::bundle::{Bundle, Ca, CaRole, CaStage};
-use paxos_ssh::transport::certify::{
+use paxos_ssh::transport::counters::Counters;
+use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
+use paxos_ssh::transport::pki::certify::{
     PersonGrant, Validity, certificate_line, host_certificate, new_key, peer_certificate,
     person_certificate, public_line, write_private_key,
 };
-use paxos_ssh::transport::counters::Counters;
-use paxos_ssh::transport::identity::{NodeKeys, Trust};
-use paxos_ssh::transport::live::LiveTrust;
-use paxos_ssh::transport::rights::Rights;
+use paxos_ssh::transport::pki::identity::{NodeKeys, Trust};
+use paxos_ssh::transport::pki::live::LiveTrust;
+use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::server::{LinkDown, PeerEvents, Server, ServerOptions};
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::transport::{Lane, LocalNode};

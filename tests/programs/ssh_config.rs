@@ -4,7 +4,7 @@ use paxos_ssh::client::ssh_config::SshConfig;
 use paxos_ssh::controller::keys::SshTarget;
 use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
-use paxos_ssh::transport::certify;
+use paxos_ssh::transport::pki::certify;
 use std::process::Command;
 use std::time::SystemTime;
 

@@ -1,7 +1,7 @@
 //! The small supervisor of hosts without one: who is started again, and who is not.
 
+use paxos_ssh::controller::agent::local::LocalHost;
 use paxos_ssh::controller::host::connection::Connection;
-use paxos_ssh::controller::host::local::LocalHost;
 use paxos_ssh::controller::host::{Host, Layout, NodePaths};
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::Lane;
 use paxos_ssh::transport::client::{self, ChannelEvent, ClientIdentity, DialError};
-use paxos_ssh::transport::identity::PeerExpiry;
+use paxos_ssh::transport::pki::identity::PeerExpiry;
 use paxos_ssh::transport::server::LinkDown;
-use paxos_ssh::transport::session::{ExecRequest, ExecSession};
+use paxos_ssh::transport::server::session::{ExecRequest, ExecSession};
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::wire::frame::{self, FrameKind, Hello};
 use std::sync::Arc;
@@ -593,7 +593,7 @@ async fn a_peer_under_another_id_than_dialled_is_not_sent_to() {
 #[tokio::test]
 async fn a_session_over_a_local_socket_looks_the_same() {
     let source = std::net::SocketAddr::from(([0, 0, 0, 0], 0));
-    let principal = paxos_ssh::transport::identity::Principal::Local;
+    let principal = paxos_ssh::transport::pki::identity::Principal::Local;
     let request = ExecRequest::Exec(b"cat".to_vec());
     let (session, mut far) = ExecSession::detached(principal, source, request);
     tokio::spawn(answer(session, Arc::default()));
@@ -603,7 +603,7 @@ async fn a_session_over_a_local_socket_looks_the_same() {
     while let Some(event) = far.next().await {
         out.push(event);
     }
-    use paxos_ssh::transport::session::OutputEvent::{Exit, Stdout};
+    use paxos_ssh::transport::server::session::OutputEvent::{Exit, Stdout};
     assert_eq!(out, [Stdout(Bytes::from_static(b"hello")), Exit(0)]);
 }
 

@@ -5,20 +5,22 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::transport::bundle::{Bundle, Ca, CaRole, CaStage, Revocation, fingerprint};
 use paxos_ssh::transport::client::{
     self, ChannelEvent, ClientIdentity, Connection, DialError, Endpoint, ExecChannel, HostCheck,
 };
 use paxos_ssh::transport::counters::Counters;
-use paxos_ssh::transport::gossip::GossipArrival;
-use paxos_ssh::transport::identity::{self, ListedKey, NodeKeys, PeerExpiry, Principal, Trust};
-use paxos_ssh::transport::live::LiveTrust;
+use paxos_ssh::transport::peers::gossip::GossipArrival;
 use paxos_ssh::transport::peers::{PeerAddress, Peers, PeersOptions};
-use paxos_ssh::transport::rights::Rights;
+use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage, Revocation, fingerprint};
+use paxos_ssh::transport::pki::identity::{
+    self, ListedKey, NodeKeys, PeerExpiry, Principal, Trust,
+};
+use paxos_ssh::transport::pki::live::LiveTrust;
+use paxos_ssh::transport::pki::rights::Rights;
+use paxos_ssh::transport::server::session::{ExecRequest, ExecSession};
 use paxos_ssh::transport::server::{
     BindError, LinkDown, PeerEvents, Server, ServerOptions, Sessions,
 };
-use paxos_ssh::transport::session::{ExecRequest, ExecSession};
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::transport::{Lane, LocalNode};
 use russh::keys::ssh_key::LineEnding;

@@ -5,7 +5,7 @@
 //! elsewhere this says that it was not run.
 
 use paxos_ssh::controller::host::unit;
-use paxos_ssh::controller::keys::schedule::units;
+use paxos_ssh::controller::rotation::schedule::units;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};

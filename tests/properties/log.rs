@@ -8,8 +8,8 @@
 use super::power_disk::PowerDisk;
 use super::replicas;
 use bytes::Bytes;
+use paxos_ssh::disk::log::writer::{Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
-use paxos_ssh::disk::writer::{Step, Writer};
 use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis};

@@ -6,7 +6,7 @@
 use crate::tape::Tape;
 use crate::voters::{name, shape};
 use crate::world::World;
-use paxos_ssh::paxos::member_change::MemberChange;
+use paxos_ssh::paxos::members::change::MemberChange;
 use std::time::Duration;
 
 /// Changes in a schedule: enough that two of three members are given wrong addresses.

@@ -3,7 +3,7 @@
 use crate::shape::Shape;
 use crate::tape::Tape;
 use crate::world::World;
-use paxos_ssh::node::event::{Event, RequestError, Transfer};
+use paxos_ssh::node::state::event::{Event, RequestError, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

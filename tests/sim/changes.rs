@@ -8,7 +8,7 @@ use crate::voters::{name, shape};
 use crate::world::World;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::paxos::replica::Replica;
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use crate::requests::TIMEOUT;
 use crate::world::World;
 use bytes::Bytes;
 use paxos_ssh::disk::snapshots::{Loaded, StoreView};
-use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Condition, Operation};
 use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};

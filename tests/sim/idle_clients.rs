@@ -5,8 +5,8 @@ use crate::runner::for_each_seed;
 use crate::shape::{Mix, Shape};
 use crate::tape::Tape;
 use crate::world::World;
-use paxos_ssh::node::report::Identity;
-use paxos_ssh::node::status::{Health, PeerState};
+use paxos_ssh::node::observe::report::Identity;
+use paxos_ssh::node::observe::status::{Health, PeerState};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 

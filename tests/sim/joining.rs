@@ -3,7 +3,7 @@
 
 use crate::world::{Action, World};
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 
 /// From one step to the next, in microseconds. A step that was refused or lost is repeated.
 const STEP_MICROS: (u64, u64) = (50_000, 500_000);

@@ -8,7 +8,7 @@ use crate::runner::{for_each_seed, seeds};
 use crate::shape::Shape;
 use crate::tape::Tape;
 use crate::world::World;
-use paxos_ssh::node::event::{Event, Recall};
+use paxos_ssh::node::state::event::{Event, Recall};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

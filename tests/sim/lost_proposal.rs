@@ -14,12 +14,12 @@ use crate::shape::{Mix, Shape};
 use crate::tape::Tape;
 use crate::world::World;
 use bytes::Bytes;
-use paxos_ssh::node::event::{Event, Lookup, Read, RequestError, Write};
+use paxos_ssh::node::state::event::{Event, Lookup, Read, RequestError, Write};
 use paxos_ssh::paxos::ballot::NodeId;
 #[cfg(not(feature = "planted"))]
 use paxos_ssh::store::command::Outcome;
 use paxos_ssh::store::command::{Condition, Operation};
-use paxos_ssh::wire::store_call::Query;
+use paxos_ssh::wire::peer::store_call::Query;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

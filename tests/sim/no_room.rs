@@ -8,7 +8,7 @@ use crate::shape::Shape;
 use crate::tape::Tape;
 use crate::world::World;
 use bytes::Bytes;
-use paxos_ssh::node::event::RequestError;
+use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
 use std::time::Duration;

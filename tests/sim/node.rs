@@ -2,23 +2,23 @@
 //! them.
 
 use bytes::Bytes;
+use paxos_ssh::disk::log::reader::Reader;
+use paxos_ssh::disk::log::writer::{Removal, Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
-use paxos_ssh::disk::reader::Reader;
-use paxos_ssh::disk::snapshot_reader::SnapshotError;
-use paxos_ssh::disk::snapshot_thread;
-use paxos_ssh::disk::snapshot_worker::SnapshotWorker;
+use paxos_ssh::disk::snapshots::reader::SnapshotError;
+use paxos_ssh::disk::snapshots::thread;
+use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
 use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots};
-use paxos_ssh::disk::writer::{Removal, Step, Writer};
 use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
-use paxos_ssh::node::settings::TimeoutBounds;
-use paxos_ssh::node::world::{Peers, World};
+use paxos_ssh::node::state::settings::TimeoutBounds;
+use paxos_ssh::node::state::world::{Peers, World};
 use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
 use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::transport::peers::PeerAddress;
-use paxos_ssh::transport::routes::Reach;
+use paxos_ssh::transport::peers::routes::Reach;
 use paxos_ssh::wire::peer::PeerMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -240,8 +240,7 @@ impl SimNode {
         let members = recovered.members();
         let keeps_store = members.is_some_and(|members| members.keeps_store(self.id));
         let (directory, storage) = (Path::new(SNAPSHOTS), Arc::new(self.disk.clone()));
-        let opened =
-            snapshot_thread::open_stepped(directory, genesis.cluster, keeps_store, storage);
+        let opened = thread::open_stepped(directory, genesis.cluster, keeps_store, storage);
         let (snapshots, worker) = opened.map_err(StartError::Snapshots)?;
         snapshots.remove_after(recovered.chosen).map_err(StartError::Snapshots)?;
         let loaded = match snapshots.load_newest(recovered.chosen) {

@@ -6,7 +6,7 @@ use crate::requests::put;
 use crate::shape::Shape;
 use crate::tape::Tape;
 use crate::world::World;
-use paxos_ssh::node::event::RequestError;
+use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 

@@ -4,9 +4,9 @@
 use crate::checks::Machine;
 use crate::shape::Changes;
 use crate::world::{Action, World};
-use paxos_ssh::node::event::{ChangeMembers, Event};
+use paxos_ssh::node::state::event::{ChangeMembers, Event};
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::store::Store;
 use paxos_ssh::store::command::Operation;
 use std::sync::{Arc, Mutex};

@@ -9,9 +9,9 @@ use crate::shape::{BULKY_SEGMENT_BYTES, Shape};
 use crate::tape::Tape;
 use crate::world::World;
 use bytes::Bytes;
-use paxos_ssh::node::event::RequestError;
+use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::member_change::MemberChange;
+use paxos_ssh::paxos::members::change::MemberChange;
 use paxos_ssh::store::command::Outcome;
 use std::time::Duration;
 

@@ -14,7 +14,7 @@ use crate::stats::distribution;
 use crate::tape::Tape;
 use crate::world::World;
 use bytes::Bytes;
-use paxos_ssh::node::event::{Event, RequestError, Write};
+use paxos_ssh::node::state::event::{Event, RequestError, Write};
 use paxos_ssh::store::KeyValue;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
 use paxos_ssh::store::sessions::{REQUEST_ID_PROPOSED_MAX, REQUEST_IDS_MAX, TIMED_IDS_VERSION};

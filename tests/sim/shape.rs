@@ -6,7 +6,7 @@
 
 use crate::faults::Kind;
 use crate::random::Random;
-use paxos_ssh::node::due_snapshots::SNAPSHOT_AFTER;
+use paxos_ssh::node::snapshots::schedule::SNAPSHOT_AFTER;
 use paxos_ssh::wire::build::{CLUSTER_VERSIONS, SNAPSHOTS_VERSION};
 use std::collections::BTreeMap;
 

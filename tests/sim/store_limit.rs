@@ -10,7 +10,7 @@ use crate::shape::Mix;
 use crate::shape::Shape;
 use crate::tape::Tape;
 use crate::world::World;
-use paxos_ssh::node::event::RequestError;
+use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::store::command::Outcome;
 use paxos_ssh::store::sessions::REQUEST_ID_KEPT_MIN;
 use std::time::Duration;

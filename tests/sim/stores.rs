@@ -8,7 +8,7 @@ use crate::shape::{Mix, Shape};
 use crate::tape::Tape;
 use crate::world::World;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
-use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::wire::build::CLUSTER_VERSIONS;
 use std::path::Path;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! What is written down of a history: everything, to compare two runs byte by byte, or what a
 //! person wants to read of a failure. Usually nothing, for speed; a seed that failed is run again.
 
-use paxos_ssh::node::recorder::Recorded;
-use paxos_ssh::node::story;
+use paxos_ssh::node::observe::recorder::Recorded;
+use paxos_ssh::node::observe::story;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::wire::event::{Columns, Moment};
+use paxos_ssh::wire::show::event::{Columns, Moment};
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::sync::{Arc, LazyLock, Mutex};

@@ -7,10 +7,10 @@ use crate::node::LOG;
 use crate::shape::{Mix, Shape};
 use crate::tape::Tape;
 use crate::world::World;
-use paxos_ssh::node::event::Event;
+use paxos_ssh::node::state::event::Event;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::member_change::{MemberChange, RoleSet};
-use paxos_ssh::wire::member_call::MemberMessage;
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh::wire::peer::member_call::MemberMessage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

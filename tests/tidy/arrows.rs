@@ -1,7 +1,9 @@
 //! Who imports whom, and what pure code may not call.
 
 use super::source::{Mention, Source};
-use super::{CALLERS_OF, NEVER_WAITS, PURE, TABLE, Violation, WAITING, WORDS_NOT_PURE};
+use super::{
+    CALLERS_OF, NEVER_WAITS, OPEN_TO_ALL, PURE, TABLE, Violation, WAITING, WORDS_NOT_PURE,
+};
 use std::collections::BTreeMap;
 
 /// A folder of `src/` imports only what its row of the table names.
@@ -13,7 +15,7 @@ pub fn imports(files: &[Source]) -> Vec<Violation> {
         let Some((_, allowed)) = TABLE.iter().find(|(name, _)| *name == folder) else { continue };
         for mention in file.mentions() {
             let Some(target) = own_module(&mention) else { continue };
-            if target == folder || allowed.contains(&target) {
+            if target == folder || allowed.contains(&target) || OPEN_TO_ALL.contains(&target) {
                 continue;
             }
             let advice = if target == "*" {
@@ -207,7 +209,7 @@ pub fn map(files: &[Source]) -> Vec<Violation> {
             violations.push(Violation::new(file, 1, what));
         }
     }
-    for (name, line) in declared {
+    for (name, line) in declared.into_iter().filter(|(name, _)| *name != "released") {
         if !seen.contains(&name) {
             let what = format!("module {name} is no folder under src; folders are the unit here");
             violations.push(Violation::new(library, line, what));

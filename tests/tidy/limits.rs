@@ -1,7 +1,10 @@
 //! Sizes, names and places.
 
 use super::source::{Kind, Source};
-use super::{FILE_LINES_MAX, FUNCTION_LINES_MAX, GRAB_BAGS, LINE_CHARS_MAX, Violation};
+use super::{
+    FILE_LINES_MAX, FOLDER_FILES_MAX, FUNCTION_LINES_MAX, GRAB_BAGS, LINE_CHARS_MAX, Violation,
+};
+use std::collections::BTreeMap;
 
 /// Files keep to one subject: not too many lines before their tests.
 pub fn file_length(files: &[Source]) -> Vec<Violation> {
@@ -68,18 +71,28 @@ pub fn line_length(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// Folders that hold more than a reader takes in at once have folders in them, which have none.
-/// Why: docs/decisions/0019.
-const DEEPER: [&str; 1] = ["controller"];
+/// No folder under `src/` holds more files than a reader takes in at once.
+pub fn folder_size(files: &[Source]) -> Vec<Violation> {
+    let mut folders: BTreeMap<&str, Vec<&Source>> = BTreeMap::new();
+    for file in files.iter().filter(|file| file.is_rust() && file.path.starts_with("src/")) {
+        let folder = file.path.rsplit_once('/').map_or("", |(folder, _)| folder);
+        folders.entry(folder).or_default().push(file);
+    }
+    let crowded = folders.into_iter().filter(|(_, files)| files.len() > FOLDER_FILES_MAX);
+    let violation = |(folder, files): (&str, Vec<&Source>)| {
+        let count = files.len();
+        let what = format!("{folder} has {count} files; move those of one subject into a folder");
+        Violation::new(files[0], 1, what)
+    };
+    crowded.map(violation).collect()
+}
 
-/// Other folders under `src/` have no folders in them, and nothing is named for being left over.
+/// Folders under `src/` are two levels deep at most, and nothing is named for being left over.
 pub fn places(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
-        let is_deeper = file.folder().is_some_and(|folder| DEEPER.contains(&folder));
-        let slashes_max = if is_deeper { 3 } else { 2 };
-        if file.path.starts_with("src/") && file.path.matches('/').count() > slashes_max {
-            let what = "folders under src are one level deep; move the file up";
+        if file.path.starts_with("src/") && file.path.matches('/').count() > 3 {
+            let what = "folders under src are two levels deep at most; move the file up";
             violations.push(Violation::new(file, 1, what.to_string()));
         }
         let stem = file.path.trim_end_matches(".rs");

@@ -13,13 +13,13 @@ pub mod load;
 pub mod report;
 
 use super::cluster::{Cluster, Progress};
-use super::observe::Contact;
 use crate::client::cluster::Cluster as ClusterClient;
 use crate::client::ssh_config::Node;
-use crate::wire::answer::Page;
+use crate::controller::status::observe::Contact;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::request::{Consistency, TIMEOUT_DEFAULT};
 use crate::wire::rpc::{Call, Reply};
+use crate::wire::show::answer::Page;
+use crate::wire::words::request::{Consistency, TIMEOUT_DEFAULT};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use load::{Client, Kind, Load, Measured, closed_loop, open_loop};

@@ -2,7 +2,7 @@
 
 use super::examine::Examined;
 use super::report::{Grade, Row, span};
-use crate::transport::certify::BACKDATE;
+use crate::transport::pki::certify::BACKDATE;
 use std::time::Duration;
 
 /// Logs of several hosts are read side by side. With more between their clocks, effects appear

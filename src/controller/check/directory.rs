@@ -1,7 +1,8 @@
 //! Whether a node can keep its data in its directory, judged on its host.
 
-use crate::controller::host::{Layout, NodePaths, mount, system, unless_missing};
-use crate::transport::confined::Account;
+use crate::controller::agent::mount;
+use crate::controller::host::{Layout, NodePaths, system, unless_missing};
+use crate::transport::pki::no_follow::Account;
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use std::fs;

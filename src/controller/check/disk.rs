@@ -3,7 +3,7 @@
 //! One file is written for a moment, under a name of its own, and removed again; where its process
 //! was killed, by the next check there.
 
-use crate::transport::confined::Confined;
+use crate::transport::pki::no_follow::Confined;
 use rand::RngExt;
 use rustix::fs::statvfs;
 use serde::{Deserialize, Serialize};
@@ -148,8 +148,8 @@ fn summary(mut took: Vec<u64>) -> Syncs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::controller::agent::lifecycle::remove;
     use crate::controller::host::NodePaths;
-    use crate::controller::host::lifecycle::remove;
     use std::fs;
     use std::os::unix::fs::symlink;
     use std::time::SystemTime;

@@ -6,7 +6,7 @@ use super::disk::Disk;
 use super::examine::{FailedAt, Unexamined};
 use super::probe::Probed;
 use super::report::{Grade, Row, size, span};
-use crate::controller::host::mount::{Mount, MountKind};
+use crate::controller::agent::mount::{Mount, MountKind};
 use crate::controller::inventory::{Connection, NodeSpec};
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! What is on a host already: the rows of `port` and `cluster`.
 
 use super::report::{Grade, Row};
-use crate::controller::blocker::Blocker;
-use crate::controller::host::ports::SettingsOwner;
+use crate::controller::agent::ports::SettingsOwner;
 use crate::controller::host::{HostError, HostState};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
+use crate::controller::plan::blocker::Blocker;
 use crate::controller::plan::{Facts, blocker};
 use crate::controller::state::ClusterState;
-use crate::transport::certify::PublicKey;
+use crate::transport::pki::certify::PublicKey;
 
 /// Whether the node can listen. `refused` is why a test listener in its place could not.
 pub fn judge_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError>) -> Row {
@@ -98,8 +98,8 @@ mod tests {
     use crate::controller::plan::PortHolder;
     use crate::controller::plan::tests::three_nodes;
     use crate::paxos::ballot::ClusterId;
-    use crate::transport::bundle::CaRole;
-    use crate::transport::certify;
+    use crate::transport::pki::bundle::CaRole;
+    use crate::transport::pki::certify;
 
     #[test]
     fn a_port_is_the_nodes_or_free_or_somebodys() {

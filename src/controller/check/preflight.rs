@@ -21,8 +21,8 @@ use crate::controller::homes::elsewhere;
 use crate::controller::host::{HostError, NodePaths};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::wait::in_parallel;
-use crate::transport::certify;
-use crate::transport::identity::host_principal;
+use crate::transport::pki::certify;
+use crate::transport::pki::identity::host_principal;
 use crate::wire::failure::Failure;
 use std::time::{Duration, Instant};
 

@@ -10,9 +10,9 @@
 use super::directory::{DirectoryState, nearest};
 use super::disk::Disk;
 use super::trial_login;
-use crate::controller::host::lifecycle::is_unit;
-use crate::controller::host::look::find;
-use crate::controller::host::mount::Mount;
+use crate::controller::agent::lifecycle::is_unit;
+use crate::controller::agent::look::find;
+use crate::controller::agent::mount::Mount;
 use crate::controller::host::{HostError, HostState, NodePaths, names, unit};
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
@@ -153,7 +153,7 @@ fn libc() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::identity;
+    use crate::transport::pki::identity;
     use std::net::TcpListener;
 
     #[test]

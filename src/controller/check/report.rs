@@ -1,7 +1,7 @@
 //! What a check found: a table for people, and the same for programs.
 
 use crate::controller::host::HostError;
-use crate::wire::report::table;
+use crate::wire::show::report::table;
 use serde::Serialize;
 use std::cmp::Reverse;
 

@@ -11,9 +11,9 @@
 //! The cost: a handshake for each pair of hosts and direction.
 
 use crate::controller::host::{HostError, NodePaths, names};
-use crate::transport::certify::{self, PrivateKey, PublicKey};
 use crate::transport::client::{ClientIdentity, DialError, Endpoint, HostCheck, dial};
-use crate::transport::identity::NodeKeys;
+use crate::transport::pki::certify::{self, PrivateKey, PublicKey};
+use crate::transport::pki::identity::NodeKeys;
 use crate::transport::settings::Settings;
 use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
@@ -203,7 +203,7 @@ async fn source(host: &str, port: u16) -> Option<IpAddr> {
 mod tests {
     use super::*;
     use crate::controller::check::test_listener::TestListener;
-    use crate::transport::identity::host_principal;
+    use crate::transport::pki::identity::host_principal;
     use std::net::TcpListener;
 
     /// An address that was free a moment ago.

@@ -10,7 +10,7 @@ use super::{Halt, Halted, HostState, NodePaths};
 use crate::controller::check::probe::Probed;
 use crate::controller::check::trial_login::{Dial, Dialled};
 use crate::controller::recover::remains::Remains;
-use crate::wire::home_path;
+use crate::files::home_path;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
@@ -231,7 +231,7 @@ impl Call {
 
     /// Whether it changes the node or its files, which only a controller may do that has not lost
     /// the host's lock to another.
-    pub(super) fn is_change(&self) -> bool {
+    pub(crate) fn is_change(&self) -> bool {
         !matches!(
             self,
             Call::Find { .. }

@@ -57,7 +57,7 @@ impl Tethered {
     }
 
     /// Ends it at once, if it has not ended.
-    pub(super) fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         let _ended_already = self.0.kill();
     }
 
@@ -74,14 +74,14 @@ impl Tethered {
     }
 
     /// Waits for its end.
-    pub(super) fn wait(&mut self) {
+    pub(crate) fn wait(&mut self) {
         // Once it was waited for, its number may be another's.
         running().remove(&self.0.id());
         let _ended_already = self.0.wait();
     }
 
     /// Its number.
-    pub(super) fn id(&self) -> u32 {
+    pub(crate) fn id(&self) -> u32 {
         self.0.id()
     }
 }

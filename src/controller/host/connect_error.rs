@@ -36,7 +36,7 @@ pub struct ConnectError {
 }
 
 impl ConnectError {
-    pub(super) fn new(reason: impl Into<String>, hint: impl Into<String>) -> ConnectError {
+    pub(crate) fn new(reason: impl Into<String>, hint: impl Into<String>) -> ConnectError {
         ConnectError { reason: reason.into(), hint: hint.into() }
     }
 

@@ -13,7 +13,7 @@ use std::sync::{LazyLock, Mutex};
 use std::time::SystemTime;
 
 /// Pieces in which executables are read and copied.
-pub(super) const PIECE_BYTES: usize = 1 << 20;
+pub(crate) const PIECE_BYTES: usize = 1 << 20;
 
 /// The checksum of an executable, and its version if it is one of ours.
 type Checked = (Digest, Option<String>);
@@ -57,7 +57,7 @@ pub fn sha256(path: &Path) -> io::Result<Digest> {
 }
 
 /// The executable that lies there, and the one that runs, against the one that is wanted.
-pub(super) fn compare(
+pub(crate) fn compare(
     installed: &Path,
     running: Option<u32>,
     wanted: &Digest,

@@ -14,12 +14,12 @@
 
 use super::agent_call::{Answer, Call};
 use super::connection::Connection;
-use super::local::LocalHost;
 use super::login;
 use super::pod_host::PodHost;
 use super::remote::RemoteHost;
 use super::remote_process::Destination;
 use super::{Host, HostError, NodePaths};
+use crate::controller::agent::local::LocalHost;
 use crate::controller::check::examine::{Examined, Unexamined};
 use crate::controller::watch::Watched;
 use std::collections::HashMap;

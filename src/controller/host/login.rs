@@ -5,7 +5,7 @@
 //! else is left to the operator's own configuration.
 
 use super::child::deaf;
-use crate::transport::config_text::escape_tokens;
+use crate::transport::client::config_text::escape_tokens;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -194,7 +194,7 @@ pub fn forget_shared() {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     pub(in crate::controller) fn login() -> Login {

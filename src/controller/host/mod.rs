@@ -5,45 +5,38 @@
 //! system calls; for a host over ssh an agent does the same there, and nothing above this interface
 //! has to know.
 //!
-//! * [`local`] is this machine. [`look`] tells what is there, [`install`] puts files there, with
-//!   the directories of [`system`] where there is root, and [`lifecycle`] starts and ends a node:
-//!   as a [unit](mod@unit) of [`systemd`], or in the [`background`]. [`process`] finds the process
-//!   of a node, and [`started`] records with which files it was started. [`executable`] compares
-//!   programs, `ports` finds the ports that another process has, [`mount`] describes the file
-//!   system under a directory, and `ownership` gives a user the files that root makes in their
+//! * [`crate::controller::agent::local`] is this machine. [`crate::controller::agent::look`] tells
+//!   what is there, [`crate::controller::agent::install`] puts files there, with the directories of
+//!   [`system`] where there is root, and [`crate::controller::agent::lifecycle`] starts and ends a
+//!   node: as a [unit](mod@unit) of [`crate::controller::agent::systemd`], or in the
+//!   [`crate::controller::agent::background`]. [`process`] finds the process of a node, and
+//!   [`started`] records with which files it was started. [`executable`] compares programs, `ports`
+//!   finds the ports that another process has, [`crate::controller::agent::mount`] describes the
+//!   file system under a directory, and `ownership` gives a user the files that root makes in their
 //!   directory.
-//! * [`remote`] is the controller's end of a host over ssh, [`agent`] the host's end. A `session`
-//!   is the connection: [`login`] has the arguments of `ssh`, `remote_process` runs it,
-//!   [`bootstrap`] sends the program that becomes the agent, and [`connect_error`] says what went
-//!   wrong. [`run`] runs a command there.
+//! * [`remote`] is the controller's end of a host over ssh, [`crate::controller::agent`] the host's
+//!   end. A `session` is the connection: [`login`] has the arguments of `ssh`, `remote_process`
+//!   runs it, [`bootstrap`] sends the program that becomes the agent, and [`connect_error`] says
+//!   what went wrong. [`run`] runs a command there.
 //! * A host may be a [`pod`] of Kubernetes, where `kubectl` starts the agent. [`pod_host`] has the
 //!   kubelet do what is the kubelet's, and a [`tunnel`] leads to the node's port. [`connection`]
 //!   says how a host is reached, and [`host_pool`] is hosts of all kinds.
 //! * [`lock`] keeps two controllers apart on a host. [`child`] is a child process that a Ctrl-C
 //!   does not end, and `pipe` reads its output.
 
-pub mod agent;
 pub mod agent_call;
-pub mod background;
 pub mod bootstrap;
 pub mod child;
 pub mod connect_error;
 pub mod connection;
 pub mod executable;
 pub mod host_pool;
-mod install;
-pub mod lifecycle;
-pub mod local;
 pub mod lock;
 pub mod login;
-pub(in crate::controller) mod look;
-pub mod mount;
 pub mod operations;
-pub(in crate::controller) mod ownership;
 pub(in crate::controller) mod pipe;
 pub mod pod;
 pub mod pod_host;
-pub(in crate::controller) mod ports;
 pub mod process;
 pub mod remote;
 mod remote_process;
@@ -51,16 +44,18 @@ pub mod run;
 mod session;
 pub mod started;
 pub mod system;
-pub mod systemd;
 pub mod tunnel;
 pub mod unit;
+
+#[doc(hidden)]
+pub use crate::released::controller_host::*;
 
 pub use operations::Host;
 
 use crate::controller::inventory::NodeSpec;
 use crate::controller::plan::{FileState, PortHolder};
-use crate::transport::confined::{self, Confined};
-use crate::wire::home_path;
+use crate::files::home_path;
+use crate::transport::pki::no_follow::{self, Confined};
 use connection::Connection;
 use process::Identity;
 use serde::{Deserialize, Serialize};
@@ -72,7 +67,7 @@ use thiserror::Error;
 
 /// Names in a node's data directory.
 pub mod names {
-    use crate::transport::identity;
+    use crate::transport::pki::identity;
 
     /// The copy of the executable.
     pub const EXECUTABLE: &str = "paxos";
@@ -81,9 +76,9 @@ pub mod names {
     /// The genesis, until the node takes it up.
     pub const GENESIS: &str = "genesis.yaml";
     /// The backup that the node begins with, until the node takes it up.
-    pub const BACKUP: &str = crate::wire::genesis::BACKUP_FILE;
+    pub const BACKUP: &str = crate::wire::log::genesis::BACKUP_FILE;
     /// The file of an unsafe recovery, until the node has applied it.
-    pub const UNSAFE_RECOVERY: &str = crate::wire::recovery_file::RECOVERY_FILE;
+    pub const UNSAFE_RECOVERY: &str = crate::wire::log::recovery_file::RECOVERY_FILE;
     /// Keys and certificates.
     pub const KEYS: &str = "keys";
     /// The acceptor's log.
@@ -108,7 +103,7 @@ pub mod names {
     ];
 
     /// The newest trust bundle that was ever active.
-    pub const BUNDLE: &str = crate::transport::keyring::KEPT;
+    pub const BUNDLE: &str = crate::transport::pki::keyring::KEPT;
     /// Its own socket.
     pub const SOCKET: &str = crate::wire::local::SOCKET_NAME;
 
@@ -224,7 +219,7 @@ impl NodePaths {
     pub fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         let read = || {
             let path = self.path(name);
-            let (above, name) = confined::split(&path)?;
+            let (above, name) = no_follow::split(&path)?;
             let folder = match above.strip_prefix(&self.directory).map(Path::to_str) {
                 Ok(Some("")) => self.open()?,
                 Ok(below) => self.open()?.folder(below.unwrap_or_default())?,

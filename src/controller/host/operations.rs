@@ -1,8 +1,8 @@
 //! What the controller does on hosts: the one interface to them, and a method for each [`Call`].
 //!
 //! A host answers calls. This machine and the agent on a host over ssh do so by the same function;
-//! see [`LocalHost`](super::local::LocalHost). What is no call sends an executable from a file of
-//! this machine, which takes long and is too large for a message.
+//! see [`LocalHost`](crate::controller::agent::local::LocalHost). What is no call sends an
+//! executable from a file of this machine, which takes long and is too large for a message.
 
 use super::agent_call::{Answer, Call};
 use super::connection::Connection;
@@ -12,7 +12,7 @@ use super::{Halt, Halted, HostError, HostState, NodePaths, Wanted};
 use crate::controller::check::examine::{Examined, Unexamined};
 use crate::controller::check::trial_login::{Dial, Dialled};
 use crate::controller::recover::remains::Remains;
-use crate::wire::report::StatusReport;
+use crate::wire::show::report::StatusReport;
 use std::path::{Path, PathBuf};
 
 /// A host of nodes.

@@ -3,7 +3,7 @@
 //! A pipe cannot be read with a deadline, so a thread reads it and hands on what came, at most
 //! [`PIECES_MAX`] pieces ahead; it ends with the pipe.
 
-use crate::wire::redact::without_private_keys;
+use crate::wire::show::redact::without_private_keys;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};

@@ -7,9 +7,9 @@
 //! the settings, and the kubelet starts the node: what is left for the controller are the files on
 //! the pod's volume, by the same agent as on a host over ssh.
 
-use super::agent::AGENT;
 use super::tunnel::TUNNEL;
-use crate::transport::config_text::escape_tokens;
+use crate::controller::agent::AGENT;
+use crate::transport::client::config_text::escape_tokens;
 use serde::{Deserialize, Serialize};
 
 /// The program; found on the PATH.
@@ -78,12 +78,12 @@ impl Pod {
     }
 
     /// The arguments of `kubectl` that start the agent there.
-    pub(super) fn agent(&self) -> Vec<String> {
+    pub(crate) fn agent(&self) -> Vec<String> {
         self.exec(&[PROGRAM, AGENT])
     }
 
     /// The arguments of `kubectl` that print the last lines of the container's output.
-    pub(super) fn logs(&self, lines: usize) -> Vec<String> {
+    pub(crate) fn logs(&self, lines: usize) -> Vec<String> {
         self.on_container("logs", &[&format!("--tail={lines}")])
     }
 

@@ -7,13 +7,13 @@
 
 use super::agent_call::{Answer, Call};
 use super::connect_error::ConnectError;
-use super::lifecycle::STOP_LIMIT;
-use super::look::last_lines;
 use super::operations::unexpected;
 use super::pod::{PROGRAM, Pod, SETTINGS};
 use super::remote::RemoteHost;
 use super::remote_process::{Destination, RemoteProcess};
 use super::{Halt, Halted, Host, HostError, HostState, NodePaths};
+use crate::controller::agent::lifecycle::STOP_LIMIT;
+use crate::controller::agent::look::last_lines;
 use crate::controller::check::examine::{Examined, Unexamined};
 use crate::controller::wait::poll_until;
 use crate::controller::watch::Watched;
@@ -75,7 +75,7 @@ impl Host for PodHost {
 
 impl PodHost {
     /// Connects later.
-    pub(super) fn new(pod: Pod, watched: Watched) -> PodHost {
+    pub(crate) fn new(pod: Pod, watched: Watched) -> PodHost {
         PodHost { agent: RemoteHost::new(Destination::Pod(pod.clone()), watched), pod }
     }
 

@@ -7,7 +7,7 @@
 
 use super::system;
 use crate::controller::wait::poll_until;
-use crate::transport::confined;
+use crate::transport::pki::no_follow;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::convert::Infallible;
@@ -54,7 +54,7 @@ impl Identity {
     /// a pid file may be lost while its process lives.
     pub fn find(&self) -> Option<u32> {
         // Its directory is the node's, which may have put anything there.
-        let noted = confined::read(&self.pid_file).ok();
+        let noted = no_follow::read(&self.pid_file).ok();
         let noted = noted.and_then(|text| String::from_utf8(text).ok()?.trim().parse().ok());
         noted
             .filter(|pid| self.is_process(*pid))
@@ -166,7 +166,7 @@ fn is_supervised(pid: u32) -> bool {
 }
 
 /// When a process began, in ticks since its machine did; none if it ended.
-pub(super) fn began(pid: u32) -> Option<u64> {
+pub(crate) fn began(pid: u32) -> Option<u64> {
     // The 22nd field of proc_pid_stat(5); the second one, a name in brackets, may have blanks.
     const FIELDS_BETWEEN: usize = 19;
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
@@ -175,7 +175,7 @@ pub(super) fn began(pid: u32) -> Option<u64> {
 }
 
 /// Every process there is.
-pub(super) fn pids() -> Option<impl Iterator<Item = u32>> {
+pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
     let entries = fs::read_dir("/proc").ok()?;
     Some(entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()))
 }
@@ -214,13 +214,13 @@ fn hangup_is_in(pid: u32, mask: &str) -> bool {
 }
 
 /// What the kernel calls a process.
-pub(super) fn name_of(pid: u32) -> String {
+pub(crate) fn name_of(pid: u32) -> String {
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     name.trim().to_owned()
 }
 
 /// The settings that a node of paxos was started with, if the process is one, under any account.
-pub(super) fn settings_of(pid: u32) -> Option<PathBuf> {
+pub(crate) fn settings_of(pid: u32) -> Option<PathBuf> {
     let words = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let words: Vec<&[u8]> = words.split(|byte| *byte == 0).collect();
     let mut ends = words.windows(3).filter(|part| part[..2] == [&b"node"[..], b"--config"]);
@@ -228,7 +228,7 @@ pub(super) fn settings_of(pid: u32) -> Option<PathBuf> {
 }
 
 /// The number of the user that a process runs as.
-pub(super) fn user_of(pid: u32) -> Option<u32> {
+pub(crate) fn user_of(pid: u32) -> Option<u32> {
     fs::metadata(format!("/proc/{pid}")).ok().map(|process| process.uid())
 }
 

@@ -73,7 +73,7 @@ impl Host for RemoteHost {
 
 impl RemoteHost {
     /// Connects later.
-    pub(super) fn new(target: Destination, watched: Watched) -> RemoteHost {
+    pub(crate) fn new(target: Destination, watched: Watched) -> RemoteHost {
         let (session, holders, failed) = (Mutex::default(), Mutex::default(), Mutex::default());
         RemoteHost { target, watched, session, holders, failed }
     }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// What is connected to.
 #[derive(Debug, Clone)]
-pub(super) enum Destination {
+pub(crate) enum Destination {
     /// A host's sshd.
     Host(Login),
     /// A pod's container.
@@ -26,12 +26,12 @@ pub(super) struct RemoteProcess {
     target: Destination,
     child: Tethered,
     input: Option<ChildStdin>,
-    pub(super) output: Inlet,
+    pub(crate) output: Inlet,
     complaints: Complaints,
     /// Whether a host over ssh has answered; errors before that are ssh's.
     pub(super) answered: bool,
     /// The home directory on a host over ssh.
-    pub(super) home: Option<PathBuf>,
+    pub(crate) home: Option<PathBuf>,
 }
 
 impl Drop for RemoteProcess {
@@ -95,7 +95,7 @@ impl RemoteProcess {
         kept
     }
 
-    pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         let input = self.input.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         input.write_all(bytes)?;
         input.flush()

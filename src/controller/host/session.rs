@@ -43,7 +43,7 @@ pub(super) enum Session {
 impl Session {
     /// Connects to the host of a node. `agents` are executables that may be the agent on a host
     /// over ssh, the best first.
-    pub(super) fn open(
+    pub(crate) fn open(
         target: &Destination,
         paths: &NodePaths,
         agents: &[PathBuf],
@@ -78,7 +78,7 @@ impl Session {
     }
 
     /// Sends an executable to where a deployment puts it, makes it the agent and gives its path.
-    pub(super) fn install(
+    pub(crate) fn install(
         session: &mut Option<Session>,
         target: &Destination,
         paths: &NodePaths,
@@ -115,7 +115,7 @@ impl Session {
 
     /// Has the agent answer a call; none where there is no agent. A connection that fails is given
     /// up.
-    pub(super) fn ask(
+    pub(crate) fn ask(
         session: &mut Option<Session>,
         call: &Call,
     ) -> Result<Option<Answer>, HostError> {

@@ -10,9 +10,10 @@
 //! stays as it was: then the node is restarted, or told to reload, once without need.
 
 use super::executable::hex;
-use super::{Layout, NodePaths, look, names};
+use super::{Layout, NodePaths, names};
+use crate::controller::agent::look;
 use crate::settings::{Environment, Loaded};
-use crate::transport::certify;
+use crate::transport::pki::certify;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::io;
@@ -124,7 +125,7 @@ fn sum_of(texts: impl IntoIterator<Item = Vec<u8>>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::identity;
+    use crate::transport::pki::identity;
     use std::fs;
 
     #[test]

@@ -15,7 +15,7 @@
 use super::agent_call::Digest;
 use super::executable::hex;
 use super::{Layout, NodePaths, unless_missing};
-use crate::transport::confined::{Account, Confined};
+use crate::transport::pki::no_follow::{Account, Confined};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};
@@ -62,12 +62,12 @@ pub fn account() -> Option<Account> {
 }
 
 /// The name of a user, or the number if there is no name for it here.
-pub(super) fn user_name(user: u32) -> String {
+pub(crate) fn user_name(user: u32) -> String {
     passwd(user, 0).unwrap_or_else(|| format!("number {user}"))
 }
 
 /// The home directory of a user.
-pub(super) fn home_of(user: u32) -> Option<PathBuf> {
+pub(crate) fn home_of(user: u32) -> Option<PathBuf> {
     passwd(user, 5).map(PathBuf::from)
 }
 
@@ -100,7 +100,7 @@ pub fn prepare(paths: &NodePaths) -> io::Result<Account> {
 ///
 /// # Errors
 /// When one of them cannot be made.
-pub(super) fn make_public(directory: &Path) -> io::Result<()> {
+pub(crate) fn make_public(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
         return Ok(());
     }
@@ -217,7 +217,7 @@ pub fn adopt(executable: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// When there is none, or its modes cannot be set.
-pub(super) fn current() -> io::Result<PathBuf> {
+pub(crate) fn current() -> io::Result<PathBuf> {
     let executable = fs::canonicalize(Path::new(CURRENT).join("paxos"))?;
     open_version(&executable)?;
     Ok(executable)

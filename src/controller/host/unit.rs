@@ -21,7 +21,7 @@
 //! Only settings of systemd 252 are used, so that `systemd-analyze verify` reports nothing. In
 //! particular the wait before another start does not grow: `RestartSteps=` came with 254.
 //!
-//! [`become_service`]: super::background::become_service
+//! [`become_service`]: crate::controller::agent::background::become_service
 
 use super::system::{ACCOUNT, SETTINGS, STATE};
 use crate::wire::failure::Code;
@@ -43,8 +43,8 @@ pub const MARK: &str = "# Written by paxos-ctl";
 pub const SERVE: &str = "become-service";
 
 /// When systemd kills a node that was told to stop. Above
-/// [`STOP_LIMIT`](super::lifecycle::STOP_LIMIT), so that the controller is the first to give up and
-/// can say so.
+/// [`STOP_LIMIT`](crate::controller::agent::lifecycle::STOP_LIMIT), so that the controller is the
+/// first to give up and can say so.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a node may take until it listens. While it reads its log it extends this: each sign of
@@ -206,7 +206,7 @@ pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<Str
 }
 
 /// Whether only root may listen there, as a rule.
-pub(super) fn is_low_port(address: &str) -> bool {
+pub(crate) fn is_low_port(address: &str) -> bool {
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     port.is_some_and(|port: u16| (1..FIRST_FREE_PORT).contains(&port))
 }
@@ -233,7 +233,7 @@ pub fn program_path(cluster: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::lifecycle::STOP_LIMIT;
+    use crate::controller::agent::lifecycle::STOP_LIMIT;
 
     fn listen(address: &str) -> Vec<String> {
         vec![address.to_owned()]

@@ -10,7 +10,7 @@ use super::values::{At, Given};
 use crate::controller::host::connection::Connection;
 use crate::controller::host::login::Login;
 use crate::controller::host::{Layout, pod, system};
-use crate::wire::home_path;
+use crate::files::home_path;
 use std::path::{Path, PathBuf};
 
 /// The names of Ansible's options, from the weakest to the strongest. Those of paramiko stand last

@@ -7,7 +7,7 @@
 use super::groups::{Sources, names_in};
 use super::problem::{Fault, Problem};
 use super::yaml::FILE_BYTES_MAX;
-use crate::wire::encoding::decode_lossy;
+use crate::files::encoding::decode_lossy;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;

@@ -28,14 +28,14 @@ pub mod scalars;
 pub mod settings;
 pub mod tuning;
 mod values;
-pub use crate::wire::yaml;
+pub use crate::files::yaml;
 
 use crate::controller::host::Layout;
 pub use crate::controller::host::connection::Connection;
 use crate::controller::host::system::settings_path;
 use crate::controller::keys::PlainKey;
 use crate::paxos::ballot::{NodeId, ProposerId};
-use crate::paxos::member_change::is_node_name;
+use crate::paxos::members::change::is_node_name;
 use crate::paxos::quorum::QuorumSystem;
 use access::Access;
 use addresses::host_port;

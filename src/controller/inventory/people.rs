@@ -19,7 +19,7 @@ use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::{Entry, Node, Value};
 use crate::controller::keys::PlainKey;
-use crate::transport::identity::ListedKey;
+use crate::transport::pki::identity::ListedKey;
 use std::path::{Path, PathBuf};
 
 /// The variable.

@@ -9,7 +9,7 @@ use super::groups::Host;
 use super::problem::Fault;
 use super::values::At;
 use crate::controller::host::pod::{CONTAINER, Pod, is_label, is_pod_name};
-use crate::wire::home_path;
+use crate::files::home_path;
 
 const POD: &str = "ansible_kubectl_pod";
 const NAMESPACE: &str = "ansible_kubectl_namespace";

@@ -1,8 +1,8 @@
 //! What can be wrong with an inventory, each with its file, its line and what to do about it.
 
+use crate::files::yaml::YamlFault;
 use crate::paxos::quorum::QuorumError;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::yaml::YamlFault;
 use std::fmt;
 use std::path::PathBuf;
 use thiserror::Error;

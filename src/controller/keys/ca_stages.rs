@@ -11,9 +11,9 @@
 use super::files::{exists, read_public, write_text};
 use super::issuer::{Issuer, ca_file};
 use super::{ClusterKeys, KeysError};
-use crate::transport::bundle::{Bundle, Ca, CaRole, CaStage, Revocation};
-use crate::transport::certify::{self, PublicKey};
-use crate::transport::identity;
+use crate::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage, Revocation};
+use crate::transport::pki::certify::{self, PublicKey};
+use crate::transport::pki::identity;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,12 +37,12 @@ pub(crate) enum Phase {
 
 impl Phase {
     /// Whether nodes drop one of the two CAs.
-    pub(super) fn drops_ca(self) -> bool {
+    pub(crate) fn drops_ca(self) -> bool {
         matches!(self, Phase::DroppingOld | Phase::DroppingNew)
     }
 
     /// Whether nodes cut connections now. None was made with a root key.
-    pub(super) fn cuts(self, role: CaRole) -> bool {
+    pub(crate) fn cuts(self, role: CaRole) -> bool {
         self.drops_ca() && role != CaRole::Root
     }
 }
@@ -53,7 +53,7 @@ pub(in crate::controller) fn new_ca_file(role: CaRole) -> String {
 
 impl ClusterKeys {
     /// Where the replacement of this CA stands.
-    pub(super) fn phase(&self, role: CaRole) -> Result<Phase, KeysError> {
+    pub(crate) fn phase(&self, role: CaRole) -> Result<Phase, KeysError> {
         let at = |stage| self.at(role, stage).is_some();
         let new = read_public(&self.directory, &new_ca_file(role))?;
         let is_signing = |new: &PublicKey| Ok(new.key_data() == self.signing_key(role)?.key_data());
@@ -69,7 +69,7 @@ impl ClusterKeys {
     }
 
     /// The CA whose replacement is under way, if one is.
-    pub(super) fn rotating(&self) -> Result<Option<(CaRole, Phase)>, KeysError> {
+    pub(crate) fn rotating(&self) -> Result<Option<(CaRole, Phase)>, KeysError> {
         for role in CaRole::ALL {
             let phase = self.phase(role)?;
             if phase != Phase::Settled {
@@ -236,7 +236,7 @@ impl Issuer {
 mod tests {
     use super::*;
     use crate::controller::keys::tests::{issue, issuer};
-    use crate::transport::certify::Certificate;
+    use crate::transport::pki::certify::Certificate;
     use std::time::{Duration, SystemTime};
 
     const ROLE: CaRole = CaRole::Operator;

@@ -3,15 +3,15 @@
 
 use super::KeysError;
 use super::ca_stages::Phase;
-use super::commands::KeyManager;
-use super::delivery::{Missed, RESUME, unfinished};
 use super::issuer::Issuer;
 use crate::controller::cluster::Progress;
 use crate::controller::host::HostError;
 use crate::controller::inventory::NodeSpec;
-use crate::controller::step::{Action, Step};
+use crate::controller::plan::step::{Action, Step};
+use crate::controller::rotation::commands::KeyManager;
+use crate::controller::rotation::delivery::{Missed, RESUME, unfinished};
 use crate::controller::wait::in_parallel;
-use crate::transport::bundle::CaRole;
+use crate::transport::pki::bundle::CaRole;
 use crate::wire::failure::Failure;
 use std::time::SystemTime;
 
@@ -19,9 +19,9 @@ use std::time::SystemTime;
 #[derive(Default)]
 pub(in crate::controller) struct Certified {
     /// Nodes with new certificates.
-    pub(super) nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
     /// People with new certificates.
-    pub(super) people: Vec<String>,
+    pub(crate) people: Vec<String>,
     /// Nodes whose keys could not be read. Their certificates may be outdated.
     pub(in crate::controller) unread: Vec<HostError>,
     /// The first reason why a certificate could not be signed.
@@ -57,7 +57,7 @@ impl KeyManager<'_> {
 
     /// Renews the certificates that the current CAs did not sign or that expire soon: of nodes,
     /// people and the operator.
-    pub(super) fn certify_outdated(&self, issuer: &Issuer) -> Result<Certified, Failure> {
+    pub(crate) fn certify_outdated(&self, issuer: &Issuer) -> Result<Certified, Failure> {
         let now = SystemTime::now();
         let key_of = |node: &NodeSpec| self.key_of(node);
         let sign = |node: &NodeSpec, line: &str| issuer.renew_if_due(node, line, now);
@@ -70,7 +70,7 @@ impl KeyManager<'_> {
 
 impl Issuer {
     /// Certifies a node if that is due. Nodes reject a revoked key whatever certificate it has.
-    pub(super) fn renew_if_due(
+    pub(crate) fn renew_if_due(
         &self,
         node: &NodeSpec,
         line: &str,
@@ -83,7 +83,7 @@ impl Issuer {
 impl Certified {
     /// Takes the result of a signature. A private key that cannot be used is reported only after
     /// all other work is done; any other error is returned.
-    pub(super) fn signed<T>(
+    pub(crate) fn signed<T>(
         &mut self,
         outcome: Result<T, KeysError>,
     ) -> Result<Option<T>, Failure> {
@@ -98,7 +98,7 @@ impl Certified {
     }
 
     /// Takes out the nodes without new certificates, each with the reason.
-    pub(super) fn take_missed(&mut self) -> Vec<Missed> {
+    pub(crate) fn take_missed(&mut self) -> Vec<Missed> {
         let why = self.unsigned.take();
         let unsigned = self.unsigned_nodes.drain(..);
         let unsigned = unsigned.filter_map(|name| Some(Missed { name, why: why.clone()? }));
@@ -108,12 +108,12 @@ impl Certified {
     }
 
     /// Nothing but the operator's certificate was due, and it could not be renewed.
-    pub(super) fn without_operator(error: KeysError) -> Certified {
+    pub(crate) fn without_operator(error: KeysError) -> Certified {
         Certified { unsigned: Some(error.into()), ..Certified::default() }
     }
 
     /// Names all that got new certificates, and renews the operator's if it is due.
-    pub(super) fn end_with_operator(
+    pub(crate) fn end_with_operator(
         &mut self,
         issuer: &Issuer,
         say: Progress<'_>,
@@ -129,7 +129,7 @@ impl Certified {
 
     /// Checks, before nodes drop the old CA, that no node or person is cut off for want of a new
     /// certificate.
-    pub(super) fn may_drop(&self, role: CaRole, phase: Phase) -> Result<(), Failure> {
+    pub(crate) fn may_drop(&self, role: CaRole, phase: Phase) -> Result<(), Failure> {
         match role {
             _ if phase != Phase::DroppingOld || role == CaRole::Root => Ok(()),
             CaRole::Operator => self.must_be_all(),
@@ -139,7 +139,7 @@ impl Certified {
     }
 
     /// Adds the missing signature to another failure, which is reported first.
-    pub(super) fn beside(&self, mut failure: Failure) -> Failure {
+    pub(crate) fn beside(&self, mut failure: Failure) -> Failure {
         if let Some(why) = &self.unsigned {
             failure.message = format!("{}; besides, {}", failure.message, why.message);
         }
@@ -148,7 +148,7 @@ impl Certified {
 
     /// Checks that everything was signed. A node that comes back during the run gets the bundle
     /// with its old certificates, and the next stage would cut it off.
-    pub(super) fn must_be_all(&self) -> Result<(), Failure> {
+    pub(crate) fn must_be_all(&self) -> Result<(), Failure> {
         self.must_be("the nodes were brought what there is, but not everything was signed")
     }
 

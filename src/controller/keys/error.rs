@@ -2,10 +2,10 @@
 //!
 //! What must never happen: a message that shows a key or a passphrase.
 
-use crate::transport::bundle::{BundleError, CaRole};
-use crate::transport::certify::IssueError;
-use crate::transport::config_text::Unwritable;
-use crate::transport::identity::TrustError;
+use crate::transport::client::config_text::Unwritable;
+use crate::transport::pki::bundle::{BundleError, CaRole};
+use crate::transport::pki::certify::IssueError;
+use crate::transport::pki::identity::TrustError;
 use crate::wire::failure::Code;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -93,7 +93,7 @@ pub enum KeysError {
 
 impl KeysError {
     /// Whether the only problem is that a private key cannot be used now.
-    pub(super) fn is_unsigned(&self) -> bool {
+    pub(crate) fn is_unsigned(&self) -> bool {
         matches!(
             self,
             KeysError::NoSigner { .. }
@@ -121,7 +121,7 @@ impl KeysError {
         KeysError::Malformed { path: path.to_owned(), reason: reason.into() }
     }
 
-    pub(super) fn file(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeysError {
+    pub(crate) fn file(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeysError {
         let path = path.to_owned();
         move |source| KeysError::File { what, path, source }
     }

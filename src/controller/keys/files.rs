@@ -1,8 +1,8 @@
 //! Reads and writes the files in a keys directory.
 
 use super::KeysError;
-use crate::transport::certify::{self, Certificate, PublicKey};
-use crate::wire::encoding;
+use crate::files::encoding;
+use crate::transport::pki::certify::{self, Certificate, PublicKey};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -21,7 +21,7 @@ pub(super) fn is_vacant(path: &Path) -> Result<bool, KeysError> {
     Ok(true)
 }
 
-pub(super) fn exists(path: &Path) -> Result<bool, KeysError> {
+pub(crate) fn exists(path: &Path) -> Result<bool, KeysError> {
     path.try_exists().map_err(KeysError::file("look for", path))
 }
 
@@ -35,7 +35,7 @@ pub(super) fn read_optional(path: &Path) -> Result<Option<String>, KeysError> {
 }
 
 /// Writes a file that holds no secret.
-pub(super) fn write_text(path: &Path, text: &str) -> Result<(), KeysError> {
+pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), KeysError> {
     Ok(certify::write_file(path, text.as_bytes(), 0o644)?)
 }
 
@@ -50,7 +50,7 @@ pub(super) fn append(path: &Path, text: &str) -> Result<(), KeysError> {
 }
 
 /// What lies in a directory, sorted by name; nothing if it is not there.
-pub(super) fn list(directory: &Path) -> Result<Vec<PathBuf>, KeysError> {
+pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>, KeysError> {
     if !exists(directory)? {
         return Ok(Vec::new());
     }
@@ -65,11 +65,11 @@ pub(super) fn read_public(directory: &Path, name: &str) -> Result<Option<PublicK
     read_key(&directory.join(format!("{name}.pub")))
 }
 
-pub(super) fn read_key(path: &Path) -> Result<Option<PublicKey>, KeysError> {
+pub(crate) fn read_key(path: &Path) -> Result<Option<PublicKey>, KeysError> {
     read_optional(path)?.map(|text| parse_public(path, &text)).transpose()
 }
 
-pub(super) fn parse_public(path: &Path, line: &str) -> Result<PublicKey, KeysError> {
+pub(crate) fn parse_public(path: &Path, line: &str) -> Result<PublicKey, KeysError> {
     PublicKey::from_openssh(line.trim())
         .map_err(|error| KeysError::malformed(path, format!("no public key: {error}")))
 }

@@ -10,10 +10,10 @@ use super::nodes::NODE_KEY;
 use super::{ClusterKeys, DAY, KeysError, PlainKey};
 use crate::controller::state::{ClusterState, STATE};
 use crate::paxos::ballot::NodeId;
-use crate::transport::bundle::{CaRole, Revocation};
-use crate::transport::certify::{self, PublicKey};
-use crate::transport::diagnosis::Presented;
-use crate::transport::identity::{self, Trust};
+use crate::transport::pki::bundle::{CaRole, Revocation};
+use crate::transport::pki::certify::{self, PublicKey};
+use crate::transport::pki::diagnosis::Presented;
+use crate::transport::pki::identity::{self, Trust};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -144,7 +144,7 @@ impl ClusterKeys {
     }
 
     /// Whether revoking this takes a new bundle. Revokes nothing.
-    pub(super) fn may_revoke(&self, target: &Target, now: SystemTime) -> Result<bool, KeysError> {
+    pub(crate) fn may_revoke(&self, target: &Target, now: SystemTime) -> Result<bool, KeysError> {
         let wanted = self.revocations(target, now)?;
         Ok(wanted.iter().any(|line| !self.bundle.revocations.contains(line)))
     }
@@ -271,8 +271,8 @@ impl Issuer {
 mod tests {
     use super::*;
     use crate::controller::keys::tests::{issue, issuer, key_line};
-    use crate::transport::certify::PersonGrant;
-    use crate::transport::rights::Rights;
+    use crate::transport::pki::certify::PersonGrant;
+    use crate::transport::pki::rights::Rights;
 
     const HOUR: Duration = Duration::from_secs(3600);
 

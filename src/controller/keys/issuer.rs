@@ -13,12 +13,14 @@ use super::lock::take_lock;
 use super::openssh::CONFIG;
 use super::signers::{AskPassphrase, Signers};
 use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, SERIAL, SshTarget};
+use crate::files::file_lock::FileLock;
 use crate::paxos::ballot::ClusterId;
-use crate::transport::bundle::{Bundle, Ca, CaRole, CaStage};
-use crate::transport::ca_key::CaKey;
-use crate::transport::certify::{self, Algorithm, Certificate, IssueError, PrivateKey, PublicKey};
-use crate::transport::identity;
-use crate::wire::file_lock::FileLock;
+use crate::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
+use crate::transport::pki::ca_key::CaKey;
+use crate::transport::pki::certify::{
+    self, Algorithm, Certificate, IssueError, PrivateKey, PublicKey,
+};
+use crate::transport::pki::identity;
 use std::path::{Path, PathBuf};
 
 /// The root's private key; its public half is [`identity::ROOT`].
@@ -30,8 +32,8 @@ pub(in crate::controller) const LOCK: &str = "lock";
 /// The keys of one cluster, for making what is missing. Holds the lock while it lives.
 #[derive(Debug)]
 pub struct Issuer {
-    pub(super) keys: ClusterKeys,
-    pub(super) signers: Signers,
+    pub(crate) keys: ClusterKeys,
+    pub(crate) signers: Signers,
     _lock: FileLock,
 }
 
@@ -106,7 +108,7 @@ impl Issuer {
     }
 
     /// The private key of the CA that signs now.
-    pub(super) fn ca(&self, role: CaRole) -> Result<CaKey, KeysError> {
+    pub(crate) fn ca(&self, role: CaRole) -> Result<CaKey, KeysError> {
         self.signers.find(role, self.keys.signing_key(role)?)
     }
 

@@ -24,45 +24,29 @@
 //! and revokes, [`ca_stages`] has the stages of a CA rotation, `openssh` the files for the stock
 //! client.
 //!
-//! With the nodes: a [`KeyManager`] carries out commands. [`commands`] says which CAs each needs,
-//! `certified` signs for nodes, [`delivery`] brings keys to all of them and `install` to one,
-//! `publish` puts the bundle into their log as well. [`newest`] recognises an old copy of the keys.
-//! `clock` compares the clock of this machine with those of the nodes before anything is signed.
-//! The commands are `revoke`, [`renewal`], which [`schedule`] has systemd run, [`rotate`] for a CA,
-//! [`rotate_node`] for the key of a node, and `resume`; `proof` shows that no node needs what is
-//! dropped.
+//! `certified` signs for nodes. [`rotation`](super::rotation) changes the keys of a running
+//! cluster.
 
 pub mod ca_stages;
-mod certified;
-mod clock;
-pub mod commands;
-pub mod delivery;
+pub(super) mod certified;
 mod error;
-mod files;
+pub(super) mod files;
 pub(super) mod ignored;
-pub(super) mod install;
 pub mod issued;
 pub mod issuer;
 mod lock;
-pub mod newest;
-mod nodes;
+pub(super) mod nodes;
 mod openssh;
 pub mod people;
-mod proof;
-mod publish;
-pub mod renewal;
-mod resume;
-mod revoke;
-pub mod rotate;
-pub mod rotate_node;
-pub mod schedule;
 pub mod signers;
-mod test_cluster;
+
+#[doc(hidden)]
+pub use crate::released::controller_keys::*;
 
 use crate::paxos::ballot::ClusterId;
-use crate::transport::bundle::{Bundle, CaRole, Revocation};
-use crate::transport::certify::{self, Certificate, PublicKey};
-use crate::transport::identity::{self, TrustError};
+use crate::transport::pki::bundle::{Bundle, CaRole, Revocation};
+use crate::transport::pki::certify::{self, Certificate, PublicKey};
+use crate::transport::pki::identity::{self, TrustError};
 use rustix::fs::{Access, access};
 use std::fs;
 use std::io;
@@ -70,8 +54,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+pub(crate) use crate::controller::rotation::commands::KeyManager;
 use ca_stages::new_ca_file;
-pub(crate) use commands::KeyManager;
 pub use error::KeysError;
 use files::{exists, read_optional, read_public};
 pub use issuer::Issuer;
@@ -308,22 +292,22 @@ fn time_with_left(certificate: &Certificate, left: Duration) -> Option<SystemTim
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
-    use crate::transport::certify::PersonGrant;
+    use crate::transport::pki::certify::PersonGrant;
 
     /// The keys of a cluster of this test.
-    pub(super) fn issuer(folder: &Path) -> Issuer {
+    pub(crate) fn issuer(folder: &Path) -> Issuer {
         Issuer::open_or_init(folder, "c", signers::nobody).unwrap()
     }
 
     /// The public line of a new key.
-    pub(super) fn key_line() -> String {
+    pub(crate) fn key_line() -> String {
         certify::public_line(certify::new_key("").unwrap().public_key())
     }
 
     /// Issues a certificate, and gives its serial.
-    pub(super) fn issue(issuer: &Issuer, name: &str, lifetime: Duration, now: SystemTime) -> u64 {
+    pub(crate) fn issue(issuer: &Issuer, name: &str, lifetime: Duration, now: SystemTime) -> u64 {
         let grant = PersonGrant {
             name: name.to_owned(),
             rights: "read,write:/app1/".parse().unwrap(),

@@ -8,9 +8,9 @@ use super::{
     ClusterKeys, DAY, KeyFile, KeysError, PlainKey, has_begun, is_valid_for, time_with_left,
 };
 use crate::paxos::ballot::NodeId;
-use crate::transport::bundle::CaRole;
-use crate::transport::certify::{self, Validity};
-use crate::transport::identity;
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::certify::{self, Validity};
+use crate::transport::pki::identity;
 use rand::RngExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -59,7 +59,7 @@ impl ClusterKeys {
     }
 
     /// As [`ClusterKeys::node_is_current`], for the key that the node was certified for last.
-    pub(super) fn is_certified(
+    pub(crate) fn is_certified(
         &self,
         name: &str,
         id: NodeId,
@@ -71,7 +71,7 @@ impl ClusterKeys {
 
     /// When a node's certificates are due for renewal; none without certificates that can be
     /// renewed.
-    pub(super) fn node_is_due_at(&self, name: &str) -> Result<Option<SystemTime>, KeysError> {
+    pub(crate) fn node_is_due_at(&self, name: &str) -> Result<Option<SystemTime>, KeysError> {
         let mut first = None;
         for (role, file) in CERTIFICATES {
             let certificate = read_certificate(&self.node_path(name, file))?;
@@ -84,7 +84,7 @@ impl ClusterKeys {
 
     /// The serials of a node's host and peer certificates; none if they are not here, or for
     /// another key than `public_line`.
-    pub(super) fn node_serials(
+    pub(crate) fn node_serials(
         &self,
         node: &str,
         public_line: &str,
@@ -100,7 +100,7 @@ impl ClusterKeys {
     }
 
     /// Whether a certificate of the node here begins in the future.
-    pub(super) fn node_is_early(&self, node: &str, now: SystemTime) -> Result<bool, KeysError> {
+    pub(crate) fn node_is_early(&self, node: &str, now: SystemTime) -> Result<bool, KeysError> {
         for (_, file) in CERTIFICATES {
             if read_certificate(&self.node_path(node, file))?
                 .is_some_and(|one| !has_begun(&one, now))
@@ -143,7 +143,7 @@ impl ClusterKeys {
     }
 
     /// The directories of the nodes that have keys here, sorted by name.
-    pub(super) fn node_directories(&self) -> Result<Vec<PathBuf>, KeysError> {
+    pub(crate) fn node_directories(&self) -> Result<Vec<PathBuf>, KeysError> {
         list(&self.directory.join("nodes"))
     }
 
@@ -171,7 +171,7 @@ impl Issuer {
 
     /// Signs a node's certificates anew, or `only` that of one CA if both are here for this key. An
     /// error if the key is revoked.
-    pub(super) fn certify_node(
+    pub(crate) fn certify_node(
         &self,
         only: Option<CaRole>,
         name: &str,

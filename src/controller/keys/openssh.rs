@@ -4,10 +4,10 @@
 use super::files::read_key;
 use super::nodes::NODE_KEY;
 use super::{ClusterKeys, KNOWN_HOSTS, KeysError};
-use crate::transport::bundle::CaRole;
-use crate::transport::certify::{self, PublicKey};
-use crate::transport::config_text::{ANY_NODE, Subject, escape_tokens};
-use crate::transport::identity;
+use crate::transport::client::config_text::{ANY_NODE, Subject, escape_tokens};
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::certify::{self, PublicKey};
+use crate::transport::pki::identity;
 use std::path::{Path, PathBuf};
 
 /// How a node is reached, for the ssh_config.

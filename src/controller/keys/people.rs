@@ -3,12 +3,12 @@
 use super::files::{exists, list, parse_public, read_certificate, write_text};
 use super::issuer::{Issuer, ensure_private};
 use super::{ClusterKeys, DAY, KeysError, OPERATOR, has_left, is_valid_for, time_with_left};
-use crate::transport::bundle::CaRole;
-use crate::transport::certify::{
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::certify::{
     self, BACKDATE, Certificate, IssueError, PersonGrant, PrivateKey, PublicKey, Validity,
 };
-use crate::transport::identity;
-use crate::transport::rights::Rights;
+use crate::transport::pki::identity;
+use crate::transport::pki::rights::Rights;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -79,7 +79,7 @@ impl ClusterKeys {
     }
 
     /// When the certificate of a person is due for renewal; none if there is none.
-    pub(super) fn person_is_due_at(&self, name: &str) -> Result<Option<SystemTime>, KeysError> {
+    pub(crate) fn person_is_due_at(&self, name: &str) -> Result<Option<SystemTime>, KeysError> {
         let certificate = read_certificate(&self.person_path(name, CERTIFICATE))?;
         Ok(certificate.and_then(|one| time_with_left(&one, left_when_due(name, &one))))
     }
@@ -119,7 +119,7 @@ impl Issuer {
 
     /// As [`Issuer::ensure_operator`], but keeps any certificate that is still valid, however soon
     /// it expires: for urgent commands such as a revocation.
-    pub(super) fn ensure_operator_serves(&self, now: SystemTime) -> Result<bool, KeysError> {
+    pub(crate) fn ensure_operator_serves(&self, now: SystemTime) -> Result<bool, KeysError> {
         self.ensure_operator_has_left(now, Duration::ZERO)
     }
 
@@ -198,7 +198,7 @@ impl Issuer {
     /// Renews the certificate of a person or application if that is due, also when it has expired:
     /// with the same rights, for as long as it was issued for. Returns whether it did. Fails when
     /// there is none, or nodes reject it for another reason than its dates.
-    pub(super) fn renew_person_if_due(
+    pub(crate) fn renew_person_if_due(
         &self,
         name: &str,
         now: SystemTime,
@@ -238,7 +238,7 @@ impl Issuer {
 
     /// Signs all certificates of people here again: with the same rights, for as long as they were
     /// issued for. Returns their names. Revoked and expired ones stay as they are.
-    pub(super) fn renew_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
+    pub(crate) fn renew_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
         self.sign_again(&self.keys.valid_people(now)?, |old| renewed(old, now))
     }
 

@@ -17,10 +17,10 @@ use super::KeysError;
 use super::ca_stages::new_ca_file;
 use super::files::{exists, is_vacant};
 use super::issuer::ca_file;
-use crate::transport::bundle::{Bundle, CaRole, Signature};
-use crate::transport::ca_key::{Agent, CaKey, Signing};
-use crate::transport::certify::{self, IssueError, PrivateKey, PublicKey};
-use crate::transport::identity::TrustError;
+use crate::transport::pki::bundle::{Bundle, CaRole, Signature};
+use crate::transport::pki::ca_key::{Agent, CaKey, Signing};
+use crate::transport::pki::certify::{self, IssueError, PrivateKey, PublicKey};
+use crate::transport::pki::identity::TrustError;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ pub fn nobody(_path: &Path, _again: bool) -> Result<Passphrase, Unasked> {
 }
 
 /// The private keys of a cluster's CAs, wherever they are.
-pub(super) struct Signers {
+pub(crate) struct Signers {
     directory: PathBuf,
     ask: AskPassphrase,
     /// What the agent holds, or why that is not known; asked once a run.
@@ -86,20 +86,20 @@ impl fmt::Debug for Signers {
 type Unlocked = (PrivateKey, Passphrase);
 
 /// A file of a private key.
-pub(super) struct KeyAt {
+pub(crate) struct KeyAt {
     path: PathBuf,
     key: PrivateKey,
 }
 
 impl Signers {
-    pub(super) fn of(directory: &Path, ask: AskPassphrase) -> Signers {
+    pub(crate) fn of(directory: &Path, ask: AskPassphrase) -> Signers {
         let directory = directory.to_owned();
         Signers { directory, ask, agent: OnceLock::new(), answers: Mutex::default() }
     }
 
     /// The private half of a CA's key. Fails when it is in no file and no agent, other users can
     /// read it, or its passphrase is not given.
-    pub(super) fn find(&self, role: CaRole, wanted: &PublicKey) -> Result<CaKey, KeysError> {
+    pub(crate) fn find(&self, role: CaRole, wanted: &PublicKey) -> Result<CaKey, KeysError> {
         let locked = match self.file_of(role, wanted) {
             Ok(Some(file)) if !file.key.is_encrypted() => {
                 return Ok(CaKey::Here(Box::new(file.key)));
@@ -130,7 +130,7 @@ impl Signers {
 
     /// Signs a bundle with each of its root keys: two, while one replaces the other, so that nodes
     /// that trust either of them accept it. `path` is where it is to lie, for error messages.
-    pub(super) fn sign(
+    pub(crate) fn sign(
         &self,
         bundle: &Bundle,
         roots: &[&PublicKey],
@@ -243,7 +243,7 @@ impl Signers {
     }
 
     /// The passphrase of a key, and the key as it stands in its file; none where it has none.
-    pub(super) fn passphrase(
+    pub(crate) fn passphrase(
         &self,
         role: CaRole,
         key: &PublicKey,

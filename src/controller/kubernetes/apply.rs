@@ -3,7 +3,7 @@
 use crate::controller::host::child::{Tethered, deaf};
 use crate::controller::host::pipe::{Complaints, Inlet};
 use crate::controller::host::pod::{KUBECTL, Pod};
-use crate::wire::redact::{REDACTED, without_encoded};
+use crate::wire::show::redact::{REDACTED, without_encoded};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use std::io::{self, Write};

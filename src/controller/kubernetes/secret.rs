@@ -5,7 +5,7 @@ use super::apply::apply;
 use crate::controller::host::pod::{is_label, is_pod_name};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::{ClusterKeys, ConfigFiles, SshTarget};
-use crate::wire::encoding;
+use crate::files::encoding;
 use crate::wire::failure::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::fmt;

@@ -4,9 +4,9 @@
 use super::Recovery;
 use crate::controller::cluster::Cluster;
 use crate::controller::host::HostState;
-use crate::controller::membership::Membership;
-use crate::controller::overview::{Observed, Overview};
-use crate::controller::whereabouts::remembered_members;
+use crate::controller::status::membership::Membership;
+use crate::controller::status::overview::{Observed, Overview};
+use crate::controller::status::whereabouts::remembered_members;
 
 /// Corrects what an overview advises, if a recovery or a backup is needed.
 pub(in crate::controller) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview) {

@@ -7,17 +7,17 @@ use super::survivors::{
     Decision, as_logged, by_progress, decide_with, is_quorum, loses_nothing, votes,
 };
 use super::{Recovery, Survivor, SurvivorReport, undecided};
-use crate::controller::blocker::from_backup;
 use crate::controller::cluster::Cluster;
 use crate::controller::homes::must_be_here;
 use crate::controller::host::HostState;
 use crate::controller::inventory::NodeSpec;
-use crate::controller::membership::newest;
 use crate::controller::nodes::{NodeManager, takes_part};
-use crate::controller::observe::{ASK_LIMIT, NodeAnswer};
+use crate::controller::plan::blocker::from_backup;
 use crate::controller::state::ClusterState;
+use crate::controller::status::membership::newest;
+use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer};
+use crate::controller::status::whereabouts::{found_elsewhere, listed};
 use crate::controller::wait::in_parallel;
-use crate::controller::whereabouts::{found_elsewhere, listed};
 use crate::paxos::ballot::VoterGeneration;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::failure::{Code, Failure};

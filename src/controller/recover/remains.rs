@@ -9,11 +9,11 @@ use crate::controller::host::system;
 use crate::controller::host::{HostError, NodePaths, names};
 use crate::controller::wait::poll_until;
 use crate::paxos::ballot::Slot;
+use crate::paxos::members::unsafe_recovery::known_chosen;
 use crate::paxos::message::{Entry, Payload, Vote};
 use crate::paxos::record::Recovered;
-use crate::paxos::unsafe_recovery::known_chosen;
 use crate::wire::agent_frame::read_frame;
-use crate::wire::recovery_file::encode_vote;
+use crate::wire::log::recovery_file::encode_vote;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -161,7 +161,7 @@ fn answer(mut child: Child, limit: Duration) -> Result<Remains, String> {
 mod tests {
     use super::*;
     use crate::paxos::ballot::{Ballot, Incarnation, ProposalNumber};
-    use crate::wire::recovery_file::decode_vote;
+    use crate::wire::log::recovery_file::decode_vote;
 
     fn entry(bytes: Vec<u8>) -> Arc<Entry<Bytes>> {
         Arc::new(Entry { payload: Payload::Command(Bytes::from(bytes)), ..Entry::noop() })

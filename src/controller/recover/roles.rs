@@ -9,8 +9,8 @@ use super::survivors::votes;
 use crate::controller::state::ClusterState;
 use crate::paxos::ballot::{NodeId, PROPOSERS_PER_COUNTER, ProposerId, VoterGeneration};
 use crate::paxos::configuration::Roles;
-use crate::wire::recovery_file::decode_vote;
-use crate::wire::report::StatusReport;
+use crate::wire::log::recovery_file::decode_vote;
+use crate::wire::show::report::StatusReport;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

@@ -4,19 +4,19 @@
 //! The one must have or get a vote, and be as far as any other in what is known to be chosen: a
 //! survivor that applied more would contradict it. Among those that are, any will do, for the votes
 //! of all survivors are counted: of each slot the entry that a survivor knows to be chosen, else
-//! the vote of the highest ballot, wherever it lies. See [`crate::paxos::unsafe_recovery`] for what
-//! is made of them. What must never happen: a survivor's vote or a chosen entry is left out without
-//! a word, or nothing is said to be lost where votes are gone.
+//! the vote of the highest ballot, wherever it lies. See [`crate::paxos::members::unsafe_recovery`]
+//! for what is made of them. What must never happen: a survivor's vote or a chosen entry is left
+//! out without a word, or nothing is said to be lost where votes are gone.
 
 use super::remains::{Remains, VOTES_BYTES_MAX};
 use super::roles::Grants;
 use crate::controller::state::ClusterState;
 use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
+use crate::paxos::members::unsafe_recovery::{UnsafeRecovery, is_known_chosen};
 use crate::paxos::message::{Payload, Vote};
 use crate::paxos::quorum::QuorumSystem;
-use crate::paxos::unsafe_recovery::{UnsafeRecovery, is_known_chosen};
-use crate::wire::recovery_file::{decode_vote, encode_vote};
+use crate::wire::log::recovery_file::{decode_vote, encode_vote};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -293,8 +293,8 @@ mod tests {
     use crate::controller::plan::tests::three_nodes;
     use crate::controller::state::RecoveryRecord;
     use crate::paxos::ballot::{Incarnation, ProposalNumber};
+    use crate::paxos::members::unsafe_recovery::known_chosen;
     use crate::paxos::message::Entry;
-    use crate::paxos::unsafe_recovery::known_chosen;
     use std::sync::Arc;
 
     fn state() -> ClusterState {

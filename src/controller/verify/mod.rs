@@ -16,10 +16,10 @@ pub mod verdict;
 
 pub use streams::verify_cluster;
 
-use crate::controller::membership::Membership;
-use crate::controller::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
+use crate::controller::status::membership::Membership;
+use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
 use crate::controller::wait::poll_until;
-use crate::wire::logs::LOG_LINES_MAX;
+use crate::wire::words::logs::LOG_LINES_MAX;
 use recorded::{Mark, Recording, after, mark, reaches, read};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //! Which event is newer is decided by the numbers that each recorder gives its events, and by no
 //! clock.
 
-use crate::wire::event::{Moment, ProtocolEvent};
+use crate::wire::show::event::{Moment, ProtocolEvent};
 
 /// So much of a line that cannot be read is shown.
 const LINE_SHOWN: usize = 160;
@@ -98,7 +98,7 @@ pub fn uncovered<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::event::{Direction, What};
+    use crate::wire::show::event::{Direction, What};
 
     fn learned(at: u64, first: u64, last: u64) -> ProtocolEvent {
         ProtocolEvent {

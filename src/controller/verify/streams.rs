@@ -12,8 +12,8 @@ use crate::client::endpoint::{
 };
 use crate::controller::cluster::Cluster;
 use crate::controller::host::run::CommandOutput;
-use crate::controller::observe::{Contact, NodeClient, ROUND_TRIP, say};
-use crate::controller::scale::wanted_members;
+use crate::controller::plan::scale::wanted_members;
+use crate::controller::status::observe::{Contact, NodeClient, ROUND_TRIP, say};
 use crate::wire::failure::{Code, Failure};
 use rand::RngExt;
 use serde::Deserialize;

@@ -7,10 +7,10 @@
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
-use crate::controller::membership::Membership;
-use crate::controller::observe::NodeAnswer;
-use crate::wire::event::{Direction, ProtocolEvent, What};
-use crate::wire::report::JsonId;
+use crate::controller::status::membership::Membership;
+use crate::controller::status::observe::NodeAnswer;
+use crate::wire::show::event::{Direction, ProtocolEvent, What};
+use crate::wire::show::report::JsonId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether it is this word, and went this way.

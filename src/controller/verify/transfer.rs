@@ -6,7 +6,7 @@
 //! time at least one request was under way. All times are of the clock of this program.
 
 use super::verdict::{Check, FAILED_SHOWN, Findings, NodeCommand, Verdict, ms};
-use crate::controller::membership::Membership;
+use crate::controller::status::membership::Membership;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,10 +4,10 @@
 //! A line of evidence says what was seen and at which node; one that speaks against the cluster
 //! begins with "wrong: ". A check passes when no line does.
 
-use crate::controller::membership::{MemberRoles, Membership};
-use crate::controller::observe::NodeAnswer;
+use crate::controller::status::membership::{MemberRoles, Membership};
+use crate::controller::status::observe::NodeAnswer;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::report::{StatusReport, table};
+use crate::wire::show::report::{StatusReport, table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;

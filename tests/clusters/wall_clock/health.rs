@@ -11,7 +11,7 @@ use crate::harness::{
 use paxos_ssh::cli::daemon;
 use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::disk::files::Handle;
-use paxos_ssh::node::settings::Settings;
+use paxos_ssh::node::state::settings::Settings;
 use rustix::process::Signal;
 use std::fmt::Write as _;
 use std::fs;

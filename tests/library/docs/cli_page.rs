@@ -4,10 +4,10 @@
 
 use super::fields;
 use clap::{Arg, ArgAction, Command};
-use paxos_ssh::wire::answer::{Answer, Page, Record, render_failure};
 use paxos_ssh::wire::failure::Code;
-use paxos_ssh::wire::grammar::{COMMON_FLAGS, FlagSpec, VERBS, VerbSpec, forms};
-use paxos_ssh::wire::request::{self, Format};
+use paxos_ssh::wire::show::answer::{Answer, Page, Record, render_failure};
+use paxos_ssh::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, VerbSpec, forms};
+use paxos_ssh::wire::words::request::{self, Format};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -291,11 +291,11 @@ fn json(page: &mut String) {
     let refused = render_failure(&refused, Format::Json);
     let _ = write!(page, "$ paxos get -o json\n{}```\n", utf8(&refused));
     for (title, file, name) in [
-        ("paxos status", "src/wire/report.rs", "StatusReport"),
-        ("paxos health", "src/wire/report.rs", "HealthReport"),
-        ("paxos config show", "src/wire/settings_report.rs", "SettingsReport"),
-        ("paxos config diff", "src/wire/settings_report.rs", "ChangesReport"),
-        ("paxos-ctl status", "src/controller/overview.rs", "Overview"),
+        ("paxos status", "src/wire/show/report.rs", "StatusReport"),
+        ("paxos health", "src/wire/show/report.rs", "HealthReport"),
+        ("paxos config show", "src/wire/show/settings_report.rs", "SettingsReport"),
+        ("paxos config diff", "src/wire/show/settings_report.rs", "ChangesReport"),
+        ("paxos-ctl status", "src/controller/status/overview.rs", "Overview"),
         ("paxos-ctl bench", "src/controller/bench/report.rs", "BenchReport"),
     ] {
         let _ = write!(page, "\n### `{title} -o json`\n\n");

@@ -4,11 +4,11 @@ use super::read;
 use paxos_ssh::api::local::CONNECTIONS_MAX;
 use paxos_ssh::controller::inventory::yaml;
 use paxos_ssh::paxos::ballot::PROPOSERS_PER_COUNTER;
-use paxos_ssh::paxos::member_change::MEMBERS_MAX;
+use paxos_ssh::paxos::members::change::MEMBERS_MAX;
 use paxos_ssh::store::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::logs::LOG_LINES_MAX;
-use paxos_ssh::wire::request::{
+use paxos_ssh::wire::words::logs::LOG_LINES_MAX;
+use paxos_ssh::wire::words::request::{
     self, BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
     TIMEOUT_MAX,
 };

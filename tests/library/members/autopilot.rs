@@ -1,14 +1,14 @@
 //! The autopilot: a learner takes the place of an acceptor that died.
 
 use super::{Answer, Cluster, LEARNER, add, name, promote};
-use paxos_ssh::node::event::{Event, Recall};
-use paxos_ssh::node::recorder::Recalled;
-use paxos_ssh::node::report::Identity;
-use paxos_ssh::node::status::AutopilotStatus;
+use paxos_ssh::node::observe::recorder::Recalled;
+use paxos_ssh::node::observe::report::Identity;
+use paxos_ssh::node::observe::status::AutopilotStatus;
+use paxos_ssh::node::state::event::{Event, Recall};
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::member_change::RoleSet;
+use paxos_ssh::paxos::members::change::RoleSet;
 use paxos_ssh::settings::autopilot::{AutopilotMode, AutopilotSettings};
-use paxos_ssh::wire::event::What;
+use paxos_ssh::wire::show::event::What;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

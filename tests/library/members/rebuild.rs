@@ -2,12 +2,12 @@
 
 use super::{ACCEPTOR, Cluster, LEARNER, NONE, demote, promote};
 use bytes::Bytes;
-use paxos_ssh::disk::snapshot_reader::check;
 use paxos_ssh::disk::snapshots::Loaded;
-use paxos_ssh::node::event::{Event, Transfer};
-use paxos_ssh::node::world::TICK;
+use paxos_ssh::disk::snapshots::reader::check;
+use paxos_ssh::node::state::event::{Event, Transfer};
+use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
-use paxos_ssh::paxos::member_change::MemberChange;
+use paxos_ssh::paxos::members::change::MemberChange;
 use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
 use paxos_ssh::store::{KeyValue, Store};
 

@@ -9,8 +9,8 @@
 use super::violated;
 use bytes::Bytes;
 use paxos_ssh::node::driver::StoreView;
-use paxos_ssh::wire::answer::Record;
-use paxos_ssh::wire::store_call::Found;
+use paxos_ssh::wire::peer::store_call::Found;
+use paxos_ssh::wire::show::answer::Record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 

@@ -9,8 +9,8 @@ use super::{EntryDigest, Machine, violated};
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{ClusterTime, Slot};
 use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::paxos::stamps::Leadership;
-use paxos_ssh::wire::marks::split_mark;
+use paxos_ssh::paxos::proposer::stamps::Leadership;
+use paxos_ssh::wire::log::marks::split_mark;
 use std::collections::HashMap;
 
 /// Clocks are read in whole microseconds.

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::store::command::Operation;
-use paxos_ssh::wire::command::decode_command;
-use paxos_ssh::wire::marks::{decode_upkeep, split_mark};
+use paxos_ssh::wire::log::command::decode_command;
+use paxos_ssh::wire::log::marks::{decode_upkeep, split_mark};
 use std::collections::{BTreeSet, HashSet};
 
 /// See the module's documentation.

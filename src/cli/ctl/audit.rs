@@ -1,0 +1,178 @@
+//! What `paxos-ctl` did before: a journal for each run, and `paxos-ctl audit`, which shows them.
+
+use super::Reply;
+use super::interrupt::Working;
+use super::progress::{Speaker, StepEnd};
+use crate::cli::{exit, output};
+use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::deploy::journal::{self, Journal};
+use crate::controller::deploy::resume::how_to_go_on;
+use crate::controller::homes::give_back_keys;
+use crate::controller::state::STATE;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::show::escape::one_line;
+use crate::wire::show::report::table;
+use serde_json::json;
+
+/// Does something, tells of its steps, and notes them in the journal of a run. It may be
+/// interrupted between two of them.
+pub(crate) fn journaled<T>(
+    cluster: &Cluster,
+    verb: &str,
+    words: &[String],
+    speaker: &mut Speaker,
+    work: impl FnOnce(Progress<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let unable = |error: std::io::Error| {
+        let message =
+            format!("cannot write the journal in {}: {error}", cluster.keys_dir.display());
+        Failure::new(Code::Internal, message, "mend its permissions, or make room on its disk")
+    };
+    let mut journal = Journal::begin(&cluster.keys_dir, verb, words).map_err(unable)?;
+    // The work is not given up half done because a file here cannot be written.
+    let mut lost = None;
+    let run = journal.id.clone();
+    let go_on = how_to_go_on(verb, &run, &cluster.file);
+    let note = |step: &str| lost = journal.step(step).err().or(lost.take());
+    let result = told(cluster, speaker, Some(&run), go_on, note, work);
+    if let Some(error) = journal.end(result.as_ref().err()).err().or(lost) {
+        output::stderr(
+            format!("paxos-ctl: the journal of this run is cut short: {error}\n").as_bytes(),
+        );
+    }
+    give_back_keys(cluster);
+    result
+}
+
+/// Does something short and notes it in the journal of a run, where this copy of the inventory has
+/// deployed the cluster. What stops a node must not fail over a file here, so a journal that cannot
+/// be written is reported and no more.
+pub(crate) fn noted<T>(
+    cluster: &Cluster,
+    verb: &str,
+    words: &[String],
+    work: impl FnOnce() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    if !cluster.keys_dir.join(STATE).is_file() {
+        return work();
+    }
+    let mut journal = Journal::begin(&cluster.keys_dir, verb, words);
+    let named = if words.is_empty() { cluster.node_names().join(", ") } else { words.join(", ") };
+    if let Ok(journal) = &mut journal {
+        // Whatever keeps this line from being written keeps the last one from it as well.
+        let _told_below = journal.step(&format!("{verb} {named}"));
+    }
+    let result = work();
+    if let Err(error) = journal.and_then(|journal| journal.end(result.as_ref().err())) {
+        output::stderr(
+            format!("paxos-ctl: this {verb} is not in the journal: {error}\n").as_bytes(),
+        );
+    }
+    give_back_keys(cluster);
+    result
+}
+
+/// Does something and tells of its steps, each of which is noted before it begins. It may be
+/// interrupted between two of them; `go_on` says what to do then.
+pub(crate) fn told<T>(
+    cluster: &Cluster,
+    speaker: &mut Speaker,
+    run: Option<&str>,
+    go_on: String,
+    mut note: impl FnMut(&str),
+    work: impl FnOnce(Progress<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut working = Working::begin(go_on);
+    let mut telling = speaker.begin(run, cluster.node_names());
+    let result = work(&mut |step| {
+        working.may_begin(step)?;
+        note(step);
+        telling.step(step);
+        Ok(())
+    });
+    telling.end(StepEnd::of(&result));
+    result
+}
+
+/// All runs, or the lines of one.
+pub(crate) fn audit(cluster: &Cluster, runs: &[String]) -> Result<Reply, Failure> {
+    let unable = |what: &str, error: &std::io::Error| {
+        let message = format!("cannot read {what}: {error}");
+        Failure::new(Code::NotFound, message, "paxos-ctl audit lists the runs that are kept")
+    };
+    match runs {
+        [] => {
+            let runs = journal::runs(&cluster.keys_dir);
+            let runs = runs.map_err(|error| unable("the journals", &error))?;
+            let rows = runs.iter().map(|run| {
+                let took = run.seconds.map_or("-".to_owned(), journal::short);
+                let detail = run.detail.clone().unwrap_or_default();
+                let outcome = run.outcome.to_owned();
+                [run.id.clone(), run.verb.clone(), run.by.clone(), took, outcome, detail]
+            });
+            let text = table(["RUN", "VERB", "BY", "TOOK", "OUTCOME", "DETAIL"], rows);
+            Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "runs": runs}) })
+        }
+        [id] => {
+            let lines = journal::lines(&cluster.keys_dir, id);
+            let lines = lines.map_err(|error| unable(&format!("run {id}"), &error))?;
+            let text = lines.iter().map(shown).collect();
+            Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "lines": lines}) })
+        }
+        [_, extra, ..] => {
+            let message = format!("\"{extra}\" is one word too many");
+            Err(Failure::usage(message, "name one run, or none for a list of all"))
+        }
+    }
+}
+
+/// A line of a journal as one line of text, whatever a reason or a name in it holds.
+fn shown(line: &journal::Record) -> String {
+    let text = match line {
+        journal::Record::Begin { at, verb, by, version, words } => {
+            let words = words.iter().map(|word| format!(" {}", shell_words::quote(word)));
+            format!("{at} {verb}{} by {by}, with version {version}", words.collect::<String>())
+        }
+        journal::Record::Step { at, what } => format!("{at} {what}"),
+        journal::Record::Done { seconds } => format!("  done in {}", journal::short(*seconds)),
+        journal::Record::End { at, seconds, error, interrupted } => {
+            let took = journal::short(*seconds);
+            match error {
+                None => format!("{at} done, in {took}"),
+                Some(why) if *interrupted => format!("{at} interrupted after {took}: {why}"),
+                Some(why) => format!("{at} failed after {took}: {why}"),
+            }
+        }
+    };
+    one_line(&text) + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_typed_stays_in_its_line() {
+        let begin = |words: &[&str]| {
+            shown(&journal::Record::Begin {
+                at: "T".to_owned(),
+                verb: "keys revoke".to_owned(),
+                by: "ada@vm".to_owned(),
+                version: "1".to_owned(),
+                words: words.iter().map(|word| (*word).to_owned()).collect(),
+            })
+        };
+        assert_eq!(begin(&[]), "T keys revoke by ada@vm, with version 1\n");
+        let words = ["bob", "lost by me\nT done, in 1s\u{1b}[2J"];
+        let line =
+            "T keys revoke bob 'lost by me\\nT done, in 1s\\x1B[2J' by ada@vm, with version 1\n";
+        assert_eq!(begin(&words), line);
+        let failed = journal::Record::End {
+            at: "T".to_owned(),
+            seconds: 1.0,
+            error: Some("no\nway".to_owned()),
+            interrupted: false,
+        };
+        assert!(shown(&failed).ends_with(": no\\nway\n"));
+    }
+}

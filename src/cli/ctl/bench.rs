@@ -1,0 +1,187 @@
+//! `paxos-ctl bench`: says what it does to a cluster in use, asks, and shows what was measured.
+
+use super::audit::told;
+use super::deploy::{Invocation, confirm, speaker};
+use super::interrupt;
+use super::{Reply, Words};
+use crate::cli::{exit, output};
+use crate::controller::bench::{self, BenchOptions, PREFIX, clean};
+use crate::controller::cluster::{Cluster, Progress};
+use crate::store::command::VALUE_BYTES_MAX;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::words::request::parse_timeout;
+use clap::Args;
+use clap::builder::RangedU64ValueParser;
+use serde_json::json;
+use std::time::Duration;
+
+/// Connections that it opens at most: half of those that a single node takes, and so many files as
+/// a program may usually open.
+const CLIENTS_MAX: u64 = 1000;
+
+/// Requests per second that can be asked for: more than a program on one machine can send.
+const RATE_MAX: u64 = 1_000_000;
+
+/// Keys that it writes at most.
+const KEYS_MAX: u64 = 1_000_000;
+
+/// Bytes of all values together: each learner holds them in memory.
+const DATA_BYTES_MAX: u64 = 1 << 30;
+
+/// Shorter runs say little.
+const LENGTH_MIN: Duration = Duration::from_secs(1);
+
+/// Measures how fast the cluster answers, while others that use it wait longer
+///
+/// Connects clients to all nodes or those named, writes keys under _bench/, sends puts and gets,
+/// shows their latencies, and deletes the keys. Ctrl-C ends it early: the results so far are shown,
+/// and the exit code is 130.
+#[derive(Args)]
+pub(crate) struct BenchArgs {
+    #[command(flatten)]
+    pub(crate) words: Words,
+    /// Clients, each with a connection of its own
+    #[arg(long, value_name = "N", default_value_t = 16,
+          value_parser = RangedU64ValueParser::<usize>::new().range(1..=CLIENTS_MAX))]
+    clients: usize,
+    /// How long to measure, such as 30s or 2m
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = length)]
+    duration: Duration,
+    /// So many of a hundred requests are puts, the others linearizable gets
+    #[arg(long, value_name = "PERCENT", default_value_t = 50,
+          value_parser = RangedU64ValueParser::<u8>::new().range(0..=100))]
+    puts: u8,
+    /// Requests per second, sent whether others are answered or not, and timed from when they were
+    /// due. Without it, each client sends its next request when the last is answered
+    #[arg(long, value_name = "N",
+          value_parser = RangedU64ValueParser::<u32>::new().range(1..=RATE_MAX))]
+    rate: Option<u32>,
+    /// Size of each value
+    #[arg(long, value_name = "N", default_value_t = 256,
+          value_parser = RangedU64ValueParser::<usize>::new().range(0..=VALUE_BYTES_MAX as u64))]
+    value_bytes: usize,
+    /// Different keys
+    #[arg(long, value_name = "N", default_value_t = 1000,
+          value_parser = RangedU64ValueParser::<u64>::new().range(1..=KEYS_MAX))]
+    keys: u64,
+    /// Only deletes the keys that killed runs left under _bench/; not while another bench runs
+    #[arg(long)]
+    clean: bool,
+}
+
+fn length(text: &str) -> Result<Duration, String> {
+    let length = parse_timeout(text.as_bytes()).ok().filter(|length| *length >= LENGTH_MIN);
+    length.ok_or_else(|| "write it as 30s, 2m or plain seconds; 1s to 1h".to_owned())
+}
+
+impl BenchArgs {
+    fn options(&self) -> Result<BenchOptions, Failure> {
+        let bytes = self.keys.saturating_mul(self.value_bytes as u64);
+        if bytes > DATA_BYTES_MAX {
+            let message = format!(
+                "{} keys with {} bytes each need {bytes} bytes in the memory of each learner, more \
+                 than {DATA_BYTES_MAX}",
+                self.keys, self.value_bytes
+            );
+            return Err(Failure::new(Code::TooLarge, message, "give fewer --keys"));
+        }
+        Ok(BenchOptions {
+            clients: self.clients,
+            puts_percent: self.puts,
+            rate: self.rate,
+            length: self.duration,
+            value_bytes: self.value_bytes,
+            keys: self.keys,
+        })
+    }
+}
+
+pub(super) fn bench(
+    cluster: &Cluster,
+    names: &[String],
+    args: &BenchArgs,
+    given: Invocation<'_>,
+) -> Result<Reply, Failure> {
+    let options = args.options()?;
+    let mut speaker = speaker(given.format);
+    let again = format!(
+        "give the same command again; if keys are left under {PREFIX}, delete them with \
+         \"paxos-ctl bench --clean\""
+    );
+    if args.clean {
+        let clean = |say: Progress<'_>| clean(cluster, names, say);
+        let deleted = told(cluster, &mut speaker, None, again, |_step| {}, clean)?;
+        let text = format!("deleted {deleted} keys under {PREFIX}\n");
+        return Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "deleted": deleted}) });
+    }
+    if !given.yes {
+        ask(cluster, &options)?;
+    }
+    let bench =
+        |say: Progress<'_>| bench::bench(cluster, names, &options, interrupt::is_asked_for, say);
+    let report = told(cluster, &mut speaker, None, again, |_step| {}, bench)?;
+    let exit = match (report.interrupted, &report.left) {
+        (true, _) => Code::Interrupted.exit(),
+        (false, Some(_)) => Code::Internal.exit(),
+        (false, None) => exit::DONE,
+    };
+    let mut json = json!(report);
+    json["ok"] = json!(exit == exit::DONE);
+    Ok(Reply { exit, text: report.to_text(), json })
+}
+
+/// Says what will happen to the cluster, and has it confirmed.
+fn ask(cluster: &Cluster, options: &BenchOptions) -> Result<(), Failure> {
+    let requests = match options.rate {
+        Some(rate) => format!("{rate} requests per second"),
+        None => "as many requests as it answers".to_owned(),
+    };
+    let warning = format!(
+        "this sends {requests} to cluster {} for {} s;\nother programs that use the cluster wait \
+         longer meanwhile\n",
+        cluster.inventory.cluster,
+        options.length.as_secs_f64()
+    );
+    output::stderr(warning.as_bytes());
+    let hint = "confirm it, or give --yes, when the cluster may be slow for a while";
+    confirm().map_err(|failure| Failure { hint: hint.to_owned(), ..failure })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cli::ctl;
+    use clap::error::ErrorKind;
+
+    fn refusal(words: &[&str]) -> Option<ErrorKind> {
+        let words = ["paxos-ctl", "bench", "i.yaml"].iter().chain(words);
+        ctl::grammar().try_get_matches_from(words).err().map(|error| error.kind())
+    }
+
+    #[test]
+    fn nonsense_is_refused_and_limits_are_not() {
+        for words in [
+            ["--clients", "0"],
+            ["--clients", "1001"],
+            ["--duration", "0.5"],
+            ["--duration", "61m"],
+            ["--duration", "soon"],
+            ["--puts", "101"],
+            ["--rate", "0"],
+            ["--value-bytes", "1048577"],
+            ["--keys", "0"],
+        ] {
+            assert_eq!(refusal(&words), Some(ErrorKind::ValueValidation), "{words:?}");
+        }
+        for words in [
+            ["--clients", "1000"],
+            ["--duration", "1"],
+            ["--duration", "60m"],
+            ["--puts", "0"],
+            ["--rate", "1"],
+            ["--value-bytes", "1048576"],
+            ["--keys", "1000000"],
+        ] {
+            assert_eq!(refusal(&words), None, "{words:?}");
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! `paxos-ctl check`: a table of what is as it should be on every host and what is not.
+
+use super::Reply;
+use super::deploy::speaker;
+use super::progress::StepEnd;
+use crate::cli::exit;
+use crate::controller::cluster::Cluster;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::words::request::Format;
+use serde_json::json;
+
+/// Exit 0 if nothing failed; warnings do not count.
+pub(crate) fn check(cluster: &Cluster, format: Format) -> Result<Reply, Failure> {
+    // A look has no events; and an interrupt ends it as it ends any program.
+    let mut telling = match format {
+        Format::Table => Some(speaker(format).begin(None, cluster.node_names())),
+        Format::Json => None,
+    };
+    let checked = cluster.check(&mut |step| {
+        if let Some(telling) = &mut telling {
+            telling.step(step);
+        }
+        Ok(())
+    });
+    if let Some(telling) = telling {
+        telling.end(StepEnd::of(&checked));
+    }
+    let report = checked?;
+    let exit = if report.ok { exit::DONE } else { Code::BadSettings.exit() };
+    Ok(Reply { exit, text: report.to_text(), json: json!(report) })
+}

@@ -1,0 +1,61 @@
+//! Verbs that people type to `paxos-ctl` out of habit: those of other tools, and those of `paxos`.
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+/// Words, and what to type instead.
+const VERBS: &[(&[&str], &str)] = &[
+    (&["up", "apply", "create", "install", "launch", "run"], "write paxos-ctl deploy INVENTORY"),
+    (&["down", "halt", "shutdown"], "write paxos-ctl stop INVENTORY"),
+    (
+        &["health", "info", "list", "ls", "members", "nodes", "ps", "show"],
+        "write paxos-ctl status INVENTORY",
+    ),
+    (
+        &["delete", "purge", "remove", "rm", "teardown", "uninstall"],
+        "write paxos-ctl destroy INVENTORY",
+    ),
+    (&["shell", "ssh"], "write paxos-ctl exec INVENTORY -- COMMAND"),
+    (&["version"], "write paxos-ctl --version"),
+    (
+        &["batch", "get", "leader", "metrics", "put", "set", "trace"],
+        "that is a command of paxos: ssh -F SSH_CONFIG NODE paxos help",
+    ),
+];
+
+/// What to say to a verb that is known from elsewhere.
+pub(crate) fn hint(error: &clap::Error) -> Option<String> {
+    if error.kind() != ErrorKind::InvalidSubcommand {
+        return None;
+    }
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
+        return None;
+    };
+    let row = VERBS.iter().find(|(words, _)| words.contains(&word.to_lowercase().as_str()));
+    row.map(|(_, hint)| (*hint).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::ctl;
+
+    fn hint_of(words: &[&str]) -> Option<String> {
+        let words = std::iter::once(&"paxos-ctl").chain(words);
+        hint(&ctl::grammar().try_get_matches_from(words).unwrap_err())
+    }
+
+    #[test]
+    fn habits_are_answered_and_slips_left_to_clap() {
+        assert!(hint_of(&["up"]).unwrap().contains("deploy"));
+        assert!(hint_of(&["get", "k"]).unwrap().contains("paxos help"));
+        assert_eq!(hint_of(&["deply"]), None);
+        assert_eq!(hint_of(&["deploy", "--now"]), None);
+    }
+
+    #[test]
+    fn none_of_them_is_a_verb_of_ours() {
+        for word in VERBS.iter().flat_map(|(words, _)| words.iter()) {
+            assert!(ctl::grammar().find_subcommand(word).is_none(), "{word}");
+        }
+    }
+}

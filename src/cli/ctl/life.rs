@@ -1,0 +1,124 @@
+//! What `paxos-ctl` does with a cluster that stands: status, verify, stop, kill, restart, destroy.
+
+use super::Reply;
+use super::audit::{journaled, noted, told};
+use super::deploy::speaker;
+use crate::cli::exit;
+use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::deploy::destroy;
+use crate::controller::deploy::stop::{self, Halting, stop};
+use crate::controller::host::Halt;
+use crate::controller::nodes::{self, NodeManager};
+use crate::controller::status;
+use crate::controller::status::is_known;
+use crate::controller::verify::verdict::report;
+use crate::controller::verify::verify_cluster;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::words::request::Format;
+use serde_json::{Value, json};
+
+pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
+    let overview = status::status(cluster)?;
+    let mut json = json!(overview);
+    json["ok"] = json!(true);
+    Ok(Reply { exit: overview.exit(), text: overview.to_table(), json })
+}
+
+pub(super) fn verify(cluster: &Cluster, passive: bool) -> Result<Reply, Failure> {
+    let verdicts = verify_cluster(cluster, passive)?;
+    let exit = if verdicts.iter().all(|verdict| verdict.pass) {
+        exit::DONE
+    } else {
+        Code::Internal.exit()
+    };
+    Ok(Reply { exit, text: report(&verdicts), json: json!(verdicts) })
+}
+
+pub(super) fn halt(cluster: &Cluster, names: &[String], how: Halt) -> Result<Reply, Failure> {
+    let nodes = cluster.named(names)?;
+    let (verb, halted) = match how {
+        Halt::Gently => ("stopped", noted(cluster, "stop", names, || stop(cluster, &nodes))?),
+        // Also while another paxos-ctl is at work: that may be the reason to kill nodes.
+        Halt::AtOnce => {
+            ("killed", noted(cluster, "kill", names, || stop::halt(cluster, &nodes, how))?)
+        }
+    };
+    let line = |halting: &Halting| match halting.pid {
+        Some(pid) => format!("{}: {verb} (pid {pid})\n", halting.node),
+        None => format!("{}: was not running\n", halting.node),
+    };
+    let nodes: Vec<Value> = halted.iter().map(|h| json!({"name": h.node, "pid": h.pid})).collect();
+    let text = halted.iter().map(line).collect();
+    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "nodes": nodes}) })
+}
+
+pub(crate) fn kill(
+    cluster: &Cluster,
+    mut names: Vec<String>,
+    leader: bool,
+) -> Result<Reply, Failure> {
+    match (leader, names.is_empty()) {
+        (true, true) => names.push(NodeManager::new(cluster)?.leader()?.name.clone()),
+        (false, false) => {}
+        (true, false) => {
+            let hint = "give either, not both";
+            return Err(Failure::usage("both --leader and a node were named", hint));
+        }
+        (false, true) => {
+            let hint = "paxos-ctl kill NODE, or paxos-ctl kill --leader";
+            return Err(Failure::usage("no node was named", hint));
+        }
+    }
+    halt(cluster, &names, Halt::AtOnce)
+}
+
+pub(crate) fn restart(
+    cluster: &Cluster,
+    names: &[String],
+    force: bool,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let restart = |say: Progress<'_>| nodes::restart(cluster, names, force, say);
+    let done = journaled(cluster, "restart", names, &mut speaker(format), restart)?;
+    let text = format!("restarted {}\n", done.join(", "));
+    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })
+}
+
+pub(super) fn destroy(
+    cluster: &Cluster,
+    confirm: Option<&str>,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let name = &cluster.inventory.cluster;
+    let Some(confirm) = confirm else {
+        let message = format!("this ends cluster {name} and deletes all its data and keys");
+        return Err(Failure::usage(message, format!("if you mean it: --confirm {name}")));
+    };
+    let was_known = is_known(cluster);
+    let again = format!("continue with: paxos-ctl destroy --confirm {name}");
+    let destroy = |say: Progress<'_>| destroy::destroy_and_report(cluster, confirm, say);
+    let left = told(cluster, &mut speaker(format), None, again, |_step| {}, destroy)?;
+    let mut text = if was_known {
+        format!("cluster {name} is gone\n")
+    } else {
+        // It may be in another home, or on hosts that the inventory no longer names.
+        format!(
+            "there was nothing to delete: cluster {name} has no keys in {} and no data where this \
+             inventory has its nodes\n",
+            cluster.keys_dir.display()
+        )
+    };
+    for node in &left.nodes {
+        text.push_str(&format!(
+            "not stopped or deleted, because the inventory does not name it: {node}\n"
+        ));
+    }
+    for path in &left.files {
+        text.push_str(&format!(
+            "not deleted, because paxos-ctl did not create it: {}\n",
+            path.display()
+        ));
+    }
+    let json = json!({"ok": true, "cluster": name, "left": left.files, "left_nodes": left.nodes});
+    Ok(Reply { exit: exit::DONE, text, json })
+}

@@ -1,0 +1,89 @@
+//! The inventory that `paxos-ctl init` prints. With `--local` it is a cluster on this machine, for
+//! users who have the programs and not the repository.
+
+use super::Reply;
+use crate::cli::exit;
+use crate::controller::inventory::Inventory;
+use crate::controller::inventory::groups::Sources;
+use crate::controller::inventory::init::inventory_text;
+use crate::wire::failure::{Code, Failure};
+use serde_json::json;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
+
+/// A cluster that survives the loss of one node.
+const NODES: usize = 3;
+
+/// The first node's port, unless another program has it.
+const FIRST_PORT: u16 = 7101;
+
+/// Prints an inventory of these hosts, or of this machine.
+pub(crate) fn init(cluster: &str, hosts: &[String], local: bool) -> Result<Reply, Failure> {
+    let text = if local { text(cluster)? } else { inventory_text(cluster, hosts)? };
+    let json = json!({"ok": true, "inventory": text});
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// The text of an inventory of this machine.
+///
+/// # Errors
+/// When no port is free, or the name is no cluster's.
+fn text(cluster: &str) -> Result<String, Failure> {
+    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
+    let ports: Vec<u16> = (FIRST_PORT..=u16::MAX).filter(is_free).take(NODES).collect();
+    if ports.len() < NODES {
+        let message = format!("fewer than {NODES} ports above {FIRST_PORT} are free here");
+        return Err(Failure::new(Code::Busy, message, "end a program that listens, and try again"));
+    }
+    let text = write(cluster, &ports);
+    let sources = Sources { file: "the new inventory".into(), text, ..Sources::default() };
+    match Inventory::from_sources(&sources, Path::new("/")) {
+        Ok(_) => Ok(sources.text),
+        Err(error) => {
+            let hint = "name the cluster with --cluster, in lower-case letters and digits";
+            Err(Failure::usage(error.to_string(), hint))
+        }
+    }
+}
+
+fn write(cluster: &str, ports: &[u16]) -> String {
+    let mut text = format!(
+        "# Cluster {cluster}: {} nodes on this machine. Next: paxos-ctl deploy FILE.\n\
+         all:\n  vars:\n    paxos_cluster: {cluster}\n    \
+         # The nodes are background processes of this machine, without sshd. After a reboot:\n    \
+         # paxos-ctl start FILE.\n    \
+         ansible_connection: local\n    paxos_address: 127.0.0.1\n  hosts:\n",
+        ports.len()
+    );
+    for (place, port) in ports.iter().enumerate() {
+        let id = place + 1;
+        text.push_str(&format!("    node{id}:\n      paxos_id: {id}\n      paxos_port: {port}\n"));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::inventory::Connection;
+
+    #[test]
+    fn what_is_printed_is_an_inventory_of_this_machine() {
+        let text = text("mine").unwrap();
+        let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
+        let inventory = Inventory::from_sources(&sources, Path::new("/state")).unwrap();
+        assert_eq!((inventory.cluster.as_str(), inventory.nodes.len()), ("mine", NODES));
+        assert!(inventory.nodes.iter().all(|node| node.connection == Connection::Local));
+    }
+
+    #[test]
+    fn a_taken_port_is_passed_over() {
+        let Ok(_taken) = TcpListener::bind((Ipv4Addr::LOCALHOST, FIRST_PORT)) else { return };
+        assert!(!text("mine").unwrap().contains(&format!("paxos_port: {FIRST_PORT}\n")));
+    }
+
+    #[test]
+    fn a_name_that_is_none_is_refused() {
+        assert_eq!(text("No Name").unwrap_err().code, Code::Usage);
+    }
+}

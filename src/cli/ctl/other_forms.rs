@@ -1,0 +1,95 @@
+//! Tells inventories that Ansible reads and this program does not from a slip in one that is YAML:
+//! those in the older form, INI, those of a plugin, and programs that print one.
+
+use crate::files::encoding;
+use crate::wire::failure::{Code, Failure};
+use std::path::{Path, PathBuf};
+
+/// The failure for an inventory of another form; none if it is meant to be a plain one in YAML.
+pub(crate) fn refusal(file: &Path) -> Option<Failure> {
+    let text = encoding::read_to_string(file).ok()?;
+    let form = form(&text)?;
+    let path = file.to_string_lossy();
+    let message = format!("{path} is {form}, and only inventories in YAML are read");
+    let hint = format!(
+        "convert it: ansible-inventory -i {} --list --yaml > {}",
+        shell_words::quote(&path),
+        shell_words::quote(&beside(file).to_string_lossy())
+    );
+    Some(Failure::new(Code::BadSettings, message, hint))
+}
+
+/// Where the converted inventory can go: never to the file itself, which the shell would empty
+/// before it is read.
+fn beside(file: &Path) -> PathBuf {
+    let converted = file.with_extension("yaml");
+    if converted != file {
+        return converted;
+    }
+    let name = file.file_stem().unwrap_or_default().to_string_lossy();
+    file.with_file_name(format!("{name}-converted.yaml"))
+}
+
+fn form(text: &str) -> Option<&'static str> {
+    let names_plugin =
+        |line: &str| line.strip_prefix("plugin:").is_some_and(|n| !n.trim().is_empty());
+    match text {
+        _ if text.starts_with("#!") => Some("a program that prints an inventory"),
+        _ if text.lines().any(names_plugin) => Some("the configuration of an inventory plugin"),
+        _ => is_ini(text).then_some("an INI inventory"),
+    }
+}
+
+/// Whether a text begins with a section, or with a host and its variables in one line.
+fn is_ini(text: &str) -> bool {
+    let is_said = |line: &&str| !line.is_empty() && !line.starts_with(['#', ';']);
+    let Some(first) = text.lines().map(str::trim).find(is_said) else { return false };
+    let section = first.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+    match section {
+        Some((name, _comment)) => !name.is_empty() && !name.contains([',', '"', '\'', '{']),
+        None => {
+            let variable =
+                |word: &str| word.split_once('=').map_or("", |(name, _)| name).to_owned();
+            let is_name = |name: &str| {
+                !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+            };
+            !first.contains(": ") && first.split_whitespace().skip(1).any(|w| is_name(&variable(w)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_and_a_program_are_told_and_no_command_empties_its_own_input() {
+        assert_eq!(form("#!/bin/sh\necho '{}'\n"), Some("a program that prints an inventory"));
+        let plugin = "# ours\nplugin: amazon.aws.aws_ec2\nregions: [eu]\n";
+        assert_eq!(form(plugin), Some("the configuration of an inventory plugin"));
+        assert_eq!(form("plugin:\n  hosts:\n"), None, "a group may have that name");
+        assert_eq!(beside(Path::new("a/hosts.ini")), Path::new("a/hosts.yaml"));
+        assert_eq!(beside(Path::new("hosts.yaml")), Path::new("hosts-converted.yaml"));
+    }
+
+    #[test]
+    fn the_older_form_is_known_by_its_first_line() {
+        for text in [
+            "[coord]\nn1 ansible_host=127.0.0.1\n",
+            "; hosts\n\n[coord:children]\nweb\n",
+            "n1 ansible_host=10.0.0.1 paxos_id=1\n[web]\nn1\n",
+        ] {
+            assert!(is_ini(text), "{text}");
+        }
+        for text in [
+            "",
+            "all:\n  hosts:\n",
+            "all: {hosts: {n1: {x: a=b}}}",
+            "[a, b]",
+            "---\nall:\n",
+            "n1\n",
+        ] {
+            assert!(!is_ini(text), "{text}");
+        }
+    }
+}

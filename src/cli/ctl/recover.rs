@@ -1,0 +1,204 @@
+//! `paxos-ctl recover`: what is left of a cluster that lost its quorum for ever, and how it goes
+//! on with that.
+
+use super::audit::journaled;
+use super::deploy::speaker;
+use super::plan::CHANGES_PENDING;
+use super::{Reply, Whole};
+use crate::cli::exit;
+use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::deploy::journal::Run;
+use crate::controller::deploy::revisions::{from_words, to_word};
+use crate::controller::host::unit;
+use crate::controller::recover::{
+    self, Carried, Recovered, Survivor, SurvivorReport, look_at_survivors,
+};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::show::report::table;
+use crate::wire::words::request::Format;
+use clap::Args;
+use serde_json::json;
+use std::path::Path;
+
+/// The words of `recover`.
+#[derive(Args)]
+pub(crate) struct RecoverArgs {
+    #[command(flatten)]
+    pub(crate) words: Whole,
+    /// Nodes that are lost for good [default without --confirm: those whose hosts do not answer or
+    /// have no log]
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// The survivor whose log the cluster continues from
+    #[arg(long, value_name = "NODE")]
+    from: Option<String>,
+    /// The cluster's name, as a confirmation
+    #[arg(long, value_name = "CLUSTER")]
+    confirm: Option<String>,
+    /// The revision to continue at [default: the microseconds since 2026]
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+}
+
+/// What a recovery means below the cluster version at which revisions jump.
+const CANNOT_JUMP: &str = "below cluster version 4 revisions cannot jump: those of lost writes are \
+                           given out again, so a condition on an old revision may hold of another \
+                           value\n";
+
+pub(crate) fn recover(
+    cluster: &Cluster,
+    file: &Path,
+    args: &RecoverArgs,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let RecoverArgs { lost, from, confirm, revision, .. } = args;
+    let name = &cluster.inventory.cluster;
+    let Some(confirm) = confirm else {
+        return Ok(shown(cluster, file, *revision, &look_at_survivors(cluster, lost)?));
+    };
+    if confirm != name {
+        let message = format!("the cluster is {name}, but {confirm} was confirmed");
+        let hint = format!("to give up the lost nodes for good: --confirm {name}");
+        return Err(Failure::usage(message, hint));
+    }
+    let Some(from) = from else {
+        let message = "--from is missing";
+        let hint = "paxos-ctl recover without --confirm shows which node holds most: --from NODE";
+        return Err(Failure::usage(message, hint));
+    };
+    carry_out(cluster, from, lost, *revision, format)
+}
+
+/// Goes on with a recovery that was cut short.
+pub(crate) fn resume(cluster: &Cluster, run: &Run, format: Format) -> Result<Reply, Failure> {
+    let (revision, words) = from_words(&run.words);
+    match words.split_first() {
+        Some((from, lost)) => carry_out(cluster, from, lost, revision, format),
+        None => {
+            let message = format!("run {} has no list of lost nodes", run.id);
+            let hint = "repeat paxos-ctl recover with the same options to continue";
+            Err(Failure::new(Code::BadSettings, message, hint))
+        }
+    }
+}
+
+fn carry_out(
+    cluster: &Cluster,
+    from: &str,
+    lost: &[String],
+    revision: Option<u64>,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let words = [&[from.to_owned()], lost, to_word(revision).as_slice()].concat();
+    let work = |say: Progress<'_>| recover::recover(cluster, from, lost, revision, say);
+    let recovered = journaled(cluster, "recover", &words, &mut speaker(format), work)?;
+    Ok(told(cluster, lost, &recovered))
+}
+
+fn shown(cluster: &Cluster, file: &Path, revision: Option<u64>, look: &SurvivorReport) -> Reply {
+    let name = &cluster.inventory.cluster;
+    let lost = look.lost.join(",");
+    let row = |survivor: &Survivor| {
+        let word = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
+        let number = |number: Option<u64>, unit: &str| {
+            number.map_or("-".to_owned(), |number| format!("{number}{unit}"))
+        };
+        [
+            survivor.name.clone(),
+            word(survivor.running),
+            word(survivor.votes),
+            number(survivor.chosen_slot, ""),
+            number(survivor.last_slot, ""),
+            number(survivor.written_seconds, " s ago"),
+        ]
+    };
+    let columns = ["SURVIVOR", "RUNS", "VOTES", "CHOSEN", "LAST", "WRITTEN"];
+    let mut text = table(columns, look.survivors.iter().map(row));
+    let best = look.survivors.first().map(|survivor| survivor.name.as_str()).unwrap_or_default();
+    text.push_str(what_is_lost(look.loses_nothing));
+    text.extend(look.promoted.iter().map(|role| format!("{role}\n")));
+    text.push_str(if look.cannot_jump { CANNOT_JUMP } else { "" });
+    let (purpose, lost_flag) = match lost.as_str() {
+        "" => ("to continue with the votes that are left".to_owned(), String::new()),
+        lost => (format!("to give up {lost} for good"), format!(" --lost {lost}")),
+    };
+    let revision = revision.map(|number| format!(" --revision {number}")).unwrap_or_default();
+    text.push_str(&format!(
+        "nothing was changed\n{purpose}:\n  \
+         paxos-ctl recover {} --from {best}{lost_flag} --confirm {name}{revision}\n",
+        shell_words::quote(&file.to_string_lossy())
+    ));
+    let json = json!({
+        "ok": true,
+        "cluster": name,
+        "survivors": look.survivors,
+        "loses_nothing": look.loses_nothing,
+        "from": best,
+        "lost": look.lost,
+        "promoted": look.promoted,
+    });
+    Reply { exit: CHANGES_PENDING, text, json }
+}
+
+fn what_is_lost(nothing: bool) -> &'static str {
+    if nothing {
+        "no acknowledged write is lost: the survivors' logs hold a vote for each\n"
+    } else {
+        "acknowledged writes may be lost: those that only the lost nodes had accepted, after the \
+         survivors last heard from a leader\n"
+    }
+}
+
+fn told(cluster: &Cluster, lost: &[String], recovered: &Recovered) -> Reply {
+    let name = &cluster.inventory.cluster;
+    let (from, number) = (&recovered.from, recovered.configuration);
+    let members = recovered.members.join(", ");
+    let mut text = format!(
+        "cluster {name} continues from the log of {from}, configuration {number}: {members}\n"
+    );
+    if let Some(Carried { last, taken_over, empty }) = recovered.carried {
+        text.push_str(&format!(
+            "log recovered up to slot {last}: {taken_over} entries from votes, {empty} empty \
+             slots\n"
+        ));
+    }
+    text.push_str(what_is_lost(recovered.loses_nothing));
+    match recovered.revision {
+        Some(revision) => text.push_str(&format!("revisions continue at {revision}\n")),
+        None => text.push_str(CANNOT_JUMP),
+    }
+    for role in &recovered.promoted {
+        text.push_str(&format!("{role}; if the inventory has groups for roles, add it there\n"));
+    }
+    if !lost.is_empty() {
+        text.push_str(&format!(
+            "removed: {}. Remove them, paxos_quorum_phase1 and paxos_quorum_phase2 from the \
+             inventory. If one of their hosts returns, stop its node first (systemctl disable \
+             --now {} under systemd): its log is outdated\n",
+            lost.join(", "),
+            unit::name(name)
+        ));
+    }
+    if !recovered.unrevoked.is_empty() {
+        text.push_str(&format!(
+            "not revoked, for their keys are not known here: {}\n",
+            recovered.unrevoked.join(", ")
+        ));
+    }
+    let json = json!({
+        "ok": true,
+        "cluster": name,
+        "from": from,
+        "configuration": number,
+        "members": recovered.members,
+        "lost": lost,
+        "loses_nothing": recovered.loses_nothing,
+        "unrevoked": recovered.unrevoked,
+        "promoted": recovered.promoted,
+        "revision": recovered.revision,
+        "last_slot": recovered.carried.map(|carried| carried.last),
+        "taken_over": recovered.carried.map(|carried| carried.taken_over),
+        "empty": recovered.carried.map(|carried| carried.empty),
+    });
+    Reply { exit: exit::DONE, text, json }
+}

@@ -1,0 +1,85 @@
+//! `paxos-ctl scale`: has a number of the inventory's nodes vote, by the steps of a deployment.
+
+use super::Reply;
+use super::deploy::{Invocation, carry_out, show};
+use crate::controller::cluster::Cluster;
+use crate::controller::plan::gather::facts;
+use crate::controller::plan::plan;
+use crate::controller::plan::scale::{check_voters, save_voters, set_voters};
+use crate::wire::failure::Failure;
+use clap::Args;
+use serde_json::json;
+
+/// The verb; a run of it is continued by giving it again.
+pub(super) const SCALE: &str = "scale";
+
+#[derive(Args)]
+pub(crate) struct VotersOf {
+    /// The inventory, and the number of voters
+    #[arg(value_name = "INVENTORY|VOTERS")]
+    pub(crate) words: Vec<String>,
+}
+
+/// Has so many nodes vote. The number is the only word.
+pub(super) fn scale(
+    cluster: &Cluster,
+    given: Invocation<'_>,
+    words: &[String],
+) -> Result<Reply, Failure> {
+    let voters = number(words)?;
+    let mut facts = facts(cluster)?;
+    check_voters(&cluster.inventory, &facts, voters)?;
+    if let Some(state) = &mut facts.state {
+        set_voters(state, &cluster.inventory, voters);
+    }
+    let plan = plan(&cluster.inventory, &facts);
+    show(cluster, &plan, given, &heading(voters))?;
+    // From here on every deployment comes to the same end.
+    save_voters(cluster, voters)?;
+    let mut reply = carry_out(cluster, given, (SCALE, words), &plan, &facts)?;
+    reply.json["voters"] = json!(voters);
+    Ok(reply)
+}
+
+fn number(words: &[String]) -> Result<usize, Failure> {
+    let hint = "write how many nodes vote, as in: paxos-ctl scale INVENTORY 5";
+    match words {
+        [] => Err(Failure::usage("the number of voters is missing", hint)),
+        [word] => word
+            .parse()
+            .map_err(|_| Failure::usage(format!("{word:?} is no number of voters"), hint)),
+        [_, extra, ..] => Err(Failure::usage(format!("{extra:?} is one word too many"), hint)),
+    }
+}
+
+fn heading(voters: usize) -> String {
+    let (s, verb) = if voters == 1 { ("", "votes") } else { ("s", "vote") };
+    let advice = match voters {
+        1 => "a single voter tolerates no failure; 3 or 5 are better\n".to_owned(),
+        even if even.is_multiple_of(2) => {
+            format!("{even} voters tolerate no more failures than {}\n", even - 1)
+        }
+        _ => String::new(),
+    };
+    format!("{voters} node{s} {verb}\n{advice}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_number_is_taken_and_even_ones_are_advised_against() {
+        let read = |words: &[&str]| {
+            let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+            number(&words).map_err(|failure| failure.message)
+        };
+        assert_eq!(read(&["5"]), Ok(5));
+        assert!(read(&[]).unwrap_err().contains("missing"));
+        assert!(read(&["-1"]).unwrap_err().contains("no number"));
+        assert!(read(&["5", "n1"]).unwrap_err().contains("\"n1\" is one word too many"));
+        assert_eq!(heading(5), "5 nodes vote\n");
+        assert!(heading(4).contains("no more failures than 3"));
+        assert!(heading(1).starts_with("1 node votes\na single voter"));
+    }
+}

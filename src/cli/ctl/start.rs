@@ -1,0 +1,47 @@
+//! `paxos-ctl start`: starts what is stopped, as it is installed. What else `deploy` would do is
+//! left.
+
+use super::Reply;
+use super::audit::journaled;
+use super::deploy::speaker;
+use crate::cli::exit;
+use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::deploy::apply;
+use crate::controller::plan::gather::facts;
+use crate::controller::plan::{Action, Step, plan};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::words::request::Format;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// Starts these nodes, or all, unless they run.
+pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Result<Reply, Failure> {
+    let nodes: BTreeSet<String> =
+        cluster.named(names)?.into_iter().map(|node| node.name.clone()).collect();
+    let facts = facts(cluster)?;
+    let mut plan = plan(&cluster.inventory, &facts).limited(Some(&nodes));
+    let is_new = |step: &Step| matches!(step.action, Action::Form | Action::GiveGenesis);
+    if plan.stopper().is_none() && plan.steps.iter().any(is_new) {
+        let message = format!("cluster {} is not deployed yet", cluster.inventory.cluster);
+        return Err(Failure::new(Code::NotFound, message, "deploy it first: paxos-ctl deploy"));
+    }
+    let is_stopped = |name: &&String| facts.nodes.get(*name).is_some_and(|n| n.running.is_none());
+    let moves = plan.steps.iter().filter(|step| matches!(step.action, Action::Move(_)));
+    if let Some(node) = moves.flat_map(|step| &step.nodes).find(is_stopped) {
+        let message = format!("the inventory gives {node} another address than the cluster knows");
+        return Err(Failure::new(Code::BadSettings, message, "start it there: paxos-ctl deploy"));
+    }
+    plan.steps.retain(|step| matches!(step.action, Action::Start | Action::Wait));
+    let started = plan.steps.iter().filter(|step| step.action == Action::Start);
+    let started: Vec<String> = started.flat_map(|step| step.nodes.clone()).collect();
+    if !started.is_empty() || !plan.blockers.is_empty() {
+        let work = |say: Progress<'_>| apply(cluster, "start", &plan, &facts, say);
+        journaled(cluster, "start", names, &mut speaker(format), work)?;
+    }
+    let text = if started.is_empty() {
+        "all of them run already\n".to_owned()
+    } else {
+        format!("started {}\n", started.join(", "))
+    };
+    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "started": started}) })
+}

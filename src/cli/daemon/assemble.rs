@@ -1,0 +1,220 @@
+//! Puts a node together from what was read: links, driver, clients' requests, and the SSH server.
+
+use super::instruments::Instruments;
+use super::internal;
+use super::open::Ground;
+use super::sd_notify::LogProgress;
+use crate::api::Api;
+use crate::disk::log::DiskLog;
+use crate::node::driver::{Driver, Judge, Parts};
+use crate::node::members::contacts::Contacts;
+use crate::node::observe::report::Identity;
+use crate::node::runtime::clock::SystemWorld;
+use crate::node::runtime::gossip::GossipTask;
+use crate::node::runtime::handle::NodeHandle;
+use crate::node::runtime::links::{Arrivals, Departures};
+use crate::node::runtime::runner::{self, Runner};
+use crate::node::snapshots::schedule::SNAPSHOT_AFTER;
+use crate::node::state::settings::{PeerHint, Settings, transport};
+use crate::paxos::ballot::{ClusterId, NodeId};
+use crate::transport::LocalNode;
+use crate::transport::peers::{PeerAddress, Peers, PeersOptions};
+use crate::transport::pki::keyring::Keyring;
+use crate::transport::pki::succession::Published;
+use crate::transport::server::{Server, ServerOptions, Sessions};
+use crate::wire::failure::{Code, Failure};
+use arc_swap::ArcSwap;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tracing::{error, info};
+
+type DiskDriver = Driver<DiskLog, Departures, SystemWorld>;
+
+/// A node that listens, with all its parts, about to run.
+pub(crate) struct Assembled {
+    pub(crate) handle: NodeHandle,
+    pub(super) api: Arc<dyn Sessions>,
+    pub(super) server: Server,
+    pub(super) links: Arc<Peers>,
+    pub(super) runner: Runner<DiskLog, Departures, SystemWorld>,
+    pub(super) contacts: watch::Receiver<Contacts>,
+}
+
+/// The peers to dial while the log names no member: those that the settings name.
+pub(crate) fn hints(settings: &Settings) -> Vec<PeerAddress> {
+    let address = |hint: &PeerHint| PeerAddress {
+        id: NodeId(hint.id),
+        name: hint.name.clone(),
+        address: hint.address.clone(),
+    };
+    settings.peers.iter().map(address).collect()
+}
+
+/// Keeps links to the members, until the node's thread has ended; where the log names none, to the
+/// peers in `hints`. The keyring learns their names.
+pub(super) fn follow_members(
+    mut contacts: watch::Receiver<Contacts>,
+    hints: Vec<PeerAddress>,
+    links: Arc<Peers>,
+    keyring: Arc<Keyring>,
+) {
+    let first = contacts.borrow_and_update().links.clone();
+    links.set_members(if first.is_empty() { hints } else { first });
+    tokio::spawn(async move {
+        while contacts.changed().await.is_ok() {
+            let Contacts { links: peers, members } = contacts.borrow_and_update().clone();
+            links.set_members(peers);
+            let keyring = Arc::clone(&keyring);
+            // It waits while the keyring reads files.
+            let known = tokio::task::spawn_blocking(move || keyring.set_members(members));
+            if let Err(error) = known.await {
+                error!(%error, "the keyring does not know the new members");
+            }
+        }
+    });
+}
+
+/// Decides which trust bundles of the log are valid for this node.
+fn judge(keyring: &Keyring) -> Judge {
+    let mut succession = keyring.succession();
+    Box::new(move |epoch, signed| succession.judge(epoch, signed))
+}
+
+/// The driver, with its store as the log has it.
+fn rebuild(
+    parts: Parts<DiskLog, Departures, SystemWorld>,
+    progress: &LogProgress,
+) -> Result<DiskDriver, Failure> {
+    let begun = Instant::now();
+    progress.applies();
+    let driver = Driver::new(parts).map_err(|error| {
+        Failure::told(error.code(), &error.to_string(), "keep the directory for inspection")
+    })?;
+    progress.end();
+    info!(took = ?begun.elapsed(), "what follows the snapshot was applied");
+    Ok(driver)
+}
+
+fn local_node(settings: &Settings, cluster_id: Option<ClusterId>) -> LocalNode {
+    let cluster_id = cluster_id.map_or_else(String::new, |id| id.to_string());
+    LocalNode { id: settings.node_id(), cluster: settings.cluster.clone(), cluster_id }
+}
+
+fn identity(settings: &Settings, cluster_id: Option<ClusterId>) -> Identity {
+    let (cluster, node) = (settings.cluster.clone(), settings.node.clone());
+    Identity { cluster, cluster_id, node, id: settings.node_id() }
+}
+
+fn start_links(settings: &Settings, options: PeersOptions, arrivals: &Arc<Arrivals>) -> Arc<Peers> {
+    let links = Arc::new(Peers::start(options, Arc::clone(arrivals) as _));
+    links.set_hints(hints(settings), &settings.keys_dir);
+    arrivals.attach(Arc::clone(&links));
+    links
+}
+
+/// Listens, in the runtime that is to poll the listeners.
+async fn bind(
+    settings: &Settings,
+    options: ServerOptions,
+    runtime: &Handle,
+) -> Result<Server, Failure> {
+    let listen = settings.listen.clone();
+    let bound = runtime.spawn(async move { Server::bind(&listen, options).await }).await;
+    bound.map_err(|error| internal("cannot start the SSH server", &error))?.map_err(|error| {
+        // The port may be let go, and an address come up later: its watcher tries again.
+        let hint = "give the node an address of this machine that is free";
+        Failure::told(Code::Busy, &error.to_string(), hint)
+    })
+}
+
+pub(super) async fn assemble(
+    settings: &Settings,
+    ground: Ground,
+    instruments: Instruments,
+    server_runtime: &Handle,
+) -> Result<Assembled, Failure> {
+    let Ground { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress } = ground;
+    let Instruments { metrics, counters, http, .. } = instruments;
+    let gossip = GossipTask::new(metrics.gossip.clone());
+    let arrivals = Arc::new(Arrivals::new(inbox.clone(), gossip.inbox(), metrics.clone()));
+    let cluster_id = recovered.genesis.as_ref().map(|genesis| genesis.cluster);
+    let options = PeersOptions {
+        local: local_node(settings, cluster_id),
+        settings: transport(settings),
+        trust: Arc::clone(keyring.trust()),
+        keys: Arc::clone(keyring.keys()),
+        counters: Arc::clone(&counters),
+        watchdog: watchdog.clone(),
+    };
+    let links = start_links(settings, options, &arrivals);
+
+    let world = SystemWorld::start();
+    let parts = Parts {
+        id: settings.node_id(),
+        cluster: settings.cluster.clone(),
+        log,
+        recovered,
+        peers: Departures { links: Arc::clone(&links), arrivals: Arc::clone(&arrivals) },
+        world,
+        bounds: settings.election_timeout,
+        metrics: metrics.consensus.clone(),
+        judge: judge(&keyring),
+        snapshots,
+        loaded,
+        snapshot_after: SNAPSHOT_AFTER,
+    };
+    let driver = rebuild(parts, &progress)?;
+    follow_published(driver.bundles(), &keyring);
+    let identity = identity(settings, cluster_id);
+    let status = Arc::new(ArcSwap::from_pointee(driver.status(&identity)));
+    let handle = NodeHandle::new(
+        Arc::clone(&inbox),
+        driver.views(),
+        Arc::clone(&status),
+        Arc::clone(&metrics),
+        watchdog.clone(),
+        world.started(),
+    )
+    .with_keyring(Arc::clone(&keyring))
+    .with_http(http)
+    .with_gossip(gossip.view());
+    let api = Api::new(handle.clone(), Arc::clone(&metrics), settings.data_dir.join("paxos.log"));
+    let api: Arc<dyn Sessions> = Arc::new(api);
+    let options = ServerOptions {
+        local: local_node(settings, cluster_id),
+        settings: transport(settings),
+        trust: Arc::clone(keyring.trust()),
+        keys: Arc::clone(keyring.keys()),
+        peers: arrivals,
+        sessions: Arc::clone(&api),
+        counters,
+        watchdog: watchdog.clone(),
+    };
+    let server = bind(settings, options, server_runtime).await?;
+    tokio::spawn(gossip.run(handle.clone(), links.gossip_links(), server.addresses()));
+    let beat = watchdog.watch(runner::watched());
+    let runner = Runner { driver, inbox, identity, status, metrics, beat };
+    Ok(Assembled { contacts: runner.driver.contacts(), handle, api, server, links, runner })
+}
+
+/// Takes up the trust bundle that the log held, before a connection is accepted by an older one,
+/// and those that it brings until the node's thread has ended.
+fn follow_published(mut bundles: watch::Receiver<Option<Published>>, keyring: &Arc<Keyring>) {
+    if let Some(newest) = bundles.borrow_and_update().clone() {
+        keyring.take_published(newest);
+    }
+    let keyring = Arc::clone(keyring);
+    tokio::spawn(async move {
+        while bundles.changed().await.is_ok() {
+            let Some(newest) = bundles.borrow_and_update().clone() else { continue };
+            let keyring = Arc::clone(&keyring);
+            // It writes a file, and connections go on meanwhile.
+            let taken_up = tokio::task::spawn_blocking(move || keyring.take_published(newest));
+            if let Err(error) = taken_up.await {
+                error!(%error, "the trust bundle in the log was not activated");
+            }
+        }
+    });
+}

@@ -1,0 +1,72 @@
+//! What shows how a node is, from the start of its process on: its metrics, its health, and the
+//! listener that serves both over HTTP.
+
+use crate::api;
+use crate::api::health::{Health, Stage};
+use crate::api::health_http::{self, Pages};
+use crate::node::observe::status::HttpStatus;
+use crate::node::state::settings::Settings;
+use crate::telemetry::metrics::Metrics;
+use crate::transport::counters::Counters;
+use arc_swap::ArcSwapOption;
+use std::sync::Arc;
+use tracing::warn;
+
+/// See the module's documentation.
+#[derive(Clone)]
+pub(crate) struct Instruments {
+    pub(crate) metrics: Arc<Metrics>,
+    /// What the transport counts.
+    pub(super) counters: Arc<Counters>,
+    pub(crate) health: Arc<Health>,
+    /// None where the settings say that nothing is served.
+    pub(super) http: Arc<ArcSwapOption<HttpStatus>>,
+}
+
+impl Instruments {
+    /// Of a node in this stage; served over HTTP from now on, as the settings say.
+    pub(crate) fn start(settings: &Settings, stage: Stage) -> Instruments {
+        let metrics = Metrics::new(&settings.cluster, &settings.node);
+        let counters = Arc::new(Counters::default());
+        let http = Arc::new(ArcSwapOption::empty());
+        counters.show_in(&metrics);
+        health_http::show_in(&metrics, &http);
+        api::show_in(&metrics);
+        // Until the log is read and names the members.
+        let peers: Vec<&str> = settings.peers.iter().map(|peer| peer.name.as_str()).collect();
+        counters.show_peers(peers.iter().copied());
+        metrics.peers.show(&peers);
+        let (metrics, health) = (Arc::new(metrics), Arc::new(Health::new(stage)));
+        if let Some(address) = settings.http_address() {
+            let pages = Pages { health: Arc::clone(&health), metrics: Arc::clone(&metrics) };
+            if let Err(error) = health_http::start(address, pages, Arc::clone(&http)) {
+                warn!(%address, %error, "no thread for health and metrics over HTTP");
+                let (address, problem) = (address.to_string(), Some(error.to_string()));
+                http.store(Some(Arc::new(HttpStatus { address, problem })));
+            }
+        }
+        Instruments { metrics, counters, health, http }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::state::settings::PeerHint;
+
+    #[test]
+    fn verbs_and_peers_are_on_the_page_before_the_log_is_read() {
+        let peer = PeerHint { name: "n2".to_owned(), id: 2, address: "h:1".to_owned() };
+        let settings = Settings { http: None, peers: vec![peer], ..Settings::default() };
+        let stage = Stage::ReadsLog(Box::new(String::new));
+        let page = Instruments::start(&settings, stage).metrics.render();
+        for line in [
+            "paxos_peer_up{peer=\"n2\"} 0",
+            "paxos_peer_sent_bytes_total{peer=\"n2\"} 0",
+            "paxos_api_requests_total{verb=\"put\",code=\"no_quorum\"} 0",
+            "paxos_api_request_seconds_count{verb=\"get\"} 0",
+        ] {
+            assert!(page.lines().any(|shown| shown == line), "{line} is missing in\n{page}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Has changed settings take effect in a node that runs.
+
+use crate::api::connections::Connections;
+use crate::disk::log::DiskLog;
+use crate::node::runtime::clock::SystemWorld;
+use crate::node::runtime::handle::NodeHandle;
+use crate::node::runtime::links::Departures;
+use crate::node::runtime::runner::Runner;
+use crate::node::state::event::Event;
+use crate::node::state::settings::transport;
+use crate::settings::live::LiveSettings;
+use crate::settings::{Environment, Settings, SettingsError};
+use crate::telemetry::logging::LogFilter;
+use crate::transport::peers::Peers;
+use crate::transport::server::Server;
+use std::path::Path;
+use std::sync::Arc;
+use tracing::warn;
+
+/// The settings of this process, and what is logged by them.
+#[derive(Clone)]
+pub(crate) struct Live {
+    file: Arc<LiveSettings>,
+    log: LogFilter,
+}
+
+impl Live {
+    /// Reads the settings with which the node starts, and logs as they say from now on.
+    pub(crate) fn open(config: &Path, log: LogFilter) -> Result<Live, SettingsError> {
+        let file = Arc::new(LiveSettings::open(config, Environment::of_process())?);
+        set_log_level(&log, &file.standing().loaded.settings);
+        Ok(Live { file, log })
+    }
+
+    /// The values in force.
+    pub(crate) fn settings(&self) -> Settings {
+        self.file.standing().loaded.settings.clone()
+    }
+
+    /// Hands the values in force to the parts of the node that take them up while they run, now and
+    /// after each change, and looks for changes of the file from now on.
+    pub(crate) fn connect(
+        &self,
+        handle: &NodeHandle,
+        runner: &Runner<DiskLog, Departures, SystemWorld>,
+        server: &Server,
+        links: &Peers,
+        programs: &Arc<Connections>,
+    ) {
+        let (log, inbox) = (self.log.clone(), Arc::clone(&runner.inbox));
+        let programs = Arc::clone(programs);
+        let transports = [server.settings(), links.settings()].map(Arc::clone);
+        self.file.connect(runner.metrics.config.clone(), move |settings| {
+            set_log_level(&log, settings);
+            let new = Arc::new(transport(settings));
+            transports.iter().for_each(|in_force| in_force.store(Arc::clone(&new)));
+            programs.set_max(settings.local_connections_max);
+            inbox.push_own(Event::Timeouts(settings.timeouts()));
+            inbox.push_own(Event::StoreLimit(settings.store_limit()));
+            inbox.push_own(Event::Autopilot(settings.autopilot.clone()));
+        });
+        handle.set_settings(Arc::clone(&self.file));
+        if let Err(error) = self.file.watch() {
+            warn!(%error, "changed settings are taken up by SIGHUP and `paxos config reload` only");
+        }
+    }
+
+    /// Reads the file again. Waits for the disk; what comes of it is in the log, the status and the
+    /// metrics.
+    pub(super) fn reload(&self) {
+        let _told = self.file.reload();
+    }
+}
+
+fn set_log_level(log: &LogFilter, settings: &Settings) {
+    if let Err(error) = log.set(&settings.log_level) {
+        warn!(%error, "log_level does not take effect");
+    }
+}

@@ -1,0 +1,255 @@
+//! `paxos node --config FILE`: puts a node together and runs it until a signal stops it.
+//!
+//! Order matters. Health and metrics are served before anything else, so that a long start can be
+//! followed. Then the log is opened, because its lock says that no other process is this node; the
+//! genesis is consumed before the node sends anything; the SSH server listens before links are
+//! dialled; and the local socket appears last, because a program that finds it there takes the node
+//! for ready.
+
+mod assemble;
+mod instruments;
+mod live_settings;
+mod open;
+mod sd_notify;
+pub(crate) mod stop;
+pub(crate) mod supervise;
+mod threads;
+
+use crate::api::health::Stage;
+use crate::api::local::{self, LocalSocket};
+use crate::cli::output;
+use crate::disk::files::{Kernel, Storage};
+use crate::node::observe::status::RUNTIME_LOOP;
+use crate::node::start::genesis::may_pass;
+use crate::node::state::settings::{Settings, SettingsError};
+use crate::telemetry::log_lines;
+use crate::telemetry::logging::{self, LogFormat};
+use crate::telemetry::watchdog::{Beat, Watched, Work};
+use crate::transport::pki::keyring::Keyring;
+use crate::wire::build::Build;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::words::request::Format;
+use assemble::{Assembled, assemble, follow_members, hints};
+use instruments::Instruments;
+use live_settings::Live;
+use open::{prepare, wait_for_keys, wait_for_log};
+use sd_notify::{LogProgress, Notifier, REPORT_EVERY};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use stop::{LOG_LINES_MAX, Running, StopSignals};
+use threads::{Threads, spawn_vital};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info};
+
+/// How often the runtime shows that it turns.
+const RUNTIME_TURN: Duration = Duration::from_millis(100);
+
+/// The longest time that the runtime may not come to a task that is due. Handshakes and large
+/// answers take milliseconds.
+const RUNTIME_TURN_MAX: Duration = Duration::from_secs(2);
+
+/// Runs a node in the foreground. Answers the exit status. With `waits_for_keys`, a node without
+/// keys or genesis waits for them, and without it that is an error.
+pub fn run(config: &Path, waits_for_keys: bool) -> u8 {
+    run_on(config, waits_for_keys, Arc::new(Kernel))
+}
+
+/// As [`run`], with the log's files behind `disk`: so a test sees a node whose disk fails.
+pub fn run_on(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
+    let exit = run_node(config, waits_for_keys, disk);
+    log_lines::flush(LOG_LINES_MAX);
+    exit
+}
+
+fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
+    let log = match logging::init(LogFormat::Text, "info") {
+        Ok(log) => log,
+        Err(error) => {
+            let hint = "unset the variable that it names";
+            return complain(&Failure::told(Code::BadSettings, &error.to_string(), hint));
+        }
+    };
+    let live = match Live::open(config, log) {
+        Ok(live) => live,
+        Err(error) => return complain(&no_settings(&error)),
+    };
+    let threads = match Threads::start() {
+        Ok(threads) => threads,
+        Err(error) => return complain(&internal("cannot start the runtime", &error)),
+    };
+    let outcome = threads.run(serve(&threads, live, waits_for_keys, disk));
+    threads.end();
+    match outcome {
+        Ok(()) => 0,
+        Err(failure) => complain(&failure),
+    }
+}
+
+fn complain(failure: &Failure) -> u8 {
+    error!("{}", failure.message);
+    // What follows goes to standard error directly.
+    log_lines::flush(LOG_LINES_MAX);
+    output::failure(failure, Format::Table)
+}
+
+/// Why the settings cannot be used: for good, unless the disk may return them later.
+fn no_settings(error: &SettingsError) -> Failure {
+    match error {
+        SettingsError::Read { path, source } if may_pass(source) => {
+            let what = format!("cannot read the settings {}: {source}", path.display());
+            Failure::new(Code::Internal, what, "check the disk that they are on")
+        }
+        _ => Failure::from(error),
+    }
+}
+
+pub(super) fn internal(what: &str, error: &dyn std::fmt::Display) -> Failure {
+    let hint = "read the log lines above this one, check the limits of threads and open files \
+                (ulimit -a), and start the node again";
+    Failure::new(Code::Internal, format!("{what}: {error}"), hint)
+}
+
+/// Serves health and metrics, and waits for the keys if it should.
+async fn begin(
+    settings: &Settings,
+    waits_for_keys: bool,
+    notifier: &Notifier,
+    progress: &Arc<LogProgress>,
+) -> Instruments {
+    let reads_log = || {
+        let progress = Arc::clone(progress);
+        Stage::ReadsLog(Box::new(move || progress.describe()))
+    };
+    // Before the first look at the disk, which may hang.
+    let instruments = Instruments::start(settings, reads_log());
+    if waits_for_keys {
+        let tell = |missing: &str| {
+            info!(missing, "waits for paxos-ctl deploy");
+            notifier.status(&format!("waits for paxos-ctl deploy: {missing}"));
+            instruments.health.enter(Stage::WaitsForKeys(missing.to_owned()));
+        };
+        wait_for_keys(settings, tell).await;
+        instruments.health.enter(reads_log());
+    }
+    instruments
+}
+
+async fn serve(
+    threads: &Threads,
+    live: Live,
+    waits_for_keys: bool,
+    disk: Arc<dyn Storage>,
+) -> Result<(), Failure> {
+    let settings = live.settings();
+    // Before any file is read: the signal that follows a delivery of files then makes this node
+    // load them. Without a handler it would end the process.
+    let hangup = listen_for(SignalKind::hangup())?;
+    let stop_signals = StopSignals::listen(threads.workers())?;
+    info!(node = %settings.node, version = Build::own().version, "starts");
+    let notifier = Arc::new(Notifier::from_environment());
+    let progress = LogProgress::new(Arc::clone(&notifier), REPORT_EVERY);
+    let instruments = begin(&settings, waits_for_keys, &notifier, &progress).await;
+    let health = Arc::clone(&instruments.health);
+    let begun = Instant::now();
+    notifier.status("reads its log");
+    wait_for_log(&settings.data_dir.join("log")).await;
+    let waited = begun.elapsed();
+    let ground = prepare(&settings, &instruments, progress, disk)?;
+    let read = begun.elapsed() - waited;
+    info!(waited = ?waited, took = ?read, "the log was read");
+    let (inbox, watchdog) = (Arc::clone(&ground.inbox), ground.watchdog.clone());
+    let keyring = Arc::clone(&ground.keyring);
+    let assembled = assemble(&settings, ground, instruments, threads.server()).await?;
+    let Assembled { handle, api, server, links, runner, contacts } = assembled;
+    let socket = bind_socket(&settings, threads)?;
+    live.connect(&handle, &runner, &server, &links, socket.connections());
+    let stop = CancellationToken::new();
+    let watcher =
+        watchdog.start().map_err(|error| internal("cannot start the watchdog", &error))?;
+    threads.server().spawn(turn_with_the_runtime(watchdog.watch(watched_runtime())));
+    threads.workers().spawn(take_up_files(hangup, Arc::clone(&keyring), live));
+    let node = spawn_vital(async move {
+        let driver = runner.run().await;
+        // Dropping it writes what the log holds.
+        tokio::task::spawn_blocking(move || drop(driver)).await
+    });
+    follow_members(contacts, hints(&settings), links, keyring);
+    let listening = server.addresses();
+    let server = threads.server().spawn(server.run(stop.clone()));
+    let socket = threads.workers().spawn(socket.serve(api, watchdog.watch(local::watched())));
+    let version = &Build::own().version;
+    // A supervisor that knows the node to be ready may stop it right away.
+    let told_to_stop = stop_signals.node_runs();
+    health.enter(Stage::Runs(handle.clone()));
+    info!(node = %settings.node, addresses = ?listening, version, "ready");
+    notifier.ready(&format!("{} {version} listens on {listening:?}", settings.node));
+
+    let _cannot_panic = told_to_stop.await;
+    handle.begin_stopping();
+    notifier.stopping();
+    let ended = Running { handle, inbox, stop, server, socket, node }.end().await;
+    drop(watcher);
+    ended
+}
+
+fn bind_socket(settings: &Settings, threads: &Threads) -> Result<LocalSocket, Failure> {
+    let _polled_there = threads.workers().enter();
+    LocalSocket::bind(&settings.data_dir).map_err(|error| {
+        let hint = "check the owner of the data directory, and the space on its disk";
+        Failure::told(Code::Busy, &error.to_string(), hint)
+    })
+}
+
+fn watched_runtime() -> Watched {
+    Watched {
+        name: RUNTIME_LOOP.to_owned(),
+        limit: RUNTIME_TURN_MAX,
+        next: "connections, clients and links wait; look at the machine's load, and restart this \
+               node if it does not turn again",
+    }
+}
+
+/// Turns as long as the runtime does.
+async fn turn_with_the_runtime(beat: Beat) {
+    let mut turn = tokio::time::interval(RUNTIME_TURN);
+    loop {
+        beat.busy(Work::Waiting);
+        turn.tick().await;
+    }
+}
+
+pub(super) fn listen_for(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| internal("cannot listen for signals", &error))
+}
+
+/// Loads keys and settings anew at each SIGHUP, which follows a delivery of files. What comes of it
+/// is in the log, the status and the metrics.
+async fn take_up_files(mut hangup: Signal, keyring: Arc<Keyring>, live: Live) {
+    while hangup.recv().await.is_some() {
+        let (keyring, live) = (Arc::clone(&keyring), live.clone());
+        // It reads and writes files, and connections go on meanwhile.
+        let taken_up =
+            tokio::task::spawn_blocking(move || (keyring.reload().is_ok(), live.reload()));
+        if let Err(error) = taken_up.await {
+            error!(%error, "keys and settings were not loaded");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io;
+
+    #[test]
+    fn settings_that_the_disk_may_return_later_do_not_keep_the_node_down() {
+        let unread = |kind: io::ErrorKind| {
+            let (path, source) = ("config.yaml".into(), kind.into());
+            no_settings(&SettingsError::Read { path, source }).code
+        };
+        assert_eq!(unread(io::ErrorKind::TimedOut), Code::Internal);
+        assert_eq!(unread(io::ErrorKind::NotFound), Code::BadSettings);
+    }
+}

@@ -1,0 +1,273 @@
+//! What is read before the node exists: its keys and its log.
+//!
+//! The log's lock says that no other process is this node, so the log is opened before anything is
+//! sent; and the genesis is consumed before that as well.
+
+use super::instruments::Instruments;
+use super::sd_notify::{LogProgress, ObservedDisk};
+use crate::disk::files::Storage;
+use crate::disk::log::{self, DiskLog, LogSettings};
+use crate::disk::snapshots::reader::SnapshotError;
+use crate::disk::snapshots::thread;
+use crate::disk::snapshots::{Loaded, NoSnapshots, Snapshots};
+use crate::disk::{self, LogError, LogEvent, LogOwner};
+use crate::node::runtime::inbox::Inbox;
+use crate::node::start::genesis::{self, GENESIS_FILE, may_pass};
+use crate::node::start::restored::SNAPSHOTS;
+use crate::node::start::unsafe_recovery;
+use crate::node::state::event::Event;
+use crate::node::state::settings::Settings;
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::configuration::Configuration;
+use crate::paxos::record::Recovered;
+use crate::telemetry::watchdog::Watchdog;
+use crate::transport::pki::identity::{
+    BUNDLE, HOST_CERTIFICATE, NODE_KEY, PEER_CERTIFICATE, ROOT, TrustError,
+};
+use crate::transport::pki::keyring::Keyring;
+use crate::wire::failure::{Code, Failure};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+use tracing::warn;
+
+/// Why the log cannot be opened. [`Code::Corrupt`] and [`Code::BadSettings`] are final: the node is
+/// not started again until a person did something. So they are no answer to what may pass by
+/// itself, as a full disk, or a predecessor that has the log open while its last write hangs.
+fn no_log(error: &LogError) -> Failure {
+    let code = match error {
+        LogError::Corrupt { .. } | LogError::Record { .. } => Code::Corrupt,
+        LogError::InUse { .. } => Code::Busy,
+        LogError::Io { source, .. } if may_pass(source) => Code::Internal,
+        _ => Code::BadSettings,
+    };
+    let hint = "leave the log as it is, and run the version of the program that wrote it";
+    Failure::told(code, &error.to_string(), hint)
+}
+
+/// What the log may say while its first record becomes durable: that it is, or that the disk is
+/// full and then that it is not.
+const FOUNDING_EVENTS_MAX: usize = 8;
+
+/// What is read before the node exists.
+pub(crate) struct Ground {
+    pub(super) keyring: Arc<Keyring>,
+    pub(crate) log: DiskLog,
+    pub(crate) recovered: Recovered<Bytes>,
+    pub(crate) snapshots: Box<dyn Snapshots>,
+    /// The newest snapshot that the log goes on from.
+    pub(super) loaded: Option<Loaded>,
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) watchdog: Watchdog,
+    pub(crate) progress: Arc<LogProgress>,
+}
+
+/// How long a predecessor that was killed may hold the log: a write that a busy disk takes its time
+/// over. If it takes longer, this process ends, reports which process has the log, and is started
+/// again.
+const LOG_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How often it is looked at.
+const LOG_LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// Waits until no process has the log open, but not for long.
+pub(super) async fn wait_for_log(directory: &Path) {
+    let until = Instant::now() + LOG_WAIT_MAX;
+    while log::is_in_use(directory) && Instant::now() < until {
+        tokio::time::sleep(LOG_LOOK_EVERY).await;
+    }
+}
+
+/// What a node cannot do without in its keys directory.
+const KEYS_NEEDED: [&str; 5] = [NODE_KEY, ROOT, BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE];
+
+/// How often a node that waits for its keys looks again: soon enough for a person who deploys.
+const KEYS_LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Waits until everything is there that `paxos-ctl deploy` hands over, as long as that takes; tells
+/// what is missing each time that it is something else.
+pub(super) async fn wait_for_keys(settings: &Settings, tell: impl Fn(&str)) {
+    let mut told = None;
+    while let Some(missing) = missing(settings) {
+        if told.as_ref() != Some(&missing) {
+            tell(&missing);
+            told = Some(missing);
+        }
+        tokio::time::sleep(KEYS_LOOK_EVERY).await;
+    }
+}
+
+/// The first file that is missing, in words. A genesis is consumed when the log begins.
+fn missing(settings: &Settings) -> Option<String> {
+    // What cannot be looked at is an error that reading it reports better.
+    let is_absent = |path: &PathBuf| !path.try_exists().unwrap_or(true);
+    let mut needed = KEYS_NEEDED.map(|name| settings.keys_dir.join(name)).to_vec();
+    if !log::exists(&settings.data_dir.join("log")) {
+        needed.push(settings.data_dir.join(GENESIS_FILE));
+    }
+    let path = needed.into_iter().find(is_absent)?;
+    Some(format!("there is no {}", path.display()))
+}
+
+/// Reads the keys and the log.
+pub(crate) fn prepare(
+    settings: &Settings,
+    instruments: &Instruments,
+    progress: Arc<LogProgress>,
+    disk: Arc<dyn Storage>,
+) -> Result<Ground, Failure> {
+    let bad = |error: &dyn std::fmt::Display| {
+        let hint = "deploy again: it delivers keys, certificates and settings anew";
+        Failure::told(Code::BadSettings, &error.to_string(), hint)
+    };
+    let keyring = Keyring::open(&settings.keys_dir, &settings.data_dir);
+    let keyring = keyring.map_err(|error| match &error {
+        // A disk that does not answer just now wants another try, and no person yet.
+        TrustError::Read { source, .. } if source.kind() != std::io::ErrorKind::NotFound => {
+            Failure::told(Code::Internal, &error.to_string(), "see whether its disk is well")
+        }
+        _ => bad(&error),
+    })?;
+    let cluster = keyring.trust().load().cluster().to_owned();
+    if cluster != settings.cluster {
+        return Err(bad(&format!(
+            "the keys in {} are for cluster {cluster}, the settings for {}; deploy again",
+            settings.keys_dir.display(),
+            settings.cluster
+        )));
+    }
+    let owner = LogOwner { cluster_name: settings.cluster.clone(), node: settings.node_id() };
+    let inbox = Arc::new(Inbox::default());
+    // Read only while the log begins, which takes one sync; afterwards the channel has no reader.
+    let (founded, founding_events) = mpsc::sync_channel(FOUNDING_EVENTS_MAX);
+    let on_event = log_events(Arc::clone(&inbox), founded);
+    let metrics = &instruments.metrics;
+    let directory = settings.data_dir.join("log");
+    let watchdog = Watchdog::new(metrics.loops.clone());
+    let beat = watchdog.watch(disk::watched());
+    let disk: Arc<dyn Storage> = Arc::new(ObservedDisk { disk, progress: Arc::clone(&progress) });
+    let how = LogSettings { segment_bytes: settings.log_segment as u64 };
+    let counts = metrics.log.clone();
+    let opened = log::open_with(&directory, owner, how, Arc::clone(&disk), counts, beat, on_event);
+    let (mut log, mut recovered) = opened.map_err(|error| no_log(&error))?;
+    let me = settings.node_id();
+    let here = (settings.data_dir.as_path(), me);
+    genesis::found(here, &mut log, &mut recovered, &founding_events, &disk).map_err(|error| {
+        let hint = "put the genesis file back as deploy handed it over to this node";
+        Failure::told(error.code(), &error.to_string(), hint)
+    })?;
+    progress.loads();
+    // Before an unsafe recovery, which may give other values to slots that the log does not know.
+    let (snapshots, loaded) = open_snapshots(settings, &recovered, disk, &watchdog, &inbox)?;
+    unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &founding_events)
+        .map_err(|error| {
+            let hint = "remove the file if it is here by mistake; else see paxos-ctl recover";
+            Failure::told(error.code(), &error.to_string(), hint)
+        })?;
+    drop(founding_events);
+    keyring.set_members(member_names(&recovered));
+    let keyring = Arc::new(keyring);
+    keyring.show_in(metrics);
+    Ok(Ground { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress })
+}
+
+/// Hands what the log says to the node; and to `founded`, for as long as there is a reader.
+fn log_events(
+    inbox: Arc<Inbox>,
+    founded: mpsc::SyncSender<LogEvent>,
+) -> impl Fn(LogEvent) + Send + Sync + 'static {
+    move |event| {
+        if !matches!(event, LogEvent::ReadBack(_)) {
+            let _nobody_listens = founded.try_send(event.clone());
+        }
+        inbox.push_own(match event {
+            LogEvent::Durable { position, took } => Event::Persisted(position, took),
+            LogEvent::Full => Event::DiskFull(true),
+            LogEvent::Room => Event::DiskFull(false),
+            LogEvent::ReadBack(read) => Event::ReadBack(read),
+        });
+    }
+}
+
+/// The node's snapshots, and the newest one that its log goes on from. The log's lock stands for
+/// both directories.
+fn open_snapshots(
+    settings: &Settings,
+    recovered: &Recovered<Bytes>,
+    disk: Arc<dyn Storage>,
+    watchdog: &Watchdog,
+    inbox: &Arc<Inbox>,
+) -> Result<(Box<dyn Snapshots>, Option<Loaded>), Failure> {
+    // A node without a genesis belongs to no cluster whose snapshots it could have.
+    let Some(genesis) = &recovered.genesis else { return Ok((Box::new(NoSnapshots), None)) };
+    let members = recovered.members();
+    let keeps_store = members.is_some_and(|members| members.keeps_store(settings.node_id()))
+        || unsafe_recovery::makes_learner(&settings.data_dir, settings.node_id());
+    let events = Arc::clone(inbox);
+    let snapshots = thread::open(
+        &settings.data_dir.join(SNAPSHOTS),
+        genesis.cluster,
+        keeps_store,
+        disk,
+        watchdog.watch(thread::watched()),
+        move |event| events.push_own(Event::Snapshot(event)),
+    );
+    let snapshots = snapshots.map_err(|error| no_snapshots(&error))?;
+    snapshots.remove_after(recovered.chosen).map_err(|error| no_snapshots(&error))?;
+    let loaded = match snapshots.load_newest(recovered.chosen) {
+        // All of it may be in the log still. If not, the driver says which snapshot would do.
+        Err(error @ SnapshotError::Corrupt { .. }) => {
+            warn!(%error, "no snapshot can be used");
+            None
+        }
+        Err(error) if recovered.truncation_point <= Slot(1) => {
+            warn!(%error, "the store is rebuilt from the log alone");
+            None
+        }
+        loaded => loaded.map_err(|error| no_snapshots(&error))?,
+    };
+    Ok((Box::new(snapshots), loaded))
+}
+
+/// Why the node cannot start from its snapshots; see [`no_log`].
+fn no_snapshots(error: &SnapshotError) -> Failure {
+    let code = match error {
+        SnapshotError::Directory(error) => return no_log(error),
+        SnapshotError::Io { source, .. } if may_pass(source) => Code::Internal,
+        _ => Code::BadSettings,
+    };
+    let hint = "keep the directory for inspection, and run the cluster without this node";
+    Failure::told(code, &error.to_string(), hint)
+}
+
+fn member_names(recovered: &Recovered<Bytes>) -> BTreeMap<NodeId, String> {
+    let members = recovered.members().into_iter().flat_map(Configuration::members);
+    members.map(|(id, member)| (*id, member.name.clone())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io;
+
+    #[test]
+    fn a_log_that_may_open_later_does_not_keep_the_node_down() {
+        let path = || PathBuf::from("log");
+        let io = |kind: io::ErrorKind| {
+            no_log(&LogError::Io { action: "open", path: path(), source: kind.into() }).code
+        };
+        assert_eq!(io(io::ErrorKind::StorageFull), Code::Internal);
+        assert_eq!(io(io::ErrorKind::Other), Code::Internal);
+        assert_eq!(io(io::ErrorKind::PermissionDenied), Code::BadSettings);
+        let in_use = LogError::InUse { path: path(), holder: Some("process 7".to_owned()) };
+        assert_eq!(no_log(&in_use).code, Code::Busy);
+        let damaged = LogError::Corrupt { path: path(), offset: 1, why: "it is short".to_owned() };
+        assert_eq!(no_log(&damaged).code, Code::Corrupt);
+        assert_eq!(
+            no_log(&LogError::Exposed { path: path(), mode: 0o777 }).code,
+            Code::BadSettings
+        );
+    }
+}

@@ -1,0 +1,434 @@
+//! What a node tells the supervisor that started it, in the protocol of sd_notify(3): one datagram
+//! for each change, to the socket that `NOTIFY_SOCKET` names.
+//!
+//! A node reports that it is ready when it listens, and not when it has a quorum: a restart of one
+//! node after another would otherwise wait for ever for the first of a cluster that is down.
+//! Without the variable nothing is sent, and a supervisor that does not read keeps no node from its
+//! work: that is a warning, and a wait with an end.
+//!
+//! **While it reads its log** the node extends its start ([`LogProgress`]): that may take longer
+//! than the unit's `TimeoutStartSec=`. `EXTEND_TIMEOUT_USEC=` moves the timeout to that many
+//! microseconds after systemd received the message, and never to an earlier time. The first message
+//! must arrive before the timeout, and each further one before the time that the last one gave is
+//! over (sd_notify(3), systemd.service(5); systemd 236 or later). A message is sent only when the
+//! disk has returned data since the last one, so a disk that hangs still ends the start.
+//!
+//! The variable stays where it is. The node starts no other program that could inherit it, and
+//! systemd accepts messages from the node's own process alone (`NotifyAccess=main`).
+
+use crate::controller::host::unit::START_TIMEOUT;
+use crate::disk::files::{Handle, Storage};
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+use tracing::{info, warn};
+
+/// Names the socket.
+const VARIABLE: &str = "NOTIFY_SOCKET";
+
+/// How long a supervisor whose socket is full may take to read from it.
+const SEND_LIMIT: Duration = Duration::from_secs(5);
+
+/// How often progress is reported. Each report is good for [`START_TIMEOUT`], so many may be lost,
+/// and a log that takes an hour to read adds a few hundred lines to `paxos.log`.
+pub(super) const REPORT_EVERY: Duration = Duration::from_secs(10);
+
+/// A start that takes longer than this is reported, so that `paxos-ctl status` can tell how far it
+/// has come. The next reports follow when the start has taken twice as long each time, until they
+/// are [`REPORT_EVERY`] apart.
+const FIRST_REPORT: Duration = Duration::from_secs(1);
+
+/// The supervisor's socket, if there is one.
+#[derive(Debug, Default)]
+pub(crate) struct Notifier {
+    to: Option<(UnixDatagram, SocketAddr)>,
+}
+
+impl Notifier {
+    /// Of the supervisor that the environment names, if it does.
+    pub(super) fn from_environment() -> Notifier {
+        let Some(address) = std::env::var_os(VARIABLE) else { return Notifier::default() };
+        Notifier::new(&address).unwrap_or_else(|error| {
+            warn!(?address, %error, "cannot send messages to the supervisor that {VARIABLE} names");
+            Notifier::default()
+        })
+    }
+
+    /// A path, or a name of the kernel's own after an `@`; an empty text is no socket.
+    fn new(address: &OsStr) -> io::Result<Notifier> {
+        let to = match address.as_bytes() {
+            [] => return Ok(Notifier::default()),
+            [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+            [b'/', ..] => SocketAddr::from_pathname(address)?,
+            _ => return Err(io::Error::other("it is neither a path nor begins with @")),
+        };
+        let socket = UnixDatagram::unbound()?;
+        socket.set_write_timeout(Some(SEND_LIMIT))?;
+        Ok(Notifier { to: Some((socket, to)) })
+    }
+
+    /// What the node does now, for people.
+    pub(crate) fn status(&self, text: &str) {
+        self.send(&format!("STATUS={}", flat(text)));
+    }
+
+    /// It starts, made progress, and needs more time.
+    fn progress(&self, text: &str) {
+        let micros = START_TIMEOUT.as_micros();
+        self.send(&format!("EXTEND_TIMEOUT_USEC={micros}\nSTATUS={}", flat(text)));
+    }
+
+    /// It listens.
+    pub(crate) fn ready(&self, text: &str) {
+        self.send(&format!("READY=1\nSTATUS={}", flat(text)));
+    }
+
+    /// It ends, because it was told to.
+    pub(crate) fn stopping(&self) {
+        self.send("STOPPING=1\nSTATUS=stopping");
+    }
+
+    fn send(&self, state: &str) {
+        let Some((socket, to)) = &self.to else { return };
+        if let Err(error) = socket.send_to_addr(state.as_bytes(), to) {
+            warn!(%error, "could not send {state:?} to the supervisor that {VARIABLE} names");
+        }
+    }
+}
+
+/// One line; a second one would be another word of the protocol.
+fn flat(text: &str) -> String {
+    text.replace(['\n', '\r'], " ")
+}
+
+/// What a node that starts does with its disk, one after the other.
+const STEPS: [&str; 3] = ["reading the log", "reading the snapshot", "applying the log"];
+
+/// How far a node that starts has come. It reads the log twice: first all records, then the chosen
+/// entries that the snapshot does not include, to apply them.
+pub(crate) struct LogProgress {
+    notifier: Arc<Notifier>,
+    every: Duration,
+    has_ended: AtomicBool,
+    /// Which of [`STEPS`] this is, and how much of it is done: apart from `pass`, whose lock is
+    /// held while a report is made.
+    step: AtomicUsize,
+    percent: AtomicU64,
+    pass: Mutex<Pass>,
+}
+
+struct Pass {
+    /// Where each segment begins, with the log as one file.
+    begins: BTreeMap<OsString, u64>,
+    bytes: u64,
+    /// When the first data came, and when a report was last made.
+    reported: Option<(Instant, Instant)>,
+}
+
+impl LogProgress {
+    /// Reports to this supervisor, and to the node's log, at most once in each interval.
+    pub(crate) fn new(notifier: Arc<Notifier>, every: Duration) -> Arc<LogProgress> {
+        let pass = Pass { begins: BTreeMap::new(), bytes: 0, reported: None };
+        let (has_ended, step) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let (percent, pass) = (AtomicU64::new(0), Mutex::new(pass));
+        Arc::new(LogProgress { notifier, every, has_ended, step, percent, pass })
+    }
+
+    /// All records of the log are read, and the newest snapshot comes next.
+    pub(super) fn loads(&self) {
+        self.begin(1);
+    }
+
+    /// The entries after the snapshot come next.
+    pub(super) fn applies(&self) {
+        self.begin(2);
+    }
+
+    fn begin(&self, step: usize) {
+        self.percent.store(0, Ordering::Relaxed);
+        self.step.store(step, Ordering::Relaxed);
+    }
+
+    /// The log was read; what the node reads from now on is no progress of its start.
+    pub(crate) fn end(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
+    }
+
+    /// How far it is, in words. Never waits.
+    pub(crate) fn describe(&self) -> String {
+        let step = STEPS[self.step.load(Ordering::Relaxed)];
+        format!("{step}, {} %", self.percent.load(Ordering::Relaxed))
+    }
+
+    fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Relaxed)
+    }
+
+    fn pass(&self) -> MutexGuard<'_, Pass> {
+        self.pass.lock().expect("no holder of this lock panics")
+    }
+
+    /// The disk returned data up to this one of so many bytes.
+    fn came_to(&self, byte: u64, bytes: u64) {
+        if self.has_ended() {
+            return;
+        }
+        let mut pass = self.pass();
+        let percent = byte.min(bytes) * 100 / bytes.max(1);
+        self.percent.store(percent, Ordering::Relaxed);
+        let now = Instant::now();
+        let (begun, last) = pass.reported.unwrap_or((now, now));
+        let is_first = pass.reported.is_none();
+        if !is_first && now - last < pause(last - begun).min(self.every) {
+            return;
+        }
+        let text = self.describe();
+        pass.reported = Some((begun, now));
+        // Most logs are read before there is a second report, and need no lines about it.
+        if !is_first {
+            info!("{text}");
+        }
+        self.notifier.progress(&text);
+    }
+}
+
+/// Between a report that was made so long after the first data, and the next.
+fn pause(since: Duration) -> Duration {
+    since.max(FIRST_REPORT)
+}
+
+/// The node's disk, with its reads seen by [`LogProgress`] while the node starts.
+pub(crate) struct ObservedDisk {
+    pub(crate) disk: Arc<dyn Storage>,
+    pub(crate) progress: Arc<LogProgress>,
+}
+
+impl Storage for ObservedDisk {
+    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        let names = self.disk.list(directory)?;
+        if !self.progress.has_ended() {
+            let is_segment = |name: &&OsString| Path::new(name).extension() == Some("log".as_ref());
+            let mut segments: Vec<&OsString> = names.iter().filter(is_segment).collect();
+            if segments.is_empty() {
+                return Ok(names);
+            }
+            // Their names sort as their numbers do.
+            segments.sort_unstable();
+            let mut pass = self.progress.pass();
+            (pass.begins, pass.bytes) = (BTreeMap::new(), 0);
+            for name in segments {
+                let begins = pass.bytes;
+                pass.begins.insert(name.clone(), begins);
+                // One that cannot be opened is an error of the log's, which opens it next.
+                let length = self.disk.open(&directory.join(name)).and_then(|file| file.length());
+                pass.bytes += length.unwrap_or(0);
+            }
+        }
+        Ok(names)
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
+        let file = self.disk.open(path)?;
+        if self.progress.has_ended() {
+            return Ok(file);
+        }
+        let (begins, all) = {
+            let pass = self.progress.pass();
+            let begins = path.file_name().and_then(|name| pass.begins.get(name).copied());
+            begins.map_or((0, None), |begins| (begins, Some(pass.bytes)))
+        };
+        // A file that is no segment is read alone.
+        let bytes = all.map_or_else(|| file.length(), Ok)?;
+        Ok(Box::new(ObservedFile { file, begins, bytes, progress: Arc::clone(&self.progress) }))
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
+        self.disk.create(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.link(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove(path)
+    }
+
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        self.disk.sync_directory(directory)
+    }
+
+    fn seed(&self) -> u64 {
+        self.disk.seed()
+    }
+}
+
+struct ObservedFile {
+    file: Box<dyn Handle>,
+    /// Where it begins in what is read in one go, and how long that is.
+    begins: u64,
+    bytes: u64,
+    progress: Arc<LogProgress>,
+}
+
+impl Handle for ObservedFile {
+    fn length(&self) -> io::Result<u64> {
+        self.file.length()
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.file.allocate(bytes)
+    }
+
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read(buffer, offset)?;
+        self.progress.came_to(self.begins + offset + buffer.len() as u64, self.bytes);
+        Ok(())
+    }
+
+    fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.file.write(bytes, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::files::Kernel;
+
+    fn heard(socket: &UnixDatagram) -> String {
+        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let mut buffer = [0; 256];
+        let length = socket.recv(&mut buffer).unwrap();
+        String::from_utf8(buffer[..length].to_vec()).unwrap()
+    }
+
+    #[test]
+    fn each_change_is_a_datagram_to_a_path() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("notify");
+        let socket = UnixDatagram::bind(&path).unwrap();
+        let notifier = Notifier::new(path.as_os_str()).unwrap();
+        notifier.status("reads\nREADY=1");
+        notifier.ready("listens");
+        notifier.stopping();
+        assert_eq!(heard(&socket), "STATUS=reads READY=1");
+        assert_eq!(heard(&socket), "READY=1\nSTATUS=listens");
+        assert_eq!(heard(&socket), "STOPPING=1\nSTATUS=stopping");
+    }
+
+    #[test]
+    fn a_name_after_an_at_sign_is_no_path() {
+        let name = format!("paxos-notify-{}", std::process::id());
+        let address = SocketAddr::from_abstract_name(&name).unwrap();
+        let socket = UnixDatagram::bind_addr(&address).unwrap();
+        Notifier::new(OsStr::new(&format!("@{name}"))).unwrap().ready("listens");
+        assert_eq!(heard(&socket), "READY=1\nSTATUS=listens");
+    }
+
+    /// Two segments of 100 and 300 bytes, and the supervisor's socket, which gets the reports of
+    /// reading them.
+    struct Scene {
+        folder: tempfile::TempDir,
+        socket: UnixDatagram,
+        disk: ObservedDisk,
+    }
+
+    impl Scene {
+        fn new(every: Duration) -> Scene {
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join("notify");
+            let socket = UnixDatagram::bind(&path).unwrap();
+            let notifier = Arc::new(Notifier::new(path.as_os_str()).unwrap());
+            for (name, bytes) in [("2.log", 300), ("1.log", 100), ("spare", 5_000)] {
+                std::fs::write(folder.path().join(name), vec![0; bytes]).unwrap();
+            }
+            let progress = LogProgress::new(notifier, every);
+            let disk = ObservedDisk { disk: Arc::new(Kernel), progress };
+            disk.list(folder.path()).unwrap();
+            Scene { folder, socket, disk }
+        }
+
+        /// Reads so many bytes at an offset, if they are there.
+        fn read(&self, name: &str, bytes: usize, offset: u64) -> bool {
+            let file = self.disk.open(&self.folder.path().join(name)).unwrap();
+            file.read(&mut vec![0; bytes], offset).is_ok()
+        }
+
+        fn heard(&self) -> Option<String> {
+            self.socket.set_nonblocking(true).unwrap();
+            let mut buffer = [0; 256];
+            let length = self.socket.recv(&mut buffer).ok()?;
+            Some(String::from_utf8(buffer[..length].to_vec()).unwrap())
+        }
+    }
+
+    #[test]
+    fn a_start_is_extended_when_the_disk_returned_data_and_only_then() {
+        let told = |text: &str| Some(format!("EXTEND_TIMEOUT_USEC=600000000\nSTATUS={text}"));
+        let scene = Scene::new(Duration::ZERO);
+        assert_eq!(scene.heard(), None, "nothing was read");
+        assert!(scene.read("1.log", 40, 0));
+        assert_eq!(scene.heard(), told("reading the log, 10 %"));
+        assert_eq!(scene.disk.progress.describe(), "reading the log, 10 %");
+        assert!(!scene.read("2.log", 40, 290), "the disk does not return that");
+        assert_eq!(scene.heard(), None, "no progress, and no more time");
+        assert!(scene.read("2.log", 100, 0));
+        assert_eq!(scene.heard(), told("reading the log, 50 %"));
+        scene.disk.progress.loads();
+        std::fs::write(scene.folder.path().join("7.snapshot"), [0; 50]).unwrap();
+        assert!(scene.read("7.snapshot", 10, 0));
+        assert_eq!(scene.heard(), told("reading the snapshot, 20 %"));
+        scene.disk.progress.applies();
+        assert!(scene.read("2.log", 300, 0));
+        assert_eq!(scene.heard(), told("applying the log, 100 %"));
+        let open = scene.disk.open(&scene.folder.path().join("1.log")).unwrap();
+        scene.disk.progress.end();
+        assert!(scene.read("1.log", 40, 0) && open.read(&mut [0; 9], 0).is_ok());
+        assert_eq!(scene.heard(), None, "the node has started");
+    }
+
+    #[test]
+    fn progress_is_reported_once_in_each_interval() {
+        let scene = Scene::new(Duration::from_secs(3_600));
+        assert!(scene.read("1.log", 40, 0) && scene.read("1.log", 60, 40));
+        assert!(scene.heard().is_some());
+        assert_eq!(scene.heard(), None);
+        // Many reports fit into the time that each of them gives.
+        assert!(10 * REPORT_EVERY <= START_TIMEOUT);
+    }
+
+    #[test]
+    fn a_start_is_reported_soon_and_then_less_often() {
+        let mut at = Duration::ZERO;
+        let reports = std::iter::from_fn(|| {
+            at += pause(at).min(REPORT_EVERY);
+            Some(at.as_secs())
+        });
+        assert_eq!(reports.take(7).collect::<Vec<_>>(), [1, 2, 4, 8, 16, 26, 36]);
+    }
+
+    #[test]
+    fn nobody_is_told_nothing_and_a_deaf_supervisor_is_no_failure() {
+        Notifier::new(OsStr::new("")).unwrap().ready("listens");
+        Notifier::new(OsStr::new("/nowhere/notify")).unwrap().ready("listens");
+        for odd in ["vsock:2:1234", "notify"] {
+            assert!(Notifier::new(OsStr::new(odd)).is_err(), "{odd}");
+        }
+    }
+}

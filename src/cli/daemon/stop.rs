@@ -1,0 +1,143 @@
+//! Stops a node: leadership is handed over first, and everything has a limit.
+
+use super::{internal, listen_for};
+use crate::controller::agent::lifecycle::STOP_LIMIT;
+use crate::node::runtime::handle::NodeHandle;
+use crate::node::runtime::inbox::Inbox;
+use crate::telemetry::log_lines;
+use crate::wire::failure::{Code, Failure};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+use tokio::signal::unix::SignalKind;
+use tokio::task::{JoinError, JoinHandle};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+
+/// How long the last lines of the log may take to be written.
+pub(crate) const LOG_LINES_MAX: Duration = Duration::from_secs(1);
+
+/// How long a stopping leader waits for another node to take over. Longer than a transfer takes by
+/// far, and shorter than any supervisor's patience.
+const TRANSFER_MAX: Duration = Duration::from_secs(2);
+
+/// How long the node's thread may take to end, and the log to write what it holds. A disk that
+/// hangs longer would have a supervisor kill the process; what is left unwritten then was never
+/// acknowledged.
+const NODE_STOP_MAX: Duration = Duration::from_secs(10);
+
+/// How long the asynchronous side may take to end: its connections first, and whatever of it is
+/// left when all else is done.
+pub(super) const STOP_GRACE: Duration = Duration::from_secs(2);
+
+/// All of a stop. The node's thread keeps the limits above, unless it is blocked itself.
+const STOP_MAX: Duration = Duration::from_secs(
+    TRANSFER_MAX.as_secs() + NODE_STOP_MAX.as_secs() + 2 * STOP_GRACE.as_secs(),
+);
+
+// `paxos-ctl` waits this long for a node that it stops, and must not take it for hung before.
+const _: () = assert!(STOP_MAX.as_secs() + LOG_LINES_MAX.as_secs() < STOP_LIMIT.as_secs());
+
+/// A node that runs, as far as its end needs it.
+pub(crate) struct Running {
+    pub(crate) handle: NodeHandle,
+    pub(super) inbox: Arc<Inbox>,
+    /// Ends the SSH server, and its task.
+    pub(crate) stop: CancellationToken,
+    pub(super) server: JoinHandle<()>,
+    pub(crate) socket: JoinHandle<()>,
+    /// The driver's task, which ends when the log has written what it holds.
+    pub(crate) node: JoinHandle<Result<(), JoinError>>,
+}
+
+impl Running {
+    /// Hands leadership over and ends everything, each within its limit.
+    pub(crate) async fn end(self) -> Result<(), Failure> {
+        let Running { handle, inbox, stop, server, socket, node } = self;
+        transfer_leadership(&handle).await;
+        socket.abort();
+        stop.cancel();
+        if tokio::time::timeout(STOP_GRACE, server).await.is_err() {
+            warn!("connections did not end in time; they are cut");
+        }
+        inbox.close();
+        let ended = match tokio::time::timeout(NODE_STOP_MAX, node).await {
+            Ok(Ok(Ok(()))) => Ok(()),
+            Ok(_) => Err(internal("the node's thread did not end well", &"see the log")),
+            Err(_elapsed) => Err(internal(
+                "the process ends without its node's thread",
+                &format!("it did not end within {NODE_STOP_MAX:?}; nothing acknowledged is lost"),
+            )),
+        };
+        if ended.is_ok() {
+            info!("stopped");
+        }
+        ended
+    }
+}
+
+/// The signals to stop. They are listened for from the start: the kernel does not end the first
+/// process of a container that leaves them alone.
+pub(crate) struct StopSignals {
+    came: JoinHandle<()>,
+    runs: Arc<AtomicBool>,
+}
+
+impl StopSignals {
+    /// Until [`StopSignals::node_runs`] a signal ends the process at once: a node that starts has
+    /// nothing to hand over, and may be blocked by its disk.
+    pub(crate) fn listen(workers: &Handle) -> Result<StopSignals, Failure> {
+        let mut terminate = listen_for(SignalKind::terminate())?;
+        let mut interrupt = listen_for(SignalKind::interrupt())?;
+        let runs = Arc::new(AtomicBool::new(false));
+        let node_runs = Arc::clone(&runs);
+        let came = workers.spawn(async move {
+            tokio::select! {
+                _ = terminate.recv() => info!("stopping (SIGTERM)"),
+                _ = interrupt.recv() => info!("stopping (SIGINT)"),
+            }
+            if !node_runs.load(Ordering::SeqCst) {
+                info!("stopped before the node ran");
+                end_process(0);
+            }
+            tokio::spawn(async {
+                tokio::time::sleep(STOP_MAX).await;
+                error!("the node's thread is blocked; the process ends without it");
+                end_process(Code::Internal.exit());
+            });
+        });
+        Ok(StopSignals { came, runs })
+    }
+
+    /// From now on a signal ends what waits for this.
+    pub(super) fn node_runs(self) -> JoinHandle<()> {
+        self.runs.store(true, Ordering::SeqCst);
+        self.came
+    }
+}
+
+#[expect(
+    clippy::exit,
+    clippy::disallowed_methods,
+    reason = "the node's thread, which would return from main, is blocked"
+)]
+fn end_process(exit: u8) {
+    log_lines::flush(LOG_LINES_MAX);
+    std::process::exit(exit.into());
+}
+
+/// A leader that stops hands leadership over first, so that clients do not wait for an election.
+async fn transfer_leadership(handle: &NodeHandle) {
+    let status = handle.status();
+    if status.leader.as_ref().is_none_or(|(leader, _)| *leader != status.id) {
+        return;
+    }
+    if status.members.len() < 2 {
+        return;
+    }
+    match handle.transfer(None, Instant::now() + TRANSFER_MAX).await {
+        Ok(leader) => info!(%leader, "leadership handed over"),
+        Err(error) => warn!(%error, "stops while it leads"),
+    }
+}

@@ -1,0 +1,463 @@
+//! `paxos-ctl keys` and `paxos-ctl ssh-config`: issues and revokes keys, and writes the ssh_config
+//! with which OpenSSH uses them.
+
+mod diagnose;
+mod given_key;
+pub(crate) mod passphrase;
+mod renew;
+pub(crate) mod rotate;
+
+use super::ctl::{Reply, Whole, Words};
+use super::exit;
+use crate::cli::ctl::audit::journaled;
+use crate::cli::ctl::deploy::speaker;
+use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::keys::issued::{Issued, Target};
+use crate::controller::keys::{ConfigFiles, KeyManager, OPERATOR};
+use crate::controller::rotation::delivery::Delivered;
+use crate::controller::rotation::rotate::Goal;
+use crate::transport::pki::certify::PersonGrant;
+use crate::transport::pki::rights::Rights;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::show::report::table;
+use crate::wire::words::request::Format;
+use clap::{Args, Subcommand};
+use renew::{PeopleArgs, schedule};
+use rotate::{What, stage};
+use serde_json::{Value, json};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// How long a certificate is valid by default: a working day.
+const VALID_DEFAULT: &str = "12h";
+
+#[derive(Subcommand)]
+pub(super) enum KeysVerb {
+    /// Makes the root key, the CAs and the bundle, and deploys nothing
+    Init {
+        #[command(flatten)]
+        words: Whole,
+    },
+    /// Issues a certificate to a person or an application
+    Issue(Issue),
+    /// Lists issued certificates and revocations
+    List {
+        #[command(flatten)]
+        words: Whole,
+    },
+    /// Revokes a certificate or a key on every node, and closes its connections
+    Revoke {
+        /// A person's or a node's name, the serial of a certificate, or the file of a key or of a
+        /// certificate
+        #[arg(value_name = "NAME|SERIAL|KEYFILE")]
+        what: String,
+        #[command(flatten)]
+        words: Whole,
+        /// Why, for those who ask later
+        #[arg(long, value_name = "TEXT", default_value = "")]
+        reason: String,
+        /// Take the host locks from another paxos-ctl that hangs
+        #[arg(long)]
+        take_over: bool,
+    },
+    /// Renews the certificates of the named nodes, or all that expire soon
+    ///
+    /// Made for cron and timers: with --yes it never asks on a terminal. What cannot be reached is
+    /// reported at the end, and the rest is renewed.
+    Renew {
+        #[command(flatten)]
+        words: Words,
+        #[command(flatten)]
+        people: PeopleArgs,
+        /// Deliver over the hosts' own sshd; always on, kept for compatibility
+        #[arg(long)]
+        over_host_ssh: bool,
+    },
+    /// Prints a systemd service and timer that renew certificates every day on this machine
+    Schedule {
+        #[command(flatten)]
+        words: Whole,
+        #[command(flatten)]
+        people: PeopleArgs,
+        /// Writes them into this directory, such as /etc/systemd/system
+        #[arg(long, value_name = "DIR")]
+        into: Option<PathBuf>,
+    },
+    /// Replaces a CA or the key of a node, or renews all certificates of a kind, while the cluster
+    /// runs
+    Rotate {
+        #[command(flatten)]
+        words: Whole,
+        #[command(flatten)]
+        what: What,
+        /// Stop when all nodes trust the new CA, or when it signs
+        #[arg(long, value_name = "STAGE", conflicts_with_all = NOT_STAGED, value_parser = stage())]
+        until: Option<Goal>,
+        /// Do not wait for this node; several with commas
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        force: Vec<String>,
+    },
+    /// Returns to the CA from before a rotation, while every node still trusts it
+    Rollback {
+        #[command(flatten)]
+        words: Whole,
+        /// Do not wait for this node; several with commas
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        force: Vec<String>,
+    },
+    /// Delivers the newest trust bundle and certificates to nodes that lack them, and continues a
+    /// rotation
+    Resume {
+        #[command(flatten)]
+        words: Whole,
+        /// Do not wait for this node; several with commas
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        force: Vec<String>,
+        /// Take the host locks from another paxos-ctl that hangs
+        #[arg(long)]
+        take_over: bool,
+    },
+    /// Explains why a key or certificate is accepted or refused; exit 3 if refused
+    Diagnose {
+        /// A private key (with its certificate, if one lies beside it), a public key or a
+        /// certificate
+        #[arg(value_name = "KEYFILE")]
+        file: PathBuf,
+        #[command(flatten)]
+        words: Whole,
+        /// As if it came from this address
+        #[arg(long, value_name = "ADDRESS")]
+        from: Option<IpAddr>,
+    },
+}
+
+#[derive(Args)]
+pub(super) struct Issue {
+    /// Their name
+    name: String,
+    #[command(flatten)]
+    words: Whole,
+    /// What they may do: admin, write, read, write:/app1/, several with commas
+    #[arg(long, value_name = "RIGHTS")]
+    role: String,
+    /// For how long: 8h, 30d
+    #[arg(long, value_name = "TIME", default_value = VALID_DEFAULT)]
+    valid: String,
+    /// For this public key, instead of one that is made here
+    #[arg(long, value_name = "FILE")]
+    public_key: Option<PathBuf>,
+    /// Only from these addresses, as in OpenSSH's source-address
+    #[arg(long, value_name = "CIDR")]
+    source_address: Option<String>,
+    /// Only this command
+    #[arg(long, value_name = "COMMAND")]
+    force_command: Option<String>,
+}
+
+/// What is rotated in one stage.
+const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
+
+impl KeysVerb {
+    pub(super) fn words(&self) -> &[String] {
+        match self {
+            KeysVerb::Renew { words, .. } => &words.words,
+            KeysVerb::Init { words }
+            | KeysVerb::Issue(Issue { words, .. })
+            | KeysVerb::List { words }
+            | KeysVerb::Revoke { words, .. }
+            | KeysVerb::Schedule { words, .. }
+            | KeysVerb::Rotate { words, .. }
+            | KeysVerb::Rollback { words, .. }
+            | KeysVerb::Resume { words, .. }
+            | KeysVerb::Diagnose { words, .. } => &words.words,
+        }
+    }
+
+    /// Whether names of nodes may be among the words.
+    pub(super) fn takes_names(&self) -> bool {
+        matches!(self, KeysVerb::Renew { .. })
+    }
+}
+
+/// The ssh_config of the operator, or of another person with a certificate; `files_in` is where
+/// that person keeps the files, on whatever machine.
+pub(super) fn ssh_config(
+    cluster: &Cluster,
+    person: &str,
+    files_in: Option<&str>,
+) -> Result<Reply, Failure> {
+    let keys = cluster.existing_keys()?;
+    if person != OPERATOR && !keys.has_person(person)? {
+        let message =
+            format!("no certificate of {person:?} lies in {}", keys.directory().display());
+        let hint = "issue one: paxos-ctl keys issue NAME --role ROLE";
+        return Err(Failure::new(Code::NotFound, message, hint));
+    }
+    let files = match files_in {
+        Some(folder) => ConfigFiles::in_folder(folder_in_config(folder)?, person),
+        None => keys.config_files(person),
+    };
+    let mut targets = cluster.ssh_targets();
+    if files_in.is_some() {
+        // An application in Kubernetes reaches pods by their addresses, and has no kubectl.
+        cluster.without_kubectl(&mut targets);
+    }
+    let text = keys.ssh_config(&targets, person, &files)?;
+    let json = json!({"ok": true, "ssh_config": text});
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+fn folder_in_config(folder: &str) -> Result<&Path, Failure> {
+    let is_plain = |c: char| !c.is_control() && !matches!(c, '"' | '\'' | '\\' | '$' | '%');
+    if folder.is_empty() || !folder.chars().all(is_plain) {
+        let message = format!("{folder:?} cannot be a folder in an ssh_config");
+        return Err(Failure::usage(message, "give one such as '~/paxos', without quotes in it"));
+    }
+    Ok(Path::new(folder))
+}
+
+/// A command about keys that is noted in a journal.
+#[derive(Clone, Copy)]
+pub(super) struct KeysCommand<'a> {
+    pub(super) cluster: &'a Cluster,
+    /// Nodes that are not waited for.
+    pub(super) left_out: &'a [String],
+    pub(super) format: Format,
+}
+
+impl KeysCommand<'_> {
+    pub(super) fn run<T>(
+        self,
+        verb: &str,
+        words: &[String],
+        work: impl FnOnce(KeyManager<'_>, Progress<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        journaled(self.cluster, verb, words, &mut speaker(self.format), |say| {
+            work(KeyManager::of(self.cluster).leaving_out(self.left_out)?, say)
+        })
+    }
+}
+
+pub(super) fn keys(
+    cluster: &Cluster,
+    verb: &KeysVerb,
+    names: &[String],
+    format: Format,
+) -> Result<Reply, Failure> {
+    if !matches!(verb, KeysVerb::Init { .. }) {
+        // Keys of a cluster that was never deployed are not made in passing, nor is a journal.
+        cluster.existing_keys()?;
+    }
+    let command = KeysCommand { cluster, left_out: &[], format };
+    match verb {
+        KeysVerb::Init { .. } => init(cluster),
+        KeysVerb::Issue(wanted) => issue(cluster, wanted),
+        KeysVerb::List { .. } => list(cluster),
+        KeysVerb::Revoke { what, reason, take_over, .. } => {
+            command.revoke(what, reason, *take_over)
+        }
+        KeysVerb::Renew { people, .. } => command.renew(names, people),
+        KeysVerb::Schedule { people, into, .. } => schedule(cluster, people, into.as_deref()),
+        KeysVerb::Rotate { what, until, force, .. } => KeysCommand { left_out: force, ..command }
+            .rotate_what(what, until.unwrap_or(Goal::Done)),
+        KeysVerb::Rollback { force, .. } => KeysCommand { left_out: force, ..command }.roll_back(),
+        KeysVerb::Resume { force, take_over, .. } => {
+            KeysCommand { left_out: force, ..command }.resume(Goal::Done, *take_over)
+        }
+        KeysVerb::Diagnose { file, from, .. } => diagnose::diagnose(cluster, file, *from),
+    }
+}
+
+fn init(cluster: &Cluster) -> Result<Reply, Failure> {
+    let name = &cluster.inventory.cluster;
+    let known = cluster.keys()?.is_some();
+    let issuer = cluster.open_or_init_keys()?;
+    let keys = issuer.keys();
+    let directory = keys.directory();
+    let made = if known { "are there already" } else { "were made" };
+    let text = format!(
+        "the keys of cluster {name} {made} in {}\ncluster id {}, trust bundle {}\n",
+        directory.display(),
+        keys.cluster_id(),
+        keys.bundle().epoch
+    );
+    let json = json!({
+        "ok": true,
+        "changed": !known,
+        "directory": directory,
+        "cluster_id": keys.cluster_id().to_string(),
+        "epoch": keys.bundle().epoch,
+    });
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
+    let Issue { name, role, valid, public_key, .. } = wanted;
+    let rights = Rights::from_words(role.split(',').map(str::trim)).map_err(|error| {
+        Failure::usage(error.to_string(), "such as --role admin or read,write:/app1/")
+    })?;
+    let lifetime = humantime::parse_duration(valid).map_err(|error| {
+        let message = format!("{valid:?} is no span of time: {error}");
+        Failure::usage(message, "write --valid 8h or --valid 30d")
+    })?;
+    let line = public_key.as_deref().map(given_key::read).transpose()?;
+    let issuer = KeyManager::of(cluster).issuer()?;
+    let grant = PersonGrant {
+        name: name.clone(),
+        rights,
+        source_addresses: wanted.source_address.clone(),
+        force_command: wanted.force_command.clone(),
+    };
+    // Before anything is signed, for not every path can stand in it.
+    let private = public_key.as_deref().and_then(private_half);
+    let ssh_config =
+        issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
+    let issued = issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?;
+    let until = time(issued.valid_before);
+    let mut text = format!(
+        "issued {} until {until}\ncertificate {}\n",
+        issued.key_id,
+        issued.certificate.display()
+    );
+    if let Some(key) = &issued.key {
+        text.push_str(&format!("key {}\n", key.display()));
+    }
+    text.push_str(&format!("ssh_config {}\n", ssh_config.display()));
+    let key = issued.key.as_ref().or(private.as_ref());
+    if let (Some(_), Some(node)) = (key, cluster.inventory.nodes.first()) {
+        let file = shell_words::quote(&ssh_config.to_string_lossy()).into_owned();
+        text.push_str(&format!("\ntry next:\n  ssh -F {file} {} paxos status\n", node.name));
+    }
+    let json = json!({
+        "ok": true,
+        "key_id": issued.key_id,
+        "serial": issued.serial.to_string(),
+        "certificate": issued.certificate,
+        "key": issued.key,
+        "ssh_config": ssh_config,
+        "valid_before": until,
+    });
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// The private key beside a `.pub` file, where an ssh_config can name it.
+fn private_half(public: &Path) -> Option<PathBuf> {
+    let is_public = public.extension().is_some_and(|extension| extension == "pub");
+    let private = std::fs::canonicalize(public.with_extension("")).ok()?;
+    let text = private.to_str()?;
+    // What ssh_config cannot hold is left for its reader to fill in.
+    let is_writable = !text.contains("${") && !text.contains(char::is_control);
+    (is_public && is_writable && private.is_file()).then_some(private)
+}
+
+pub(super) fn time(time: SystemTime) -> String {
+    humantime::format_rfc3339_seconds(time).to_string()
+}
+
+fn list(cluster: &Cluster) -> Result<Reply, Failure> {
+    let keys = cluster.existing_keys()?;
+    let now = SystemTime::now();
+    let issued = keys.issued()?;
+    let state = |one: &Issued| match &one.revoked_by {
+        Some(_) => "revoked",
+        None if one.valid_before <= now => "ran out",
+        None if one.valid_after > now => "not valid yet",
+        None => "valid",
+    };
+    let rows = issued.iter().map(|one| {
+        let (id, role) = (one.key_id.clone(), one.role.name().to_owned());
+        let reason = one.reason.clone().unwrap_or_default();
+        let state = state(one).to_owned();
+        [one.serial.to_string(), id, role, time(one.valid_before), state, reason]
+    });
+    let text = table(["SERIAL", "KEY ID", "CA", "VALID UNTIL", "STATE", "REASON"], rows);
+    let entry = |one: &Issued| {
+        json!({
+            "serial": one.serial.to_string(),
+            "key_id": one.key_id,
+            "role": one.role.name(),
+            "person": one.person,
+            "key": one.key,
+            "valid_before": time(one.valid_before),
+            "state": state(one).replace(' ', "_"),
+            "revoked": one.revoked_by.is_some(),
+            "revoked_by": one.revoked_by,
+            "reason": one.reason,
+        })
+    };
+    let json = json!({
+        "ok": true,
+        "epoch": keys.bundle().epoch,
+        "issued": issued.iter().map(entry).collect::<Vec<_>>(),
+    });
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Digits are a serial, what looks like a path is a file, and the rest is a name.
+fn target(what: &str) -> Target {
+    if let Ok(serial) = what.parse() {
+        return Target::Serial(serial);
+    }
+    if what.contains('/') || what.ends_with(".pub") || Path::new(what).is_file() {
+        Target::File(PathBuf::from(what))
+    } else {
+        Target::Name(what.to_owned())
+    }
+}
+
+/// A revocation in the trust bundle, for people: `serial operator 8` is certificate 8.
+fn revocation_text(line: &str) -> String {
+    match line.strip_prefix("serial ").and_then(|rest| rest.split_once(' ')) {
+        Some((ca, serial)) => format!("certificate {serial} of the {ca} CA"),
+        None => line.to_owned(),
+    }
+}
+
+impl KeysCommand<'_> {
+    pub(super) fn revoke(
+        self,
+        what: &str,
+        reason: &str,
+        take_over: bool,
+    ) -> Result<Reply, Failure> {
+        let (target, words) = (target(what), [what.to_owned(), reason.to_owned()]);
+        let (revoked, delivered) = self
+            .run("keys revoke", &words, |keys, say| keys.revoke(&target, reason, take_over, say))?;
+        let epoch = revoked.epoch;
+        let word = if revoked.changed { "revoked" } else { "was revoked already:" };
+        let lines: Vec<String> = revoked.lines.iter().map(|line| revocation_text(line)).collect();
+        let text = format!("{word} {}; trust bundle {epoch}\n", lines.join(", "));
+        let json = json!({"changed": revoked.changed, "revoked": revoked.lines, "epoch": epoch});
+        Ok(delivered_reply(text, json, &delivered))
+    }
+}
+
+/// Adds to a reply how far the keys came on each node.
+pub(super) fn delivered_reply(mut text: String, mut json: Value, delivered: &[Delivered]) -> Reply {
+    let mut nodes = Vec::new();
+    for Delivered { node, reached } in delivered {
+        let (word, words) = reached.describe();
+        text.push_str(&format!("{node}: {words}\n"));
+        nodes.push(json!({"name": node, "reached": word}));
+    }
+    json["nodes"] = nodes.into();
+    json["ok"] = true.into();
+    Reply { exit: exit::DONE, text, json }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_to_be_revoked_is_told_by_its_looks() {
+        let file = |path: &str| Target::File(PathBuf::from(path));
+        assert_eq!(target("17"), Target::Serial(17));
+        assert_eq!(target("alice"), Target::Name("alice".to_owned()));
+        assert_eq!(target("./alice"), file("./alice"));
+        assert_eq!(target("alice.pub"), file("alice.pub"));
+        assert_eq!(target("keys/c/people/alice"), file("keys/c/people/alice"));
+        assert_eq!(target("-3"), Target::Name("-3".to_owned()));
+    }
+}

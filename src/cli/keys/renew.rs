@@ -1,0 +1,187 @@
+//! `paxos-ctl keys renew` and `paxos-ctl keys schedule`: renew certificates now, or every day.
+
+use super::{KeysCommand, delivered_reply, time};
+use crate::cli::ctl::Reply;
+use crate::cli::ctl::advice;
+use crate::cli::{exit, output};
+use crate::controller::cluster::Cluster;
+use crate::controller::keys::KeysError;
+use crate::controller::kubernetes::ApplicationSecret;
+use crate::controller::rotation::renewal::{Renewal, RenewalRequest};
+use crate::controller::rotation::schedule::{Unit, install, units_of};
+use crate::wire::failure::Failure;
+use crate::wire::show::escape::harmless;
+use crate::wire::words::request::Format;
+use clap::Args;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+/// Whose certificates are renewed beside those of nodes.
+#[derive(Args, Clone, Default)]
+pub(crate) struct PeopleArgs {
+    /// Also renews the certificate of this person or application, if it ends soon
+    #[arg(long = "person", value_name = "NAME,…", value_delimiter = ',')]
+    people: Vec<String>,
+    /// Also renews the certificate of this application, if it ends soon, and puts the newest and
+    /// its key into this Secret of Kubernetes
+    #[arg(long = "secret", value_name = "APPLICATION=[NAMESPACE/]SECRET,…", value_delimiter = ',')]
+    secrets: Vec<ApplicationSecret>,
+}
+
+/// How [`PeopleArgs`] begin among the words of a journal.
+const PERSON: &str = "--person=";
+const SECRET: &str = "--secret=";
+
+impl PeopleArgs {
+    /// As on a command line, for a journal and for a schedule.
+    fn words(&self) -> Vec<String> {
+        let people = self.people.iter().map(|name| format!("{PERSON}{name}"));
+        people.chain(self.secrets.iter().map(|secret| format!("{SECRET}{secret}"))).collect()
+    }
+
+    fn request(&self, nodes: &[String]) -> RenewalRequest {
+        let PeopleArgs { people, secrets } = self.clone();
+        RenewalRequest { nodes: nodes.to_vec(), people, secrets }
+    }
+
+    /// The names of nodes and the flags among the words of a journal.
+    fn split(words: &[String]) -> (Vec<String>, PeopleArgs) {
+        let (mut nodes, mut given) = (Vec::new(), PeopleArgs::default());
+        for word in words {
+            match (word.strip_prefix(PERSON), word.strip_prefix(SECRET)) {
+                (Some(name), _) => given.people.push(name.to_owned()),
+                (_, Some(secret)) => given.secrets.extend(secret.parse().ok()),
+                _ => nodes.push(word.clone()),
+            }
+        }
+        (nodes, given)
+    }
+}
+
+impl KeysCommand<'_> {
+    /// Renews the certificates of the named nodes, or all that are due.
+    pub(super) fn renew(self, nodes: &[String], people: &PeopleArgs) -> Result<Reply, Failure> {
+        let (wanted, words) = (people.request(nodes), [nodes, &people.words()].concat());
+        let mut renewal = None;
+        // The journal calls a run failed that missed something.
+        let ran = self.run("keys renew", &words, |keys, say| {
+            let renewal = renewal.insert(keys.renew(&wanted, say)?);
+            renewal.failure().map_or(Ok(()), Err)
+        });
+        match (renewal, ran) {
+            (Some(renewal), Ok(())) => Ok(reply(&renewal)),
+            (Some(renewal), Err(failure)) => self.partial_reply(&renewal, failure),
+            (None, ran) => Err(ran.expect_err("a run without an outcome failed")),
+        }
+    }
+
+    /// As [`KeysCommand::renew`], with the words of a journal.
+    pub(super) fn renew_again(self, words: &[String]) -> Result<Reply, Failure> {
+        let (nodes, people) = PeopleArgs::split(words);
+        self.renew(&nodes, &people)
+    }
+
+    /// What was renewed, and the failure: in one object for programs, and for people on the two
+    /// outputs.
+    fn partial_reply(self, renewal: &Renewal, failure: Failure) -> Result<Reply, Failure> {
+        let mut reply = reply(renewal);
+        if self.format == Format::Table {
+            output::stdout(harmless(&reply.text).as_bytes());
+            return Err(failure);
+        }
+        reply.exit = failure.code.exit();
+        reply.json["ok"] = false.into();
+        reply.json["error"] = json!(Failure { hint: advice::complete(&failure.hint), ..failure });
+        Ok(reply)
+    }
+}
+
+fn reply(renewal: &Renewal) -> Reply {
+    let next_due = renewal.next_due.map(time);
+    let mut text = if !renewal.renewed.is_empty() {
+        format!("renewed the certificates of {}\n", renewal.renewed.join(", "))
+    } else if renewal.missed.is_empty() {
+        "no certificate is due for renewal\n".to_owned()
+    } else {
+        String::new()
+    };
+    if let (Some(next_due), true) = (&next_due, renewal.missed.is_empty()) {
+        text.push_str(&format!("the next one is due on {next_due}\n"));
+    }
+    let missed = renewal.missed.iter().map(|one| {
+        let hint = advice::complete(&one.why.hint);
+        json!({"name": one.name, "code": one.why.code, "message": one.why.message, "hint": hint})
+    });
+    let missed: Vec<_> = missed.collect();
+    let json = json!({"renewed": renewal.renewed, "failed": missed, "next_due": next_due});
+    delivered_reply(text, json, &renewal.delivered)
+}
+
+/// Prints the units that renew every day, or writes them into a directory.
+pub(crate) fn schedule(
+    cluster: &Cluster,
+    people: &PeopleArgs,
+    directory: Option<&Path>,
+) -> Result<Reply, Failure> {
+    let keys = cluster.existing_keys()?;
+    let wanted = people.request(&[]);
+    for name in wanted.people() {
+        if !keys.has_person(name)? {
+            return Err(KeysError::NotIssued(name.to_owned()).into());
+        }
+    }
+    let units = units_of(cluster, &people.words());
+    let [_, Unit { name: timer, .. }] = &units;
+    let text = match directory {
+        None => units.iter().map(|unit| format!("# {}\n{}\n", unit.name, unit.text)).collect(),
+        Some(directory) => {
+            let paths = install(&units, directory)?;
+            let lines = paths.iter().map(|path| format!("wrote {}\n", path.display()));
+            lines.chain([how_to_start(directory, &paths, timer)]).collect()
+        }
+    };
+    let units = units.iter().map(|unit| json!({"name": unit.name, "text": unit.text}));
+    let json = json!({"ok": true, "units": units.collect::<Vec<_>>(), "directory": directory});
+    Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Where systemd looks for the units of an administrator.
+const UNIT_DIRECTORY: &str = "/etc/systemd/system";
+
+/// The commands that start a timer whose units were written into this directory.
+fn how_to_start(directory: &Path, units: &[PathBuf], timer: &str) -> String {
+    let start = format!("start it: sudo systemctl enable --now {timer}\n");
+    if directory.canonicalize().as_deref().unwrap_or(directory) == Path::new(UNIT_DIRECTORY) {
+        return start;
+    }
+    let units = shell_words::join(units.iter().map(|path| path.to_string_lossy()));
+    format!("install it: sudo cp {units} {UNIT_DIRECTORY}/\n{start}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn units_are_copied_to_where_systemd_finds_them_before_they_are_enabled() {
+        let hint = |directory: &str| {
+            let directory = Path::new(directory);
+            how_to_start(directory, &["r.service", "r.timer"].map(|n| directory.join(n)), "r.timer")
+        };
+        let start = "start it: sudo systemctl enable --now r.timer\n";
+        assert_eq!(hint("/etc/systemd/system/"), start);
+        let copy = "install it: sudo cp 'a b/r.service' 'a b/r.timer' /etc/systemd/system/\n";
+        assert_eq!(hint("a b"), format!("{copy}{start}"));
+    }
+
+    #[test]
+    fn a_journal_keeps_whose_certificates_were_to_be_renewed() {
+        let secret = "app=shop/paxos-client";
+        let given =
+            PeopleArgs { people: vec!["alice".to_owned()], secrets: vec![secret.parse().unwrap()] };
+        let words = [vec!["node1".to_owned()], given.words()].concat();
+        assert_eq!(words, ["node1", "--person=alice", "--secret=app=shop/paxos-client"]);
+        let (nodes, again) = PeopleArgs::split(&words);
+        assert_eq!((nodes, again.words()), (vec!["node1".to_owned()], given.words()));
+    }
+}

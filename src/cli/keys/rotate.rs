@@ -1,0 +1,246 @@
+//! `paxos-ctl keys rotate`, `keys rollback` and `keys resume`: a CA or the key of a node is
+//! replaced, certificates are renewed, and what was cut short is gone on with.
+
+use super::{KeysCommand, delivered_reply};
+use crate::cli::ctl::Reply;
+use crate::cli::ctl::advice;
+use crate::cli::ctl::plan::steps_text;
+use crate::cli::output;
+use crate::controller::cluster::Cluster;
+use crate::controller::deploy::journal::Run;
+use crate::controller::keys::KeyManager;
+use crate::controller::keys::ca_stages::Phase;
+use crate::controller::rotation::delivery::Reached;
+use crate::controller::rotation::rotate::{Goal, Rotated};
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::certify;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::words::request::Format;
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use serde_json::json;
+
+/// What is to be rotated.
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct What {
+    /// The CA of this kind
+    #[arg(long, alias = "authority", value_name = "ROLE", value_parser = ca_role())]
+    ca: Option<CaRole>,
+    /// The key of this node; the new one is made on its host
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// The host certificates of all nodes, by the same CA
+    #[arg(long)]
+    hosts: bool,
+    /// The peer certificates of all nodes, by the same CA
+    #[arg(long)]
+    peers: bool,
+    /// The certificates of people in the keys directory, by the same CA
+    #[arg(long)]
+    operators: bool,
+}
+
+fn ca_role() -> impl TypedValueParser<Value = CaRole> {
+    let names = PossibleValuesParser::new(["host", "peer", "operator", "root"]);
+    names.map(|name| CaRole::from_name(&name).expect("it is one of these"))
+}
+
+/// Where a rotation may stop.
+pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
+    let names = PossibleValuesParser::new(["learned", "switched"]);
+    names.map(|name| goal_named(&name).expect("it is one of these"))
+}
+
+/// In the journal of a run, before the name of a node.
+const NODE_WORD: &str = "--node";
+
+/// In the journal of a run, before a kind of certificates.
+const ALL_WORD: &str = "--all";
+
+impl KeysCommand<'_> {
+    pub(super) fn rotate_what(self, what: &What, goal: Goal) -> Result<Reply, Failure> {
+        match what {
+            What { ca: Some(role), .. } => self.rotate(*role, goal),
+            What { node: Some(node), .. } => self.rotate_node(node),
+            What { hosts: true, .. } => self.renew_all(CaRole::Host),
+            What { peers: true, .. } => self.renew_all(CaRole::Peer),
+            What { .. } => self.renew_all(CaRole::Operator),
+        }
+    }
+
+    fn rotate_node(self, node: &str) -> Result<Reply, Failure> {
+        let words = [NODE_WORD.to_owned(), self.epoch()?.to_string(), node.to_owned()];
+        let work = self.run("keys rotate", &words, |keys, say| keys.rotate_node(node, say));
+        let replaced = work?;
+        let (key, revoked) = (&replaced.key, &replaced.revoked);
+        let lines = revoked.lines.join(", ");
+        let epoch = revoked.epoch;
+        let text = format!("the key of {node} is {key}; revoked {lines}; trust bundle {epoch}\n");
+        let json = json!({
+            "node": node,
+            "key": key,
+            "revoked": revoked.lines,
+            "epoch": epoch,
+        });
+        Ok(delivered_reply(text, json, &replaced.delivered))
+    }
+
+    fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
+        let words = [ALL_WORD.to_owned(), String::new(), role.name().to_owned()];
+        let renewed = self.run("keys rotate", &words, |keys, say| keys.renew_all(role, say))?;
+        let text = if renewed.names.is_empty() {
+            format!("there are no {role} certificates to renew\n")
+        } else {
+            format!(
+                "renewed the {role} certificates of {}; the old ones are valid until they expire\n",
+                renewed.names.join(", ")
+            )
+        };
+        let json = json!({"kind": role.name(), "renewed": renewed.names});
+        Ok(delivered_reply(text, json, &renewed.delivered))
+    }
+
+    fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
+        self.show_rotation(Some(role), goal)?;
+        // The epoch tells a later `resume` whether this rotation began.
+        let words = [role.name().to_owned(), self.epoch()?.to_string(), goal_name(goal).to_owned()];
+        let rotated = self.run("keys rotate", &words, |keys, say| keys.rotate(role, goal, say))?;
+        self.rotated(&rotated)
+    }
+
+    pub(super) fn roll_back(self) -> Result<Reply, Failure> {
+        self.show_rotation(None, Goal::Undone)?;
+        let words = [self.epoch()?.to_string()];
+        let rotated = self.run("keys rollback", &words, |keys, say| keys.roll_back(say))?;
+        self.rotated(&rotated)
+    }
+
+    pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
+        self.show_rotation(None, goal)?;
+        let work = self.run("keys resume", &[], |keys, say| keys.resume(goal, take_over, say));
+        let (rotated, delivered) = work?;
+        if let Some(rotated) = rotated {
+            return self.rotated(&rotated);
+        }
+        Ok(delivered_reply(String::new(), json!({}), &delivered))
+    }
+
+    /// Shows people the steps of a rotation before it begins, or goes on.
+    fn show_rotation(self, role: Option<CaRole>, goal: Goal) -> Result<(), Failure> {
+        if self.format == Format::Table {
+            let steps = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
+            let steps = steps.plan_rotation(role, goal)?;
+            if !steps.is_empty() {
+                let text = steps_text(&steps, &self.cluster.inventory.cluster);
+                output::stdout(text.as_bytes());
+            }
+        }
+        Ok(())
+    }
+
+    fn epoch(self) -> Result<u64, Failure> {
+        Ok(self.cluster.existing_keys()?.bundle().epoch)
+    }
+
+    /// How far a rotation came.
+    fn rotated(self, rotated: &Rotated) -> Result<Reply, Failure> {
+        let keys = self.cluster.existing_keys()?;
+        let (role, epoch) = (rotated.role, keys.bundle().epoch);
+        let signer = certify::print(keys.signing_key(role)?);
+        let nodes = if rotated.delivered.iter().any(|one| one.reached == Reached::LeftOut) {
+            "every node that was not left out"
+        } else {
+            "every node"
+        };
+        let text = match rotated.phase {
+            Phase::Learning => format!(
+                "{nodes} trusts the new {role} CA; the old one, {signer}, still signs; trust \
+                 bundle {epoch}\n"
+            ),
+            Phase::Switched => format!(
+                "the new {role} CA {signer} signs; the old one is still trusted; trust bundle \
+                 {epoch}\n"
+            ),
+            _ => format!("the {role} CA is {signer}; trust bundle {epoch}\n"),
+        };
+        let json = json!({
+            "authority": role.name(),
+            "stage": phase_name(rotated.phase),
+            "signs": signer,
+            "epoch": epoch,
+            "people": rotated.people,
+        });
+        let mut reply = delivered_reply(text, json, &rotated.delivered);
+        let is_settled = rotated.phase == Phase::Settled;
+        if !rotated.people.is_empty() {
+            let people = rotated.people.join(", ");
+            let since = if is_settled {
+                "no longer works"
+            } else {
+                "stops working when the old CA is dropped"
+            };
+            reply.text.push_str(&format!(
+                "new certificates for {people}; a copy of an older certificate {since}\n"
+            ));
+        }
+        if !is_settled {
+            let next = "continue: paxos-ctl keys resume; or undo: paxos-ctl keys rollback\n";
+            reply.text.push_str(&advice::complete(next));
+        }
+        Ok(reply)
+    }
+}
+
+/// Goes on with a run of `keys …` that was cut short.
+pub(crate) fn resume(cluster: &Cluster, run: &Run, format: Format) -> Result<Reply, Failure> {
+    let command = KeysCommand { cluster, left_out: &[], format };
+    let word = |at: usize| run.words.get(at).map(String::as_str).unwrap_or_default();
+    let now = command.epoch()?;
+    let began = |at: usize| word(at).parse().is_ok_and(|before: u64| now > before);
+    match run.verb.as_str() {
+        "keys rotate" if word(0) == ALL_WORD => match CaRole::from_name(word(2)) {
+            Some(role) => command.renew_all(role),
+            None => command.resume(Goal::Done, false),
+        },
+        // Begun, it is noted beside the keys.
+        "keys rotate" if word(0) == NODE_WORD && !began(1) => command.rotate_node(word(2)),
+        "keys rotate" if word(0) != NODE_WORD => {
+            let (Some(goal), Some(role)) = (goal_named(word(2)), CaRole::from_name(word(0))) else {
+                let message = format!("run {} has no record of what it was to rotate", run.id);
+                let hint = "paxos-ctl keys resume continues an unfinished rotation";
+                return Err(Failure::new(Code::BadSettings, message, hint));
+            };
+            if began(1) { command.resume(goal, false) } else { command.rotate(role, goal) }
+        }
+        "keys rollback" if !began(0) => command.roll_back(),
+        // What was revoked already is delivered once more.
+        "keys revoke" => command.revoke(word(0), word(1), false),
+        "keys renew" => command.renew_again(&run.words),
+        _ => command.resume(Goal::Done, false),
+    }
+}
+
+fn goal_name(goal: Goal) -> &'static str {
+    match goal {
+        Goal::Learned => "learned",
+        Goal::Switched => "switched",
+        Goal::Done => "done",
+        Goal::Undone => "undone",
+    }
+}
+
+fn goal_named(name: &str) -> Option<Goal> {
+    [Goal::Learned, Goal::Switched, Goal::Done].into_iter().find(|goal| goal_name(*goal) == name)
+}
+
+fn phase_name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Settled => "settled",
+        Phase::Learning => "learned",
+        Phase::Switched => "switched",
+        Phase::Returning => "returning",
+        Phase::DroppingOld => "forgetting",
+        Phase::DroppingNew => "dropping",
+    }
+}

@@ -1,0 +1,197 @@
+//! Starts, stops and removes a node on this host, and has it reload its keys.
+//!
+//! What supervises a node is decided here, on its host. A node of this machine's inventory is a
+//! background process of the user who runs the controller, and nothing restarts it by itself. On a
+//! host over ssh it is a unit where [`systemd`](super::systemd) runs the host and root lays it out,
+//! and has a small supervisor of ours otherwise.
+
+use super::background::start_in_background;
+use super::install::must_run;
+use super::local::failed;
+use super::look;
+use super::ownership::{self, give_back};
+use super::systemd::{Service, Systemd};
+use crate::controller::check::disk::forget_scratch;
+use crate::controller::deploy::destroy::remove_known;
+use crate::controller::host::{
+    Halt, Halted, HostError, Layout, NodePaths, names, process, started, system, unit,
+    unless_missing,
+};
+use crate::controller::wait::poll_until;
+use rustix::process::Signal;
+use std::convert::Infallible;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// How long a node may take to hand its leadership over and end. A leadership transfer takes
+/// milliseconds, the last fsync of a bad disk seconds.
+pub const STOP_LIMIT: Duration = Duration::from_secs(20);
+
+/// How long the kernel may take to end a process; one that hangs in a dead disk outlives even this.
+const KILL_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long a node that is just starting may take until it handles SIGHUP: that is the first thing
+/// it does.
+const HANGUP_LIMIT: Duration = Duration::from_secs(2);
+
+/// How often it is looked at.
+const HANGUP_LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// What starts a node again that ended and was not told to.
+enum Supervisor<'a> {
+    /// The host's systemd, of which the node is the unit of this cluster.
+    Systemd(Systemd, &'a str),
+    /// The small one of ours.
+    Ours,
+    /// Nothing.
+    Nothing,
+}
+
+impl Supervisor<'_> {
+    fn of(paths: &NodePaths) -> Supervisor<'_> {
+        match (&paths.layout, paths.supervised) {
+            (Layout::Image, _) | (_, false) => Supervisor::Nothing,
+            (Layout::Own, true) => Supervisor::Ours,
+            (Layout::System { cluster }, true) => match Systemd::running() {
+                Some(systemd) => Supervisor::Systemd(systemd, cluster),
+                None => Supervisor::Ours,
+            },
+        }
+    }
+}
+
+/// Whether a node is a unit of this machine's systemd, or will be.
+pub(in crate::controller) fn is_unit(paths: &NodePaths) -> bool {
+    matches!(Supervisor::of(paths), Supervisor::Systemd(..))
+}
+
+/// As [`failed`], for errors of systemd.
+fn failed_unit<T>(
+    paths: &NodePaths,
+    what: &str,
+    cluster: &str,
+    result: io::Result<T>,
+) -> Result<T, HostError> {
+    let unit = unit::name(cluster);
+    let hint = format!("on the host, see systemctl status {unit} and journalctl -u {unit}");
+    failed(paths, what, result).map_err(|error| HostError { hint, ..error })
+}
+
+/// Starts the node, and gives its pid.
+pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
+    must_run(paths, "start it")?;
+    failed(paths, "note what it is started with", started::note(paths))?;
+    if paths.layout == Layout::Own {
+        give_back(&paths.directory, &names::ALL);
+    }
+    let Supervisor::Systemd(systemd, cluster) = Supervisor::of(paths) else {
+        return failed(paths, "start it", start_in_background(paths));
+    };
+    // Not by the link: see the module `unit`.
+    let started = system::current().and_then(|executable| {
+        let (directory, listen) = (paths.directory.as_path(), paths.listen.as_slice());
+        let service = Service { cluster, directory, listen, executable: &executable };
+        systemd.start(&service, &paths.identity())
+    });
+    failed_unit(paths, "start it", cluster, started)
+}
+
+/// Ends the node's process, and waits for that.
+pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
+    let identity = paths.identity();
+    let (found, signal, limit) = match how {
+        Halt::Gently => (identity.find(), Signal::TERM, STOP_LIMIT),
+        // Like a crash: what supervises the node starts it again.
+        Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_LIMIT),
+    };
+    // The process may not belong to the unit, and the unit may wait for a restart without a
+    // process.
+    let told = match (how, Supervisor::of(paths)) {
+        (Halt::Gently, Supervisor::Systemd(systemd, cluster)) => {
+            failed_unit(paths, "stop it", cluster, systemd.stop(cluster))?
+        }
+        _ => false,
+    };
+    let Some(pid) = found else {
+        return match paths.open() {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                failed(paths, "see whether it runs", Err(error))
+            }
+            _ => Ok(Halted::WasNotRunning),
+        };
+    };
+    if !told {
+        let what = format!("signal process {pid}");
+        if let Some(user) = ownership::other_user(pid) {
+            return Err(ownership::not_ours(paths, what, &user));
+        }
+        if !failed(paths, what, identity.signal(pid, signal))? {
+            return Ok(Halted::WasNotRunning);
+        }
+    }
+    let gone = identity.wait_gone(pid, limit);
+    Ok(if gone { Halted::Stopped(pid) } else { Halted::StillRunning(pid) })
+}
+
+/// Has the node reload its keys, and gives its pid, if it runs.
+pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
+    let identity = paths.identity();
+    let Some(pid) = identity.find().filter(|_| !look::waits(paths)) else { return Ok(None) };
+    let ready = || {
+        let there = identity.is_process(pid);
+        let caught = process::catches_hangup(pid);
+        Ok::<_, Infallible>((caught || !there).then_some(caught))
+    };
+    match poll_until(HANGUP_LIMIT, HANGUP_LOOK_EVERY, ready) {
+        Ok(Some(true)) => {
+            let sent = identity.signal(pid, Signal::HUP);
+            let sent = failed(paths, format!("signal process {pid}"), sent)?;
+            failed(paths, "record its active keys", started::note_keys(paths))?;
+            Ok(sent.then_some(pid))
+        }
+        Ok(Some(false)) => Ok(None),
+        Ok(None) => {
+            let reason = format!(
+                "process {pid} is of a version that reads them at its start only, and would be \
+                 ended by the signal"
+            );
+            let hint = format!("paxos-ctl restart {}", paths.node);
+            Err(HostError::new(paths, "reload its keys", reason, hint))
+        }
+        Err(never) => match never {},
+    }
+}
+
+/// Ends the node and its supervisor, and removes the node's files. Gives what was left because it
+/// is not a node's.
+pub(in crate::controller) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
+    let supervisor = Supervisor::of(paths);
+    if let Supervisor::Systemd(systemd, cluster) = &supervisor {
+        failed_unit(paths, "take its unit away", cluster, systemd.forget(cluster))?;
+    }
+    // This ends a supervisor as well, which would start it again.
+    let ended = paths
+        .identity()
+        .end_all(KILL_LIMIT)
+        .and_then(|gone| if gone { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) });
+    failed(paths, "end what still runs of it", ended)?;
+    if let Ok(directory) = paths.open() {
+        forget_scratch(&directory, Duration::ZERO);
+    }
+    let removed = remove_known(paths.open(), &names::ALL);
+    let left = failed(paths, format!("remove {}", paths.directory.display()), removed)?;
+    let Layout::System { cluster } = &paths.layout else { return Ok(left) };
+    // The settings last: they are what says that the cluster is still there.
+    for name in [names::STARTED, names::LOCK, names::SETTINGS] {
+        let path = paths.path(name);
+        let removed = unless_missing(fs::remove_file(&path));
+        failed(paths, format!("remove {}", path.display()), removed)?;
+    }
+    let was_last = failed(paths, "remove what no cluster uses any more", system::remove_shared())?;
+    if let (true, Supervisor::Systemd(systemd, _)) = (was_last, &supervisor) {
+        failed_unit(paths, "take its unit away", cluster, systemd.remove_template())?;
+    }
+    Ok(left)
+}

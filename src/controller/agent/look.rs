@@ -1,0 +1,160 @@
+//! What is on this host of a node. Looking changes nothing.
+
+use super::local::failed;
+use super::ownership;
+use super::ports::held;
+use crate::client::endpoint::NodeEndpoint;
+use crate::controller::host::agent_call::Digest;
+use crate::controller::host::process::began;
+use crate::controller::host::started::{self, Outdated};
+use crate::controller::host::{
+    HostError, HostState, Layout, NodePaths, executable, names, unless_missing,
+};
+use crate::controller::plan::FileState;
+use crate::controller::status::observe::say;
+use crate::transport::pki::no_follow::Confined;
+use crate::transport::pki::node_key;
+use std::collections::VecDeque;
+use std::error::Error;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::time::Duration;
+
+/// How long a node may take to report its status.
+const STATUS_LIMIT: Duration = Duration::from_secs(2);
+
+/// How far from its end a log is read for its last lines.
+const TAIL_BYTES_MAX: u64 = 4 << 20;
+
+/// Everything there, with the bytes of these files, and its executable against the wanted one.
+pub(in crate::controller) fn find(
+    paths: &NodePaths,
+    files: &[String],
+    wanted: Option<&Digest>,
+) -> Result<HostState, HostError> {
+    let process = paths.identity().find();
+    let other_user = process.and_then(ownership::other_user);
+    let opened = unless_hidden(unless_missing(paths.open()), other_user.as_ref());
+    let directory = failed(paths, format!("open {}", paths.directory.display()), opened)?;
+    let read = |name: &String| {
+        failed(paths, format!("read {name}"), unless_hidden(paths.read(name), other_user.as_ref()))
+    };
+    let files = files.iter().map(read).collect::<Result<_, _>>()?;
+    let log = directory.as_ref().is_some_and(|directory| has_log(paths, directory));
+    let (running, waiting) = if waits(paths) { (None, process) } else { (process, None) };
+    let key = directory.as_ref().map(|directory| {
+        let keys = unless_missing(directory.folder(names::KEYS))?;
+        keys.map_or(Ok(None), |keys| node_key::line_in_use(&keys))
+    });
+    let key = unless_hidden(key.transpose(), other_user.as_ref());
+    let node_key = failed(paths, "read its public key", key)?.flatten();
+    let executable = match (&other_user, wanted) {
+        (None, Some(wanted)) => executable::compare(&paths.executable(), running, wanted),
+        _ => Ok(FileState::Absent),
+    };
+    let outdated = match (running, &other_user) {
+        (Some(_), None) => started::outdated(paths),
+        _ => Ok(Outdated::default()),
+    };
+    Ok(HostState {
+        directory: directory.is_some(),
+        log,
+        genesis: directory.is_some_and(|held| held.has(names::GENESIS).unwrap_or(false)),
+        running,
+        waiting,
+        began: process.and_then(began),
+        executable: failed(paths, "compare the executable", executable)?,
+        node_key,
+        files,
+        held: if running.is_none() { held(&paths.listen, &paths.node) } else { Vec::new() },
+        outdated: failed(paths, "see what it runs with", outdated)?,
+        other_user,
+    })
+}
+
+/// Nothing instead of an error, for a file that is hidden because the node runs as another user.
+fn unless_hidden<T: Default>(read: io::Result<T>, other_user: Option<&String>) -> io::Result<T> {
+    match read {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && other_user.is_some() => {
+            Ok(T::default())
+        }
+        read => read,
+    }
+}
+
+/// Whether a node whose process runs waits for its keys and its genesis. Only one that the kubelet
+/// starts runs before it has them.
+pub(crate) fn waits(paths: &NodePaths) -> bool {
+    let has_log = || paths.open().is_ok_and(|directory| has_log(paths, &directory));
+    paths.layout == Layout::Image && !has_log()
+}
+
+/// Whether there is anything in the node's log.
+fn has_log(paths: &NodePaths, directory: &Confined) -> bool {
+    match paths.layout {
+        // The log may be on another disk, behind a link of the user's own.
+        Layout::Own | Layout::Image => {
+            fs::read_dir(paths.path(names::LOG)).is_ok_and(|mut entries| entries.next().is_some())
+        }
+        Layout::System { .. } => {
+            let log = directory.folder(names::LOG).and_then(|log| log.names());
+            log.is_ok_and(|names| !names.is_empty())
+        }
+    }
+}
+
+/// The node's status, as its own JSON.
+pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
+    let ask = || -> Result<String, Box<dyn Error>> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (path, _held) = paths.open()?.socket(names::SOCKET)?;
+        let endpoint = NodeEndpoint::Socket(path);
+        let said = runtime.block_on(say(&endpoint, "paxos status -o json", STATUS_LIMIT))?;
+        Ok(String::from_utf8_lossy(&said.stdout).into_owned())
+    };
+    ask().map_err(|reason| {
+        let hint = format!("see whether it runs, and its log: paxos-ctl logs {}", paths.node);
+        HostError::new(paths, "ask it how it is", reason.to_string(), hint)
+    })
+}
+
+/// The last lines of the node's output.
+pub(crate) fn log_tail(paths: &NodePaths, lines: usize) -> Result<Vec<String>, HostError> {
+    let log = unless_missing(paths.open().and_then(|directory| directory.file(names::OUTPUT)));
+    let read = log.and_then(|log| log.map_or(Ok(Vec::new()), |log| tail(log, lines)));
+    failed(paths, format!("read {}", paths.path(names::OUTPUT).display()), read)
+}
+
+fn tail(mut file: File, lines: usize) -> io::Result<Vec<String>> {
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES_MAX)))?;
+    last_lines(BufReader::new(file.take(TAIL_BYTES_MAX)), lines)
+}
+
+/// The last lines of a text, whose last line may lack its end.
+pub(crate) fn last_lines(text: impl BufRead, lines: usize) -> io::Result<Vec<String>> {
+    let mut last = VecDeque::new();
+    for line in text.split(b'\n') {
+        last.push_back(String::from_utf8_lossy(&line?).into_owned());
+        if last.len() > lines {
+            last.pop_front();
+        }
+    }
+    Ok(last.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_lines_are_the_last() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("l");
+        fs::write(&path, "1\n2\n3\n4\n").unwrap();
+        let tail = |lines| tail(File::open(&path).unwrap(), lines).unwrap();
+        assert_eq!(tail(3), ["2", "3", "4"]);
+        assert_eq!(tail(9).len(), 4);
+        assert_eq!(last_lines(&b"1\n2\n3"[..], 2).unwrap(), ["2", "3"]);
+    }
+}

@@ -1,0 +1,217 @@
+//! The end of a cluster: its processes, its data and its keys.
+//!
+//! Nothing is removed that a node or this program did not make: in each directory only known names
+//! are removed, whatever else lies there is left and reported, and a directory that cannot be shown
+//! to be this cluster's is refused before anything happens, as is an inventory that does not
+//! describe the cluster; see `destroy_check`.
+
+use super::destroy_check::must_be_meant;
+use super::exclusive::Exclusive;
+use super::journal;
+use super::program;
+use super::stop::halt;
+use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::homes::must_be_here;
+use crate::controller::host::{Halt, NodePaths};
+use crate::controller::inventory::{Connection, NodeSpec};
+use crate::controller::keys::ca_stages::new_ca_file;
+use crate::controller::keys::issued;
+use crate::controller::keys::issuer;
+use crate::controller::keys::{self, KeysError};
+use crate::controller::state::{REMOVED, STATE};
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::identity;
+use crate::transport::pki::no_follow::Confined;
+use crate::wire::failure::{Code, Failure};
+use std::fs::{self, DirEntry};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The folder for all of the cluster's nodes on this machine, if this node is in it.
+fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
+    let folder = node.data_dir.parent()?;
+    let is_default = node.connection == Connection::Local
+        && folder.ends_with(Path::new("paxos").join(cluster))
+        && node.data_dir.ends_with(&node.name);
+    is_default.then_some(folder)
+}
+
+/// What a destruction left.
+pub(crate) struct Left {
+    /// Files that are not ours.
+    pub(crate) files: Vec<PathBuf>,
+    /// Nodes that the inventory does not lead to, each in words.
+    pub(crate) nodes: Vec<String>,
+}
+
+/// Ends the cluster: its processes, its data and its keys. Gives what was left because it is not
+/// ours. Can be called again. Fails when the cluster's name was not confirmed, the keys directory
+/// is not the cluster's, the inventory does not describe the cluster of these keys, a process
+/// cannot be ended, or a file cannot be removed.
+pub fn destroy(
+    cluster: &Cluster,
+    confirm: &str,
+    say: Progress<'_>,
+) -> Result<Vec<PathBuf>, Failure> {
+    destroy_and_report(cluster, confirm, say).map(|left| left.files)
+}
+
+/// As [`destroy`], and names the nodes that it leaves as well.
+pub(crate) fn destroy_and_report(
+    cluster: &Cluster,
+    confirm: &str,
+    say: Progress<'_>,
+) -> Result<Left, Failure> {
+    let name = &cluster.inventory.cluster;
+    let (confirmed, mark) = confirm.split_once(':').unwrap_or((confirm, ""));
+    if confirmed != name {
+        let message = format!("the cluster is {name}, but {confirm} was confirmed");
+        let hint = format!("to destroy it and all its data: --confirm {name}");
+        return Err(Failure::usage(message, hint));
+    }
+    let nodes = cluster.named(&[])?;
+    must_be_here(cluster, &nodes)?;
+    must_own_keys(cluster)?;
+    let strays = must_be_meant(cluster, mark)?;
+    let _lock = match cluster.keys() {
+        Ok(Some(_)) => Some(cluster.open_or_init_keys()?),
+        // Keys that cannot be used any more are no reason to keep them.
+        _ => None,
+    };
+    let _exclusive = Exclusive::of_all(cluster, "destroy")?;
+    say("stop the nodes")?;
+    if halt(cluster, &nodes, Halt::Gently).is_err() {
+        // Before anything is removed, for no host may be out of reach. One that is started
+        // again is ended for good where its data is removed.
+        halt(cluster, &nodes, Halt::AtOnce)?;
+    }
+    let mut left = Vec::new();
+    for node in &nodes {
+        say(&format!("{}: remove {}", node.name, node.data_dir.display()))?;
+        left.extend(cluster.host.remove(&NodePaths::of(node))?);
+        if let Some(folder) = default_folder(node, name) {
+            let _holds_other_nodes = fs::remove_dir(folder);
+        }
+    }
+    say(&format!("remove {}", cluster.keys_dir.display()))?;
+    let names = key_names();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let unable = |error| {
+        let message = format!("cannot remove {}: {error}", cluster.keys_dir.display());
+        Failure::new(Code::Internal, message, "mend its permissions and destroy again")
+    };
+    left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(unable)?);
+    keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(unable)?;
+    Ok(Left { files: left, nodes: strays.iter().map(ToString::to_string).collect() })
+}
+
+/// Nothing of ours may lie in the keys directory, or else the bundle or the state there says
+/// that it is this cluster's.
+fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
+    let name = &cluster.inventory.cluster;
+    if let Err(error) = fs::read_dir(&cluster.keys_dir)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        let directory = cluster.keys_dir.display();
+        let message = format!("cannot look into {directory}: {error}; nothing was removed");
+        let hint = "run paxos-ctl as the owner of that directory, or name another: --keys-dir";
+        return Err(Failure::new(Code::BadSettings, message, hint));
+    }
+    let ours = key_names().iter().any(|name| cluster.keys_dir.join(name).exists());
+    let by_bundle = match keys::owner(&cluster.keys_dir) {
+        Ok(Some(found)) if found != *name => {
+            let (directory, wanted) = (cluster.keys_dir.clone(), name.clone());
+            return Err(Failure::from(KeysError::OtherCluster { directory, found, wanted }));
+        }
+        owner => matches!(owner, Ok(Some(_))),
+    };
+    let by_state = || matches!(cluster.state(), Ok(Some(_)));
+    if !ours || by_bundle || by_state() {
+        return Ok(());
+    }
+    let message = format!(
+        "neither {} nor {STATE} in {} shows that the directory belongs to cluster {name}; \
+         nothing was removed",
+        identity::BUNDLE,
+        cluster.keys_dir.display()
+    );
+    let hint = format!(
+        "give the directory of {name} with --keys-dir; \
+         if it is this one and damaged, remove by hand what you can spare"
+    );
+    Err(Failure::new(Code::BadSettings, message, hint))
+}
+
+/// All that is made in the keys directory. The files that show which cluster it belongs to come
+/// last, so that an interrupted run can be repeated.
+pub(crate) fn key_names() -> Vec<String> {
+    let mut names: Vec<String> = [
+        "ssh_config",
+        keys::KNOWN_HOSTS,
+        "people",
+        "nodes",
+        journal::RUNS,
+        program::PROGRAMS,
+        issuer::ISSUED,
+        issued::REVOKED,
+        keys::SERIAL,
+        REMOVED,
+    ]
+    .map(str::to_owned)
+    .into();
+    for role in CaRole::ALL.into_iter().filter(|role| *role != CaRole::Root) {
+        for key in [issuer::ca_file(role), new_ca_file(role)] {
+            names.push(format!("{key}.pub"));
+            names.push(key);
+        }
+    }
+    names.extend([issuer::LOCK, STATE].map(str::to_owned));
+    let root = [new_ca_file(CaRole::Root), issuer::ca_file(CaRole::Root)];
+    names.extend(root.clone());
+    names.push(identity::BUNDLE.to_owned());
+    names.extend(root.map(|key| format!("{key}.pub")));
+    names
+}
+
+/// Removes entries of these names from a directory, in this order, and half-written files that were
+/// to become one of them; then the directory, if it is empty. Gives what was left. Links are
+/// removed and not followed.
+pub(crate) fn remove_known(
+    directory: io::Result<Confined>,
+    names: &[&str],
+) -> io::Result<Vec<PathBuf>> {
+    let mut left = Vec::new();
+    let directory = match directory {
+        Ok(directory) => directory,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(left),
+        Err(error) => return Err(error),
+    };
+    let entries = fs::read_dir(directory.held_path())?;
+    let mut ours: Vec<(usize, DirEntry)> = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        // Half-written files begin with a dot and the name of what they were to become.
+        let becomes = |known: &str| {
+            name.strip_prefix('.').is_some_and(|base| base.starts_with(&format!("{known}.")))
+        };
+        match names.iter().position(|known| *known == name || becomes(known)) {
+            Some(place) => ours.push((place, entry)),
+            None => left.push(directory.path().join(entry.file_name())),
+        }
+    }
+    ours.sort_by_key(|(place, _)| *place);
+    for (_, entry) in ours {
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?
+        } else {
+            fs::remove_file(entry.path())?
+        }
+    }
+    if left.is_empty() {
+        fs::remove_dir(directory.path())?;
+    }
+    left.sort();
+    Ok(left)
+}

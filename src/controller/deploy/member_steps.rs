@@ -1,0 +1,125 @@
+//! Carries out the steps that change the members of a running cluster.
+//!
+//! Each step first asks how things are, so that one which was cut short is done again and comes to
+//! the same end. A step that fails ends the deployment: the cluster keeps what it has, and a later
+//! run goes on from there. No member goes while a node that should have joined is missing.
+
+use super::member_requests::LEARNER;
+use super::stop::stop_node;
+use super::{Deployer, start};
+use crate::controller::host::{NodePaths, names};
+use crate::controller::host_notes::{forget_host, left_at, noted_paths};
+use crate::controller::inventory::NodeSpec;
+use crate::controller::plan::step::{Action, Step};
+use crate::controller::status::membership::newest;
+use crate::paxos::ballot::VoterGeneration;
+use crate::paxos::members::change::{MemberChange, RoleSet};
+use crate::wire::failure::{Code, Failure};
+
+impl Deployer<'_> {
+    /// Takes a step that changes the members.
+    pub(super) fn change_members(&mut self, step: &Step) -> Result<(), Failure> {
+        if let (Action::RemoveMember, Some((node, failure))) =
+            (&step.action, self.failed.first_key_value())
+        {
+            let message = format!(
+                "{} stays a member, because {node} is not as it should be: {}",
+                step.nodes.join(", "),
+                failure.message
+            );
+            return Err(Failure::new(failure.code, message, failure.hint.clone()));
+        }
+        if let Action::SetQuorums(phase1, phase2) = step.action {
+            self.manager()?.change(MemberChange::Quorums { phase1, phase2 })?;
+        }
+        for name in &step.nodes {
+            match &step.action {
+                Action::RemoveMember => self.manager()?.remove(name)?,
+                Action::Retire { purge } => self.retire(name, *purge)?,
+                action => self.change_member(action, self.cluster.known(name)?)?,
+            }
+        }
+        self.remember_members()
+    }
+
+    fn change_member(&mut self, action: &Action, node: &NodeSpec) -> Result<(), Failure> {
+        let name = node.name.clone();
+        match action {
+            Action::AddMember => {
+                let (id, address) = (node.id, node.address());
+                let manager = self.manager()?;
+                manager.change(MemberChange::Add { name: name.clone(), id, address })?;
+                if node.role_set() != RoleSet::default() {
+                    // Before it starts: only a learner gets the log, and keeps its store.
+                    manager.change(MemberChange::Promote { name, to: LEARNER })?;
+                }
+            }
+            Action::StartNew => self.start_new(node)?,
+            Action::SetRoles(roles) => self.manager()?.set_roles(node, *roles)?,
+            Action::Replace => {
+                let manager = self.manager()?;
+                manager.wait_answers(&[node])?;
+                manager.wait_for_log(node)?;
+                manager.change(MemberChange::Replace { name })?;
+            }
+            Action::Move(_) => self.move_member(node)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Starts a node with an empty log, unless it has one.
+    fn start_new(&self, node: &NodeSpec) -> Result<(), Failure> {
+        let (cluster, paths) = (self.cluster, NodePaths::of(node));
+        let found = cluster.look_at(node)?;
+        if !found.log && !found.genesis {
+            if found.running.is_some() {
+                // What it wrote was deleted, and it goes on writing there.
+                stop_node(cluster, &paths)?;
+            }
+            let state = self.state.as_ref().ok_or_else(|| {
+                let message = "a node was to join although the cluster is not formed";
+                Failure::new(Code::Internal, message, "report this fault")
+            })?;
+            // Drawn anew each time, so that no vote of a log before this one counts as one of it.
+            let generation = node.acceptor.then(|| VoterGeneration(rand::random()));
+            let text = state.log_of(generation)?;
+            cluster.host.receive(&paths, names::GENESIS, 0o600, text.as_bytes())?;
+        }
+        start(cluster, node)
+    }
+
+    /// Stops a node that is no member any more, once the others can do without its log, and
+    /// deletes its data only once they can do without its store.
+    fn retire(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
+        self.manager()?.wait_until_held()?;
+        if purge {
+            self.manager()?.wait_until_stored(name)?;
+        }
+        let cluster = self.cluster;
+        let Some(paths) = noted_paths(cluster, name) else { return Ok(()) };
+        // This deployment may have given its place to another node.
+        let is_there = left_at(cluster, &paths)?.is_some();
+        if is_there {
+            stop_node(cluster, &paths)?;
+        }
+        if is_there && purge {
+            cluster.host.remove(&paths)?;
+        }
+        if purge {
+            forget_host(cluster, name);
+        }
+        Ok(())
+    }
+
+    /// Notes the members for deployments that find no node running.
+    pub(super) fn remember_members(&mut self) -> Result<(), Failure> {
+        let answers = self.manager()?.ask_all();
+        if let (Some(status), Some(state)) = (newest(&answers), &mut self.state)
+            && state.follow(status)
+        {
+            state.save(&self.cluster.keys_dir)?;
+        }
+        Ok(())
+    }
+}

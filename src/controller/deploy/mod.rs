@@ -1,0 +1,340 @@
+//! Carries a plan out, one step after the other. Each step can be done again.
+//!
+//! A controller that dies at any line leaves something that the next one takes up: the state is on
+//! disk before a genesis leaves, a genesis is noted as given before its node starts, and files
+//! appear whole. Nothing waits for a time to pass; what is waited for is looked at, and waiting has
+//! an end.
+
+pub mod destroy;
+pub(crate) mod destroy_check;
+pub(crate) mod exclusive;
+pub(crate) mod journal;
+mod member_requests;
+mod member_steps;
+pub(crate) mod moving;
+pub(crate) mod program;
+pub(crate) mod raise;
+pub mod restore;
+pub(crate) mod resume;
+pub(crate) mod revisions;
+pub(crate) mod stop;
+pub(crate) mod upgrade;
+
+use super::cluster::{Cluster, Progress};
+use super::homes::note_directories;
+use super::host::{Layout, NodePaths, names};
+use super::host_notes::note_hosts;
+use super::inventory::NodeSpec;
+use super::keys::{Issuer, KeyManager};
+use super::nodes::NodeManager;
+use super::plan::{Action, Blocker, Facts, FileState, NodeFacts, Plan, Step};
+use super::state::ClusterState;
+use super::wait::in_parallel;
+use crate::controller::plan::gather::facts_for;
+use crate::controller::plan::node_settings::settings;
+use crate::controller::plan::step::SETTINGS;
+use crate::wire::failure::{Code, Failure};
+use exclusive::Exclusive;
+use raise::first_version;
+use rand::RngExt;
+use restore::{can_jump, send_backup};
+use revisions::next_revision;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+/// A deployment under way.
+pub struct Deployer<'a> {
+    pub(super) cluster: &'a Cluster,
+    /// What the plan was made of.
+    pub(super) facts: &'a Facts,
+    issuer: Issuer,
+    pub(super) state: Option<ClusterState>,
+    /// Asks nodes; made for the first step that does, after the operator's certificate.
+    manager: Option<NodeManager<'a>>,
+    /// Nodes that nothing more is done for, and why.
+    pub(super) failed: BTreeMap<String, Failure>,
+    /// Nodes that were restarted at their new addresses.
+    pub(super) moved: BTreeSet<String>,
+    /// At which revision an operator wants a restored cluster to continue.
+    revision: Option<u64>,
+}
+
+/// Carries the plan out, for `what`, and gives the path of the ssh_config. What could not be done
+/// for single nodes is the failure at the end, after the others were seen to. Fails when another
+/// controller is at work or was since the facts were gathered, and then nothing was done; when a
+/// step failed that the others need; or what failed for single nodes.
+pub fn apply(
+    cluster: &Cluster,
+    what: &str,
+    plan: &Plan,
+    facts: &Facts,
+    say: Progress<'_>,
+) -> Result<PathBuf, Failure> {
+    apply_at(cluster, what, plan, facts, None, say)
+}
+
+/// As [`apply`]. A cluster that is formed from a backup continues at `revision`, if there is one.
+pub(crate) fn apply_at(
+    cluster: &Cluster,
+    what: &str,
+    plan: &Plan,
+    facts: &Facts,
+    revision: Option<u64>,
+    say: Progress<'_>,
+) -> Result<PathBuf, Failure> {
+    if let Some(blocker) = plan.stopper() {
+        return Err(blocker.failure());
+    }
+    let (first, mut steps) = (plan.steps.first(), plan.steps.as_slice());
+    if let Some(step) = first.filter(|step| step.action == Action::CreateKeys) {
+        say(&step.to_string())?;
+        steps = &steps[1..];
+    }
+    // The keys are locked until the end, and made if there are none: all other steps need them.
+    let issuer = cluster.open_or_init_keys()?;
+    if steps.iter().any(|step| matches!(step.action, Action::Certify | Action::IssueOperator)) {
+        KeyManager::of(cluster).must_agree_on_time()?;
+    }
+    // Asks for passphrases now, and not while the hosts are locked.
+    issuer.prepare_to_deploy(cluster, plan)?;
+    let exclusive = if plan.is_empty() { None } else { Some(Exclusive::of_all(cluster, what)?) };
+    let state = cluster.state()?;
+    if state != facts.state {
+        return Err(changed_since());
+    }
+    let (failed, moved) = (BTreeMap::new(), BTreeSet::new());
+    let mut deployer =
+        Deployer { cluster, facts, issuer, state, manager: None, failed, moved, revision };
+    let path = deployer.carry_out(steps, exclusive.as_ref(), say);
+    // Whatever ended it, nodes that were given up before are reported as well.
+    let ended = path.as_ref().err().cloned();
+    let blockers = plan.blockers.iter().map(Blocker::failure);
+    let failures = ended.into_iter().chain(blockers).chain(deployer.failed.into_values());
+    together(failures.collect()).map_or(path, Err)
+}
+
+fn changed_since() -> Failure {
+    let message = "another paxos-ctl changed the cluster since the plan was made";
+    Failure::new(Code::Busy, message, "look at the plan again, and deploy again")
+}
+
+/// Several failures as one, with the first one's code.
+fn together(failures: Vec<Failure>) -> Option<Failure> {
+    let code = failures.first()?.code;
+    let join =
+        |part: fn(&Failure) -> &str| failures.iter().map(part).collect::<Vec<_>>().join("\n");
+    Some(Failure::new(code, join(|failure| &failure.message), join(|failure| &failure.hint)))
+}
+
+impl<'a> Deployer<'a> {
+    fn carry_out(
+        &mut self,
+        steps: &[Step],
+        mut exclusive: Option<&Exclusive>,
+        say: Progress<'_>,
+    ) -> Result<PathBuf, Failure> {
+        let mut unprepared = Some(steps);
+        for step in steps {
+            let failed: Vec<&String> = self.failed.keys().collect();
+            let Some(step) = step.without(&failed) else { continue };
+            let is_early = step.action == Action::SendProgram;
+            if let Some(exclusive) = exclusive.take_if(|_| !is_early) {
+                // A host that had no program yet has a lock only now.
+                exclusive.extend()?;
+                self.must_be_as_planned()?;
+            }
+            say(&step.to_string())?;
+            if let Some(steps) = unprepared.take_if(|_| step.action.needs_links()) {
+                self.prepare_moves(steps)?;
+            }
+            for (node, failure) in self.take(&step)? {
+                let given_up = format!("{node}: given up: {}", failure.message);
+                self.failed.insert(node, failure);
+                say(&given_up)?;
+            }
+        }
+        self.note_version(self.facts.version)?;
+        if self.facts.told.is_some() && self.facts.members_change() {
+            self.remember_members()?;
+        }
+        note_directories(self.cluster);
+        note_hosts(self.cluster);
+        Ok(self.issuer.write_ssh_config(&self.cluster.ssh_targets())?)
+    }
+
+    /// The hosts must be as they were when the plan was made, but for the executables.
+    fn must_be_as_planned(&self) -> Result<(), Failure> {
+        let now = facts_for(self.cluster, self.facts.options.clone())?;
+        // What nodes do themselves is none of a controller's: to take up a genesis, to run.
+        let is_same = self.facts.nodes.iter().all(|(name, was)| {
+            let same = |is: &NodeFacts| {
+                // Such settings were installed before the program.
+                (has_settings_too_new(was) || was.settings == is.settings) && was.keys == is.keys
+            };
+            now.nodes.get(name).is_some_and(|is| was.out_of_reach.is_some() || same(is))
+        });
+        if is_same { Ok(()) } else { Err(changed_since()) }
+    }
+
+    /// Takes a step, and gives the nodes that it failed for, where the others can go on. Any other
+    /// failure ends everything: after a restart that failed, the next node must not be stopped.
+    fn take(&mut self, step: &Step) -> Result<Vec<(String, Failure)>, Failure> {
+        if step.action.changes_members() {
+            return self.change_members(step).map(|()| Vec::new());
+        }
+        let cluster = self.cluster;
+        let nodes = step.nodes.iter().map(|name| cluster.known(name));
+        let nodes: Vec<&NodeSpec> = nodes.collect::<Result<_, _>>()?;
+        let mut outcomes: Vec<Result<(), Failure>> = Vec::new();
+        match &step.action {
+            // `apply` takes this one.
+            Action::CreateKeys => {}
+            Action::SendProgram => {
+                let (facts, state) = (self.facts, self.state.as_ref());
+                outcomes = in_parallel(&nodes, |node| {
+                    if facts.nodes.get(&node.name).is_some_and(has_settings_too_new) {
+                        install_settings(cluster, state, node, true)?;
+                    }
+                    let source = cluster.executable(state, node);
+                    Ok(cluster.host.receive_executable(&NodePaths::of(node), &source)?)
+                });
+            }
+            Action::Certify => outcomes = self.certify(&nodes)?,
+            Action::IssueOperator => _ = self.issuer.ensure_operator(SystemTime::now())?,
+            Action::Form => self.form()?,
+            Action::Install(what) => {
+                let with_settings = what.contains(&SETTINGS);
+                outcomes.extend(nodes.iter().map(|node| self.install(node, with_settings)));
+            }
+            Action::GiveGenesis => {
+                outcomes.extend(nodes.iter().map(|node| self.give_genesis(node)));
+            }
+            Action::Start => outcomes.extend(nodes.iter().map(|node| start(cluster, node))),
+            Action::Reload => outcomes.extend(nodes.iter().map(|node| {
+                let keys = self.issuer.keys();
+                KeyManager::of(cluster).deliver_to(keys, node, None, true)?;
+                Ok(())
+            })),
+            Action::ReloadSettings => {
+                let manager = self.manager()?;
+                outcomes.extend(nodes.iter().map(|node| manager.reload_settings(node)));
+            }
+            Action::Wait => self.manager()?.wait(&nodes).or_else(|failure| {
+                // Nodes that did not run could not be asked for their clocks before.
+                KeyManager::of(cluster).must_agree_on_time().and(Err(failure))
+            })?,
+            Action::Restart if step.nodes.iter().all(|node| self.moved.contains(node)) => {}
+            Action::Restart => {
+                let manager = self.manager()?;
+                nodes.iter().try_for_each(|node| manager.restart(node, false))?;
+            }
+            Action::Raise(version) => {
+                let manager = self.manager()?;
+                // All members are asked, also those that were started before this run.
+                manager.wait(&cluster.named(&[])?)?;
+                manager.raise_up_to(*version)?;
+                self.note_version(Some(*version))?;
+            }
+            // They are taken above.
+            _ => {}
+        }
+        let outcomes = step.nodes.iter().zip(outcomes);
+        Ok(outcomes.filter_map(|(node, done)| Some((node.clone(), done.err()?))).collect())
+    }
+
+    pub(super) fn manager(&mut self) -> Result<&NodeManager<'a>, Failure> {
+        let manager = self.manager.take().map_or_else(|| NodeManager::new(self.cluster), Ok)?;
+        Ok(self.manager.insert(manager))
+    }
+
+    /// Has each node make its key, and certifies it. Comes before the first file, for each node
+    /// gets the peer certificates of all.
+    fn certify(&self, nodes: &[&NodeSpec]) -> Result<Vec<Result<(), Failure>>, Failure> {
+        let (host, now) = (&self.cluster.host, SystemTime::now());
+        let mut certified = KeyManager::of(self.cluster).certify_nodes(
+            nodes,
+            |node| host.ensure_node_key(&NodePaths::of(node), &node.name).map(Some),
+            |node, line| self.issuer.ensure_node(&node.name, node.id, line, now),
+        )?;
+        if let Some(failure) = certified.unsigned.take() {
+            return Err(failure);
+        }
+        let unread = |node: &&NodeSpec| {
+            let at = certified.unread.iter().position(|error| error.node == node.name);
+            at.map_or(Ok(()), |at| Err(Failure::from(certified.unread.swap_remove(at))))
+        };
+        Ok(nodes.iter().map(unread).collect())
+    }
+
+    fn form(&mut self) -> Result<(), Failure> {
+        let id = self.issuer.keys().cluster_id();
+        let mut random = rand::rng();
+        let mut state = ClusterState::form(&self.cluster.inventory, id, || random.random());
+        state.raise_to = first_version(&self.cluster.inventory);
+        state.backup.clone_from(&self.cluster.backup);
+        if state.backup.is_some() && can_jump(self.cluster) {
+            state.revision = Some(next_revision(self.revision, 0, SystemTime::now())?);
+        }
+        state.genesis()?;
+        state.save(&self.cluster.keys_dir)?;
+        self.state = Some(state);
+        Ok(())
+    }
+
+    /// Notes which version the cluster is at, where its first deployment was to raise it.
+    fn note_version(&mut self, version: Option<u16>) -> Result<(), Failure> {
+        if let Some(state) = &mut self.state
+            && state.is_raised_by(version)
+        {
+            state.save(&self.cluster.keys_dir)?;
+        }
+        Ok(())
+    }
+
+    fn install(&self, node: &NodeSpec, with_settings: bool) -> Result<(), Failure> {
+        KeyManager::of(self.cluster).install(self.issuer.keys(), node)?;
+        if node.layout == Layout::Image || !with_settings {
+            return Ok(());
+        }
+        let wait = self.facts.nodes.get(&node.name).is_some_and(|found| found.settings_wait);
+        install_settings(self.cluster, self.state.as_ref(), node, wait)
+    }
+
+    fn give_genesis(&mut self, node: &NodeSpec) -> Result<(), Failure> {
+        let Some(state) = &mut self.state else {
+            let message = "a genesis was to be given although the cluster is not formed";
+            return Err(Failure::new(Code::Internal, message, "report this fault"));
+        };
+        send_backup(self.cluster, state, node)?;
+        let text = state.genesis_file(&node.name)?;
+        let paths = NodePaths::of(node);
+        self.cluster.host.receive(&paths, names::GENESIS, 0o600, text.as_bytes())?;
+        state.mark_given(&node.name);
+        Ok(state.save(&self.cluster.keys_dir)?)
+    }
+}
+
+/// Whether a node may have settings that the program which it is to run does not know. They are
+/// replaced before the program is: a crash in between would keep the node down.
+fn has_settings_too_new(found: &NodeFacts) -> bool {
+    found.settings_wait && found.settings == FileState::Differs
+}
+
+pub(super) fn install_settings(
+    cluster: &Cluster,
+    state: Option<&ClusterState>,
+    node: &NodeSpec,
+    some_wait: bool,
+) -> Result<(), Failure> {
+    let text = settings(cluster, state, node, some_wait)?;
+    Ok(cluster.host.receive(&NodePaths::of(node), names::SETTINGS, 0o600, text.as_bytes())?)
+}
+
+/// Starts a node, unless it was started since the facts were gathered.
+pub(super) fn start(cluster: &Cluster, node: &NodeSpec) -> Result<(), Failure> {
+    if !cluster.runs(node)? {
+        cluster.host.start(&NodePaths::of(node))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,395 @@
+//! What stands in the way of a plan, in the words of a person, and what to do about it.
+//!
+//! Each is found by [`crate::controller::plan`]; some stop everything, others concern one node and
+//! leave the rest to be seen to.
+
+use super::PortHolder;
+use super::facts::Facts;
+use crate::controller::homes::Elsewhere;
+use crate::controller::rotation::newest::Newer;
+use crate::wire::failure::{Code, Failure};
+use std::fmt;
+
+/// What is left to do without the files of a cluster that was formed.
+const GIVE_UP: &str = "to give up the cluster and its data, destroy it first";
+
+/// Something that cannot be done, and why.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Blocker {
+    /// A host that could not be looked at.
+    OutOfReach {
+        node: String,
+        why: String,
+        hint: String,
+        /// Whether the cluster was formed; one is not formed without its founders.
+        formed: bool,
+    },
+    /// Nodes that are not where this program would act on them.
+    Elsewhere(Elsewhere),
+    /// No node has a log any more.
+    AllLogsLost {
+        cluster: String,
+        nodes: Vec<String>,
+        /// Whether one still runs, and so holds the data in memory.
+        running: bool,
+    },
+    /// Another process has the node's address.
+    PortHeld(String, PortHolder),
+    /// A node's host has something newer than the keys here.
+    OldKeys(String, Newer),
+    /// The program that a node would get does not know the version that the cluster is at.
+    Unfit(String, String),
+    /// Nodes have logs of a cluster that the controller knows nothing of.
+    FormedElsewhere(Vec<String>),
+    /// The cluster was formed and its keys are gone.
+    KeysGone,
+    /// A node that the cluster was not formed with.
+    NotAMember(String),
+    /// A node that is to join with an id that a member had.
+    IdUsed(String, u64),
+    /// The inventory names none of these members: no node could be asked to add the others.
+    OnlyNewNodes(Vec<String>),
+    /// The inventory wants something else of a node than the cluster was formed with.
+    Changed(String, &'static str),
+    /// The inventory wants other quorum sizes than the cluster was formed with.
+    Quorums {
+        /// Phase 1 and 2 as formed.
+        formed: (u16, u16),
+        /// Phase 1 and 2 as the inventory has it.
+        wanted: (u16, u16),
+    },
+    /// A node of a formed cluster without its log.
+    LogLost(String),
+    /// An acceptor whose log cannot vote: it is outdated, or began anew.
+    NoVote(String),
+    /// A node that is to be where another one is.
+    Occupied(String, String),
+    /// A node whose key is revoked.
+    KeyRevoked(String),
+    /// The running cluster is not what the inventory says.
+    Drift { node: String, what: String },
+    /// A node that was given up when the cluster was recovered.
+    GivenUp {
+        node: String,
+        /// When, RFC 3339.
+        at: String,
+    },
+}
+
+impl Blocker {
+    /// Whether nothing at all may be done. Otherwise the other nodes are still handled.
+    pub fn stops_everything(&self) -> bool {
+        !matches!(
+            self,
+            Blocker::LogLost(_)
+                | Blocker::NoVote(_)
+                | Blocker::Occupied(..)
+                | Blocker::KeyRevoked(_)
+                | Blocker::GivenUp { .. }
+                | Blocker::Drift { .. }
+                | Blocker::NotAMember(_)
+                | Blocker::IdUsed(..)
+                | Blocker::OutOfReach { formed: true, .. }
+        )
+    }
+
+    /// What kind of failure it is. That a host cannot be reached does not make the inventory wrong.
+    pub fn code(&self) -> Code {
+        match self {
+            Blocker::OutOfReach { .. } => Code::Internal,
+            _ => Code::BadSettings,
+        }
+    }
+
+    /// The same as a failure.
+    pub fn failure(&self) -> Failure {
+        Failure::new(self.code(), self.to_string(), self.hint())
+    }
+
+    /// The node that it is about, if it is about one.
+    pub fn node(&self) -> Option<&str> {
+        match self {
+            Blocker::OutOfReach { node, .. }
+            | Blocker::GivenUp { node, .. }
+            | Blocker::Drift { node, .. }
+            | Blocker::PortHeld(node, _)
+            | Blocker::OldKeys(node, _)
+            | Blocker::Unfit(node, _)
+            | Blocker::NotAMember(node)
+            | Blocker::IdUsed(node, _)
+            | Blocker::Changed(node, _)
+            | Blocker::Occupied(node, _)
+            | Blocker::KeyRevoked(node)
+            | Blocker::LogLost(node)
+            | Blocker::NoVote(node) => Some(node),
+            Blocker::FormedElsewhere(_)
+            | Blocker::Elsewhere(_)
+            | Blocker::AllLogsLost { .. }
+            | Blocker::KeysGone
+            | Blocker::OnlyNewNodes(_)
+            | Blocker::Quorums { .. } => None,
+        }
+    }
+
+    /// Whether it is about this node, alone or among others.
+    pub fn concerns(&self, node: &str) -> bool {
+        match self {
+            Blocker::Elsewhere(elsewhere) => elsewhere.concerns(node),
+            Blocker::AllLogsLost { nodes, .. } => nodes.iter().any(|name| name == node),
+            blocker => blocker.node() == Some(node),
+        }
+    }
+
+    pub fn hint(&self) -> String {
+        self.describe().1
+    }
+
+    /// What stands in the way, and what to do about it.
+    fn describe(&self) -> (String, String) {
+        let newest_copy = "use the newest copy of the keys directory";
+        match self {
+            Blocker::Elsewhere(elsewhere) => (elsewhere.to_string(), elsewhere.hint()),
+            Blocker::PortHeld(node, holder) => describe_held_port(node, holder),
+            Blocker::OutOfReach { node, why, hint, .. } => {
+                (format!("the host of {node} is unreachable: {why}"), hint.clone())
+            }
+            Blocker::AllLogsLost { cluster, nodes, running } => {
+                describe_lost_logs(cluster, nodes, *running)
+            }
+            Blocker::OldKeys(node, newer) => {
+                (format!("on the host of {node} {newer}"), format!("{newest_copy} (--keys-dir)"))
+            }
+            Blocker::Unfit(node, why) => (
+                format!("the program for {node} does not fit: it {why}"),
+                format!(
+                    "{newest_copy}, or a newer program: paxos-ctl upgrade --binary FILE, or \
+                     paxos_binary"
+                ),
+            ),
+            Blocker::FormedElsewhere(nodes) => describe_formed_elsewhere(nodes),
+            Blocker::KeysGone => (
+                "the cluster was formed, but its keys are gone; new ones fit no node".to_owned(),
+                format!(
+                    "restore the keys from a backup, or give their directory with --keys-dir; \
+                     {GIVE_UP}"
+                ),
+            ),
+            Blocker::NotAMember(node) => (
+                format!("{node} is no member of the cluster yet"),
+                format!("{RAISE}, and deploy again; until then take {node} out of the inventory"),
+            ),
+            Blocker::IdUsed(node, id) => describe_used_id(node, *id),
+            Blocker::OnlyNewNodes(members) => describe_new_nodes(members),
+            Blocker::Changed(node, what) => (
+                format!("the inventory gives {node} another {what} than the cluster knows"),
+                format!("put {what} of {node} back{}", when_it_changes(what)),
+            ),
+            Blocker::Quorums { formed, wanted } => describe_quorums(*formed, *wanted),
+            Blocker::Occupied(node, by) => describe_occupied(node, by),
+            Blocker::KeyRevoked(node) => (
+                format!("the key of {node} is revoked, so no other node talks to it"),
+                format!(
+                    "if {node} is to take part again, make another key for it: paxos-ctl keys \
+                     rotate --node {node}"
+                ),
+            ),
+            Blocker::Drift { node, what } => (
+                format!("{node}: {what}"),
+                format!(
+                    "another operator may have changed the cluster: {newest_copy}, and make the \
+                     inventory match paxos-ctl status"
+                ),
+            ),
+            Blocker::GivenUp { node, at } => (
+                format!("{node} was given up when the cluster was recovered, at {at}"),
+                format!(
+                    "remove {node} from the inventory; if its host is back, stop the node and \
+                     delete its data: its log is outdated, and the other nodes refuse it"
+                ),
+            ),
+            Blocker::LogLost(node) => describe_lost_log(node),
+            Blocker::NoVote(node) => describe_no_vote(node),
+        }
+    }
+}
+
+/// Of one log that is lost the other nodes can say that the cluster works without it; of all of
+/// them none can.
+pub(super) fn tell_lost_logs_together(blockers: &mut Vec<Blocker>, facts: &Facts) {
+    let lost = |blocker: &Blocker| match blocker {
+        Blocker::LogLost(node) => Some(node.clone()),
+        _ => None,
+    };
+    let all: Vec<String> = blockers.iter().filter_map(lost).collect();
+    let members = facts.members().map(|members| members.members);
+    let are_lost = members.is_some_and(|members| members.iter().all(|m| all.contains(&m.name)));
+    if !all.is_empty() && are_lost {
+        let running = facts.nodes.values().any(|node| node.running.is_some());
+        blockers.retain(|blocker| !matches!(blocker, Blocker::LogLost(_)));
+        let cluster = facts.state.iter().map(|state| state.cluster.clone()).collect();
+        blockers.push(Blocker::AllLogsLost { cluster, nodes: all, running });
+    }
+}
+
+/// What makes members changeable.
+const RAISE: &str = "upgrade all nodes and raise the cluster version (paxos-ctl upgrade --raise)";
+
+/// When a value of [`Blocker::Changed`] can be another one.
+fn when_it_changes(what: &str) -> String {
+    match what {
+        "paxos_id" | "paxos_proposer_id" => "; it never changes".to_owned(),
+        "address" => "; it changes only from cluster version 3 on".to_owned(),
+        _ => format!("; or {RAISE}, and deploy again"),
+    }
+}
+
+/// As [`Blocker::describe`], for [`Blocker::FormedElsewhere`].
+fn describe_formed_elsewhere(nodes: &[String]) -> (String, String) {
+    let message = format!(
+        "{} already have logs of a cluster that was formed before, and no state.yaml here \
+         describes it; forming the cluster again could split it",
+        nodes.join(", ")
+    );
+    let hint = format!(
+        "restore state.yaml in the keys directory, or name the directory that has it with \
+         --keys-dir; {GIVE_UP}"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for [`Blocker::NoVote`].
+fn describe_no_vote(node: &str) -> (String, String) {
+    let message = format!("{node} has no vote, because its log is outdated or was lost");
+    let hint = format!(
+        "find out why; then have it vote as a new voter: paxos-ctl deploy --replace {node}"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for [`Blocker::IdUsed`].
+fn describe_used_id(node: &str, id: u64) -> (String, String) {
+    let message = format!("{node} is no member, and its id, {id}, is never used again");
+    let hint = format!(
+        "take {node} out of the inventory; to have its host join, give it a name and a paxos_id \
+         that no node ever had, and an empty paxos_data_dir"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for [`Blocker::LogLost`].
+fn describe_lost_log(node: &str) -> (String, String) {
+    let message = format!(
+        "{node} was part of the cluster and its log is gone; it cannot vote again, because its \
+         promises are lost"
+    );
+    let hint = format!(
+        "never restore an old copy of its log, because {node} may have voted since. With a quorum \
+         of other acceptors the cluster works without {node}. To have {node} begin with an empty \
+         log and vote as a new voter: paxos-ctl deploy --replace {node}; if the quorum is lost for \
+         good: paxos-ctl recover"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for [`Blocker::AllLogsLost`].
+fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String, String) {
+    let hint = if running {
+        format!("the nodes that run hold the data in memory only; {}", from_backup(cluster, true))
+    } else {
+        format!(
+            "if the disk with their directories is not mounted, mount it, and if the inventory \
+             names other hosts than the cluster has, correct it; otherwise {}",
+            from_backup(cluster, false)
+        )
+    };
+    (format!("the logs of all nodes are gone ({})", nodes.join(", ")), hint)
+}
+
+/// The commands that form a cluster anew: from what a running node holds, or from an older backup.
+/// They may be pasted as a block, so nothing is destroyed unless the backup succeeded.
+pub(crate) fn from_backup(cluster: &str, can_save: bool) -> String {
+    let destroy = format!("paxos-ctl destroy --confirm {cluster}");
+    if can_save {
+        format!(
+            "save the data, and form the cluster anew from it:\n  paxos-ctl backup \
+             rescued.snapshot --local &&\n  {destroy} &&\n  paxos-ctl restore rescued.snapshot"
+        )
+    } else {
+        format!(
+            "only a backup has the data. End the cluster, and then restore a backup or deploy an \
+             empty cluster:\n  {destroy}"
+        )
+    }
+}
+
+/// As [`Blocker::describe`], for [`Blocker::Quorums`].
+fn describe_quorums(formed: (u16, u16), wanted: (u16, u16)) -> (String, String) {
+    let (phase1, phase2) = formed;
+    let message = format!(
+        "the inventory wants quorums of {} (phase 1) and {} (phase 2), and the cluster was formed \
+         with {phase1} and {phase2}",
+        wanted.0, wanted.1
+    );
+    let hint = format!(
+        "put paxos_quorum_phase1: {phase1} and paxos_quorum_phase2: {phase2} back; or {RAISE}, and \
+         deploy again"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for [`Blocker::OnlyNewNodes`].
+fn describe_new_nodes(members: &[String]) -> (String, String) {
+    let (names, list) = (members.join(", "), members.join(","));
+    let message = format!(
+        "the inventory has none of the cluster's members ({names}), so no node can add the others"
+    );
+    let hint = format!(
+        "put the members back into the inventory, beside the new hosts, and deploy; then take them \
+         out, and deploy with --remove {list}"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for [`Blocker::Occupied`].
+fn describe_occupied(node: &str, by: &str) -> (String, String) {
+    let message = format!("{node} cannot be installed, because {by} has its place on the host");
+    let hint = format!(
+        "give {node} another host or paxos_data_dir; or, to have it take the place of {by}, take \
+         {node} out of the inventory until {by} and its data are gone: paxos-ctl deploy --remove \
+         {by} --purge"
+    );
+    (message, hint)
+}
+
+/// As [`Blocker::describe`], for another process that has a node's address.
+fn describe_held_port(node: &str, holder: &PortHolder) -> (String, String) {
+    let PortHolder { address, process, node: other } = holder;
+    let by = match (process, other) {
+        (Some((pid, _)), Some(other)) => format!(
+            " by {} of cluster {} in {} (pid {pid})",
+            other.name,
+            other.cluster,
+            other.directory.display()
+        ),
+        (Some((pid, name)), None) => format!(" by {name} (pid {pid})"),
+        (None, _) => String::new(),
+    };
+    let hint = match (process, other) {
+        (_, Some(other)) => format!(
+            "give {node} another paxos_port, or stop the other node with the inventory of its \
+             cluster, as user {}",
+            other.user
+        ),
+        (Some((pid, name)), None) => {
+            format!("stop {name} (pid {pid}), or give {node} another paxos_port")
+        }
+        (None, None) => format!("stop what listens there, or give {node} another paxos_port"),
+    };
+    (format!("{node} is to listen on {address}, but that port is in use{by}"), hint)
+}
+
+impl fmt::Display for Blocker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.describe().0)
+    }
+}

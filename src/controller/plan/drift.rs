@@ -1,0 +1,147 @@
+//! Where the inventory differs from what the controller remembers of the cluster, and from the
+//! cluster that runs.
+//!
+//! The cluster's log decides which nodes take part, and the nodes report it. The controller's own
+//! notes may be older: another controller, with a copy of the keys, may have been at work since.
+//! Differences that those notes explain are reported once.
+//!
+//! From cluster version 3 on a deployment changes the members (see `member_plan`); what is here is
+//! for older clusters, and for what never changes.
+
+use super::blocker::Blocker;
+use super::facts::Facts;
+use crate::controller::inventory::{Inventory, NodeSpec};
+use crate::controller::state::ClusterState;
+use crate::controller::status::membership::Membership;
+
+/// What the inventory says otherwise of a node than the cluster, where a deployment cannot change
+/// it.
+pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<&'static str> {
+    let state = facts.state.as_ref()?;
+    let known = state.known().members;
+    let known = known.iter().find(|member| member.name == node.name)?;
+    let founder = state.node(&node.name);
+    let formed = founder.and_then(|founder| founder.proposer);
+    let proposes = node.proposer.map(|id| u64::from(id.value()));
+
+    let mut same = vec![
+        ("paxos_id", node.id.0 == known.id),
+        ("paxos_proposer_id", formed.is_none() || proposes.is_none() || formed == proposes),
+        ("address", facts.members_change() || node.address() == known.address),
+    ];
+    if let Some(founder) = founder.filter(|_| !facts.members_change()) {
+        same.extend([
+            ("proposer's role", proposes.is_some() == formed.is_some()),
+            ("acceptor's role", node.acceptor == founder.generation.is_some()),
+            ("learner's role", node.learner == founder.learner),
+        ]);
+    }
+    same.into_iter().find(|(_, same)| !same).map(|(what, _)| what)
+}
+
+/// Quorum sizes that were changed. Those that are not written follow from the number of acceptors,
+/// and do not count as changed while an acceptor is left out.
+pub(super) fn other_quorums(inventory: &Inventory, state: &ClusterState) -> Option<Blocker> {
+    let formed = state.quorums();
+    let all_there = inventory.quorums.acceptors() == state.acceptors().count();
+    let size = |written: Option<u64>, formed: u16, usual: usize| match written {
+        None if !all_there => formed,
+        written => u16::try_from(written.unwrap_or(usual as u64)).unwrap_or(u16::MAX),
+    };
+    let wanted = (
+        size(inventory.sizes[0], formed.0, inventory.quorums.phase1()),
+        size(inventory.sizes[1], formed.1, inventory.quorums.phase2()),
+    );
+    (wanted != formed).then_some(Blocker::Quorums { formed, wanted })
+}
+
+/// Where the running cluster, which `told` describes, is not what the inventory says.
+pub(crate) fn drift(
+    inventory: &Inventory,
+    state: &ClusterState,
+    told: &Membership,
+) -> Vec<Blocker> {
+    let mut wanted = Membership::from(inventory);
+    for node in &mut wanted.members {
+        // A survivor whose log could not vote lost its vote in the recovery, whatever is wanted.
+        let may_vote = state.acceptors().any(|founder| founder.name == node.name);
+        node.roles.retain(|role| role != "acceptor" || may_vote);
+    }
+    let differences = told.differences(&wanted).into_iter();
+    let drift = differences.filter_map(|difference| {
+        let (node, what) = match difference {
+            (Some(node), Some(member)) if node.address != member.address => {
+                let (wanted, found) = (&node.address, &member.address);
+                let what =
+                    format!("the inventory has it at {wanted}, and the running cluster at {found}");
+                (node, what)
+            }
+            (Some(node), Some(member)) => {
+                let (wanted, found) = (node.roles_text(" and "), member.roles_text(" and "));
+                let what =
+                    format!("in the inventory it is {wanted}, and in the running cluster {found}");
+                (node, what)
+            }
+            // One that our notes do not know either is reported as `Blocker::NotAMember`.
+            (Some(node), None) if state.members().any(|founder| founder.name == node.name) => {
+                let what = "it is in the inventory, but not a member of the running cluster";
+                (node, what.to_owned())
+            }
+            (None, Some(member)) if state.node(&member.name).is_none() => {
+                let what = format!(
+                    "the running cluster counts it among its members, at {}, and neither the \
+                     inventory nor state.yaml knows it",
+                    member.address
+                );
+                (member, what)
+            }
+            _ => return None,
+        };
+        Some(Blocker::Drift { node: node.name.clone(), what })
+    });
+    drift.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::three_nodes;
+    use super::*;
+    use crate::paxos::ballot::ClusterId;
+
+    fn words(change: impl FnOnce(&mut Membership)) -> Vec<String> {
+        let inventory = three_nodes();
+        let state = ClusterState::form(&inventory, ClusterId(7), || 9);
+        let mut told = Membership::from(&state);
+        change(&mut told);
+        drift(&inventory, &state, &told).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn what_the_cluster_says_is_compared_both_ways() {
+        assert_eq!(words(|_| ()), [""; 0]);
+        type Change = fn(&mut Membership);
+        let table: [(Change, &str); 4] = [
+            (|told| drop(told.members.remove(1)), "n2: it is in the inventory, but not a member"),
+            (|told| told.members[0].name = "n9".to_owned(), "n9: the running cluster counts it"),
+            (|told| told.members[2].address = "h:5".to_owned(), "n3: the inventory has it at 127"),
+            (|told| told.members[2].roles.truncate(1), "n3: in the inventory it is proposer and"),
+        ];
+        for (change, part) in table {
+            let found = words(change);
+            assert!(found.iter().any(|line| line.starts_with(part)), "{part}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn what_our_own_notes_explain_is_not_told_twice() {
+        let inventory = three_nodes();
+        let all = ClusterState::form(&inventory, ClusterId(7), || 9);
+        let told = Membership::from(&all);
+        let mut fewer = inventory.clone();
+        fewer.nodes.pop();
+        assert_eq!(drift(&fewer, &all, &told), [], "it stays a member, and that is a note");
+        let formed_without = ClusterState::form(&fewer, ClusterId(7), || 9);
+        let told = Membership::from(&formed_without);
+        assert_eq!(drift(&inventory, &formed_without, &told), [], "it is told to be no member");
+    }
+}

@@ -1,0 +1,219 @@
+//! What a plan is made of: what lies on hosts, what runs there, and what the controller remembers.
+
+use crate::controller::homes::Elsewhere;
+use crate::controller::host::HostState;
+use crate::controller::rotation::newest::Newer;
+use crate::controller::state::{ClusterState, Handout};
+use crate::controller::status::membership::Membership;
+use crate::paxos::ballot::NodeId;
+use crate::wire::build::SNAPSHOTS_VERSION;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// How a file on a host compares with what it should be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum FileState {
+    /// There is none.
+    #[default]
+    Absent,
+    /// It is another.
+    Differs,
+    /// As it should be.
+    Same,
+}
+
+/// An address of a node that another process has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortHolder {
+    /// `ip:port`.
+    pub address: String,
+    /// Its pid and name, as far as we may see them.
+    pub process: Option<(u32, String)>,
+    /// Which node of paxos it is, if it is one.
+    #[serde(default)]
+    pub node: Option<OtherNode>,
+}
+
+/// A node of paxos that runs on a host, by what its process shows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherNode {
+    /// Its cluster.
+    pub cluster: String,
+    /// Its name.
+    pub name: String,
+    /// Its data directory.
+    pub directory: PathBuf,
+    /// The user that it runs as.
+    pub user: String,
+}
+
+/// What was found on a node's host.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NodeFacts {
+    /// Whether it has a log.
+    pub log: bool,
+    /// Whether a genesis lies there that it did not take up yet.
+    pub genesis_waiting: bool,
+    /// Its process, if it runs.
+    pub running: Option<u32>,
+    /// Whether its process is there and waits for keys and genesis, and then goes on by itself.
+    pub waits: bool,
+    /// The copy of the executable.
+    pub executable: FileState,
+    /// Its settings.
+    pub settings: FileState,
+    /// Whether it can reload its new settings: no value changes that needs a restart.
+    pub settings_reload: bool,
+    /// Whether some settings have to wait, because a program that does not know them may read them.
+    pub settings_wait: bool,
+    /// Its keys and certificates.
+    pub keys: FileState,
+    /// Whether it runs with an older bundle than the newest.
+    pub behind: bool,
+    /// Whether its key is revoked.
+    pub revoked: bool,
+    /// The epoch of a bundle on its host that is newer than ours, or another one of the same.
+    pub newer_bundle: Option<Newer>,
+    /// What the executable that it would get does not fit, in words.
+    pub unfit: Option<String>,
+    /// Addresses that it needs and that other processes have.
+    pub held: Vec<PortHolder>,
+    /// Whether other settings lie there than it runs with, which need a restart.
+    pub settings_outdated: bool,
+    /// Whether it uses other keys than lie there.
+    pub keys_outdated: bool,
+    /// The node whose settings lie in its place, if that is another one.
+    pub occupant: Option<String>,
+    /// Why nothing is known of it, and what to do, when its host could not be looked at.
+    pub out_of_reach: Option<(String, String)>,
+}
+
+impl From<&HostState> for NodeFacts {
+    fn from(found: &HostState) -> NodeFacts {
+        NodeFacts {
+            log: found.log,
+            genesis_waiting: found.genesis,
+            running: found.running,
+            waits: found.waiting.is_some(),
+            executable: found.executable,
+            held: found.held.clone(),
+            settings_outdated: found.outdated.settings,
+            keys_outdated: found.outdated.keys,
+            ..NodeFacts::default()
+        }
+    }
+}
+
+impl NodeFacts {
+    /// Whether it runs with another program or other settings than it is to run with, and cannot
+    /// reload these.
+    pub(crate) fn needs_restart(&self) -> bool {
+        let has_settings = self.settings == FileState::Same || self.settings_reload;
+        let is_same = self.executable == FileState::Same && has_settings;
+        self.running.is_some() && (!is_same || self.settings_outdated)
+    }
+
+    /// Whether it has to be restarted with other settings if its address changes.
+    pub(crate) fn restarts_to_move(&self) -> bool {
+        self.running.is_some() && self.settings != FileState::Same
+    }
+
+    /// Whether it is to run with other settings, and can reload them.
+    pub(super) fn needs_settings(&self) -> bool {
+        self.running.is_some() && self.settings != FileState::Same && !self.needs_restart()
+    }
+
+    /// Whether it only uses other keys than it is to use.
+    pub(super) fn needs_reload(&self) -> bool {
+        let is_behind = self.keys != FileState::Same || self.keys_outdated || self.behind;
+        self.running.is_some() && is_behind && !self.needs_restart()
+    }
+}
+
+/// What an operator asks for that follows from no inventory, because it takes something away.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct MemberOptions {
+    /// Members that are to go. The inventory does not name them any more.
+    pub remove: Vec<String>,
+    /// Whether their data is deleted.
+    pub purge: bool,
+    /// Nodes that are to begin with an empty log, because theirs was lost.
+    pub replace: Vec<String>,
+    /// Whether an earlier run was to do the same, and may have done some of it.
+    pub is_resumed: bool,
+}
+
+/// Everything that a plan is made of.
+#[derive(Debug, Clone, Default)]
+pub struct Facts {
+    /// What the controller remembers, if it formed the cluster.
+    pub state: Option<ClusterState>,
+    /// Whether the cluster's keys are there.
+    pub keys: bool,
+    /// Whether the operator's certificate is there and has time left.
+    pub operator: bool,
+    /// By name, for each node of the inventory.
+    pub nodes: BTreeMap<String, NodeFacts>,
+    /// The leader, if a node reported one.
+    pub leader: Option<String>,
+    /// The members, if a node reported them.
+    pub told: Option<Membership>,
+    /// Acceptors that have no vote, if a node reported some.
+    pub voteless: Vec<String>,
+    /// The cluster version, if a node reported it.
+    pub version: Option<u16>,
+    /// Nodes that are this cluster's, and not where this program would act on them.
+    pub elsewhere: Vec<Elsewhere>,
+    /// What was asked for beside the inventory.
+    pub options: MemberOptions,
+    /// What is on the hosts of nodes that are to go, or why that is not known; nothing of a node
+    /// whose host is not known.
+    pub leaving: BTreeMap<String, Result<HostState, String>>,
+}
+
+impl Facts {
+    /// The members: as a node reports them, else as the controller remembers them; none before the
+    /// cluster is formed.
+    pub(crate) fn members(&self) -> Option<Membership> {
+        let state = self.state.as_ref()?;
+        Some(self.told.clone().unwrap_or_else(|| state.into()))
+    }
+
+    /// Whether a member had this id. One that the notes here still name was removed since, if the
+    /// nodes that do not report it have a leader.
+    pub(crate) fn had_id(&self, id: NodeId) -> bool {
+        self.state.as_ref().is_some_and(|state| {
+            let is_noted = || state.known().members.iter().any(|member| member.id == id.0);
+            state.had_id(id) || (self.leader.is_some() && is_noted())
+        })
+    }
+
+    /// Whether members can change, as far as is known.
+    pub(crate) fn members_change(&self) -> bool {
+        self.version.is_none_or(|version| version >= SNAPSHOTS_VERSION)
+    }
+
+    /// Whether a node takes part only after the members changed, or after its log began anew.
+    pub(crate) fn begins_anew(&self, node: &str, found: &NodeFacts) -> bool {
+        let Some(members) = self.members() else { return false };
+        let founder = self.state.as_ref().and_then(|state| state.node(node));
+        let is_founded = founder.is_some_and(|founder| founder.genesis == Handout::Pending);
+        // A node that joined later stays new until it has taken its genesis up.
+        let joined = self.state.is_some() && founder.is_none();
+        let has_log = found.log || (found.genesis_waiting && !joined);
+        members.member(node).is_none() || !(has_log || is_founded)
+    }
+
+    /// Whether the log of a member is gone that must not be replaced by an empty one unless an
+    /// operator says so: that of an acceptor held its promises, and one that runs has its data in
+    /// memory only.
+    pub(super) fn has_lost_log(&self, node: &str, found: &NodeFacts) -> bool {
+        let Some(members) = self.members() else { return false };
+        let Some(member) = members.member(node) else { return false };
+        let founder = self.state.as_ref().and_then(|state| state.node(node));
+        let joined = member.has("acceptor") || found.running.is_some();
+        let had_log = founder.map_or(joined, |founder| founder.genesis == Handout::Given);
+        had_log && !found.log && !found.genesis_waiting
+    }
+}

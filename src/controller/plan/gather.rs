@@ -1,0 +1,228 @@
+//! Everything that a plan depends on, from the disk here, the hosts and the nodes. Looking changes
+//! nothing.
+
+use super::blocker;
+use super::facts::{Facts, FileState, MemberOptions, NodeFacts};
+use super::node_settings::{has_fixed_values, knows_settings, settings, settings_wait};
+use crate::controller::agent::ports::SettingsOwner;
+use crate::controller::cluster::Cluster;
+use crate::controller::homes::{elsewhere, must_not_be_elsewhere};
+use crate::controller::host::{HostError, HostState, Layout, NodePaths, Wanted, names};
+use crate::controller::host_notes::noted_paths;
+use crate::controller::inventory::{Connection, NodeSpec};
+use crate::controller::keys::{ClusterKeys, SshTarget};
+use crate::controller::rotation::install::in_keys;
+use crate::controller::rotation::newest::{discount, newer};
+use crate::controller::state::ClusterState;
+use crate::controller::status::membership::{Membership, voteless};
+use crate::controller::status::observe::{ASK_LIMIT, NodeClient, leader};
+use crate::controller::status::whereabouts::{Evidence, Owner, found_elsewhere, listed, owner};
+use crate::controller::wait::in_parallel;
+use crate::wire::build::Build;
+use crate::wire::failure::{Code, Failure};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+/// Looks at everything that a plan depends on. Fails when something is there and cannot be read.
+pub fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
+    facts_for(cluster, MemberOptions::default())
+}
+
+/// As [`facts`], for a deployment that does more than the inventory says.
+pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
+    let keys = cluster.keys().or_else(|failure| {
+        // A user who may not read them may be the wrong one, and then looks in another home.
+        must_not_be_elsewhere(cluster, &cluster.named(&[])?).and(Err(failure))
+    })?;
+    let state = cluster.state()?;
+    must_not_run_elsewhere(cluster, &options.replace)?;
+    let leaving = look_at_leaving(cluster, &options);
+    let mut facts = Facts { state, keys: keys.is_some(), options, leaving, ..Facts::default() };
+    if facts.state.is_none() {
+        // Before there is a cluster that no client could reach.
+        SshTarget::check_all(&cluster.keys_dir, &cluster.ssh_targets())?;
+    }
+    if let Some(keys) = &keys {
+        facts.operator = keys.operator_is_current(SystemTime::now())?;
+    }
+    let looked = look(cluster, facts.state.as_ref());
+    let seen = cluster.inventory.nodes.iter().zip(&looked);
+    let seen: Vec<(&NodeSpec, &HostState)> =
+        seen.filter_map(|(node, found)| Some((node, found.as_ref().ok()?))).collect();
+    facts.elsewhere = elsewhere(cluster, &seen);
+    let mut uncertified = Vec::new();
+    for (node, found) in cluster.inventory.nodes.iter().zip(looked) {
+        let (found, certified) = match found {
+            Ok(found) => {
+                let wait = settings_wait(cluster, facts.state.as_ref(), node, &found);
+                let settings = settings(cluster, facts.state.as_ref(), node, wait)?;
+                let (mut of_node, certified) = with_keys(cluster, keys.as_ref(), node, &found)?;
+                of_node.settings_wait = wait;
+                let there = found.files.last().and_then(Option::as_deref);
+                of_node.occupant = SettingsOwner::other_than(&node.name, there);
+                of_node.settings = compare(found.files.last(), &settings);
+                of_node.settings_reload = of_node.settings == FileState::Differs
+                    && has_fixed_values(&found, &settings)
+                    && found.executable == FileState::Same
+                    && knows_settings(cluster, &cluster.executable(facts.state.as_ref(), node));
+                if node.layout == Layout::Image {
+                    // Both come to the pod without us, and another image restarts it.
+                    (of_node.executable, of_node.settings) = (FileState::Same, FileState::Same);
+                    (of_node.settings_outdated, of_node.settings_wait) = (false, false);
+                }
+                (of_node, certified)
+            }
+            Err(error) if node.connection != Connection::Local => {
+                let why = format!("cannot {}: {}", error.what, error.reason);
+                let out_of_reach = Some((why, error.hint));
+                (NodeFacts { out_of_reach, ..NodeFacts::default() }, false)
+            }
+            Err(error) => return Err(Failure::from(error)),
+        };
+        uncertified.extend((!certified).then_some(node));
+        facts.nodes.insert(node.name.clone(), found);
+    }
+    // Of those that could be looked at.
+    let looked = facts.nodes.values_mut().filter(|found| found.out_of_reach.is_none());
+    discount(looked.map(|found| &mut found.newer_bundle));
+    if let Some(keys) = keys.filter(|_| facts.operator) {
+        ask_running_nodes(cluster, &keys, &mut facts)?;
+    }
+    // One that is not seen to gets no certificates either.
+    let is_due = |node: &&NodeSpec| blocker(node, &facts.nodes[&node.name], &facts).is_none();
+    if uncertified.iter().any(is_due) {
+        // Each node gets the peer certificates of all, so a new one changes the files of the
+        // others as well.
+        let told = facts.nodes.values_mut().filter(|found| found.keys == FileState::Same);
+        told.for_each(|found| found.keys = FileState::Differs);
+    }
+    Ok(facts)
+}
+
+/// A node that begins anew takes the vote from the one of its name that still runs.
+fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), Failure> {
+    let mut running = found_elsewhere(cluster, replaced);
+    running.retain(|stray| stray.evidence == Evidence::Runs);
+    running.retain(|stray| cluster.inventory.node(&stray.name).is_some());
+    if running.is_empty() {
+        return Ok(());
+    }
+    let message = format!("{}, so it is not replaced; nothing was changed", listed(&running));
+    let hint = "use the inventory that the cluster was deployed with, or stop the node there first";
+    Err(Failure::new(Code::BadSettings, message, hint))
+}
+
+/// What is on the hosts of nodes that are to go, as far as these are known.
+fn look_at_leaving(
+    cluster: &Cluster,
+    options: &MemberOptions,
+) -> BTreeMap<String, Result<HostState, String>> {
+    let known = options.remove.iter().filter_map(|name| noted_paths(cluster, name));
+    let known: Vec<NodePaths> = known.collect();
+    let found = in_parallel(&known, |paths| match paths.connection {
+        Connection::Kubectl(_) => Err("Kubernetes starts its pod again".to_owned()),
+        _ => match owner(cluster, paths).map_err(|error| error.to_string())? {
+            (found, Owner::ThisNode) => Ok(found),
+            (_, Owner::OtherNode(_)) => Ok(HostState::default()),
+            (_, Owner::OtherCluster(_) | Owner::OtherRoot(_)) => {
+                Err(format!("{} holds a node of another cluster", paths.directory.display()))
+            }
+        },
+    });
+    known.into_iter().map(|paths| paths.node).zip(found).collect()
+}
+
+/// What lies on each node's host, asked at once: the key files first, then the settings.
+fn look(cluster: &Cluster, state: Option<&ClusterState>) -> Vec<Result<HostState, HostError>> {
+    let settings = names::SETTINGS.to_owned();
+    let files: Vec<String> = names::KEY_FILES.map(in_keys).into_iter().chain([settings]).collect();
+    in_parallel(&cluster.inventory.nodes, |node| {
+        let executable = cluster.executable(state, node);
+        let executable = (node.layout != Layout::Image).then_some(executable.as_path());
+        let wanted = Wanted { executable, files: &files };
+        cluster.host.find(&NodePaths::of(node), &wanted)
+    })
+}
+
+fn compare(found: Option<&Option<Vec<u8>>>, wanted: &str) -> FileState {
+    match found {
+        Some(Some(bytes)) if bytes == wanted.as_bytes() => FileState::Same,
+        Some(Some(_)) => FileState::Differs,
+        _ => FileState::Absent,
+    }
+}
+
+/// What a node's host shows, but for its settings, and whether the node's certificates serve.
+fn with_keys(
+    cluster: &Cluster,
+    keys: Option<&ClusterKeys>,
+    node: &NodeSpec,
+    found: &HostState,
+) -> Result<(NodeFacts, bool), Failure> {
+    let mut facts = NodeFacts::from(found);
+    facts.newer_bundle = keys.and_then(|keys| newer(keys, found));
+    let Some(line) = &found.node_key else { return Ok((facts, false)) };
+    facts.keys = FileState::Differs;
+    let Some(keys) = keys else { return Ok((facts, false)) };
+    facts.revoked = keys.is_revoked(line);
+    let certified = keys.node_is_current(&node.name, node.id, line, SystemTime::now())?;
+    if certified {
+        let wanted = keys.node_files(&node.name, &cluster.inventory.people)?;
+        if wanted.iter().all(|file| file.is_in(found)) {
+            facts.keys = FileState::Same;
+        }
+    }
+    Ok((facts, certified))
+}
+
+/// Adds what the running nodes answer.
+fn ask_running_nodes(
+    cluster: &Cluster,
+    keys: &ClusterKeys,
+    facts: &mut Facts,
+) -> Result<(), Failure> {
+    let node_client = NodeClient::new(keys, &cluster.inventory.cluster)?;
+    let mut running = cluster.contacts();
+    running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
+    let answers = node_client.ask_all(&running, ASK_LIMIT);
+    facts.leader = leader(&answers);
+    facts.told = Membership::told(&answers);
+    facts.voteless = voteless(&answers, facts.leader.as_deref());
+    let epoch = keys.bundle().epoch;
+    for (name, found) in &mut facts.nodes {
+        let answer = answers.get(name).and_then(|answer| answer.as_ref().ok());
+        let active = answer.and_then(|status| status.bundle.as_ref());
+        found.behind =
+            active.is_some_and(|bundle| bundle.epoch < epoch || bundle.problem.is_some());
+    }
+    let version = answers.values().flatten().filter_map(|status| status.cluster_version);
+    facts.version = version.max();
+    if let Some(version) = facts.version {
+        find_unfit(cluster, facts, version);
+    }
+    Ok(())
+}
+
+/// Notes the nodes that would get a program that does not know the version that the cluster is at.
+/// Programs that cannot be read here are reported when they are to be sent.
+fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
+    let mut known: BTreeMap<PathBuf, Option<Build>> = BTreeMap::new();
+    for node in &cluster.inventory.nodes {
+        let executable = cluster.executable(facts.state.as_ref(), node);
+        let Some(found) = facts.nodes.get_mut(&node.name) else { continue };
+        if found.executable == FileState::Same || found.out_of_reach.is_some() {
+            continue;
+        }
+        let read = |path: &PathBuf| Build::of(&std::fs::read(path).ok()?);
+        let build = known.entry(executable.clone()).or_insert_with(|| read(&executable));
+        found.unfit = build.as_ref().filter(|build| !build.runs(version)).map(|build| {
+            let (oldest, newest) = build.cluster_versions;
+            format!(
+                "runs clusters of version {oldest} to {newest} ({}), and the cluster is at \
+                 version {version}",
+                build.version
+            )
+        });
+    }
+}

@@ -1,0 +1,523 @@
+//! Which steps make the members of a running cluster those of its inventory: a pure function.
+//!
+//! Nodes join before others leave, one at a time, so that the cluster can lose as many nodes in the
+//! middle as before. Each step finds out by itself how much of it is done: a deployment that was
+//! cut short is repeated. What the inventory leaves out stays a member, unless an operator names
+//! it.
+
+use super::blocker::Blocker;
+use super::facts::{Facts, MemberOptions, NodeFacts};
+use super::step::{Action, Step};
+use crate::controller::inventory::{Inventory, NodeSpec};
+use crate::controller::status::membership::{MemberRoles, Membership};
+use crate::paxos::members::change::RoleSet;
+use crate::paxos::quorum::QuorumSystem;
+use crate::wire::failure::{Code, Failure};
+use std::collections::BTreeSet;
+
+impl NodeSpec {
+    /// Its roles.
+    pub(crate) fn role_set(&self) -> RoleSet {
+        let NodeSpec { acceptor, learner, .. } = *self;
+        RoleSet { proposer: self.proposer.is_some(), acceptor, learner }
+    }
+}
+
+/// Refuses what cannot be asked for.
+pub fn check_options(inventory: &Inventory, facts: &Facts) -> Result<(), Failure> {
+    let MemberOptions { remove, replace, is_resumed, .. } = &facts.options;
+    let bad = |message: String, hint: &str| Err(Failure::new(Code::BadSettings, message, hint));
+    let members = facts.members();
+    let is_member =
+        |name: &String| members.as_ref().is_some_and(|members| members.member(name).is_some());
+    let is_asked_for = !remove.is_empty() || !replace.is_empty();
+    if is_asked_for && !facts.members_change() {
+        let hint = "raise the cluster version first: paxos-ctl upgrade --raise";
+        return bad("members change only from cluster version 3 on".to_owned(), hint);
+    }
+    if let Some(name) = remove.iter().find(|name| inventory.node(name).is_some()) {
+        let hint = "take it out of the inventory first: the inventory says which nodes are members";
+        return bad(format!("{name} is to be removed, and the inventory names it"), hint);
+    }
+    // A run that was cut short may have removed some, with all that was known of them.
+    let is_known =
+        |name: &String| *is_resumed || is_member(name) || facts.leaving.contains_key(name);
+    let stranger = remove.iter().find(|name| !is_known(name));
+    if let Some(name) = stranger.or_else(|| replace.iter().find(|name| !is_member(name))) {
+        let names = members.iter().flat_map(|members| &members.members);
+        let names: Vec<&str> = names.map(|member| member.name.as_str()).collect();
+        let message = format!("{name} is no member of cluster {}", inventory.cluster);
+        let hint = format!("the members are {}", names.join(", "));
+        return Err(Failure::new(Code::NotFound, message, hint));
+    }
+    match replace.iter().find(|name| inventory.node(name).is_none()) {
+        Some(name) => {
+            let hint = "put it back into the inventory, or remove it: --remove";
+            bad(format!("{name} is to be replaced, and the inventory does not name it"), hint)
+        }
+        None => must_have_quorum_to_replace(facts),
+    }
+}
+
+/// A new voter is admitted by a quorum of the others. Without one it would only get an empty log,
+/// and then no longer count as lost.
+fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
+    let Some(now) = facts.members().filter(|_| !facts.options.replace.is_empty()) else {
+        return Ok(());
+    };
+    let is_gone = |name: &&str| {
+        let found = facts.nodes.get(*name).filter(|found| found.out_of_reach.is_none());
+        found.is_some_and(|found| found.running.is_none() && facts.has_lost_log(name, found))
+    };
+    let (gone, left): (Vec<&str>, Vec<&str>) =
+        now.having("acceptor").into_iter().partition(is_gone);
+    if left.len() >= now.phase1.max(now.phase2) {
+        return Ok(());
+    }
+    let message = format!(
+        "without the logs of {} there is no quorum that could admit a new voter; nothing was \
+         changed",
+        gone.join(", ")
+    );
+    Err(Failure::new(Code::BadSettings, message, "continue with the survivors: paxos-ctl recover"))
+}
+
+/// A node that is to join and cannot now. Until it has, no member goes: the cluster would be left
+/// with fewer nodes than the inventory has.
+fn awaited<'a>(inventory: &'a Inventory, now: &Membership, usable: &[&str]) -> Option<&'a str> {
+    let mut names = inventory.nodes.iter().map(|node| node.name.as_str());
+    names.find(|name| now.member(name).is_none() && !usable.contains(name))
+}
+
+/// What the members lack, in order. Nothing stands in the way of the nodes in `usable`.
+pub(crate) fn member_steps(inventory: &Inventory, facts: &Facts, usable: &[&str]) -> Vec<Step> {
+    let Some(now) = facts.members().filter(|_| facts.members_change()) else { return Vec::new() };
+    let may_go = awaited(inventory, &now, usable).is_none();
+    let going = facts.options.remove.iter();
+    let going: Vec<&String> = going.filter(|name| may_go || now.member(name).is_none()).collect();
+    let nodes = inventory.nodes.iter().filter(|node| usable.contains(&node.name.as_str()));
+    let nodes: Vec<&NodeSpec> = nodes.collect();
+    let is_short = waits_for_voter(inventory, &now, usable).is_some();
+    // Other changes count a member only at its address in the log, so these moves come first.
+    let is_there =
+        |node: &&NodeSpec| !facts.nodes.get(&node.name).is_some_and(NodeFacts::restarts_to_move);
+    let (there, to_restart): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
+        nodes.iter().copied().partition(is_there);
+    let (mut more, mut fewer) = (moves(&there, facts, &now), Vec::new());
+    if !is_short {
+        fewer = demotions_out_of_reach(inventory, facts, &now);
+    }
+    for node in &nodes {
+        let (name, wanted) = (node.name.as_str(), node.role_set());
+        let found = facts.nodes.get(name).cloned().unwrap_or_default();
+        let is_replaced = facts.options.replace.contains(&node.name);
+        let member = now.member(name);
+        let mut step = |action| more.push(Step::of(action, name));
+        if member.is_none() {
+            step(Action::AddMember);
+        }
+        let begins_anew = facts.begins_anew(name, &found);
+        if begins_anew {
+            if is_elsewhere(node, &now) {
+                step(Action::Move(node.address()));
+            }
+            step(Action::StartNew);
+        }
+        let has = member.map_or(RoleSet::default(), |member| member.role_set());
+        let votes_again = is_replaced && has.acceptor;
+        if votes_again {
+            step(Action::Replace);
+        }
+        // The step also waits until a node with an empty log has caught up.
+        let is_awaited = has == wanted && begins_anew && !votes_again;
+        let keeps_vote = is_short && has.acceptor && !wanted.acceptor;
+        if is_awaited || has.with(wanted) != has {
+            step(Action::SetRoles(wanted));
+        } else if has != wanted && !keeps_vote {
+            fewer.push(Step::of(Action::SetRoles(wanted), name));
+        }
+    }
+    more.extend(moves(&to_restart, facts, &now));
+    more.extend(fewer);
+    for name in going.iter().filter(|name| now.member(name).is_some()) {
+        more.push(Step::of(Action::RemoveMember, name));
+    }
+    // After the last has left, because only nodes of the inventory are sure to be reached, and the
+    // first to be stopped waits for a quorum of the members.
+    let purge = facts.options.purge;
+    for name in &going {
+        let found = facts.leaving.get(*name).and_then(|found| found.as_ref().ok());
+        let is_due = found.is_some_and(|f| f.running.is_some() || (purge && f.directory));
+        more.extend(is_due.then(|| Step::of(Action::Retire { purge }, name)));
+    }
+    with_quorums(more, inventory, &now)
+}
+
+/// An acceptor of the inventory that does not vote and cannot be given a vote now. Until it votes,
+/// no other node loses its vote: the autopilot, or an operator, had one take its place.
+fn waits_for_voter<'a>(
+    inventory: &'a Inventory,
+    now: &Membership,
+    usable: &[&str],
+) -> Option<&'a str> {
+    let acceptors = inventory.nodes.iter().filter(|node| node.acceptor);
+    let mut names = acceptors.map(|node| node.name.as_str());
+    names.find(|name| !now.votes(name) && !usable.contains(name))
+}
+
+/// Nodes whose hosts cannot be reached can lose roles: the other nodes decide that.
+fn demotions_out_of_reach(inventory: &Inventory, facts: &Facts, now: &Membership) -> Vec<Step> {
+    let step = |node: &NodeSpec| {
+        let is_lost = facts.nodes.get(&node.name).is_some_and(|n| n.out_of_reach.is_some());
+        let (has, wanted) = (now.member(&node.name)?.role_set(), node.role_set());
+        let has_more = has != wanted && has.with(wanted) == has;
+        (is_lost && has_more).then(|| Step::of(Action::SetRoles(wanted), &node.name))
+    };
+    inventory.nodes.iter().filter_map(step).collect()
+}
+
+/// What keeps the members from being as they should: acceptors that run and have no vote, and are
+/// not about to get one, or no member at all in the inventory.
+pub(super) fn member_blockers(inventory: &Inventory, facts: &Facts) -> Vec<Blocker> {
+    let members = facts.members().map_or_else(Vec::new, |now| now.members);
+    let is_strange = |member: &MemberRoles| inventory.node(&member.name).is_none();
+    if !members.is_empty() && members.iter().all(is_strange) {
+        let names = members.into_iter().map(|member| member.name);
+        return vec![Blocker::OnlyNewNodes(names.collect())];
+    }
+    let is_left = |name: &&String| {
+        let founds = facts.nodes.get(*name);
+        inventory.node(name).is_some_and(|node| node.acceptor)
+            && founds.is_some_and(|found| found.log)
+            && !facts.options.replace.contains(name)
+    };
+    facts.voteless.iter().filter(is_left).cloned().map(Blocker::NoVote).collect()
+}
+
+/// What the operator should know of members that the inventory does not name.
+pub(super) fn notes_on_members(
+    inventory: &Inventory,
+    facts: &Facts,
+    usable: &[&str],
+) -> Vec<String> {
+    let Some(now) = facts.members() else { return Vec::new() };
+    let awaited = awaited(inventory, &now, usable);
+    let absent = waits_for_voter(inventory, &now, usable);
+    let substitutes = inventory.nodes.iter().filter(|node| !node.acceptor && now.votes(&node.name));
+    let substitutes = substitutes
+        .filter_map(|node| Some(format!("{} votes until {} can vote", node.name, absent?)));
+    let left_out = now.members.iter().filter(|member| inventory.node(&member.name).is_none());
+    let note = |name: &String| {
+        if !facts.options.remove.contains(name) {
+            return Some(format!(
+                "{name} is not in the inventory any more; it stays a member, and is left alone; \
+                 to remove it: paxos-ctl deploy --remove {name}"
+            ));
+        }
+        if let Some(awaited) = awaited {
+            return Some(format!("{name} stays a member until {awaited} has joined"));
+        }
+        let why = match facts.leaving.get(name) {
+            Some(Ok(_)) => return None,
+            Some(Err(why)) => why.as_str(),
+            None => "nothing here says how to reach its host",
+        };
+        Some(format!("{name} cannot be stopped from here ({why}): stop it on its host"))
+    };
+    substitutes.chain(left_out.filter_map(|member| note(&member.name))).collect()
+}
+
+/// The nodes whose addresses change, the leader last.
+fn moves(nodes: &[&NodeSpec], facts: &Facts, now: &Membership) -> Vec<Step> {
+    let moves = |node: &&&NodeSpec| is_moving(node, facts, now);
+    let mut moving: Vec<&NodeSpec> = nodes.iter().filter(moves).copied().collect();
+    moving.sort_by_key(|node| facts.leader.as_ref() == Some(&node.name));
+    moving.iter().map(|node| Step::of(Action::Move(node.address()), &node.name)).collect()
+}
+
+/// Whether a node is a member at another address than the inventory says.
+fn is_elsewhere(node: &NodeSpec, now: &Membership) -> bool {
+    now.member(&node.name).is_some_and(|member| member.address != node.address())
+}
+
+/// Whether a node with a log is to listen at another address.
+pub(super) fn is_moving(node: &NodeSpec, facts: &Facts, now: &Membership) -> bool {
+    let found = facts.nodes.get(&node.name).cloned().unwrap_or_default();
+    is_elsewhere(node, now) && facts.members_change() && !facts.begins_anew(&node.name, &found)
+}
+
+/// The steps, with quorum sizes that fit at each moment. A majority stays one while acceptors come
+/// and go; other sizes may not do for another number of acceptors, so they are set last.
+fn with_quorums(mut steps: Vec<Step>, inventory: &Inventory, now: &Membership) -> Vec<Step> {
+    let acceptors = now.having("acceptor").into_iter().map(str::to_owned);
+    let before: BTreeSet<String> = acceptors.collect();
+    let mut after = before.clone();
+    for (action, name) in steps.iter().flat_map(|s| s.nodes.iter().map(|name| (&s.action, name))) {
+        match action {
+            Action::SetRoles(roles) if roles.acceptor => _ = after.insert(name.clone()),
+            Action::SetRoles(_) | Action::RemoveMember => _ = after.remove(name),
+            _ => {}
+        }
+    }
+    let majority =
+        |acceptors: &BTreeSet<String>| (acceptors.len() / 2 + 1, acceptors.len() / 2 + 1);
+    let mut sizes = (now.phase1, now.phase2);
+    let set = |(phase1, phase2): (usize, usize)| {
+        let size = |size: usize| u16::try_from(size).unwrap_or(u16::MAX);
+        Step::from(Action::SetQuorums(size(phase1), size(phase2)))
+    };
+    if before != after {
+        if sizes != majority(&before) {
+            steps.insert(0, set(majority(&before)));
+        }
+        sizes = majority(&after);
+    }
+    let wanted = wanted_sizes(inventory, after.len(), sizes);
+    if wanted != sizes {
+        steps.push(set(wanted));
+    }
+    steps
+}
+
+/// The sizes that the inventory asks for. Members that it does not name may vote as well: then it
+/// asks only for the sizes that are written there, if they do.
+fn wanted_sizes(
+    inventory: &Inventory,
+    acceptors: usize,
+    otherwise: (usize, usize),
+) -> (usize, usize) {
+    let quorums = inventory.quorums;
+    if quorums.acceptors() == acceptors {
+        return (quorums.phase1(), quorums.phase2());
+    }
+    let size = |written: Option<u64>, otherwise: usize| {
+        written.and_then(|size| u16::try_from(size).ok()).unwrap_or(otherwise as u16)
+    };
+    let phase1 = size(inventory.sizes[0], otherwise.0);
+    let phase2 = size(inventory.sizes[1], otherwise.1);
+    match QuorumSystem::flexible(acceptors as u16, phase1, phase2) {
+        Ok(_) => (phase1.into(), phase2.into()),
+        Err(_) => otherwise,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::facts::NodeFacts;
+    use super::super::plan;
+    use super::super::tests::{at, running, settled, some_nodes, state, three_nodes};
+    use super::*;
+    use crate::controller::host::HostState;
+
+    fn steps(inventory: &Inventory, facts: &Facts) -> Vec<String> {
+        let plan = plan(inventory, facts);
+        assert_eq!(plan.blockers, []);
+        plan.steps.iter().map(ToString::to_string).collect()
+    }
+
+    /// Five nodes that run.
+    fn five() -> Facts {
+        settled(|f| {
+            f.state = Some(state(&some_nodes(5, ""), &["n1", "n2", "n3", "n4", "n5"]));
+            f.nodes.extend([("n4", 14), ("n5", 15)].map(|(n, pid)| (n.to_owned(), running(pid))));
+        })
+    }
+
+    #[test]
+    fn nodes_join_one_after_the_other() {
+        let mut facts = settled(|f| {
+            f.nodes.insert("n4".to_owned(), NodeFacts::default());
+            f.nodes.insert("n5".to_owned(), NodeFacts::default());
+        });
+        let roles = "catch up and become learner, acceptor, proposer";
+        let joins = |node: &str| {
+            ["add to the members", "start with an empty log", roles].map(|s| format!("{node}: {s}"))
+        };
+        let found = steps(&some_nodes(5, ""), &facts);
+        let (install, join) = found.split_at(found.len() - 6);
+        assert_eq!(join, [joins("n4"), joins("n5")].concat());
+        let installed = ["send the program to n4, n5", "certify n4, n5"];
+        assert_eq!(install[..2], installed);
+        assert!(install.iter().all(|step| !step.contains("start")), "{install:?}");
+
+        // Killed after n4 had become a learner, and before its log began.
+        let mut told = facts.members().unwrap();
+        told.members.push(Membership::from(&some_nodes(4, "")).members.remove(3));
+        told.members[3].roles = vec!["learner".to_owned()];
+        facts.told = Some(told);
+        let found = steps(&some_nodes(4, ""), &facts);
+        assert_eq!(found[found.len() - 2..], joins("n4")[1..]);
+        // And after it got its genesis: that of the founders must not take its place.
+        at(&mut facts, "n4").genesis_waiting = true;
+        facts.version = Some(crate::wire::build::CLUSTER_VERSIONS.1);
+        assert_eq!(steps(&some_nodes(4, ""), &facts), found);
+        *at(&mut facts, "n4") = running(14);
+        assert_eq!(steps(&some_nodes(4, ""), &facts), joins("n4")[2..]);
+    }
+
+    #[test]
+    fn a_member_goes_only_if_it_is_named() {
+        let mut facts = five();
+        let made = plan(&three_nodes(), &facts);
+        assert_eq!((made.steps.len(), made.blockers.len(), made.notes.len()), (0, 0, 2));
+        assert!(made.notes[0].contains("--remove n4"), "{:?}", made.notes);
+        facts.options.remove = vec!["n5".to_owned()];
+        assert_eq!(steps(&three_nodes(), &facts), ["n5: remove from the members"]);
+        let found = HostState { running: Some(15), directory: true, ..HostState::default() };
+        facts.leaving = [("n5".to_owned(), Ok(found))].into();
+        facts.options.purge = true;
+        assert_eq!(
+            steps(&three_nodes(), &facts),
+            ["n5: remove from the members", "n5: stop and delete its data"]
+        );
+        assert!(check_options(&three_nodes(), &facts).is_ok());
+        let refused = check_options(&some_nodes(5, ""), &facts).unwrap_err();
+        assert!(refused.message.contains("the inventory names it"), "{refused:?}");
+        facts.options.remove = vec!["n9".to_owned()];
+        assert_eq!(check_options(&three_nodes(), &facts).unwrap_err().code, Code::NotFound);
+        facts.options.is_resumed = true;
+        assert!(check_options(&three_nodes(), &facts).is_ok(), "it was removed before");
+    }
+
+    #[test]
+    fn all_leave_before_the_first_is_stopped_and_none_while_a_node_cannot_join() {
+        let mut facts = five();
+        let found = || Ok(HostState { running: Some(9), ..HostState::default() });
+        facts.leaving = ["n4", "n5"].map(|node| (node.to_owned(), found())).into();
+        facts.options.remove = vec!["n4".to_owned(), "n5".to_owned()];
+        let expected = [
+            "n4: remove from the members",
+            "n5: remove from the members",
+            "n4: stop; its data stays",
+            "n5: stop; its data stays",
+        ];
+        assert_eq!(steps(&three_nodes(), &facts), expected);
+
+        let mut inventory = some_nodes(4, "");
+        inventory.nodes.remove(2);
+        let (why, hint) = ("down".to_owned(), "start it".to_owned());
+        let n4 = || "n4".to_owned();
+        let table = [
+            (
+                NodeFacts {
+                    out_of_reach: Some((why.clone(), hint.clone())),
+                    ..NodeFacts::default()
+                },
+                Blocker::OutOfReach { node: n4(), why, hint, formed: true },
+            ),
+            (
+                NodeFacts { occupant: Some("n3".to_owned()), ..running(13) },
+                Blocker::Occupied(n4(), "n3".to_owned()),
+            ),
+        ];
+        for (found, blocker) in table {
+            let facts = settled(|f| {
+                f.nodes.insert(n4(), found);
+                f.options.remove = vec!["n3".to_owned()];
+            });
+            let made = plan(&inventory, &facts);
+            assert_eq!((made.steps, made.blockers), (Vec::new(), vec![blocker]));
+            assert_eq!(made.notes, ["n3 stays a member until n4 has joined"]);
+        }
+    }
+
+    /// As the autopilot leaves it: n4 has taken the place of n3.
+    #[test]
+    fn a_substitute_votes_until_the_acceptor_of_the_inventory_does() {
+        let mut inventory = some_nodes(4, "");
+        (inventory.nodes[3].proposer, inventory.nodes[3].acceptor) = (None, false);
+        let mut facts = five();
+        let mut told = Membership::from(&some_nodes(4, ""));
+        told.members[2].roles = vec!["learner".to_owned()];
+        (told.phase1, told.phase2) = (2, 2);
+        facts.told = Some(told);
+        let found = steps(&inventory, &facts);
+        let roles = |node: &str, roles: &str| format!("{node}: catch up and become {roles}");
+        let expected = [roles("n3", "learner, acceptor, proposer"), roles("n4", "learner")];
+        assert_eq!(found, expected);
+        at(&mut facts, "n3").out_of_reach = Some(("down".to_owned(), "start it".to_owned()));
+        let made = plan(&inventory, &facts);
+        assert_eq!((made.steps, made.notes), (vec![], vec!["n4 votes until n3 can vote".into()]));
+        at(&mut facts, "n4").out_of_reach = Some(("down".to_owned(), "start it".to_owned()));
+        assert!(plan(&inventory, &facts).steps.is_empty(), "its node may run all the same");
+    }
+
+    #[test]
+    fn a_node_loses_its_vote_though_its_host_is_out_of_reach() {
+        let mut inventory = some_nodes(5, "");
+        (inventory.nodes[4].proposer, inventory.nodes[4].acceptor) = (None, false);
+        let mut facts = five();
+        at(&mut facts, "n5").out_of_reach = Some(("down".to_owned(), "start it".to_owned()));
+        let made = plan(&inventory, &facts);
+        let steps: Vec<String> = made.steps.iter().map(ToString::to_string).collect();
+        assert_eq!(steps, ["n5: catch up and become learner"]);
+        assert_eq!(made.blockers.len(), 1, "and its host is reported");
+    }
+
+    #[test]
+    fn an_inventory_of_new_hosts_alone_is_refused_at_once() {
+        let mut inventory = some_nodes(5, "");
+        inventory.nodes.drain(..3);
+        let members = ["n1", "n2", "n3"].map(str::to_owned).to_vec();
+        let made = plan(&inventory, &settled(|_| ()));
+        let blocker = Blocker::OnlyNewNodes(members);
+        assert_eq!((made.stopper(), made.steps.len()), (Some(&blocker), 0));
+        assert!(blocker.hint().contains("--remove n1,n2,n3"), "{}", blocker.hint());
+    }
+
+    #[test]
+    fn a_lost_log_begins_anew_if_the_operator_says_so() {
+        let facts = settled(|f| {
+            *at(f, "n2") = NodeFacts::default();
+            f.options.replace = vec!["n2".to_owned()];
+        });
+        let found = steps(&three_nodes(), &facts);
+        let last = ["start with an empty log", "catch up and vote again, as a new voter"];
+        assert_eq!(found[found.len() - 2..], last.map(|step| format!("n2: {step}")));
+        assert_eq!(found.iter().filter(|step| step.contains("start")).count(), 1, "{found:?}");
+
+        // On another host: the members must know where it is before it can catch up.
+        let mut told = facts.members().unwrap();
+        told.members[1].address = "127.0.0.1:9".to_owned();
+        let found = steps(&three_nodes(), &Facts { told: Some(told), ..facts });
+        let last = ["move to 127.0.0.1:2", last[0], last[1]].map(|step| format!("n2: {step}"));
+        assert_eq!(found[found.len() - 3..], last);
+        assert!(found.contains(&"n2: install keys and certificates, settings".to_owned()));
+    }
+
+    #[test]
+    fn roles_addresses_and_quorums_follow_the_inventory() {
+        let facts = |change: &dyn Fn(&mut Membership)| {
+            settled(|f| {
+                let mut told = Membership::from(&three_nodes());
+                change(&mut told);
+                f.told = Some(told);
+            })
+        };
+        let moved = facts(&|told| {
+            told.members[0].address = "127.0.0.1:8".to_owned();
+            told.members[1].address = "127.0.0.1:9".to_owned();
+        });
+        let expected = ["n2: move to 127.0.0.1:2", "n1: move to 127.0.0.1:1"];
+        assert_eq!(steps(&three_nodes(), &moved), expected, "the leader comes last");
+        let demoted = facts(&|told| {
+            told.members[1].roles.truncate(1);
+            (told.phase1, told.phase2) = (2, 2);
+        });
+        let all = "n2: catch up and become learner, acceptor, proposer";
+        assert_eq!(steps(&three_nodes(), &demoted), [all]);
+
+        let mut wide = five();
+        let sized = some_nodes(5, ", paxos_quorum_phase1: 4, paxos_quorum_phase2: 2");
+        let set = |phase1, phase2| Step::from(Action::SetQuorums(phase1, phase2)).to_string();
+        assert_eq!(steps(&sized, &wide), [set(4, 2)]);
+        wide.state = Some(state(&sized, &["n1", "n2", "n3", "n4", "n5"]));
+        assert_eq!(steps(&sized, &wide), [""; 0]);
+        // No other majority is asked for while an acceptor is only left out.
+        assert_eq!(steps(&three_nodes(), &wide), [""; 0]);
+        wide.options.remove = vec!["n5".to_owned()];
+        let four = some_nodes(4, ", paxos_quorum_phase1: 3, paxos_quorum_phase2: 2");
+        let expected = [set(3, 3), "n5: remove from the members".to_owned(), set(3, 2)];
+        assert_eq!(steps(&four, &wide), expected);
+    }
+}

@@ -1,0 +1,236 @@
+//! How many nodes vote, where the inventory does not say which: what `paxos-ctl scale` sets.
+//!
+//! Without groups for roles, an inventory gives all roles to all its nodes. An operator can have
+//! only some of them vote; the others are learners, which keep the data and can replace a voter.
+//! The number stands in the controller's state, so every later deployment comes to the same end.
+//! Which nodes vote does not stand there: those that vote go on, whether an earlier deployment, an
+//! operator or the autopilot chose them.
+
+use super::facts::Facts;
+use crate::controller::cluster::Cluster;
+use crate::controller::inventory::{Inventory, NodeSpec};
+use crate::controller::state::ClusterState;
+use crate::controller::status::membership::Membership;
+use crate::controller::status::observe::{ASK_LIMIT, NodeClient};
+use crate::paxos::quorum::QuorumSystem;
+use crate::wire::failure::{Code, Failure};
+use std::borrow::Cow;
+
+/// Refuses a number of voters that cannot be.
+pub fn check_voters(inventory: &Inventory, facts: &Facts, voters: usize) -> Result<(), Failure> {
+    let bad = |message: String, hint: &str| Err(Failure::new(Code::BadSettings, message, hint));
+    let nodes = inventory.nodes.len();
+    if facts.state.is_none() {
+        let message = format!("cluster {} was never deployed from here", inventory.cluster);
+        return bad(message, "deploy it first: paxos-ctl deploy");
+    }
+    if inventory.has_role_groups() {
+        let message = "the groups of the inventory say which nodes vote";
+        let hint = "change paxos_acceptors and paxos_learners there, then: paxos-ctl deploy";
+        return bad(message.to_owned(), hint);
+    }
+    if !facts.members_change() {
+        let hint = "raise the cluster version first: paxos-ctl upgrade --raise";
+        return bad("members change only from cluster version 3 on".to_owned(), hint);
+    }
+    if !(1..=nodes).contains(&voters) {
+        let message = format!("{voters} nodes cannot vote: the inventory has {nodes}");
+        return bad(message, "add hosts to the inventory first, or give a smaller number");
+    }
+    Ok(())
+}
+
+/// Has so many nodes vote from now on, in the state that is given. All of them is as if no number
+/// had been set, so that nodes which the inventory gets later vote as well.
+pub fn set_voters(state: &mut ClusterState, inventory: &Inventory, voters: usize) {
+    let number = u16::try_from(voters).ok();
+    state.voters = number.filter(|_| voters < inventory.nodes.len());
+}
+
+/// Writes down how many nodes vote.
+pub fn save_voters(cluster: &Cluster, voters: usize) -> Result<(), Failure> {
+    // Keeps another controller from writing the state at the same time.
+    let _lock = cluster.open_or_init_keys()?;
+    let mut state = cluster.formed()?;
+    set_voters(&mut state, &cluster.inventory, voters);
+    Ok(state.save(&cluster.keys_dir)?)
+}
+
+/// The inventory with as many voters as were set; as it is if none were, or if it says itself which
+/// nodes vote.
+pub(super) fn scaled<'i>(inventory: &'i Inventory, facts: &Facts) -> Cow<'i, Inventory> {
+    let voters = facts.state.as_ref().and_then(|state| state.voters);
+    let members = facts.members().filter(|_| !inventory.has_role_groups());
+    let (Some(voters), Some(now)) = (voters, members) else { return Cow::Borrowed(inventory) };
+    let voting = choose(inventory, facts, &now, usize::from(voters));
+    let mut scaled = inventory.clone();
+    for node in scaled.nodes.iter_mut().filter(|node| !voting.contains(&node.name)) {
+        (node.proposer, node.acceptor) = (None, false);
+    }
+    scaled.quorums = quorums(voting.len(), inventory);
+    let (voters, nodes) = (voting.len(), inventory.nodes.len());
+    if voters < nodes {
+        scaled.notes.push(format!(
+            "{voters} of {nodes} nodes vote; to change that: paxos-ctl scale {nodes}"
+        ));
+    }
+    Cow::Owned(scaled)
+}
+
+/// The sizes that the inventory gives, if they do for so many voters; else a majority.
+fn quorums(voters: usize, inventory: &Inventory) -> QuorumSystem {
+    let voters = u16::try_from(voters).unwrap_or(u16::MAX);
+    let Ok(majority) = QuorumSystem::majority(voters) else { return inventory.quorums };
+    let size = |written: Option<u64>, usual: usize| {
+        written.and_then(|size| u16::try_from(size).ok()).unwrap_or(usual as u16)
+    };
+    let [phase1, phase2] = inventory.sizes;
+    let (phase1, phase2) = (size(phase1, majority.phase1()), size(phase2, majority.phase2()));
+    QuorumSystem::flexible(voters, phase1, phase2).unwrap_or(majority)
+}
+
+/// Which nodes vote. Where there are enough, some of those that vote now; where there are too few,
+/// all of these and others. Nodes that run come first, then those that are alone in their zone, and
+/// the leader before others. Members that the inventory does not name vote until they are removed.
+fn choose(inventory: &Inventory, facts: &Facts, now: &Membership, voters: usize) -> Vec<String> {
+    let acceptors = now.having("acceptor");
+    let votes = |node: &&NodeSpec| acceptors.contains(&node.name.as_str());
+    let is_elsewhere = |name: &&&str| {
+        inventory.node(name).is_none() && !facts.options.remove.iter().any(|gone| gone == **name)
+    };
+    let elsewhere = acceptors.iter().filter(is_elsewhere).count();
+    let wanted = voters.saturating_sub(elsewhere).max(1);
+    let (mut chosen, mut left): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
+        inventory.nodes.iter().partition(votes);
+    if chosen.len() > wanted {
+        left = std::mem::take(&mut chosen);
+    }
+    let is_down =
+        |node: &NodeSpec| facts.nodes.get(&node.name).is_some_and(|found| found.running.is_none());
+    while chosen.len() < wanted && !left.is_empty() {
+        let rank = |node: &NodeSpec| {
+            let neighbours = chosen.iter().filter(|other| other.zone == node.zone).count();
+            (is_down(node), neighbours, facts.leader.as_ref() != Some(&node.name))
+        };
+        let best = (0..left.len()).min_by_key(|at| rank(left[*at])).unwrap_or_default();
+        chosen.push(left.remove(best));
+    }
+    chosen.into_iter().map(|node| node.name.clone()).collect()
+}
+
+/// The members as a deployment would leave them.
+pub(crate) fn wanted_members(
+    cluster: &Cluster,
+    client: &NodeClient,
+) -> Result<Membership, Failure> {
+    let mut facts = Facts { state: cluster.state()?, ..Facts::default() };
+    if facts.state.as_ref().is_some_and(|state| state.voters.is_some()) {
+        facts.told = Membership::told(&client.ask_all(&cluster.contacts(), ASK_LIMIT));
+    }
+    Ok(Membership::from(&*scaled(&cluster.inventory, &facts)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::facts::NodeFacts;
+    use super::super::plan;
+    use super::super::tests::{running, settled, some_nodes, state};
+    use super::*;
+
+    const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+
+    /// Five nodes that run, of which these vote; n1 leads. So many are to vote.
+    fn five(voting: &[&str], voters: usize) -> Facts {
+        let inventory = some_nodes(5, "");
+        let mut told = Membership::from(&inventory);
+        for member in told.members.iter_mut().filter(|m| !voting.contains(&m.name.as_str())) {
+            member.roles = vec!["learner".to_owned()];
+        }
+        (told.phase1, told.phase2) = (voting.len() / 2 + 1, voting.len() / 2 + 1);
+        settled(|facts| {
+            let mut state = state(&inventory, &NAMES);
+            set_voters(&mut state, &inventory, voters);
+            facts.state = Some(state);
+            facts.nodes = NAMES.map(|name| (name.to_owned(), running(7))).into();
+            facts.told = Some(told);
+        })
+    }
+
+    /// The nodes whose roles change, and whether each is to vote.
+    fn changes(inventory: &Inventory, facts: &Facts) -> Vec<String> {
+        let steps = plan(inventory, facts).steps;
+        let step = |step: String| {
+            let (node, does) = step.split_once(": ").unwrap();
+            format!("{node} {}", if does.contains("acceptor") { "votes" } else { "learns" })
+        };
+        steps.iter().map(|s| step(s.to_string())).collect()
+    }
+
+    #[test]
+    fn voters_come_and_go_and_a_later_deployment_agrees() {
+        let inventory = some_nodes(5, "");
+        assert_eq!(changes(&inventory, &five(&NAMES, 3)), ["n4 learns", "n5 learns"]);
+        assert_eq!(changes(&inventory, &five(&NAMES[..3], 3)), [""; 0]);
+        let notes = plan(&inventory, &five(&NAMES[..3], 3)).notes;
+        assert!(notes[0].contains("3 of 5 nodes vote") && notes.len() == 1, "{notes:?}");
+        // The autopilot had n5 take the place of n2.
+        assert_eq!(changes(&inventory, &five(&["n1", "n3", "n5"], 3)), [""; 0]);
+        assert_eq!(changes(&inventory, &five(&["n1", "n3", "n5"], 4)), ["n2 votes"]);
+        let all = five(&NAMES[..3], 5);
+        assert_eq!(all.state.as_ref().unwrap().voters, None, "as if it had never been set");
+        assert_eq!(changes(&inventory, &all), ["n4 votes", "n5 votes"]);
+    }
+
+    #[test]
+    fn voters_are_those_that_run_and_are_spread_over_zones() {
+        let mut inventory = some_nodes(5, "");
+        for (node, zone) in inventory.nodes.iter_mut().zip(["a", "a", "b", "b", "c"]) {
+            node.zone = Some(zone.to_owned());
+        }
+        assert_eq!(changes(&inventory, &five(&NAMES, 3)), ["n2 learns", "n4 learns"]);
+        assert_eq!(changes(&inventory, &five(&["n1", "n2"], 3)), ["n3 votes"]);
+        let mut facts = five(&NAMES, 3);
+        let out_of_reach = Some(("down".to_owned(), "start it".to_owned()));
+        let found = NodeFacts { out_of_reach, ..NodeFacts::default() };
+        facts.nodes.insert("n3".to_owned(), found);
+        assert_eq!(changes(&inventory, &facts), ["n3 learns", "n2 learns"]);
+        facts.leader = Some("n2".to_owned());
+        assert_eq!(changes(&inventory, &facts), ["n3 learns", "n1 learns"]);
+    }
+
+    #[test]
+    fn members_that_the_inventory_leaves_out_vote_until_they_are_removed() {
+        let mut inventory = some_nodes(5, "");
+        inventory.nodes.remove(0);
+        let mut facts = five(&NAMES[..3], 3);
+        assert_eq!(changes(&inventory, &facts), [""; 0]);
+        facts.options.remove = vec!["n1".to_owned()];
+        let steps = plan(&inventory, &facts).steps;
+        let steps: Vec<String> = steps.iter().map(ToString::to_string).collect();
+        assert!(steps[0].starts_with("n4: catch up and become learner, acceptor"), "{steps:?}");
+        assert_eq!(steps[1..], ["n1: remove from the members"]);
+    }
+
+    #[test]
+    fn what_cannot_be_is_refused_with_what_to_do() {
+        let inventory = some_nodes(5, "");
+        let mut grouped = inventory.clone();
+        grouped.nodes[0].groups.insert("paxos_acceptors".to_owned());
+        let formed = five(&NAMES, 5);
+        let old = Facts { version: Some(2), ..formed.clone() };
+        assert!(check_voters(&inventory, &formed, 3).is_ok());
+        for (inventory, facts, voters, hint) in [
+            (&inventory, &Facts::default(), 3, "deploy it first"),
+            (&grouped, &formed, 3, "change paxos_acceptors"),
+            (&inventory, &old, 3, "upgrade --raise"),
+            (&inventory, &formed, 0, "smaller number"),
+            (&inventory, &formed, 6, "add hosts"),
+        ] {
+            let failure = check_voters(inventory, facts, voters).unwrap_err();
+            assert!(failure.hint.contains(hint), "{failure:?}");
+        }
+        // Groups that come later decide.
+        let fewer = five(&NAMES, 3);
+        assert_eq!(*scaled(&grouped, &fewer), grouped);
+    }
+}

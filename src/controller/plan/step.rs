@@ -1,0 +1,195 @@
+//! Steps: what each does, for which nodes, and how it is shown to people. A deployment and the
+//! rotation of a CA are lists of them; a plan, the journal and the progress view show these lists.
+
+use crate::paxos::members::change::RoleSet;
+use crate::transport::pki::bundle::CaRole;
+use std::fmt;
+
+/// What a step that installs files calls the settings.
+pub(crate) const SETTINGS: &str = "settings";
+
+/// What a step of a deployment does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Makes the root key, the CAs and the bundle.
+    CreateKeys,
+    /// Sends the program to hosts. On a host over ssh it does all the other work.
+    SendProgram,
+    /// Has each node make its key, and certifies these keys.
+    Certify,
+    /// Makes or renews the operator's key and certificate.
+    IssueOperator,
+    /// Records the cluster's id and first members, once and for good.
+    Form,
+    /// Writes these files to a node's host.
+    Install(Vec<&'static str>),
+    /// Installs the cluster's genesis on a node: its id and first members.
+    GiveGenesis,
+    /// Starts a node that does not run.
+    Start,
+    /// Has a running node load the keys that were installed.
+    Reload,
+    /// Has a running node load the settings that were installed.
+    ReloadSettings,
+    /// Waits until nodes answer and have a leader.
+    Wait,
+    /// Stops a node and starts it, for what was installed.
+    Restart,
+    /// Raises the cluster version of a new cluster, once all its nodes run.
+    Raise(u16),
+    /// Registers a node as a member of a running cluster.
+    AddMember,
+    /// Starts a node whose log begins after the cluster was formed.
+    StartNew,
+    /// Gives a member these roles, once it has caught up.
+    SetRoles(RoleSet),
+    /// Has an acceptor vote again whose log was lost, as a new voter.
+    Replace,
+    /// Has a node listen at this address, and the others reach it there.
+    Move(String),
+    /// Sets how many acceptors make a quorum in phase 1 and 2.
+    SetQuorums(u16, u16),
+    /// Ends a membership.
+    RemoveMember,
+    /// Stops a node that is no member any more.
+    Retire {
+        /// Whether its data is deleted.
+        purge: bool,
+    },
+}
+
+impl Action {
+    /// Whether it starts nodes, or needs them to reach each other.
+    pub(crate) fn needs_links(&self) -> bool {
+        let uses_nodes =
+            matches!(self, Action::Start | Action::ReloadSettings | Action::Wait | Action::Restart);
+        uses_nodes || self.changes_members()
+    }
+
+    /// Whether it changes the members of a running cluster.
+    pub(crate) fn changes_members(&self) -> bool {
+        use Action::{
+            AddMember, Move, RemoveMember, Replace, Retire, SetQuorums, SetRoles, StartNew,
+        };
+        let joins = matches!(self, AddMember | StartNew | SetRoles(_) | Replace);
+        joins || matches!(self, Move(_) | SetQuorums(..) | RemoveMember | Retire { .. })
+    }
+}
+
+/// What a step of a rotation does, which replaces the CA of a role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CaAction {
+    /// Makes the new CA, which signs nothing yet.
+    Create(CaRole),
+    /// Renews the certificates that the current CAs did not sign, or that expire soon.
+    Certify,
+    /// Brings all nodes the trust bundle of this epoch, and their certificates.
+    Deliver(u64),
+    /// Has the new CA sign.
+    Switch(CaRole),
+    /// Has the old CA sign again.
+    Return(CaRole),
+    /// Shows that no node needs the CA that does not sign.
+    Prove,
+    /// Takes that CA out of the trust bundle.
+    Retire(CaRole),
+    /// Has a node drop that CA before the next one does.
+    Drop(CaRole),
+    /// Removes the private key that is not used any more.
+    Settle(CaRole),
+}
+
+/// One thing to do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step<A = Action> {
+    /// What is done.
+    pub action: A,
+    /// The nodes that it is done for; none if it is done for the cluster.
+    pub nodes: Vec<String>,
+}
+
+impl<A> From<A> for Step<A> {
+    fn from(action: A) -> Step<A> {
+        Step { action, nodes: Vec::new() }
+    }
+}
+
+impl<A> Step<A> {
+    /// A step for one node.
+    pub(crate) fn of(action: A, node: &str) -> Step<A> {
+        Step { action, nodes: vec![node.to_owned()] }
+    }
+}
+
+impl Step {
+    /// The step for its other nodes; none if there is none. The version and the quorum sizes are
+    /// for all nodes.
+    pub(crate) fn without(&self, left_out: &[&String]) -> Option<Step> {
+        let mut step = self.clone();
+        step.nodes.retain(|node| !left_out.contains(&node));
+        let is_over = match self.action {
+            Action::Raise(_) | Action::SetQuorums(..) => !left_out.is_empty(),
+            _ => step.nodes.is_empty() && !self.nodes.is_empty(),
+        };
+        (!is_over).then_some(step)
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nodes = self.nodes.join(", ");
+        match &self.action {
+            Action::CreateKeys => f.write_str("make the root key, three CAs and the bundle"),
+            Action::SendProgram => write!(f, "send the program to {nodes}"),
+            Action::Certify => write!(f, "certify {nodes}"),
+            Action::IssueOperator => f.write_str("issue the operator's certificate"),
+            Action::Form => f.write_str("create the cluster's identity"),
+            Action::Install(what) => write!(f, "{nodes}: install {}", what.join(", ")),
+            Action::GiveGenesis => write!(f, "{nodes}: install the cluster's identity"),
+            Action::Start => write!(f, "{nodes}: start"),
+            Action::Reload => write!(f, "{nodes}: load the installed keys"),
+            Action::ReloadSettings => write!(f, "{nodes}: reload settings"),
+            Action::Wait => write!(f, "wait for {nodes} and a leader"),
+            Action::Restart => write!(f, "{nodes}: restart with what was installed"),
+            Action::Raise(version) => write!(
+                f,
+                "raise the cluster version to {version} (programs that do not know it cannot run \
+                 this cluster)"
+            ),
+            Action::AddMember => write!(f, "{nodes}: add to the members"),
+            Action::StartNew => write!(f, "{nodes}: start with an empty log"),
+            Action::SetRoles(roles) => {
+                let roles = roles.to_string().replace(',', ", ");
+                write!(f, "{nodes}: catch up and become {roles}")
+            }
+            Action::Replace => write!(f, "{nodes}: catch up and vote again, as a new voter"),
+            Action::Move(address) => write!(f, "{nodes}: move to {address}"),
+            Action::SetQuorums(phase1, phase2) => {
+                write!(f, "set the quorum sizes to {phase1} for phase 1 and {phase2} for phase 2")
+            }
+            Action::RemoveMember => write!(f, "{nodes}: remove from the members"),
+            Action::Retire { purge: false } => write!(f, "{nodes}: stop; its data stays"),
+            Action::Retire { purge: true } => write!(f, "{nodes}: stop and delete its data"),
+        }
+    }
+}
+
+impl fmt::Display for Step<CaAction> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.action {
+            CaAction::Create(role) => write!(f, "make a new {role} CA"),
+            CaAction::Certify => f.write_str("renew outdated certificates"),
+            CaAction::Deliver(epoch) => write!(f, "deliver trust bundle {epoch} to the nodes"),
+            CaAction::Switch(role) => write!(f, "have the new {role} CA sign"),
+            CaAction::Return(role) => write!(f, "go back to the {role} CA of before"),
+            CaAction::Prove => f.write_str("make a new login at every node that runs"),
+            CaAction::Retire(role) => {
+                write!(f, "remove the {role} CA that does not sign from the trust bundle")
+            }
+            CaAction::Drop(role) => {
+                write!(f, "{}: drop the {role} CA that does not sign", self.nodes.join(", "))
+            }
+            CaAction::Settle(role) => write!(f, "keep the key of one {role} CA"),
+        }
+    }
+}

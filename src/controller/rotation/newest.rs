@@ -1,0 +1,148 @@
+//! Checks that the keys here are the newest copy, against the bundles on hosts and in nodes.
+//!
+//! A bundle that is signed with an old copy of the keys lacks the revocations that are missing
+//! there. As soon as further signatures make its epoch the highest, nodes accept again what was
+//! revoked. So paxos-ctl asks hosts and nodes before it signs anything, and never overwrites a
+//! newer bundle. An unreachable host reports nothing: this narrows the hole and does not close it.
+//!
+//! What must never happen: one compromised node prevents the revocation of its keys by reporting
+//! newer ones.
+
+use super::commands::KeyManager;
+use super::install::file_in;
+use crate::controller::host::{HostState, NodePaths};
+use crate::controller::keys::ClusterKeys;
+use crate::controller::wait::in_parallel;
+use crate::transport::pki::bundle::Bundle;
+use crate::transport::pki::certify::PublicKey;
+use crate::transport::pki::identity;
+use crate::wire::failure::{Code, Failure};
+use std::fmt;
+
+/// What to do with an old copy of the keys.
+pub(super) const NEWEST_COPY: &str = "use the newest copy of the keys directory (--keys-dir)";
+
+/// What is newer than the keys here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Newer {
+    /// A bundle of a higher epoch, or another one of the same.
+    Bundle {
+        /// The epoch of that one.
+        there: u64,
+        /// The epoch of the newest here.
+        here: u64,
+    },
+    /// An unknown root key, on a host with a node of the cluster.
+    Root,
+}
+
+impl fmt::Display for Newer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Newer::Bundle { there, here } if there == here => write!(
+                f,
+                "there is another bundle of epoch {there} than here: two copies of the keys \
+                 directory were used to sign"
+            ),
+            Newer::Bundle { there, here } => write!(
+                f,
+                "there is a bundle of epoch {there}, and the newest here has epoch {here}: the \
+                 keys directory is an old copy"
+            ),
+            Newer::Root => write!(
+                f,
+                "there is an unknown root key: the keys directory here is an old copy, or another \
+                 cluster's"
+            ),
+        }
+    }
+}
+
+/// What a host has that is newer than these keys.
+pub(in crate::controller) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
+    let text = |name| std::str::from_utf8(file_in(found, name)?).ok();
+    // The files on a host with neither a log nor a running node are leftovers.
+    let is_node = found.log || found.running.is_some();
+    let root = text(identity::ROOT).and_then(|line| PublicKey::from_openssh(line.trim()).ok());
+    if is_node && root.is_some_and(|root| !keys.had_root(&root)) {
+        return Some(Newer::Root);
+    }
+    let ours = keys.bundle();
+    let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
+    // Two bundles of one epoch mean that two copies of the keys were used to sign.
+    let is_other = there.epoch == ours.epoch && there != *ours;
+    let (there, here) = (there.epoch, ours.epoch);
+    (there > here || is_other).then_some(Newer::Bundle { there, here })
+}
+
+/// What came of a look at one host: what is newer there, and whether a bundle that a known root key
+/// signed proves it. Anything else is only a claim, and a compromised node can claim anything.
+type Look = Option<(Newer, bool)>;
+
+/// The finding on the keys, from all hosts that could be looked at: what one of them proves, or
+/// what more than half of them claim. So a single compromised node cannot prevent its revocation,
+/// and an old copy of the keys is recognised because most hosts agree.
+fn judge<T>(looks: Vec<(T, Look)>) -> Option<(T, Newer)> {
+    let is_agreed = looks.iter().filter(|(_, look)| look.is_some()).count() * 2 > looks.len();
+    let mut found = looks.into_iter().filter_map(|(of, look)| Some((of, look?)));
+    let (of, (newer, _)) = found.find(|(_, (_, is_proven))| *is_proven || is_agreed)?;
+    Some((of, newer))
+}
+
+/// Ignores an unknown root key unless more than half of the nodes report one.
+pub(in crate::controller) fn discount<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
+    let nodes: Vec<_> = nodes.collect();
+    let claims = nodes.iter().filter(|newer| ***newer == Some(Newer::Root)).count();
+    if claims * 2 <= nodes.len() {
+        nodes.into_iter().filter(|newer| **newer == Some(Newer::Root)).for_each(|n| *n = None);
+    }
+}
+
+impl KeyManager<'_> {
+    /// Refuses to sign with a copy of the keys that is not the newest. Asks the nodes as well as
+    /// their hosts: a bundle may have come to a node through the log alone.
+    pub(in crate::controller) fn must_be_newest(&self, keys: &ClusterKeys) -> Result<(), Failure> {
+        let nodes = &self.cluster.inventory.nodes;
+        let here = keys.bundle().epoch;
+        let looks = in_parallel(nodes, |node| {
+            let found = self.look_at(node).ok()?;
+            if let Some(newer) = newer(keys, &found) {
+                return Some(Some((newer, newer != Newer::Root)));
+            }
+            let status =
+                found.running.and_then(|_| self.cluster.host.status(&NodePaths::of(node)).ok());
+            let there = status.and_then(|status| status.bundle).map_or(0, |bundle| bundle.epoch);
+            Some((there > here).then_some((Newer::Bundle { there, here }, false)))
+        });
+        let looked = nodes.iter().zip(looks).filter_map(|(node, look)| Some((node, look?)));
+        let Some((node, newer)) = judge(looked.collect()) else { return Ok(()) };
+        let message = format!("{}: {newer}; nothing was signed", node.name);
+        Err(Failure::new(Code::BadSettings, message, NEWEST_COPY))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_host_proves_or_more_than_half_say_so() {
+        let proven = Newer::Bundle { there: 3, here: 2 };
+        let judged = |looks: Vec<Look>| judge((1..).zip(looks).collect()).map(|(of, _)| of);
+        assert_eq!(judged(vec![None, Some((proven, true)), None]), Some(2));
+        // A compromised node.
+        let root = Some((Newer::Root, false));
+        assert_eq!(judged(vec![None, root, None]), None);
+        assert_eq!(judged(vec![None, Some((proven, false))]), None);
+        // An old copy of the keys.
+        assert_eq!(judged(vec![None, root, Some((proven, false))]), Some(2));
+        assert_eq!(judged(vec![root]), Some(1));
+        assert_eq!(judged(Vec::new()), None);
+        let mut facts = [Some(Newer::Root), None, Some(proven)];
+        discount(facts.iter_mut());
+        assert_eq!(facts, [None, None, Some(proven)]);
+        let mut facts = [Some(Newer::Root), None, Some(Newer::Root)];
+        discount(facts.iter_mut());
+        assert_eq!(facts, [Some(Newer::Root), None, Some(Newer::Root)]);
+    }
+}

@@ -1,0 +1,148 @@
+//! How the hosts and nodes of a cluster are. [`overview`](overview) shows it.
+
+pub(crate) mod logs;
+pub mod membership;
+pub(crate) mod observe;
+pub(crate) mod overview;
+pub(crate) mod starting;
+pub(crate) mod whereabouts;
+
+use super::cluster::Cluster;
+use super::homes::elsewhere;
+use super::host::{HostState, NodePaths};
+use super::inventory::NodeSpec;
+use super::plan::plan;
+use super::recover::advice::advise;
+use super::state::KnownMember;
+use super::wait::in_parallel;
+use crate::controller::plan::blocker::Blocker;
+use crate::controller::plan::facts::{Facts, NodeFacts};
+use crate::wire::failure::{Code, Failure};
+use membership::Membership;
+use observe::ASK_LIMIT;
+use overview::{Observed, Overview, overview};
+use starting::{LINES, progress};
+use std::collections::BTreeMap;
+use whereabouts::remembered_members;
+
+/// What was found on each host, or why nothing is known of it.
+type HostStates = BTreeMap<String, Result<HostState, String>>;
+
+fn runs(found: &Result<HostState, String>) -> bool {
+    found.as_ref().is_ok_and(|found| found.running.is_some())
+}
+
+/// How the hosts and nodes are, in five seconds at most. Works with everything down. Fails when the
+/// inventory's hosts cannot be looked at from here, or nodes run and cannot be asked for want of
+/// keys: then nothing is known of their health.
+pub fn status(cluster: &Cluster) -> Result<Overview, Failure> {
+    let nodes = cluster.named(&[])?;
+    let mut seen = Observed { found: look(cluster), ..Observed::default() };
+    let client = cluster.node_client();
+    if let Ok(client) = &client {
+        seen.answers = client.ask_all(&cluster.contacts(), ASK_LIMIT);
+    }
+    let found = nodes.iter().filter_map(|node| {
+        let found = seen.found.get(&node.name)?.as_ref().ok()?;
+        Some((*node, found))
+    });
+    seen.elsewhere = elsewhere(cluster, &found.collect::<Vec<_>>());
+    if let Err(failure) = client {
+        // Nothing is known of the health of nodes that run.
+        if let Some(elsewhere) = seen.elsewhere.first() {
+            return Err(elsewhere.failure());
+        }
+        if seen.found.values().any(runs) {
+            return Err(unable_to_ask(cluster, failure));
+        }
+    }
+    let is_silent = |node: &&&NodeSpec| {
+        seen.found.get(&node.name).is_some_and(runs)
+            && seen.answers.get(&node.name).is_some_and(Result::is_err)
+    };
+    let silent: Vec<&NodeSpec> = nodes.iter().filter(is_silent).copied().collect();
+    let logs = in_parallel(&silent, |node| cluster.host.log_tail(&NodePaths::of(node), LINES));
+    for (node, lines) in silent.into_iter().zip(logs) {
+        let progress = lines.ok().and_then(|lines| progress(&lines));
+        seen.starting.extend(progress.map(|progress| (node.name.clone(), progress)));
+    }
+    seen.exists = exists(cluster, &seen.found);
+    match blockers(cluster, &seen) {
+        Ok(blockers) => seen.blockers = blockers,
+        Err(failure) => seen.failure = Some(failure),
+    }
+    let mut overview = overview(&cluster.inventory, &seen);
+    if overview.health == "no_quorum" && has_moved(cluster, &seen) {
+        overview.next =
+            "paxos-ctl deploy takes the nodes to the addresses of the inventory".to_owned();
+    }
+    if overview.health != "healthy" {
+        advise(cluster, &seen, &mut overview);
+    }
+    Ok(overview)
+}
+
+/// Whether a member has another address in the inventory, and nothing keeps it from moving there.
+fn has_moved(cluster: &Cluster, seen: &Observed) -> bool {
+    let moves = |member: &KnownMember| {
+        cluster.inventory.node(&member.name).is_some_and(|node| node.address() != member.address)
+    };
+    seen.blockers.is_empty()
+        && seen.failure.is_none()
+        && remembered_members(cluster).iter().any(moves)
+}
+
+fn look(cluster: &Cluster) -> HostStates {
+    let found = in_parallel(&cluster.inventory.nodes, |node| {
+        cluster.look_at(node).map_err(|error| error.to_string())
+    });
+    cluster.node_names().into_iter().zip(found).collect()
+}
+
+/// Whether there is anything of the cluster, here or on its hosts.
+pub fn is_known(cluster: &Cluster) -> bool {
+    exists(cluster, &look(cluster))
+}
+
+/// One that cannot be looked at may have something.
+fn exists(cluster: &Cluster, found: &HostStates) -> bool {
+    let is_on = |found: &HostState| {
+        let others = found.held.iter().filter_map(|holder| holder.node.as_ref());
+        let mut others = others.map(|other| &other.cluster);
+        found.directory
+            || found.running.is_some()
+            || others.any(|other| *other == cluster.inventory.cluster)
+    };
+    found.values().any(|found| found.as_ref().map_or(true, is_on))
+        || !matches!(cluster.state(), Ok(None))
+        || !matches!(cluster.keys(), Ok(None))
+}
+
+/// Why nodes that run cannot be asked how they are.
+fn unable_to_ask(cluster: &Cluster, failure: Failure) -> Failure {
+    if !matches!(cluster.keys(), Ok(None)) {
+        return Failure { code: Code::BadSettings, ..failure };
+    }
+    let (name, directory) = (&cluster.inventory.cluster, cluster.keys_dir.display());
+    let message = format!(
+        "cluster {name} runs, but its keys are not in {directory}, so its nodes cannot be asked"
+    );
+    Failure::new(Code::BadSettings, message, "name the directory of its keys with --keys-dir")
+}
+
+/// What a deployment would say about hosts that look like this.
+fn blockers(cluster: &Cluster, seen: &Observed) -> Result<Vec<Blocker>, Failure> {
+    let (state, keys) = (cluster.state()?, cluster.keys()?.is_some());
+    let nodes = seen.found.iter().map(|(name, found)| {
+        let unknown = |why: &String| {
+            let hint = "paxos-ctl plan shows what to do about its host".to_owned();
+            NodeFacts { out_of_reach: Some((why.clone(), hint)), ..NodeFacts::default() }
+        };
+        (name.clone(), found.as_ref().map_or_else(unknown, NodeFacts::from))
+    });
+    let (nodes, elsewhere) = (nodes.collect(), seen.elsewhere.clone());
+    let version = seen.answers.values().flatten().filter_map(|status| status.cluster_version).max();
+    let told = Membership::told(&seen.answers);
+    let facts = Facts { state, keys, nodes, elsewhere, version, told, ..Facts::default() };
+    Ok(plan(&cluster.inventory, &facts).blockers)
+}

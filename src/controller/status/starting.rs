@@ -1,0 +1,77 @@
+//! How far a node has come that runs and does not answer yet: it reads its log and its newest
+//! snapshot first, and writes to `paxos.log` what share of them.
+
+/// How many of its last lines are looked at. While it reads it adds one every ten seconds, so these
+/// reach back for an hour.
+pub(super) const LINES: usize = 400;
+
+/// The first line of a start, and the line of a node that listens, as far as they are always the
+/// same.
+const BEGINS: &str = " starts node=";
+const LISTENS: &str = " ready node=";
+
+/// What stands before the share that is done of each part of a start, and the words around that
+/// share for people.
+const PARTS: [(&str, &str, &str); 3] = [
+    ("reading the log, ", "", " read"),
+    ("reading the snapshot, ", "log read, snapshot ", " read"),
+    ("applying the log, ", "log read, ", " applied"),
+];
+
+/// Whether a line says how far a start is.
+pub(crate) fn is_progress(line: &str) -> bool {
+    PARTS.iter().any(|(part, ..)| line.contains(part))
+}
+
+/// Where a node's last start is, in words; none if it came to its end, or nothing tells of one.
+pub(crate) fn progress(lines: &[String]) -> Option<String> {
+    let begun = lines.iter().rposition(|line| line.contains(BEGINS));
+    // One that takes long may have begun before these lines.
+    let since = &lines[begun.or_else(|| lines.iter().position(|line| is_progress(line)))?..];
+    if since.iter().any(|line| line.contains(LISTENS)) {
+        return None;
+    }
+    let in_words = |line: &String| {
+        PARTS.iter().find_map(|(part, before, after)| {
+            let share = line.split_once(part)?.1.trim();
+            Some(format!("starting, {before}{share}{after}"))
+        })
+    };
+    let last = since.iter().rfind(|line| is_progress(line)).and_then(in_words);
+    Some(last.unwrap_or_else(|| "starting".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_word_about_the_last_start_counts() {
+        let lines = |texts: &[&str]| -> Vec<String> {
+            texts
+                .iter()
+                .map(|text| format!("2026-11-29T11:03:46Z  INFO cli::daemon: {text}"))
+                .collect()
+        };
+        let (begins, ready) = ("starts node=n1 version=\"0.1.0\"", "ready node=n1 addresses=[]");
+        let table: [(&[&str], Option<&str>); 8] = [
+            (&[], None),
+            (&["an election"], None),
+            (&[begins], Some("starting")),
+            (&[begins, ready, begins, "reading the log, 40 %"], Some("starting, 40 % read")),
+            (&["reading the log, 80 %", "reading the log, 90 %"], Some("starting, 90 % read")),
+            (
+                &[begins, "reading the log, 90 %", "reading the snapshot, 20 %"],
+                Some("starting, log read, snapshot 20 % read"),
+            ),
+            (
+                &[begins, "reading the log, 90 %", "applying the log, 7 %"],
+                Some("starting, log read, 7 % applied"),
+            ),
+            (&[begins, "reading the log, 90 %", ready, "an election"], None),
+        ];
+        for (texts, expected) in table {
+            assert_eq!(progress(&lines(texts)).as_deref(), expected, "{texts:?}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! The store's engine: persistent maps in memory.
+//!
+//! Each space is an ordered map whose nodes are shared between the engine and its snapshots and
+//! copied when one of the two changes, so a snapshot is a handful of reference counts. Why this
+//! one, with figures: `docs/decisions/0002-engine.md`.
+//!
+//! The cost: everything must fit in memory.
+
+pub mod old_views;
+pub(crate) mod tree;
+pub(crate) mod tree_keys;
+
+use crate::paxos::ballot::Slot;
+use crate::store::engine::{Batch, Engine, ReadEngine, Space};
+use bytes::Bytes;
+use old_views::{Age, OldViews, ViewOrigin};
+use std::ops::Bound;
+use std::sync::Arc;
+use tree::{Tree, Value};
+
+/// All data, and what a snapshot of it is.
+#[derive(Debug, Clone, Default)]
+pub struct MemoryEngine {
+    spaces: [Tree; Space::COUNT],
+    applied: Slot,
+    /// Of the keys and values of each space.
+    bytes: [u64; Space::COUNT],
+    rows: u64,
+    /// Memory of all rows that were replaced or deleted so far.
+    replaced: u64,
+    old_views: Arc<OldViews>,
+}
+
+impl MemoryEngine {
+    /// An empty one.
+    pub fn new() -> MemoryEngine {
+        MemoryEngine::default()
+    }
+
+    /// Which store this is a state of, and of when.
+    pub(crate) fn origin(&self) -> ViewOrigin {
+        let memory = self.bytes() + self.rows * MemoryEngine::ROW_OVERHEAD;
+        let age = Age { replaced: self.replaced, memory };
+        ViewOrigin { views: Arc::clone(&self.old_views), age }
+    }
+
+    fn space(&self, space: Space) -> &Tree {
+        &self.spaces[space as usize]
+    }
+
+    /// Its spaces, by their numbers.
+    pub(super) fn into_spaces(self) -> [Tree; Space::COUNT] {
+        self.spaces
+    }
+
+    /// Adds keys and values of a snapshot. They must come in the order of their keys.
+    pub(super) fn load(&mut self, space: Space, rows: &[(&[u8], &[u8])]) {
+        self.rows += rows.len() as u64;
+        self.bytes[space as usize] +=
+            rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
+        self.spaces[space as usize].append(rows);
+    }
+
+    /// All rows of a snapshot that ends with this slot are loaded.
+    pub(super) fn loaded(self, applied: Slot) -> MemoryEngine {
+        MemoryEngine { applied, ..self }
+    }
+}
+
+impl ReadEngine for MemoryEngine {
+    fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
+        self.space(space).get(key).cloned().map(Bytes::from_owner)
+    }
+
+    fn peek<T>(&self, space: Space, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.space(space).get(key).map(|value| look(value))
+    }
+
+    fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.space(space).range(Bound::Unbounded).next().map(|(key, _)| look(&key.whole()))
+    }
+
+    fn range(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
+        self.space(space).range(from).map(|(key, value)| {
+            (Bytes::from(key.whole().into_owned()), Bytes::from_owner(Value::clone(value)))
+        })
+    }
+}
+
+impl Engine for MemoryEngine {
+    /// Two reference counts, a place in a node of the tree, and what the allocator adds and leaves
+    /// unused after many changes; `cargo bench --bench snapshots` measures it.
+    const ROW_OVERHEAD: u64 = 136;
+
+    type Snapshot = MemoryEngine;
+
+    fn applied(&self) -> Slot {
+        self.applied
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes.iter().sum()
+    }
+
+    fn bytes_of(&self, space: Space) -> u64 {
+        self.bytes[space as usize]
+    }
+
+    fn count(&self) -> u64 {
+        self.rows
+    }
+
+    fn prefetch(&self, space: Space, keys: &[&[u8]]) {
+        self.space(space).prefetch(keys);
+    }
+
+    fn commit(&mut self, batch: Batch) {
+        for change in batch.changes {
+            let (tree, key) = (&mut self.spaces[change.space as usize], &change.key);
+            let before = match &change.value {
+                Some(value) => {
+                    self.rows += 1;
+                    self.bytes[change.space as usize] += (key.len() + value.len()) as u64;
+                    tree.insert(key, value)
+                }
+                None => tree.remove(key).map(|value| value.len()),
+            };
+            if let Some(before) = before {
+                self.rows -= 1;
+                self.bytes[change.space as usize] -= (key.len() + before) as u64;
+                self.replaced += (key.len() + before) as u64 + MemoryEngine::ROW_OVERHEAD;
+            }
+        }
+        self.applied = batch.applied;
+    }
+
+    fn snapshot(&self) -> MemoryEngine {
+        self.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::ClusterTime;
+    use crate::store::Store;
+    use crate::store::command::{Command, Condition, Operation, SessionId};
+
+    #[test]
+    fn a_store_grows_by_as_much_as_it_says_before() {
+        let mut store = Store::new(MemoryEngine::new());
+        let mut apply = |operation| {
+            let slot = store.applied().next();
+            let (session, sequence) = (SessionId(slot.0.min(2) - 1), slot.0);
+            let principal = "operator".to_owned();
+            let (acknowledged_below, request_id) = (sequence, None);
+            let command =
+                Command { session, sequence, acknowledged_below, principal, request_id, operation };
+            store.apply(slot, ClusterTime(9), Some(&command));
+            (store.memory(), [10, 30, 5].map(|bytes| store.growth(b"key", &vec![0; bytes])))
+        };
+        let put = |bytes: usize| Operation::Put {
+            key: Bytes::from_static(b"key"),
+            value: vec![1; bytes].into(),
+            condition: Condition::Always,
+        };
+        apply(Operation::OpenSession { nonce: 7 });
+        // From here on each command leaves one outcome, and drops the one before.
+        let delete = || Operation::Delete { key: Bytes::new(), condition: Condition::Always };
+        let (empty, growth) = apply(delete());
+        let row = |bytes: u64| 3 + 24 + bytes + MemoryEngine::ROW_OVERHEAD;
+        assert_eq!(growth, [10, 30, 5].map(row));
+        let (with_key, growth) = apply(put(10));
+        assert_eq!((with_key - empty, growth), (row(10), [0, 20, 0]));
+        assert_eq!(apply(put(30)), (with_key + 20, [0, 0, 0]));
+    }
+}

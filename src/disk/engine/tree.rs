@@ -1,0 +1,404 @@
+//! An ordered map from bytes to bytes whose clones share memory: a B+tree that copies the nodes on
+//! the path of a change, unless it holds the only reference to them.
+//!
+//! In a large store nearly all time goes into cache misses. So the keys of a node lie in one piece
+//! of memory, which its copies share, and a search reads no value.
+
+use super::tree_keys::{KeysView, TreeKey, TreeKeys};
+use std::borrow::Cow;
+use std::hint::black_box;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// Keys in a node. Each of them costs a reference count when the node is copied.
+const NODE_KEYS_MAX: usize = 16;
+
+/// Neighbours with so few keys together become one, with room to grow before the next split.
+const MERGED_KEYS_MAX: usize = NODE_KEYS_MAX * 3 / 4;
+
+/// The processor reads memory in lines of this length.
+const CACHE_LINE_BYTES: usize = 64;
+
+pub(crate) type Value = Arc<[u8]>;
+
+/// See the module's documentation.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Tree(Arc<TreeNode>);
+
+/// A key for each value, or for each child. No key in a child is below the child's own, except in
+/// the first child. Only the root can be empty.
+#[derive(Debug, Default)]
+struct TreeNode {
+    keys: TreeKeys,
+    values: Vec<Value>,
+    children: Vec<Arc<TreeNode>>,
+}
+
+/// Reads all counts before it raises any: reads wait for memory together, atomic writes in turn.
+fn share<T: ?Sized>(items: &[Arc<T>]) -> Vec<Arc<T>> {
+    black_box(items.iter().map(Arc::strong_count).max());
+    items.to_vec()
+}
+
+/// Reads a word from each cache line of the items, and answers something that depends on all.
+fn touch<T>(items: &[T], word: impl Fn(&T) -> usize) -> usize {
+    let each_line = items.iter().step_by(CACHE_LINE_BYTES / size_of::<T>());
+    each_line.chain(items.last()).fold(0, |all, item| all ^ word(item))
+}
+
+/// Uses the old value's memory if it fits and nothing else holds it. Answers the old length.
+fn replace(old: &mut Value, new: &[u8]) -> usize {
+    let length = old.len();
+    match Arc::get_mut(old).filter(|_| length == new.len()) {
+        Some(bytes) => bytes.copy_from_slice(new),
+        None => *old = new.into(),
+    }
+    length
+}
+
+/// Vectors that double would leave a third of their memory unused.
+fn insert_exactly<T>(items: &mut Vec<T>, at: usize, item: T) {
+    items.reserve_exact(1);
+    items.insert(at, item);
+}
+
+fn split_exactly<T>(items: &mut Vec<T>, at: usize) -> Vec<T> {
+    let right = items.split_off(at.min(items.len()));
+    items.shrink_to_fit();
+    right
+}
+
+impl Clone for TreeNode {
+    fn clone(&self) -> TreeNode {
+        let (values, children) = (share(&self.values), share(&self.children));
+        TreeNode { keys: self.keys.clone(), values, children }
+    }
+}
+
+impl TreeNode {
+    fn len(&self) -> usize {
+        self.values.len() + self.children.len()
+    }
+
+    fn is_leaf(&self) -> bool {
+        self.children.is_empty()
+    }
+
+    /// Reads all that a search of this node may read.
+    fn touch(&self) -> usize {
+        touch(self.keys.bytes(), |byte| usize::from(*byte))
+            ^ touch(&self.values, |value| value.len())
+            ^ touch(&self.children, |child| Arc::as_ptr(child).addr())
+    }
+
+    fn key(&self, at: usize) -> Cow<'_, [u8]> {
+        self.keys.view().key(at).whole()
+    }
+
+    /// Puts a key, or none, in the place of those from `at` to before `end`.
+    fn splice_keys(&mut self, at: usize, end: usize, key: Option<&[u8]>) {
+        self.keys = self.keys.spliced(at..end, key);
+    }
+
+    /// Where the key is, or would be, from the place `at` on.
+    fn search(&self, at: usize, key: &[u8]) -> Result<usize, usize> {
+        self.keys.view().search(at, key)
+    }
+
+    fn child_for(&self, key: &[u8]) -> usize {
+        self.search(1, key).unwrap_or_else(|after| after - 1)
+    }
+
+    fn add_child(&mut self, at: usize, child: Arc<TreeNode>) {
+        self.splice_keys(at, at, Some(&child.key(0)));
+        insert_exactly(&mut self.children, at, child);
+    }
+
+    fn take_child(&mut self, at: usize) -> Arc<TreeNode> {
+        self.splice_keys(at, at + 1, None);
+        self.children.remove(at)
+    }
+
+    fn split_off(&mut self, at: usize) -> TreeNode {
+        let keys = self.keys.part(at..self.len());
+        self.keys = self.keys.part(0..at);
+        let values = split_exactly(&mut self.values, at);
+        TreeNode { keys, values, children: split_exactly(&mut self.children, at) }
+    }
+
+    fn split_if_large(&mut self, at: usize) {
+        if self.children[at].len() > NODE_KEYS_MAX {
+            let right = Arc::make_mut(&mut self.children[at]).split_off(NODE_KEYS_MAX / 2);
+            self.add_child(at + 1, Arc::new(right));
+        }
+    }
+
+    /// Merges a child with the next one.
+    fn merge_if_small(&mut self, at: usize) {
+        let Some([left, right]) = self.children.get(at..at + 2) else { return };
+        if left.len() + right.len() > MERGED_KEYS_MAX {
+            return;
+        }
+        let lowest = self.key(at + 1).into_owned();
+        let mut right = Arc::unwrap_or_clone(self.take_child(at + 1));
+        if !right.is_leaf() {
+            // Its first child will be a first one no more.
+            right.splice_keys(0, 1, Some(&lowest));
+        }
+        let left = Arc::make_mut(&mut self.children[at]);
+        left.keys = left.keys.joined(&right.keys);
+        left.values.append(&mut right.values);
+        left.children.append(&mut right.children);
+    }
+
+    fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
+        if !self.is_leaf() {
+            let at = self.child_for(key);
+            let before = Arc::make_mut(&mut self.children[at]).insert(key, value);
+            self.split_if_large(at);
+            return before;
+        }
+        match self.search(0, key) {
+            Ok(at) => Some(replace(&mut self.values[at], value)),
+            Err(at) => {
+                self.splice_keys(at, at, Some(key));
+                insert_exactly(&mut self.values, at, value.into());
+                None
+            }
+        }
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Option<Value> {
+        if self.is_leaf() {
+            let at = self.search(0, key).ok()?;
+            self.splice_keys(at, at + 1, None);
+            return Some(self.values.remove(at));
+        }
+        let at = self.child_for(key);
+        let before = Arc::make_mut(&mut self.children[at]).remove(key);
+        if self.children[at].len() == 0 {
+            self.take_child(at);
+        } else {
+            self.merge_if_small(at);
+            self.merge_if_small(at.saturating_sub(1));
+        }
+        before
+    }
+
+    fn append(&mut self, leaf: Arc<TreeNode>) {
+        let last = self.children.len() - 1;
+        if self.children[last].is_leaf() {
+            return self.add_child(last + 1, leaf);
+        }
+        Arc::make_mut(&mut self.children[last]).append(leaf);
+        self.split_if_large(last);
+    }
+}
+
+impl Tree {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Value> {
+        let mut node = &*self.0;
+        while !node.is_leaf() {
+            node = &node.children[node.child_for(key)];
+        }
+        node.search(0, key).ok().map(|at| &node.values[at])
+    }
+
+    /// Has the processor fetch what lookups of these keys will read. All go down one level at a
+    /// time, so they wait for memory together.
+    pub(super) fn prefetch(&self, keys: &[&[u8]]) {
+        let mut nodes = vec![&self.0; keys.len()];
+        loop {
+            black_box(nodes.iter().map(|node| Arc::strong_count(node) ^ node.len()).max());
+            black_box(nodes.iter().map(|node| node.touch()).max());
+            if nodes.iter().all(|node| node.is_leaf()) {
+                break;
+            }
+            for (node, key) in nodes.iter_mut().zip(keys) {
+                *node = &node.children[node.child_for(key)];
+            }
+        }
+        let found = nodes.iter().zip(keys);
+        let found = found.filter_map(|(leaf, key)| Some(&leaf.values[leaf.search(0, key).ok()?]));
+        let values: Vec<&Value> = found.collect();
+        black_box(values.into_iter().map(Arc::strong_count).max());
+    }
+
+    /// Answers the length of the value that it replaces.
+    pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
+        let before = Arc::make_mut(&mut self.0).insert(key, value);
+        self.split_root_if_large();
+        before
+    }
+
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Value> {
+        let before = Arc::make_mut(&mut self.0).remove(key);
+        while let [only] = &self.0.children[..] {
+            self.0 = Arc::clone(only);
+        }
+        before
+    }
+
+    /// Adds rows in the order of their keys, all of them above those that are here.
+    pub(crate) fn append(&mut self, rows: &[(&[u8], &[u8])]) {
+        for rows in rows.chunks(NODE_KEYS_MAX) {
+            let keys = TreeKeys::new(&[], rows.iter().map(|(key, _)| *key));
+            let values = rows.iter().map(|(_, value)| Value::from(*value)).collect();
+            let leaf = Arc::new(TreeNode { keys, values, children: Vec::new() });
+            if self.0.len() == 0 {
+                self.0 = leaf;
+                continue;
+            }
+            let root = if self.0.is_leaf() { self.add_root() } else { Arc::make_mut(&mut self.0) };
+            root.append(leaf);
+            self.split_root_if_large();
+        }
+    }
+
+    /// Drops the leaves before the one of this key.
+    pub(crate) fn release_before(&mut self, key: &[u8]) {
+        let mut next = &mut self.0;
+        while !next.is_leaf() {
+            let node = Arc::make_mut(next);
+            *node = node.split_off(node.child_for(key));
+            next = &mut node.children[0];
+        }
+    }
+
+    fn add_root(&mut self) -> &mut TreeNode {
+        let child = std::mem::take(&mut self.0);
+        let root = Arc::make_mut(&mut self.0);
+        root.add_child(0, child);
+        root
+    }
+
+    fn split_root_if_large(&mut self) {
+        if self.0.len() > NODE_KEYS_MAX {
+            self.add_root().split_if_large(0);
+        }
+    }
+
+    /// The rows from `from` on, in the order of their keys.
+    pub(crate) fn range(&self, from: Bound<&[u8]>) -> TreeRows<'_> {
+        let mut rows = TreeRows::default();
+        rows.descend(&self.0, from);
+        rows
+    }
+}
+
+/// See [`Tree::range`].
+#[derive(Default)]
+pub(crate) struct TreeRows<'a> {
+    /// The children that are still to come, on each level.
+    path: Vec<std::slice::Iter<'a, Arc<TreeNode>>>,
+    keys: KeysView<'a>,
+    values: std::slice::Iter<'a, Value>,
+}
+
+impl<'a> TreeRows<'a> {
+    fn descend(&mut self, mut node: &'a TreeNode, from: Bound<&[u8]>) {
+        let key = match from {
+            Bound::Included(key) | Bound::Excluded(key) => key,
+            Bound::Unbounded => &[],
+        };
+        while !node.is_leaf() {
+            let at = node.child_for(key);
+            self.path.push(node.children[at + 1..].iter());
+            node = &node.children[at];
+        }
+        let at = match node.search(0, key) {
+            Ok(at) if matches!(from, Bound::Excluded(_)) => at + 1,
+            Ok(at) | Err(at) => at,
+        };
+        (self.keys, self.values) = (node.keys.view(), node.values[at..].iter());
+    }
+}
+
+impl<'a> Iterator for TreeRows<'a> {
+    type Item = (TreeKey<'a>, &'a Value);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while self.values.as_slice().is_empty() {
+            match self.path.last_mut()?.next() {
+                Some(node) => self.descend(node, Bound::Unbounded),
+                None => _ = self.path.pop(),
+            }
+            // A long scan: has the processor fetch the values of the leaf together.
+            let values = self.values.clone();
+            black_box(values.map(|v| v.first().max(v.last()).copied()).max());
+        }
+        let key = self.keys.key(self.keys.len() - self.values.len());
+        Some((key, self.values.next()?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+    use std::collections::BTreeMap;
+
+    type Model = BTreeMap<Vec<u8>, Value>;
+
+    /// Of several lengths, some the beginning of others, some with zeros, and one empty. Many
+    /// differ only after the bytes that a mark holds.
+    fn key(number: u32) -> Vec<u8> {
+        let bytes = |digit: u8| if digit % 2 == 1 { vec![1, 1, 1, 1, digit] } else { vec![digit] };
+        number.to_string().trim_start_matches('0').bytes().flat_map(|d| bytes(d - b'0')).collect()
+    }
+
+    fn assert_equal(tree: &Tree, model: &Model, from: Bound<&[u8]>, rows: usize) {
+        let wanted = model.range::<[u8], _>((from, Bound::Unbounded));
+        let wanted = wanted.map(|(key, value)| (Cow::from(key), value));
+        let found = tree.range(from).map(|(key, value)| (key.whole(), value));
+        assert!(found.take(rows).eq(wanted.take(rows)), "from {from:?}");
+    }
+
+    /// How many leaves there are, and how deep they all lie.
+    fn leaves(node: &TreeNode) -> (usize, usize) {
+        assert!(node.len() <= NODE_KEYS_MAX && node.keys.view().len() == node.len());
+        let below = node.children.iter().map(|child| leaves(child)).reduce(|all, next| {
+            assert_eq!(all.1, next.1);
+            (all.0 + next.0, all.1)
+        });
+        below.map_or((1, 0), |(count, depth)| (count, depth + 1))
+    }
+
+    #[test]
+    fn it_is_an_ordered_map_whose_clones_never_change() {
+        for (seed, keys) in (0..).zip([3, 40, 400, 400, 4000]) {
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut model: Model = (0..keys).step_by(2).map(|n| (key(n), key(n).into())).collect();
+            let rows: Vec<_> = model.iter().map(|(key, value)| (&key[..], &value[..])).collect();
+            let mut tree = Tree::default();
+            rows.chunks(37).for_each(|rows| tree.append(rows));
+            for inserts in [0.5, 0.9, 0.05, 0.5, 0.0, 1.0] {
+                let before = (tree.clone(), model.clone());
+                let mut number = 0;
+                for step in 0..3 * keys {
+                    // Runs of neighbours empty whole leaves.
+                    number = if step % 40 == 0 { random.random_range(0..keys) } else { number + 1 };
+                    let (key, value) = (key(number % keys), Value::from(key(step)));
+                    tree.prefetch(&[&key, b"", b"no such key"]);
+                    assert_eq!(tree.get(&key), model.get(&key));
+                    assert_equal(&tree, &model, Bound::Included(&key), 2);
+                    assert_equal(&tree, &model, Bound::Excluded(&key), 2);
+                    if random.random_bool(inserts) {
+                        let before = tree.insert(&key, &value);
+                        assert_eq!(before, model.insert(key, value).map(|value| value.len()));
+                    } else {
+                        assert_eq!(tree.remove(&key), model.remove(&key));
+                    }
+                }
+                assert!(leaves(&tree.0).0 <= 2 + model.len() / 4, "deletions free nodes");
+                let (mut released, from) = (tree.clone(), key(number));
+                released.release_before(&from);
+                assert_equal(&released, &model, Bound::Included(&from), usize::MAX);
+                let kept = released.range(Bound::Unbounded).filter(|row| *row.0.whole() < *from);
+                assert!(kept.count() <= NODE_KEYS_MAX);
+                assert_equal(&tree, &model, Bound::Unbounded, usize::MAX);
+                assert_equal(&before.0, &before.1, Bound::Unbounded, usize::MAX);
+            }
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! The keys of one node of the [tree](super::tree), in one piece of memory that copies of the node
+//! share.
+//!
+//! ```text
+//! keys    count u8 | marks of the prefix and of each suffix | prefix | suffix | suffix | …
+//! mark    end u32, counted from the prefix | first four bytes as a number u32
+//! ```
+//! Neighbouring keys usually begin alike, so what all of them begin with is stored once. That saves
+//! memory and cache misses. A search compares the prefix, then the marks as numbers, and only where
+//! these are equal the suffixes.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// See the module's documentation.
+type Mark = [u8; 8];
+
+/// See the module's documentation.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TreeKeys(Arc<[u8]>);
+
+/// A key as a node holds it: the prefix, and its suffix.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TreeKey<'a>(pub &'a [u8], pub &'a [u8]);
+
+impl<'a> TreeKey<'a> {
+    /// In one piece.
+    pub(crate) fn whole(self) -> Cow<'a, [u8]> {
+        match self {
+            TreeKey(key, []) | TreeKey([], key) => Cow::Borrowed(key),
+            TreeKey(prefix, suffix) => Cow::Owned([prefix, suffix].concat()),
+        }
+    }
+}
+
+/// The parts of [`TreeKeys`].
+#[derive(Clone, Copy, Default)]
+pub(crate) struct KeysView<'a> {
+    marks: &'a [Mark],
+    text: &'a [u8],
+}
+
+/// The first bytes as a number. Where those of two suffixes differ, they sort as the suffixes do.
+fn head(suffix: &[u8]) -> u32 {
+    let filled = || std::array::from_fn(|at| suffix.get(at).copied().unwrap_or(0));
+    u32::from_be_bytes(suffix.first_chunk().copied().unwrap_or_else(filled))
+}
+
+fn mark(head: u32, end: usize) -> Mark {
+    let end = u32::try_from(end).expect("keys are far shorter than 4 GiB");
+    (u64::from(head) << 32 | u64::from(end)).to_le_bytes()
+}
+
+fn head_of(mark: &Mark) -> u32 {
+    (u64::from_le_bytes(*mark) >> 32) as u32
+}
+
+fn end_of(mark: &Mark) -> usize {
+    u64::from_le_bytes(*mark) as u32 as usize
+}
+
+impl<'a> KeysView<'a> {
+    pub(crate) fn len(self) -> usize {
+        self.marks.len().saturating_sub(1)
+    }
+
+    fn prefix(self) -> &'a [u8] {
+        &self.text[..self.marks.first().map_or(0, end_of)]
+    }
+
+    fn suffix(self, at: usize) -> &'a [u8] {
+        &self.text[end_of(&self.marks[at])..end_of(&self.marks[at + 1])]
+    }
+
+    pub(crate) fn key(self, at: usize) -> TreeKey<'a> {
+        TreeKey(self.prefix(), self.suffix(at))
+    }
+
+    /// Where the key is, or would be. The keys from the place `first` on must be in order.
+    pub(super) fn search(self, first: usize, key: &[u8]) -> Result<usize, usize> {
+        let prefix = self.prefix();
+        let Some(rest) = key.strip_prefix(prefix) else {
+            return Err(if key < prefix { first } else { self.len() });
+        };
+        let (wanted, marks) = (head(rest), self.marks.get(first + 1..).unwrap_or_default());
+        let mut at = first + marks.partition_point(|mark| head_of(mark) < wanted);
+        while self.marks.get(at + 1).is_some_and(|mark| head_of(mark) == wanted) {
+            match self.suffix(at).cmp(rest) {
+                Ordering::Less => at += 1,
+                Ordering::Equal => return Ok(at),
+                Ordering::Greater => break,
+            }
+        }
+        Err(at)
+    }
+}
+
+impl TreeKeys {
+    /// For so many keys and bytes; `fill` writes their marks and their text.
+    fn filled(count: usize, bytes: usize, fill: impl FnOnce(&mut [Mark], &mut [u8])) -> TreeKeys {
+        let text_at = 1 + (count + 1) * size_of::<Mark>();
+        let mut keys: Arc<[u8]> = std::iter::repeat_n(0, text_at + bytes).collect();
+        let (start, text) = Arc::get_mut(&mut keys).expect("it is new").split_at_mut(text_at);
+        start[0] = u8::try_from(count).expect("a node has a few keys");
+        fill(start[1..].as_chunks_mut().0, text);
+        TreeKeys(keys)
+    }
+
+    /// The keys that are the prefix followed by each of these.
+    pub(crate) fn new<'a>(prefix: &[u8], rests: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
+        let Some(mut shared) = rests.clone().next() else { return TreeKeys::default() };
+        let (mut count, mut bytes) = (0, 0);
+        for rest in rests.clone() {
+            if !rest.starts_with(shared) {
+                shared = &shared[..shared.iter().zip(rest).take_while(|(a, b)| a == b).count()];
+            }
+            (count, bytes) = (count + 1, bytes + rest.len());
+        }
+        TreeKeys::filled(count, prefix.len() + bytes - (count - 1) * shared.len(), |marks, text| {
+            let mut end = prefix.len() + shared.len();
+            text[..prefix.len()].copy_from_slice(prefix);
+            text[prefix.len()..end].copy_from_slice(shared);
+            marks[0] = mark(0, end);
+            for (rest, its_mark) in rests.zip(&mut marks[1..]) {
+                let suffix = &rest[shared.len()..];
+                text[end..][..suffix.len()].copy_from_slice(suffix);
+                end += suffix.len();
+                *its_mark = mark(head(suffix), end);
+            }
+        })
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub(crate) fn view(&self) -> KeysView<'_> {
+        let Some((count, rest)) = self.0.split_first() else { return KeysView::default() };
+        let (marks, text) = rest.split_at((usize::from(*count) + 1) * size_of::<Mark>());
+        KeysView { marks: marks.as_chunks().0, text }
+    }
+
+    /// The keys in these places.
+    pub(crate) fn part(&self, places: Range<usize>) -> TreeKeys {
+        let view = self.view();
+        TreeKeys::new(view.prefix(), places.map(|at| view.suffix(at)))
+    }
+
+    /// With a key, or none, instead of those in these places. The prefix does not get longer.
+    pub(super) fn spliced(&self, places: Range<usize>, key: Option<&[u8]>) -> TreeKeys {
+        let old = self.view();
+        if old.len() == places.len() {
+            return TreeKeys::new(&[], key.into_iter());
+        }
+        if key.is_some_and(|key| !key.starts_with(old.prefix())) {
+            let mut keys: Vec<_> = self.whole().collect();
+            keys.splice(places, key.map(Cow::Borrowed));
+            return TreeKeys::new(&[], keys.iter().map(|key| &**key));
+        }
+        let suffix = key.map_or(&[][..], |key| &key[old.prefix().len()..]);
+        let (before, after) = (&old.marks[..=places.start], &old.marks[places.end + 1..]);
+        let (from, to) = (end_of(&old.marks[places.start]), end_of(&old.marks[places.end]));
+        let (end, added) = (from + suffix.len(), usize::from(key.is_some()));
+        let count = old.len() - places.len() + added;
+        TreeKeys::filled(count, end + old.text.len() - to, |marks, text| {
+            text[..from].copy_from_slice(&old.text[..from]);
+            text[from..end].copy_from_slice(suffix);
+            text[end..].copy_from_slice(&old.text[to..]);
+            marks[..before.len()].copy_from_slice(before);
+            marks[before.len()..][..added].fill(mark(head(suffix), end));
+            for (new, old) in marks[before.len() + added..].iter_mut().zip(after) {
+                *new = mark(head_of(old), end_of(old) - to + end);
+            }
+        })
+    }
+
+    /// These keys, and then the others.
+    pub(super) fn joined(&self, others: &TreeKeys) -> TreeKeys {
+        let keys: Vec<_> = self.whole().chain(others.whole()).collect();
+        TreeKeys::new(&[], keys.iter().map(|key| &**key))
+    }
+
+    fn whole(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        let view = self.view();
+        (0..view.len()).map(move |at| view.key(at).whole())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_all_keys_begin_with_is_stored_once() {
+        let stored = |keys: &TreeKeys| String::from_utf8_lossy(keys.view().text).into_owned();
+        let keys = TreeKeys::new(b"/app", [&b"/lock"[..], b"/lock/a", b"/lock/b"].into_iter());
+        assert_eq!(stored(&keys), "/app/lock/a/b");
+        let wider = keys.spliced(3..3, Some(b"/apt"));
+        assert_eq!(stored(&wider), "/app/lockp/lock/ap/lock/bt");
+        assert_eq!(stored(&wider.part(1..3)), "/app/lock/ab");
+        assert_eq!(stored(&keys.spliced(0..2, Some(b"/app/lock/0"))), "/app/lock/0/b");
+        let places = [&b"/"[..], b"/app/lock", b"/app/lock/aa", b"/b"];
+        assert_eq!(places.map(|key| keys.view().search(0, key)), [Err(0), Ok(0), Err(2), Err(3)]);
+    }
+}

@@ -1,0 +1,169 @@
+//! Reads the entries of an open log back: from memory what waits to be written, the rest from its
+//! segments.
+//!
+//! This waits for the disk. [`super::reader`] does it for peers, on a thread of its own.
+
+use super::queue::Shared;
+use super::segment::{FRAME_HEADER_BYTES, claimed_frame_bytes, read_frame, segment_path};
+use super::{Found, FrameLocation};
+use crate::disk::files::{Handle, Storage};
+use crate::disk::{LogError, command_bytes};
+use crate::paxos::ballot::Slot;
+use crate::paxos::message::Entry;
+use crate::paxos::record::Record;
+use crate::wire::log::record::decode_record;
+use bytes::Bytes;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// How much one read takes from the disk, for the neighbours that are usually wanted next.
+const READ_BYTES: usize = 256 * 1024;
+
+/// How many slots' places one read looks up under the lock; a longer run takes several reads.
+const READ_SLOTS_MAX: usize = 16 * 1024;
+
+/// A short read looks up fewer places, one for so many bytes.
+const ENTRY_BYTES: usize = 64;
+
+/// See the module's documentation.
+pub(crate) struct Entries {
+    shared: Arc<Shared>,
+    directory: PathBuf,
+    storage: Arc<dyn Storage>,
+}
+
+/// Bytes of a segment, read in one go.
+#[derive(Default)]
+struct Chunk {
+    segment: u64,
+    offset: u64,
+    bytes: Bytes,
+    /// The segment. Kept for one read only: a deleted file takes room for as long as it is open.
+    file: Option<Box<dyn Handle>>,
+}
+
+impl Chunk {
+    /// Where in the chunk the frame at `offset` of `segment` begins, if all of it is here.
+    fn find(&self, segment: u64, offset: u64) -> Option<usize> {
+        if segment != self.segment {
+            return None;
+        }
+        let at = usize::try_from(offset.checked_sub(self.offset)?).ok()?;
+        let end = at.checked_add(claimed_frame_bytes(&self.bytes, at)?)?;
+        (end <= self.bytes.len()).then_some(at)
+    }
+}
+
+impl Entries {
+    pub(crate) fn new(shared: Arc<Shared>, directory: &Path, storage: Arc<dyn Storage>) -> Entries {
+        let directory = directory.to_owned();
+        Entries { shared, directory, storage }
+    }
+
+    /// The same entries, for another thread.
+    pub(crate) fn again(&self) -> Entries {
+        Entries::new(Arc::clone(&self.shared), &self.directory, Arc::clone(&self.storage))
+    }
+
+    /// How many bytes this process has written to the log.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.shared.metrics.written_bytes.get()
+    }
+
+    /// As [`crate::disk::Log::read`].
+    pub(crate) fn read(
+        &self,
+        first: Slot,
+        last: Slot,
+        bytes_max: usize,
+    ) -> Result<Vec<Arc<Entry<Bytes>>>, LogError> {
+        let slots_max = (bytes_max / ENTRY_BYTES).clamp(READ_SLOTS_MAX / 8, READ_SLOTS_MAX);
+        let found = self.shared.look_up(first, last, slots_max);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut chunk = Chunk::default();
+        let mut slot = first;
+        for item in found {
+            let entry = match item {
+                Found::Waiting(entry) => entry,
+                Found::OnDisk(place) => {
+                    match self.read_entry(slot, place, &mut chunk) {
+                        Ok(entry) => entry,
+                        // Its segment was deleted after the place was looked up.
+                        Err(_) if self.shared.is_dropped(slot) => break,
+                        Err(error) => {
+                            self.shared.found_damage(place.in_file().0, Some(slot), &error);
+                            // What comes before it is good.
+                            if entries.is_empty() {
+                                return Err(error);
+                            }
+                            break;
+                        }
+                    }
+                }
+            };
+            bytes += command_bytes(&entry);
+            if bytes > bytes_max && !entries.is_empty() {
+                break;
+            }
+            entries.push(entry);
+            slot = slot.next();
+        }
+        if entries.is_empty() {
+            return Err(LogError::Missing { slot: first });
+        }
+        Ok(entries)
+    }
+
+    fn read_entry(
+        &self,
+        slot: Slot,
+        place: FrameLocation,
+        chunk: &mut Chunk,
+    ) -> Result<Arc<Entry<Bytes>>, LogError> {
+        let (segment, offset) = place.in_file();
+        if chunk.find(segment, offset).is_none() {
+            self.read_chunk(chunk, segment, offset, READ_BYTES)?;
+            let claimed = claimed_frame_bytes(&chunk.bytes, 0).unwrap_or(FRAME_HEADER_BYTES);
+            if claimed > READ_BYTES {
+                self.read_chunk(chunk, segment, offset, claimed)?;
+            }
+        }
+        let path = || segment_path(&self.directory, segment);
+        let damaged = |why: &str| LogError::Corrupt { path: path(), offset, why: why.to_owned() };
+        let at = chunk.find(segment, offset).ok_or_else(|| damaged("the record is cut short"))?;
+        let bytes = read_frame(&chunk.bytes, at).map_err(damaged)?;
+        let record = decode_record(&bytes).map_err(|error| LogError::Record {
+            path: path(),
+            offset,
+            error,
+        })?;
+        match record {
+            Record::Accepted(vote) if vote.slot == slot => Ok(vote.entry),
+            Record::Learned { slot: found, entry } if found == slot => Ok(entry),
+            _ => Err(damaged("another record is where this slot's was")),
+        }
+    }
+
+    /// Up to `bytes_max` bytes of a segment from `offset` on, less at the segment's end.
+    fn read_chunk(
+        &self,
+        chunk: &mut Chunk,
+        segment: u64,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<(), LogError> {
+        let path = segment_path(&self.directory, segment);
+        let failed = |source| LogError::Io { action: "read", path: path.clone(), source };
+        let file = match chunk.file.take() {
+            Some(file) if chunk.segment == segment => file,
+            _ => self.storage.open(&path).map_err(failed)?,
+        };
+        let left = file.length().map_err(failed)?.saturating_sub(offset);
+        let mut bytes =
+            vec![0; usize::try_from(left).map_or(bytes_max, |left| left.min(bytes_max))];
+        file.read(&mut bytes, offset).map_err(failed)?;
+        *chunk = Chunk { segment, offset, bytes: Bytes::from(bytes), file: Some(file) };
+        Ok(())
+    }
+}

@@ -1,0 +1,211 @@
+//! Reading the log back after a start.
+//!
+//! One pass from the first record to the last: each is checked, decoded and replayed, and memory
+//! holds one block at a time.
+//!
+//! The first segments may be gone, or leftovers of a deletion (see [`super::retention`]). So
+//! reading begins with the oldest segment that is the first of all or has a checkpoint, and begins
+//! anew behind each gap and each damaged segment. In the end the log says whether anything was
+//! needed that was not read; then it is damaged, and nothing is changed.
+
+use super::FrameLocation;
+use super::index::SlotIndex;
+use super::retention::{Held, Retention};
+use super::segment::{SegmentHeader, segment_number, segment_path};
+use super::segment_reader::{Block, Segment, SegmentReader};
+use crate::disk::files::Storage;
+use crate::disk::{LogError, LogOwner};
+use crate::paxos::ballot::Slot;
+use crate::paxos::checkpoint::Checkpoint;
+use crate::paxos::message::{Entry, Payload};
+use crate::paxos::record::{Recovered, ReplayError};
+use crate::wire::log::record::decode_record;
+use bytes::Bytes;
+use std::path::Path;
+use std::sync::Arc;
+
+/// What the directory says.
+pub(crate) struct Replayed {
+    pub recovered: Recovered<Bytes>,
+    pub index: SlotIndex<FrameLocation>,
+    /// The files of the directory.
+    pub retention: Retention,
+    /// The last segment, to be continued; none in a fresh directory.
+    pub last: Option<Segment>,
+}
+
+/// Reads the log of the directory, and makes it ready to go on.
+///
+/// # Errors
+/// See [`LogError`]; nothing was changed.
+pub(super) fn replay(
+    directory: &Path,
+    owner: &LogOwner,
+    storage: &dyn Storage,
+) -> Result<Replayed, LogError> {
+    let (mut replayed, last) = read(directory, owner, storage)?;
+    if let Some(last) = last {
+        replayed.last = Some(last.finish()?);
+        storage.sync_directory(directory).map_err(|source| LogError::Io {
+            action: "make durable the names in",
+            path: directory.to_owned(),
+            source,
+        })?;
+    }
+    Ok(replayed)
+}
+
+/// Reads the log, and changes nothing in any case; its last segment, if there is any, is handed
+/// over to be finished.
+///
+/// # Errors
+/// See [`LogError`].
+pub(crate) fn read(
+    directory: &Path,
+    owner: &LogOwner,
+    storage: &dyn Storage,
+) -> Result<(Replayed, Option<SegmentReader>), LogError> {
+    let numbers = segment_numbers(directory, storage)?;
+    let Some(oldest) = numbers.first() else { return Ok((Replayed::new(), None)) };
+    let mut read: Option<(Replayed, SegmentReader)> = None;
+    // Why the segments before those that were read cannot be read with them.
+    let mut damage = missing(directory, oldest.saturating_sub(1));
+    let mut next = *oldest;
+    for &number in &numbers {
+        let mut before = read.take();
+        if number != next {
+            (before, damage) = (None, missing(directory, next));
+        }
+        next = number.saturating_add(1);
+        let reader = SegmentReader::open(directory, number, owner, storage);
+        let is_last = numbers.last() == Some(&number);
+        let before = before.map(|(replayed, _)| replayed);
+        match reader.and_then(|reader| go_on(directory, before, reader, is_last)) {
+            Ok(gone_on) => read = gone_on,
+            Err(error) if is_damage(&error) => damage = error,
+            Err(error) => return Err(error),
+        }
+    }
+    let Some((mut replayed, last)) = read else { return Err(damage) };
+    replayed.retention.settle();
+    let Some(first) = replayed.retention.whole_from() else { return Err(damage) };
+    let Replayed { recovered, retention, .. } = &mut replayed;
+    recovered.check().map_err(|error| contradiction(directory, error))?;
+    recovered.votes.values_mut().for_each(|vote| detach(&mut vote.entry));
+    recovered.learned.values_mut().for_each(detach);
+    let leftovers = numbers.iter().take_while(|number| **number < first);
+    retention.add_leftovers(leftovers.map(|n| leftover(directory, *n, storage)).collect());
+    Ok((replayed, Some(last)))
+}
+
+/// Reads a segment after those before it. Without any, nothing comes of a segment with which a log
+/// cannot begin.
+fn go_on(
+    directory: &Path,
+    before: Option<Replayed>,
+    mut reader: SegmentReader,
+    is_last: bool,
+) -> Result<Option<(Replayed, SegmentReader)>, LogError> {
+    let SegmentHeader { number, first, .. } = reader.header;
+    let mut replayed = match (before, reader.checkpoint()?) {
+        (Some(before), _) if before.recovered.end != first => {
+            let why = "records are missing before this segment".to_owned();
+            return Err(LogError::Corrupt { path: reader.path, offset: 0, why });
+        }
+        (Some(before), _) => before,
+        (None, _) if number == 1 => Replayed::new(),
+        (None, Some(checkpoint)) => Replayed::after(checkpoint, &reader.header),
+        (None, None) => return Ok(None),
+    };
+    while let Some(block) = reader.next_block(is_last)? {
+        replayed.take_in(directory, &reader, &block)?;
+    }
+    replayed.retention.add(&reader.header);
+    Ok(Some((replayed, reader)))
+}
+
+fn missing(directory: &Path, number: u64) -> LogError {
+    LogError::Corrupt {
+        path: segment_path(directory, number),
+        offset: 0,
+        why: "the file is missing, but later ones are there".into(),
+    }
+}
+
+fn contradiction(directory: &Path, error: ReplayError) -> LogError {
+    LogError::Contradiction { path: directory.to_owned(), error }
+}
+
+/// Whether a segment is not as it was written. That does no harm where it is needed no more.
+fn is_damage(error: &LogError) -> bool {
+    matches!(
+        error,
+        LogError::Corrupt { .. } | LogError::Record { .. } | LogError::Contradiction { .. }
+    )
+}
+
+/// A segment that the log needs no more. Its length is only for the metrics.
+fn leftover(directory: &Path, number: u64, storage: &dyn Storage) -> Held {
+    let length = storage.open(&segment_path(directory, number)).and_then(|file| file.length());
+    Held { number, bytes: length.unwrap_or(0), highest_before: None }
+}
+
+impl Replayed {
+    fn new() -> Replayed {
+        let (recovered, index) = (Recovered::default(), SlotIndex::after(Slot(0)));
+        Replayed { recovered, index, retention: Retention::default(), last: None }
+    }
+
+    /// Of a log that begins with this segment.
+    fn after(checkpoint: Checkpoint, header: &SegmentHeader) -> Replayed {
+        Replayed {
+            index: SlotIndex::after(checkpoint.chosen),
+            recovered: Recovered::after(checkpoint.clone(), header.first),
+            retention: Retention::after(checkpoint, header.highest_before.unwrap_or_default()),
+            last: None,
+        }
+    }
+
+    fn take_in(
+        &mut self,
+        directory: &Path,
+        reader: &SegmentReader,
+        block: &Block,
+    ) -> Result<(), LogError> {
+        for frame in &block.frames {
+            let offset = block.offset + frame.at as u64;
+            let record = decode_record(&frame.record).map_err(|error| LogError::Record {
+                path: reader.path.clone(),
+                offset,
+                error,
+            })?;
+            let replayed = self.recovered.replay(record.clone());
+            replayed.map_err(|error| contradiction(directory, error))?;
+            if let Some(missing) = self.recovered.missing {
+                // Its value was in a segment that is gone: a snapshot holds it.
+                self.index.drop_below(missing.next());
+            }
+            self.index.note(&record, |_| FrameLocation::on_disk(reader.header.number, offset));
+            self.retention.note(&record);
+        }
+        Ok(())
+    }
+}
+
+/// Copies a command out of the block that it was read from, so that it does not keep all of it in
+/// memory.
+fn detach(entry: &mut Arc<Entry<Bytes>>) {
+    if let Payload::Command(command) = &entry.payload {
+        let payload = Payload::Command(Bytes::copy_from_slice(command));
+        *entry = Arc::new(Entry { stamp: entry.stamp, payload });
+    }
+}
+
+/// The segments' numbers in order. Other files are none of the log's business.
+fn segment_numbers(directory: &Path, storage: &dyn Storage) -> Result<Vec<u64>, LogError> {
+    let failed = |source| LogError::Io { action: "list", path: directory.to_owned(), source };
+    let names = storage.list(directory).map_err(failed)?;
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}

@@ -1,0 +1,252 @@
+//! Reads one segment of the log, from its beginning to its end.
+//!
+//! Only the last block of the last segment may be torn; it is dropped, and its place is made
+//! pattern again before anything is written there. Anything else that is not as it was written is
+//! an error, and nothing is changed then.
+
+use super::segment::{
+    BLOCK_HEADER_BYTES, BlockHeader, FORMAT_VERSION, Frame, HEADER_BYTES, HeaderError,
+    SegmentHeader, Tail, fill_with_pattern, frames, is_pattern, judge, segment_path,
+};
+use crate::disk::files::{Handle, Storage};
+use crate::disk::{LogError, LogOwner};
+use crate::paxos::checkpoint::Checkpoint;
+use crate::paxos::record::LogPosition;
+use crate::wire::log::record::decode_checkpoint;
+use bytes::Bytes;
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+/// How much is read ahead: enough for a disk's full speed, little beside the store.
+const READ_AHEAD_BYTES: usize = 1024 * 1024;
+
+/// A good block.
+pub(crate) struct Block {
+    pub offset: u64,
+    pub frames: Vec<Frame>,
+}
+
+/// A segment that is open for writing.
+pub(crate) struct Segment {
+    pub file: Box<dyn Handle>,
+    pub path: PathBuf,
+    pub header: SegmentHeader,
+    /// Where the next block goes.
+    pub offset: u64,
+}
+
+/// A file that is read from its beginning to its end.
+struct Sequential {
+    file: Box<dyn Handle>,
+    bytes: u64,
+    at: u64,
+}
+
+impl Read for Sequential {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let left = usize::try_from(self.bytes - self.at).unwrap_or(usize::MAX);
+        let count = left.min(buffer.len());
+        self.file.read(&mut buffer[..count], self.at)?;
+        self.at += count as u64;
+        Ok(count)
+    }
+}
+
+/// See the module's documentation.
+pub(crate) struct SegmentReader {
+    pub path: PathBuf,
+    input: BufReader<Sequential>,
+    pub header: SegmentHeader,
+    /// Where the next block begins.
+    offset: u64,
+    /// The position of the next record.
+    position: LogPosition,
+    /// How many bytes at `offset` must become pattern again.
+    torn_bytes: usize,
+    /// The last good block, and where it is.
+    last_block: Option<(u64, Bytes)>,
+}
+
+impl SegmentReader {
+    /// Reads the header of the segment with this number.
+    pub(crate) fn open(
+        directory: &Path,
+        number: u64,
+        owner: &LogOwner,
+        storage: &dyn Storage,
+    ) -> Result<SegmentReader, LogError> {
+        let path = segment_path(directory, number);
+        let failed = |action, source| LogError::Io { action, path: path.clone(), source };
+        let file = storage.open(&path).map_err(|error| failed("open", error))?;
+        let bytes = file.length().map_err(|error| failed("inspect", error))?;
+        let mut page = [0; HEADER_BYTES];
+        let damaged =
+            |why: &str| LogError::Corrupt { path: path.clone(), offset: 0, why: why.to_owned() };
+        if bytes < HEADER_BYTES as u64 {
+            return Err(damaged("the file is shorter than its header"));
+        }
+        file.read(&mut page, 0).map_err(|error| failed("read", error))?;
+        let header = SegmentHeader::decode(&page).map_err(|error| match error {
+            HeaderError::NotASegment => damaged("it does not begin as a log segment does"),
+            HeaderError::Version(found) => {
+                LogError::Version { path: path.clone(), found, known: FORMAT_VERSION }
+            }
+            HeaderError::Checksum => damaged("the header does not match its checksum"),
+            HeaderError::Name => damaged("the header's cluster name is not readable"),
+        })?;
+        if header.owner != *owner && !planted!(OwnerIgnored) {
+            let (found, wanted) = (header.owner, owner.clone());
+            return Err(LogError::Foreign { path, found, wanted });
+        }
+        if header.number != number {
+            return Err(damaged("the file has another segment's name"));
+        }
+        if header.bytes != bytes {
+            return Err(damaged("the file's length is not the one in its header"));
+        }
+        let ahead = usize::try_from(bytes).map_or(READ_AHEAD_BYTES, |b| b.min(READ_AHEAD_BYTES));
+        let (offset, position) = (HEADER_BYTES as u64, header.first);
+        let input = BufReader::with_capacity(ahead, Sequential { file, bytes, at: offset });
+        Ok(SegmentReader { path, input, header, offset, position, torn_bytes: 0, last_block: None })
+    }
+
+    /// The checkpoint with which the segment begins, if it has one. To be called once, before its
+    /// records are read.
+    pub(crate) fn checkpoint(&mut self) -> Result<Option<Checkpoint>, LogError> {
+        if self.header.highest_before.is_none() {
+            return Ok(None);
+        }
+        let offset = self.offset;
+        // It was durable before the segment had its name, so no crash can have torn it.
+        let block = self.next_block(false)?;
+        let Some([Frame { record: checkpoint, .. }]) = block.as_ref().map(|b| &b.frames[..]) else {
+            let why = "the segment does not begin with its checkpoint".to_owned();
+            return Err(LogError::Corrupt { path: self.path.clone(), offset, why });
+        };
+        let checkpoint = decode_checkpoint(checkpoint).map_err(|error| {
+            let path = self.path.clone();
+            LogError::Record { path, offset, error }
+        })?;
+        (self.position, self.last_block) = (self.header.first, None);
+        Ok(Some(checkpoint))
+    }
+
+    /// The next good block, or none at the end.
+    pub(crate) fn next_block(&mut self, is_last_segment: bool) -> Result<Option<Block>, LogError> {
+        let room = self.header.bytes - self.offset;
+        if room < BLOCK_HEADER_BYTES as u64 {
+            return Ok(None);
+        }
+        let (seed, offset) = (self.header.seed, self.offset);
+        let mut start = [0; BLOCK_HEADER_BYTES];
+        self.fill(&mut start)?;
+        let Some(header) = BlockHeader::decode(&start, seed, offset) else {
+            if !is_last_segment && is_pattern(seed, offset, &start) {
+                return Ok(None);
+            }
+            return self.end(is_last_segment, "the block's header does not match its checksum");
+        };
+        if u64::from(header.block_bytes) > room || header.first != self.position {
+            return self.end(is_last_segment, "the block does not follow the one before it");
+        }
+        let mut block = vec![0; header.block_bytes as usize];
+        let Some((block_start, rest)) = block.split_first_chunk_mut::<BLOCK_HEADER_BYTES>() else {
+            return self.end(is_last_segment, "the block is shorter than its header");
+        };
+        *block_start = start;
+        self.fill(rest)?;
+        let block = Bytes::from(block);
+        match frames(&block, header, seed, offset) {
+            Ok(frames) => {
+                self.last_block = Some((offset, block));
+                self.offset += u64::from(header.block_bytes);
+                self.position = LogPosition(self.position.0 + frames.len() as u64);
+                Ok(Some(Block { offset, frames }))
+            }
+            Err((_, why)) => self.end(is_last_segment, why),
+        }
+    }
+
+    /// Where the next block begins.
+    pub(crate) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// The blocks end here, although more were written.
+    pub(crate) fn cut_short(&self) -> LogError {
+        let why = "a block that was written is missing".to_owned();
+        LogError::Corrupt { path: self.path.clone(), offset: self.offset, why }
+    }
+
+    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), LogError> {
+        let path = &self.path;
+        let failed = |source| LogError::Io { action: "read", path: path.clone(), source };
+        self.input.read_exact(buffer).map_err(failed)
+    }
+
+    /// No good block begins here. That is the end of the log, or it is damaged.
+    fn end(&mut self, is_last_segment: bool, why: &str) -> Result<Option<Block>, LogError> {
+        let damaged = |why: &str| LogError::Corrupt {
+            path: self.path.clone(),
+            offset: self.offset,
+            why: why.to_owned(),
+        };
+        if !is_last_segment {
+            return Err(damaged(why));
+        }
+        let room = usize::try_from(self.header.bytes - self.offset)
+            .map_err(|_| damaged("the segment is larger than memory"))?;
+        let mut tail = vec![0; room];
+        self.input.get_ref().file.read(&mut tail, self.offset).map_err(|source| LogError::Io {
+            action: "read",
+            path: self.path.clone(),
+            source,
+        })?;
+        match judge(self.header.seed, self.offset, &tail) {
+            Tail::Clean => Ok(None),
+            Tail::Torn(bytes) => {
+                self.torn_bytes = bytes;
+                Ok(None)
+            }
+            Tail::Damaged(_) if planted!(DamageIsTorn) => {
+                self.torn_bytes = room;
+                Ok(None)
+            }
+            Tail::Damaged(reason) => Err(damaged(reason)),
+        }
+    }
+
+    /// Hands the segment over to be continued: what was read is durable, and the tail is as if
+    /// nothing had ever been written there.
+    pub(crate) fn finish(self) -> Result<Segment, LogError> {
+        let file = self.input.into_inner().file;
+        let path = self.path;
+        let failed = |action| {
+            let path = path.clone();
+            move |source| LogError::Io { action, path, source }
+        };
+        if self.torn_bytes > 0 && !planted!(TornTailLeft) {
+            tracing::warn!(
+                path = %path.display(), offset = self.offset, bytes = self.torn_bytes,
+                "dropping a write that a crash interrupted; it was never acknowledged"
+            );
+            let mut blank = vec![0; self.torn_bytes.next_multiple_of(BLOCK_HEADER_BYTES)];
+            fill_with_pattern(self.header.seed, self.offset, &mut blank);
+            // The block's header last: until it is gone, or as long as it is, a power cut in the
+            // middle of this leaves what is still seen to be torn, wherever it cuts.
+            let (start, rest) = blank.split_at(BLOCK_HEADER_BYTES);
+            let rest_at = self.offset + BLOCK_HEADER_BYTES as u64;
+            file.write(rest, rest_at).map_err(failed("repair"))?;
+            file.sync().map_err(failed("repair"))?;
+            file.write(start, self.offset).map_err(failed("repair"))?;
+        }
+        if planted!(NotSyncedAtStart) {
+            return Ok(Segment { file, path, header: self.header, offset: self.offset });
+        }
+        if let Some((offset, block)) = self.last_block {
+            file.write(&block, offset).map_err(failed("write again the last records of"))?;
+        }
+        file.sync().map_err(failed("sync"))?;
+        Ok(Segment { file, path, header: self.header, offset: self.offset })
+    }
+}

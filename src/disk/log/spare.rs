@@ -1,0 +1,126 @@
+//! New segments: made under another name, full of pattern, and given their name when they are
+//! needed.
+
+use super::LogSettings;
+use super::segment::{SegmentHeader, checkpoint_block, fill_with_pattern, segment_path};
+use super::segment_reader::Segment;
+use crate::disk::files::{Handle, Storage};
+use crate::disk::{LogError, LogOwner};
+use crate::paxos::ballot::Slot;
+use crate::paxos::checkpoint::Checkpoint;
+use crate::paxos::record::LogPosition;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// A segment that is being prepared; a leftover is worth nothing.
+const SPARE_NAME: &str = "spare";
+
+/// A new segment is filled in pieces of this size, each synced, so that the log's own sync never
+/// waits behind all of it.
+const FILL_BYTES: usize = 1024 * 1024;
+
+/// And each piece in writes of this size. Linux may cache a file in units as large as its first
+/// writes, and ext4 walks all blocks of a unit at each later write and sync.
+const WRITE_BYTES: usize = 64 * 1024;
+
+/// A checkpoint takes at most this part of a segment, so that the largest record fits beside it. In
+/// the smallest segment that can be set (8 MiB) that is room for thousands of members.
+const CHECKPOINT_PART: u64 = 4;
+
+/// What a new segment begins with.
+pub(crate) struct Beginning<'a> {
+    pub number: u64,
+    /// The position of its first record.
+    pub first: LogPosition,
+    pub owner: &'a LogOwner,
+    /// With the highest slot that has a value in any earlier segment.
+    pub checkpoint: Option<(&'a Checkpoint, Slot)>,
+}
+
+/// The first segment of a fresh directory.
+pub(crate) fn first_segment(
+    directory: &Path,
+    owner: &LogOwner,
+    settings: LogSettings,
+    storage: &dyn Storage,
+) -> Result<Segment, LogError> {
+    let beginning = Beginning { number: 1, first: LogPosition(0), owner, checkpoint: None };
+    Spare::make(directory, settings.segment_bytes, storage)
+        .and_then(|spare| spare.take_into_use(directory, &beginning, storage))
+        .map_err(|source| LogError::Io {
+            action: "create the first segment in",
+            path: directory.to_owned(),
+            source,
+        })
+}
+
+/// A segment full of pattern, without a header and a name yet.
+pub struct Spare {
+    file: Box<dyn Handle>,
+    path: PathBuf,
+    seed: u64,
+    bytes: u64,
+}
+
+impl Spare {
+    pub(crate) fn make(directory: &Path, bytes: u64, storage: &dyn Storage) -> io::Result<Spare> {
+        let path = directory.join(SPARE_NAME);
+        let made = Spare::fill(&path, bytes, storage);
+        if made.is_err() {
+            // It may have taken the last room, which others on this disk need as well.
+            let _none_is_left = storage.remove(&path);
+        }
+        made
+    }
+
+    fn fill(path: &Path, bytes: u64, storage: &dyn Storage) -> io::Result<Spare> {
+        let file = storage.create(path)?;
+        file.allocate(bytes)?;
+        let seed = storage.seed();
+        let mut piece = vec![0; FILL_BYTES.min(usize::try_from(bytes).unwrap_or(FILL_BYTES))];
+        let mut offset = 0;
+        while offset < bytes {
+            let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
+            piece.truncate(left);
+            fill_with_pattern(seed, offset, &mut piece);
+            for part in piece.chunks(WRITE_BYTES) {
+                file.write(part, offset)?;
+                offset += part.len() as u64;
+            }
+            file.sync()?;
+        }
+        Ok(Spare { file, path: path.to_owned(), seed, bytes })
+    }
+
+    /// Gives it its header and its checkpoint, then its name: a file with a segment's name always
+    /// has both whole. A checkpoint that is too large is left out; then the segments before this
+    /// one stay.
+    pub(crate) fn take_into_use(
+        self,
+        directory: &Path,
+        beginning: &Beginning<'_>,
+        storage: &dyn Storage,
+    ) -> io::Result<Segment> {
+        let Spare { file, path: spare_path, seed, bytes } = self;
+        let Beginning { number, first, owner, checkpoint } = *beginning;
+        let checkpoint = checkpoint.and_then(|(checkpoint, highest)| {
+            let bytes_max = usize::try_from(bytes / CHECKPOINT_PART).unwrap_or(usize::MAX);
+            Some((checkpoint_block(checkpoint, seed, first, bytes_max)?, highest))
+        });
+        let highest_before = checkpoint.as_ref().map(|(_, highest)| *highest);
+        let owner = owner.clone();
+        let header = SegmentHeader { number, first, seed, bytes, owner, highest_before };
+        let mut start = header.encode();
+        start.extend(checkpoint.into_iter().flat_map(|(block, _)| block));
+        file.write(&start, 0)?;
+        if !planted!(SegmentHeaderNotSynced) {
+            file.sync()?;
+        }
+        let path = segment_path(directory, number);
+        storage.rename(&spare_path, &path)?;
+        if !planted!(NameNotSynced) {
+            storage.sync_directory(directory)?;
+        }
+        Ok(Segment { file, path, header, offset: start.len() as u64 })
+    }
+}

@@ -1,0 +1,144 @@
+//! The thread that writes the log: the writer's steps, one after the other, with a clock, and with
+//! waits where there is nothing to do.
+//!
+//! When there is no room, the node is told, and the same step is tried again until there is room or
+//! the node stops. A write or sync that fails otherwise ends the process, at once and for good. So
+//! does a panic here, for a node whose pledges never leave would look alive.
+
+use super::queue::Shared;
+use super::writer::{Failure, Spare, Step, Writer};
+use crate::disk::LogEvent;
+use crate::disk::files::is_no_room;
+use crate::telemetry::watchdog::Work;
+use std::sync::Arc;
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// How long to wait before trying again when there is no room. An operator who freed some sees
+/// writes resume at once; two tries a second cost nothing.
+const NO_ROOM_RETRY: Duration = Duration::from_millis(500);
+
+/// The same for the next segment. Each try takes all the room that is left, for a moment.
+const SPARE_RETRY: Duration = Duration::from_secs(5);
+
+/// Between two deletions. A disk that frees 100 GB of old segments does so in two minutes, and a
+/// sync waits for one of them at most.
+const DELETE_EVERY: Duration = Duration::from_millis(50);
+
+/// Writes until the log is dropped.
+pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl FnMut(LogEvent)) {
+    let _guard = AbortOnPanic;
+    let mut spare: Option<Preparation> = None;
+    let mut deleting: Option<JoinHandle<()>> = None;
+    while !writer.is_at_rest() || shared.wait_for_work() {
+        let start = Instant::now();
+        let step = writer.step().unwrap_or_else(|failure| die(&failure));
+        writer.report(step, start.elapsed(), &mut on_event);
+        match step {
+            Step::Durable(_) if spare.is_none() => spare = prepare(&writer),
+            Step::SegmentFull => {
+                shared.beat.busy(Work::NewSegment);
+                // If it failed, then for want of room, most likely; that shows again, or is over.
+                if let Some(spare) = spare.take().and_then(Preparation::end) {
+                    writer.provide(spare);
+                }
+            }
+            Step::NoRoom if shared.wait_for_room(NO_ROOM_RETRY) => break,
+            Step::Idle | Step::Written | Step::Durable(_) | Step::Rotated | Step::NoRoom => {}
+        }
+        if deleting.as_ref().is_none_or(JoinHandle::is_finished) {
+            deleting = delete(shared, &mut writer);
+        }
+    }
+    // They must not change the directory after the lock is gone; how they ended does not matter.
+    let _ = spare.map(Preparation::end);
+    let _ = deleting.map(JoinHandle::join);
+}
+
+/// The next segment on its way.
+struct Preparation {
+    thread: JoinHandle<Option<Spare>>,
+    /// Dropped when the segment is needed now, or never.
+    waits: SyncSender<()>,
+}
+
+impl Preparation {
+    /// The segment, if there was room for it.
+    fn end(self) -> Option<Spare> {
+        drop(self.waits);
+        self.thread.join().ok().flatten()
+    }
+}
+
+/// Makes the next segment, if it is time for that. While there is no room, the node takes no more
+/// data, so this tries again by itself: perhaps nothing is written that would have it tried.
+fn prepare(writer: &Writer) -> Option<Preparation> {
+    let make = writer.preparation()?;
+    let (waits, needed) = sync_channel::<()>(0);
+    let work = move || {
+        loop {
+            match make() {
+                Ok(spare) => return Some(spare),
+                Err(error) if !is_no_room(&error) => return None,
+                Err(_) if needed.recv_timeout(SPARE_RETRY) == Err(RecvTimeoutError::Timeout) => {}
+                Err(_) => return None,
+            }
+        }
+    };
+    // Without a thread, the segment is made when it is needed.
+    let thread = std::thread::Builder::new().name("log-spare".into()).spawn(work).ok()?;
+    Some(Preparation { thread, waits })
+}
+
+/// Has old segments deleted, if there are any.
+#[expect(clippy::disallowed_methods, reason = "a pause in which the disk is left to the writer")]
+fn delete(shared: &Arc<Shared>, writer: &mut Writer) -> Option<JoinHandle<()>> {
+    let (mut removal, shared) = (writer.removal()?, Arc::clone(shared));
+    let delete = move || {
+        while !shared.is_stopping() {
+            match removal.step() {
+                Ok(true) => std::thread::sleep(DELETE_EVERY),
+                Ok(false) => return,
+                Err(error) => {
+                    tracing::warn!(
+                        %error,
+                        "could not delete old files of the log; they take room until the node \
+                         starts again; check the owner of the directory"
+                    );
+                    return;
+                }
+            }
+        }
+    };
+    // Without a thread, they are deleted after the next start.
+    std::thread::Builder::new().name("log-delete".into()).spawn(delete).ok()
+}
+
+/// Ends the process: what is on the disk is no longer known, and it must not be guessed by trying
+/// again.
+fn die(failure: &Failure) -> ! {
+    let Failure { action, path, error } = failure;
+    let path = path.display();
+    // On standard error as well: the tracing output may be elsewhere or already gone.
+    eprintln!(
+        "fatal: could not {action} {path}: {error}; this process ends, for the log may have lost \
+         what was written; check the disk, then start the node again"
+    );
+    tracing::error!(%path, %error, "could not {action} the log; the process ends");
+    std::process::abort();
+}
+
+/// See the module's documentation. Held by each thread that shares the log's state.
+pub(crate) struct AbortOnPanic;
+
+impl Drop for AbortOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!(
+                "fatal: a thread that uses the disk panicked; this process ends; report this fault"
+            );
+            std::process::abort();
+        }
+    }
+}

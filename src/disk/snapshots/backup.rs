@@ -1,0 +1,123 @@
+//! Backups: a snapshot's file that leaves its cluster, and the snapshot with which a node of
+//! another cluster begins.
+
+use super::file::{Encoder, MAGIC};
+use super::folder::{SnapshotFolder, WRITTEN, failed};
+use super::reader::{Purpose, SnapshotError, SnapshotReader};
+use super::worker::Writing;
+use super::{PIECE_BYTES, Snapshot, SnapshotHead};
+use crate::disk::engine::MemoryEngine;
+use crate::disk::files::Storage;
+use crate::disk::log::prepare_directory;
+use crate::store::Store;
+use bytes::Bytes;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A snapshot's file that is made while it is sent. It keeps what the store held then in memory.
+pub struct SnapshotStream(Encoder);
+
+impl SnapshotStream {
+    /// The file of this snapshot, from its first byte on.
+    pub fn new(snapshot: Snapshot) -> SnapshotStream {
+        SnapshotStream(Encoder::new(snapshot, PIECE_BYTES))
+    }
+}
+
+impl Iterator for SnapshotStream {
+    type Item = Bytes;
+
+    /// The next bytes, about a mebibyte; none when the file is complete.
+    fn next(&mut self) -> Option<Bytes> {
+        self.0.next().map(Bytes::copy_from_slice)
+    }
+}
+
+/// How a digest is written where people and programs read it.
+pub fn digest_text(digest: u64) -> String {
+    format!("{digest:016x}")
+}
+
+/// Whether a file begins as a snapshot does; nothing more is looked at.
+///
+/// # Errors
+/// When it cannot be read.
+pub fn is_snapshot(path: &Path) -> io::Result<bool> {
+    let mut start = Vec::new();
+    File::open(path)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+    Ok(start == MAGIC)
+}
+
+/// A backup that lies on this machine.
+#[derive(Debug, Clone, Copy)]
+pub struct BackupFile<'a> {
+    /// Where.
+    pub path: &'a Path,
+    /// What [`digest_text`] makes of its digest.
+    pub digest: &'a str,
+}
+
+/// Writes the snapshot with which a node of a new cluster begins: `head`, and on a node that keeps
+/// a store the keys of the backup. `directory` is that of the node's snapshots, and is made if it
+/// is not there. Once this returns the snapshot is durable; it can be written again.
+///
+/// # Errors
+/// When the backup is damaged or another one, or the snapshot cannot be written.
+pub fn restore(
+    directory: &Path,
+    head: SnapshotHead,
+    backup: Option<BackupFile<'_>>,
+    storage: Arc<dyn Storage>,
+) -> Result<(), SnapshotError> {
+    restore_at(directory, head, backup, None, storage)
+}
+
+/// As [`restore`]. The store continues at `revision`, if there is one.
+pub(crate) fn restore_at(
+    directory: &Path,
+    head: SnapshotHead,
+    backup: Option<BackupFile<'_>>,
+    revision: Option<u64>,
+    storage: Arc<dyn Storage>,
+) -> Result<(), SnapshotError> {
+    prepare_directory(directory)?;
+    let store = backup.map(|backup| load(backup, &*storage)).transpose()?;
+    let store = store.map(|store| {
+        let store = store.begin_anew(head.cluster_version);
+        match revision {
+            Some(revision) => store.continue_at_revision(revision).view(),
+            None => store.view(),
+        }
+    });
+    let folder = SnapshotFolder {
+        directory: directory.to_owned(),
+        cluster: head.cluster,
+        keeps_store: store.is_some(),
+        storage,
+    };
+    let mut writing = Writing::new(Snapshot { head, store }, PIECE_BYTES, WRITTEN, Duration::ZERO);
+    while !writing.step(&folder)? {}
+    Ok(())
+}
+
+fn load(
+    BackupFile { path, digest }: BackupFile<'_>,
+    storage: &dyn Storage,
+) -> Result<Store<MemoryEngine>, SnapshotError> {
+    let file = storage.open(path).map_err(failed("open", path))?;
+    let bytes = file.length().map_err(failed("measure", path))?;
+    let mut reader =
+        SnapshotReader::new(path.to_owned(), Arc::from(file), bytes, Purpose::Load, None);
+    reader.read_up_to(bytes)?;
+    let contents = reader.finish()?;
+    let found = digest_text(contents.totals.digest.value());
+    let why = match contents.loaded.store {
+        Some(store) if found == digest => return Ok(store),
+        Some(_) => format!("the digest of its rows is {found}, not {digest}"),
+        None => "it has no keys: it comes from a node without a store".to_owned(),
+    };
+    Err(SnapshotError::Corrupt { path: path.to_owned(), offset: 0, why })
+}

@@ -1,0 +1,239 @@
+//! Layout of a snapshot's file, and how one is made.
+//!
+//! ```text
+//! file      "PAXOSNAP" | layout version u32 | zero u32 | block | block | …
+//! block     length u32 | crc32c u32 | kind u8 | body        both numbers are about kind and body
+//!   head    see `wire::snapshot_head`
+//!   rows    row | row | …           of one space, whose number is the block's kind
+//!   end     rows u64 | keys u64 | bytes u64 | digest u64
+//! row       length u32 | key's length u32 | key | value     the first number is about the rest
+//! ```
+//! All integers are little-endian. Rows come in the order of [`SPACES`] and of their keys, and the
+//! rows alone decide where a block ends. So equal stores have equal files, and a transfer can go on
+//! from another node.
+//!
+//! A node without a store writes the same file with trust bundles as its only rows. They come first
+//! in every file, so such a node needs no more than the beginning of another node's snapshot.
+
+use super::Snapshot;
+use crate::disk::engine::MemoryEngine;
+use crate::disk::engine::tree::Tree;
+use crate::disk::engine::tree_keys::TreeKey;
+use crate::store::RowsDigest;
+use crate::store::bundles::rows_of;
+use crate::store::engine::{Batch, Engine, Space};
+use crate::wire::log::snapshot_head::{FileHead, encode_head};
+use std::ops::Bound;
+
+/// The layout described above.
+pub(super) const LAYOUT_VERSION: u32 = 1;
+
+pub(crate) const MAGIC: [u8; 8] = *b"PAXOSNAP";
+
+/// Magic, version, zero.
+pub(super) const START_BYTES: usize = 16;
+
+/// Length and checksum.
+pub(crate) const BLOCK_HEADER_BYTES: usize = 8;
+
+/// No block is longer: the last row brings a value of a mebibyte and its key at most, and the head
+/// names a few hundred members.
+pub(crate) const BLOCK_BYTES_MAX: usize = 4 << 20;
+
+/// The number before each row.
+pub(super) const ROW_LENGTH_BYTES: usize = 4;
+
+// Numbers of spaces are kinds as well; these two stay clear of them.
+pub(super) const HEAD: u8 = 0xf0;
+pub(super) const END: u8 = 0xff;
+
+/// In which order a file has the spaces: trust bundles first, then as they are numbered.
+pub(super) const SPACES: [Space; Space::COUNT] = [
+    Space::Bundles,
+    Space::Meta,
+    Space::Keys,
+    Space::Sessions,
+    Space::Outcomes,
+    Space::Nonces,
+    Space::Expiries,
+    Space::Requests,
+    Space::RequestAges,
+];
+
+/// The first bytes of a file of this layout.
+pub(super) fn file_start(layout: u32) -> [u8; START_BYTES] {
+    let mut start = [0; START_BYTES];
+    start[..MAGIC.len()].copy_from_slice(&MAGIC);
+    start[MAGIC.len()..MAGIC.len() + 4].copy_from_slice(&layout.to_le_bytes());
+    start
+}
+
+/// Takes off a row, or a row's key, that comes after its length; none if it is shorter than that.
+pub(crate) fn split_first(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first_chunk::<ROW_LENGTH_BYTES>()?;
+    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+}
+
+/// What the rows of a file amount to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    /// In all spaces.
+    pub rows: u64,
+    /// Those that clients see.
+    pub keys: u64,
+    /// Of keys and values.
+    pub bytes: u64,
+    pub digest: RowsDigest,
+}
+
+impl Totals {
+    /// Takes in the next row.
+    pub(crate) fn add(&mut self, space: Space, row: &[u8]) {
+        self.rows += 1;
+        self.keys += u64::from(space == Space::Keys);
+        self.bytes += split_first(row).map_or(0, |(key, value)| key.len() + value.len()) as u64;
+        self.digest.add(space, row);
+    }
+
+    /// As the last block has them.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let numbers = [self.rows, self.keys, self.bytes, self.digest.value()];
+        numbers.map(u64::to_le_bytes).concat()
+    }
+}
+
+/// Makes a snapshot's file, part by part.
+pub(crate) struct Encoder {
+    head: FileHead,
+    /// What is still to be written. Rows that the store replaces meanwhile take memory while they
+    /// are in here.
+    rows: [Tree; Space::COUNT],
+    next: Next,
+    totals: Totals,
+    part: Vec<u8>,
+    /// A block ends with the row that makes it this long: writing or reading it is one step's work.
+    block_bytes: usize,
+}
+
+/// Which part comes next.
+enum Next {
+    Head,
+    /// Rows of the space with this place in [`SPACES`], after this key.
+    Rows(usize, Option<Vec<u8>>),
+    Nothing,
+}
+
+impl Encoder {
+    pub(crate) fn new(snapshot: Snapshot, block_bytes: usize) -> Encoder {
+        let Snapshot { head, store } = snapshot;
+        let has_store = store.is_some();
+        let rows = store.map_or_else(
+            || {
+                let mut rows = MemoryEngine::new();
+                let changes = rows_of(&head.bundles);
+                rows.commit(Batch { applied: head.point.slot, changes });
+                rows
+            },
+            |view| view.rows().clone(),
+        );
+        let head = FileHead {
+            cluster: head.cluster,
+            time: head.time,
+            cluster_version: head.cluster_version,
+            has_store,
+            point: head.point,
+            counted: head.counted,
+        };
+        let (next, totals, part) = (Next::Head, Totals::default(), Vec::new());
+        Encoder { head, rows: rows.into_spaces(), next, totals, part, block_bytes }
+    }
+
+    /// The next bytes of the file, about a mebibyte; none when it is complete.
+    pub(crate) fn next(&mut self) -> Option<&[u8]> {
+        self.part.clear();
+        match std::mem::replace(&mut self.next, Next::Nothing) {
+            Next::Head => {
+                self.part.extend(file_start(LAYOUT_VERSION));
+                let begin = begin_block(HEAD, &mut self.part);
+                encode_head(&self.head, &mut self.part);
+                finish_block(begin, &mut self.part);
+                self.next = Next::Rows(0, None);
+            }
+            Next::Rows(place, after) => self.add_rows(place, after),
+            Next::Nothing => return None,
+        }
+        Some(&self.part)
+    }
+
+    /// What [`Encoder::next`] answered last.
+    pub(crate) fn part(&self) -> &[u8] {
+        &self.part
+    }
+
+    /// A block of rows, or the last block if there are no more.
+    fn add_rows(&mut self, first: usize, mut after: Option<Vec<u8>>) {
+        let Encoder { rows, totals, part, block_bytes, .. } = self;
+        for (place, space) in SPACES.into_iter().enumerate().skip(first) {
+            let is_of_sessions = matches!(space, Space::Sessions | Space::Outcomes | Space::Nonces);
+            if is_of_sessions && planted!(SnapshotWithoutSessions) {
+                continue;
+            }
+            let key = after.take();
+            let from = key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let mut last = None;
+            let begin = begin_block(space as u8, part);
+            let tree = &mut rows[space as usize];
+            for (key, value) in tree.range(from) {
+                part.extend([0; ROW_LENGTH_BYTES]);
+                let row = part.len();
+                let TreeKey(prefix, suffix) = key;
+                part.extend(((prefix.len() + suffix.len()) as u32).to_le_bytes());
+                part.extend_from_slice(prefix);
+                part.extend_from_slice(suffix);
+                part.extend_from_slice(value);
+                let length = (part.len() - row) as u32;
+                part[row - ROW_LENGTH_BYTES..row].copy_from_slice(&length.to_le_bytes());
+                totals.add(space, &part[row..]);
+                last = Some(key);
+                if part.len() >= *block_bytes {
+                    break;
+                }
+            }
+            if let Some(key) = last.map(|key| key.whole().into_owned()) {
+                tree.release_before(&key);
+                finish_block(begin, part);
+                self.next = Next::Rows(place, Some(key));
+                return;
+            }
+            part.clear();
+        }
+        let begin = begin_block(END, part);
+        part.extend(totals.encode());
+        finish_block(begin, part);
+    }
+
+    /// The digest of all rows, once the file is complete.
+    pub(super) fn digest(&self) -> u64 {
+        self.totals.digest.value()
+    }
+}
+
+/// The file of these rows is longer than this only by its head, and nine bytes for each block.
+pub(super) fn bytes_min(rows: &MemoryEngine) -> u64 {
+    rows.bytes() + rows.count() * 2 * ROW_LENGTH_BYTES as u64
+}
+
+/// Leaves room for length and checksum.
+fn begin_block(kind: u8, out: &mut Vec<u8>) -> usize {
+    let begin = out.len();
+    out.extend([0; BLOCK_HEADER_BYTES]);
+    out.push(kind);
+    begin
+}
+
+fn finish_block(begin: usize, out: &mut [u8]) {
+    let (header, content) = out[begin..].split_at_mut(BLOCK_HEADER_BYTES);
+    let length = u32::try_from(content.len()).expect("a block has a few mebibytes");
+    header[..4].copy_from_slice(&length.to_le_bytes());
+    header[4..].copy_from_slice(&crc32c::crc32c(content).to_le_bytes());
+}

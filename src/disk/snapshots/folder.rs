@@ -1,0 +1,223 @@
+//! The directory of a node's snapshots.
+//!
+//! ```text
+//! <directory>/00000000000000012345.snapshot   everything up to that slot
+//! <directory>/00000000000000012345.damaged    one that was damaged, for inspection
+//! <directory>/discarded                       the last one of a store that was discarded
+//! <directory>/comparison                      see `store_notes`
+//! <directory>/snapshot-written                a snapshot while it is written
+//! <directory>/snapshot-received               a peer's while it comes in
+//! ```
+//! A file gets a snapshot's name once it is complete and durable. The last two are worth nothing to
+//! another run of the process.
+
+use super::reader::{Purpose, SnapshotError, SnapshotReader};
+use super::worker::write_head;
+use super::{Loaded, PIECE_BYTES};
+use crate::disk::files::{Handle, Storage};
+use crate::paxos::ballot::{ClusterId, Slot};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A snapshot while it is written.
+pub(super) const WRITTEN: &str = "snapshot-written";
+
+/// A peer's snapshot while it comes in.
+pub(super) const RECEIVED: &str = "snapshot-received";
+
+const SNAPSHOT: &str = "snapshot";
+const DAMAGED: &str = "damaged";
+
+/// It stays until a snapshot needs its room.
+pub(super) const DISCARDED: &str = "discarded";
+
+/// See the module's documentation.
+#[derive(Clone)]
+pub(crate) struct SnapshotFolder {
+    pub(crate) directory: PathBuf,
+    pub(crate) cluster: ClusterId,
+    /// Whether the node keeps a store, and so needs the rows.
+    pub(super) keeps_store: bool,
+    pub(crate) storage: Arc<dyn Storage>,
+}
+
+fn slot_in(name: &Path) -> Option<Slot> {
+    let is_snapshot = name.extension().is_some_and(|extension| extension == SNAPSHOT);
+    let number = name.file_stem().filter(|_| is_snapshot)?.to_str()?.parse();
+    number.ok().map(Slot)
+}
+
+impl SnapshotFolder {
+    pub(crate) fn path(&self, slot: Slot) -> PathBuf {
+        self.directory.join(format!("{:020}.{SNAPSHOT}", slot.0))
+    }
+
+    /// The slots of all snapshots, in order.
+    pub(crate) fn slots(&self) -> Result<Vec<Slot>, SnapshotError> {
+        let names = self.storage.list(&self.directory);
+        let names = names.map_err(failed("list", &self.directory))?;
+        let mut slots: Vec<Slot> = names.iter().filter_map(|name| slot_in(name.as_ref())).collect();
+        slots.sort_unstable();
+        Ok(slots)
+    }
+
+    /// Opens a snapshot, and says how long it is.
+    pub(crate) fn open(&self, slot: Slot) -> Result<(Arc<dyn Handle>, u64), SnapshotError> {
+        let path = self.path(slot);
+        let file = self.storage.open(&path).map_err(failed("open", &path))?;
+        let bytes = file.length().map_err(failed("measure", &path))?;
+        Ok((Arc::from(file), bytes))
+    }
+
+    /// Begins a file that is no snapshot yet.
+    pub(crate) fn create(&self, name: &str) -> Result<Arc<dyn Handle>, SnapshotError> {
+        let path = self.directory.join(name);
+        self.storage.create(&path).map(Arc::from).map_err(failed("create", &path))
+    }
+
+    /// Makes a file, all of which is durable, the snapshot of this slot. One that `may_replace`
+    /// another stays even if its name is not durable: the log may need one of the two.
+    pub(crate) fn take_into_use(
+        &self,
+        name: &str,
+        slot: Slot,
+        may_replace: bool,
+    ) -> Result<(), SnapshotError> {
+        let path = self.path(slot);
+        let renamed = self.storage.rename(&self.directory.join(name), &path);
+        renamed.map_err(failed("name", &path))?;
+        if planted!(SnapshotNameNotSynced) {
+            return Ok(());
+        }
+        self.storage.sync_directory(&self.directory).map_err(|source| {
+            if !may_replace {
+                self.remove(&path);
+            }
+            failed("make durable", &path)(source)
+        })
+    }
+
+    /// Removes a file, if it is there. One that stays takes room and does no other harm.
+    pub(crate) fn remove(&self, path: &Path) {
+        match self.storage.remove(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                tracing::warn!(path = %path.display(), %error, "could not remove a snapshot");
+            }
+            _ => {}
+        }
+    }
+
+    /// Keeps this snapshot under a second name, in place of the one that was kept before.
+    pub(super) fn keep_for_inspection(&self, slot: Slot) {
+        let kept = self.directory.join(DISCARDED);
+        self.remove(&kept);
+        if let Err(error) = self.storage.link(&self.path(slot), &kept) {
+            tracing::warn!(%error, "no copy of the damaged store is kept");
+        }
+    }
+
+    /// Removes what a failure, or another run of the process, left unfinished.
+    pub(super) fn remove_unfinished(&self, name: &str) {
+        self.remove(&self.directory.join(name));
+    }
+
+    /// Removes the snapshots of later slots, for good.
+    pub(super) fn remove_after(&self, slot: Slot) -> Result<(), SnapshotError> {
+        let later: Vec<Slot> = self.slots()?.into_iter().filter(|later| *later > slot).collect();
+        for later in &later {
+            let path = self.path(*later);
+            self.storage.remove(&path).map_err(failed("remove", &path))?;
+        }
+        if later.is_empty() {
+            Ok(())
+        } else {
+            self.storage
+                .sync_directory(&self.directory)
+                .map_err(failed("make durable", &self.directory))
+        }
+    }
+
+    /// The same folder, of whose snapshots only the heads are read.
+    pub(super) fn of_heads(&self) -> SnapshotFolder {
+        SnapshotFolder { keeps_store: false, ..self.clone() }
+    }
+
+    /// The newest sound snapshot at or below this slot, or else the head of the newest. One that is
+    /// damaged gets another name, so that no peer receives it.
+    pub(super) fn load_newest(&self, up_to: Slot) -> Result<Option<Loaded>, SnapshotError> {
+        let mut damaged = Vec::new();
+        let mut loaded = None;
+        for slot in self.slots()?.into_iter().rev().filter(|slot| *slot <= up_to) {
+            match self.load(slot) {
+                Ok(sound) => {
+                    loaded = Some(sound);
+                    break;
+                }
+                Err(error @ SnapshotError::Corrupt { .. }) => {
+                    tracing::error!(%error, "a snapshot is damaged; have this node's disk checked");
+                    damaged.push((slot, error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if loaded.is_none()
+            && let Some((newest, _)) = damaged.first()
+            && let Some(head) = self.keep_head(*newest)?
+        {
+            loaded = Some(head);
+            damaged.remove(0);
+        }
+        for (slot, _) in &damaged {
+            let path = self.path(*slot);
+            let renamed = self.storage.rename(&path, &path.with_extension(DAMAGED));
+            renamed.map_err(failed("rename", &path))?;
+        }
+        match damaged.into_iter().next() {
+            Some((_, error)) if loaded.is_none() => Err(error),
+            _ => Ok(loaded),
+        }
+    }
+
+    /// Replaces a damaged snapshot by its head, if that is sound and names another learner. The
+    /// node can then start and vote, and gets the rows from a peer.
+    fn keep_head(&self, slot: Slot) -> Result<Option<Loaded>, SnapshotError> {
+        let has_peers = |loaded: &Loaded| {
+            let members = loaded.head.point.configurations.last();
+            members.is_some_and(|(_, members)| members.learners().count() > 1)
+        };
+        let Some(loaded) = self.of_heads().load(slot).ok().filter(has_peers) else {
+            return Ok(None);
+        };
+        let path = self.path(slot);
+        if let Err(error) = self.storage.link(&path, &path.with_extension(DAMAGED)) {
+            tracing::warn!(%error, "no copy of the damaged snapshot is kept");
+        }
+        write_head(self, loaded.head.clone(), PIECE_BYTES)?;
+        Ok(Some(loaded))
+    }
+
+    pub(crate) fn load(&self, slot: Slot) -> Result<Loaded, SnapshotError> {
+        let (file, bytes) = self.open(slot)?;
+        let mut reader = self.reader(self.path(slot), slot, file, bytes);
+        reader.read_up_to(bytes)?;
+        reader.finish().map(|contents| contents.loaded)
+    }
+
+    /// Reads what this node needs of the snapshot of this slot.
+    pub(crate) fn reader(
+        &self,
+        path: PathBuf,
+        slot: Slot,
+        file: Arc<dyn Handle>,
+        file_bytes: u64,
+    ) -> SnapshotReader {
+        let purpose = if self.keeps_store { Purpose::Load } else { Purpose::Head };
+        SnapshotReader::new(path, file, file_bytes, purpose, Some((self.cluster, slot)))
+    }
+}
+
+/// What was tried, on which file, for an error of the operating system.
+pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
+    move |source| SnapshotError::Io { action, path: path.to_owned(), source }
+}

@@ -1,0 +1,198 @@
+//! What the node wants done about its snapshots, until their thread comes to it.
+
+use super::store_notes::StoreNotes;
+use super::{PieceWanted, RebuildStep, Snapshot, SnapshotPiece};
+use crate::disk::engine::old_views::free_elsewhere;
+use crate::paxos::ballot::Slot;
+use std::collections::VecDeque;
+use std::sync::{Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// How many pieces of this node's snapshots wait to be read: a few for each of the peers that get a
+/// snapshot at once, and what a disk in order reads in a second.
+const WANTED_MAX: usize = 64;
+
+/// How many pieces of a peer's snapshot wait to be written: 16 MiB, several times what a peer sends
+/// without an answer.
+const PIECES_MAX: usize = 16;
+
+/// How long the thread waits when there is nothing to do. After that it looks for old snapshots
+/// that no peer gets any more, and whether the newest is due for a check.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+struct SnapshotQueueState {
+    /// Only the newest waits: each keeps the rows that the store has replaced since.
+    snapshot: Option<Snapshot>,
+    notes: Option<StoreNotes>,
+    rejected: Option<Slot>,
+    /// The start of the node has changed files.
+    are_files_changed: bool,
+    wanted: VecDeque<PieceWanted>,
+    pieces: VecDeque<SnapshotPiece>,
+    /// The slot of the snapshot that the log needs.
+    needed: Slot,
+    /// That slot rose, so older snapshots may go.
+    has_risen: bool,
+    /// They come before all else. Three at most: the node waits for the answer to each beginning.
+    rebuild: VecDeque<RebuildStep>,
+    /// Bytes of entries since the newest snapshot.
+    logged: u64,
+    is_ending: bool,
+}
+
+impl SnapshotQueueState {
+    fn is_idle(&self) -> bool {
+        let has_work = self.snapshot.is_some() || self.has_peers() || self.has_risen;
+        let has_news = self.notes.is_some() || self.rejected.is_some();
+        !has_work && !has_news && self.rebuild.is_empty() && !self.is_ending
+    }
+
+    /// Whether a peer waits, or this node for a peer.
+    fn has_peers(&self) -> bool {
+        !self.wanted.is_empty() || !self.pieces.is_empty()
+    }
+}
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Requests {
+    state: Mutex<SnapshotQueueState>,
+    /// There is something to do, or the thread is to end.
+    wake: Condvar,
+}
+
+impl Requests {
+    fn state(&self) -> MutexGuard<'_, SnapshotQueueState> {
+        self.state.lock().expect("a thread that panics with the queue in hand ends the process")
+    }
+
+    pub(crate) fn take(&self, snapshot: Snapshot) {
+        let older = self.state().snapshot.replace(snapshot);
+        self.wake.notify_one();
+        if let Some(older) = older {
+            free_elsewhere(older);
+        }
+    }
+
+    pub(crate) fn note(&self, notes: StoreNotes) {
+        self.state().notes = Some(notes);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn next_notes(&self) -> Option<StoreNotes> {
+        self.state().notes.take()
+    }
+
+    pub(super) fn reject(&self, slot: Slot) {
+        self.state().rejected = Some(slot);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn files_changed(&self) {
+        self.state().are_files_changed = true;
+    }
+
+    pub(super) fn take_files_changed(&self) -> bool {
+        std::mem::take(&mut self.state().are_files_changed)
+    }
+
+    pub(super) fn next_rejected(&self) -> Option<Slot> {
+        self.state().rejected.take()
+    }
+
+    pub(crate) fn read(&self, wanted: PieceWanted) {
+        let mut state = self.state();
+        if state.wanted.len() < WANTED_MAX && !state.wanted.contains(&wanted) {
+            state.wanted.push_back(wanted);
+            self.wake.notify_one();
+        }
+    }
+
+    pub(super) fn receive(&self, piece: SnapshotPiece) {
+        let mut state = self.state();
+        if state.pieces.len() < PIECES_MAX {
+            state.pieces.push_back(piece);
+            self.wake.notify_one();
+        }
+    }
+
+    pub(super) fn keep_from(&self, slot: Slot) {
+        let mut state = self.state();
+        (state.needed, state.has_risen) = (slot, true);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn set_logged(&self, bytes: u64) {
+        self.state().logged = bytes;
+    }
+
+    /// Bytes of entries since the snapshot that is being written; none if the next one is due.
+    pub(super) fn logged(&self) -> Option<u64> {
+        let state = self.state();
+        state.snapshot.is_none().then_some(state.logged)
+    }
+
+    pub(super) fn rebuild(&self, step: RebuildStep) {
+        let mut state = self.state();
+        if let RebuildStep::Done { base, .. } = step {
+            state.needed = state.needed.min(base);
+        }
+        state.rebuild.push_back(step);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn next_rebuild_step(&self) -> Option<RebuildStep> {
+        self.state().rebuild.pop_front()
+    }
+
+    pub(crate) fn end(&self) {
+        self.state().is_ending = true;
+        self.wake.notify_one();
+    }
+
+    /// Whether a snapshot, a peer that wants one, and a piece of a peer's wait.
+    pub(crate) fn waiting(&self) -> [bool; 3] {
+        let state = self.state();
+        [state.snapshot.is_some(), !state.wanted.is_empty(), !state.pieces.is_empty()]
+    }
+
+    pub(super) fn next_snapshot(&self) -> Option<Snapshot> {
+        self.state().snapshot.take()
+    }
+
+    pub(super) fn next_wanted(&self) -> Option<PieceWanted> {
+        self.state().wanted.pop_front()
+    }
+
+    pub(super) fn next_piece(&self) -> Option<SnapshotPiece> {
+        self.state().pieces.pop_front()
+    }
+
+    /// The slot of the snapshot that the log needs; 0 before it needs one.
+    pub(crate) fn needed(&self) -> Slot {
+        let mut state = self.state();
+        state.has_risen = false;
+        state.needed
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.state().is_idle()
+    }
+
+    /// Waits until there is something to do, or for [`LOOK_EVERY`]; answers false if the thread is
+    /// to end instead.
+    pub(crate) fn wait(&self) -> bool {
+        let idle = |state: &mut SnapshotQueueState| state.is_idle();
+        let waited = self.wake.wait_timeout_while(self.state(), LOOK_EVERY, idle);
+        !waited.expect("see state()").0.is_ending
+    }
+
+    /// Waits between two writes of a new snapshot, unless something more urgent comes; answers
+    /// false if the thread is to end.
+    pub(crate) fn rest(&self, pause: Duration) -> bool {
+        let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_ending;
+        let waited = self.wake.wait_timeout_while(self.state(), pause, quiet);
+        !waited.expect("see state()").0.is_ending
+    }
+}

@@ -1,0 +1,409 @@
+//! Reads a snapshot's file: to load it, to check it, or as it comes from a peer.
+//!
+//! What is read is not trusted. Every length is checked before it is used, every block by its
+//! checksum, every row by its layout, and all rows together by the totals in the last block. What
+//! is wrong is an error that names the byte. Only a few blocks are in memory beside the rows.
+
+use super::file::{
+    BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, LAYOUT_VERSION, MAGIC, SPACES, START_BYTES,
+    Totals, file_start, split_first,
+};
+use super::{Loaded, SnapshotHead};
+use crate::disk::LogError;
+use crate::disk::engine::MemoryEngine;
+use crate::disk::files::Handle;
+use crate::disk::read_ahead::read_ahead;
+use crate::paxos::ballot::{ClusterId, Slot};
+use crate::store::bundles::published;
+use crate::store::engine::Space;
+use crate::store::{Store, has_layout};
+use crate::wire::build::Build;
+use crate::wire::log::snapshot_head::{FileHead, decode_head};
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// So much of a file is checked on one thread while its rows are loaded on another. Less takes a
+/// few milliseconds.
+const READ_AHEAD_FROM_BYTES: u64 = 16 << 20;
+
+/// Why a snapshot cannot be written or read.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    /// The operating system said no.
+    #[error(
+        "could not {action} {}: {source}; check the disk, its free space, and the file's owner",
+        path.display()
+    )]
+    Io {
+        /// What was tried, as a verb.
+        action: &'static str,
+        /// On what.
+        path: PathBuf,
+        /// What it said.
+        source: io::Error,
+    },
+    /// The directory cannot be used.
+    #[error(transparent)]
+    Directory(#[from] LogError),
+    /// It is no snapshot, or not as it was written.
+    #[error(
+        "{} is damaged at byte {offset}: {why}; use a snapshot of another node",
+        path.display()
+    )]
+    Corrupt {
+        /// The file.
+        path: PathBuf,
+        /// Where in it.
+        offset: u64,
+        /// What is wrong.
+        why: String,
+    },
+    /// Its layout is that of another program version.
+    #[error(
+        "{} has layout version {found}, this program knows {LAYOUT_VERSION}; run the version that \
+         wrote it",
+        path.display()
+    )]
+    Layout {
+        /// The file.
+        path: PathBuf,
+        /// Its version.
+        found: u32,
+    },
+    /// It is of a cluster whose version this program does not know.
+    #[error(
+        "{} is of a cluster at version {found}, this program runs clusters of version {} to {}; \
+         run a newer program",
+        path.display(), .runs.0, .runs.1
+    )]
+    ClusterVersion {
+        /// The file.
+        path: PathBuf,
+        /// The cluster's version.
+        found: u16,
+        /// The versions known.
+        runs: (u16, u16),
+    },
+    /// It is another cluster's.
+    #[error(
+        "{} is a snapshot of cluster {found}, not of cluster {wanted}; give this node a directory \
+         of its own",
+        path.display()
+    )]
+    Foreign {
+        /// The file.
+        path: PathBuf,
+        /// Whose it is.
+        found: ClusterId,
+        /// The node's cluster.
+        wanted: ClusterId,
+    },
+}
+
+/// What a reader does with the rows. It keeps trust bundles in any case, and unless it stops
+/// before it, the row that says how far the store is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Keeps them all, for a store.
+    Load,
+    /// Checks them.
+    Check,
+    /// Stops before those of the store.
+    Head,
+}
+
+/// What was in a file.
+pub(crate) struct Contents {
+    pub(crate) loaded: Loaded,
+    /// That of the store, unless only the head was read.
+    pub(super) revision: Option<u64>,
+    pub(super) totals: Totals,
+}
+
+/// See the module's documentation.
+pub(crate) struct SnapshotReader {
+    path: PathBuf,
+    file: Arc<dyn Handle>,
+    /// How long the file is, once it is complete.
+    file_bytes: u64,
+    purpose: Purpose,
+    /// Whose snapshot it must be and of which slot, unless any will do.
+    expected: Option<(ClusterId, Slot)>,
+    /// Where the next block begins.
+    offset: u64,
+    block: Vec<u8>,
+    head: Option<FileHead>,
+    rows: MemoryEngine,
+    /// The place in [`SPACES`] of the last rows.
+    place: usize,
+    last_key: Option<Vec<u8>>,
+    totals: Totals,
+    is_complete: bool,
+}
+
+impl SnapshotReader {
+    /// For a file that has this length now, or will have when it is complete.
+    pub(crate) fn new(
+        path: PathBuf,
+        file: Arc<dyn Handle>,
+        file_bytes: u64,
+        purpose: Purpose,
+        expected: Option<(ClusterId, Slot)>,
+    ) -> SnapshotReader {
+        SnapshotReader {
+            path,
+            file,
+            file_bytes,
+            purpose,
+            expected,
+            offset: 0,
+            block: Vec::new(),
+            head: None,
+            rows: MemoryEngine::new(),
+            place: 0,
+            last_key: None,
+            totals: Totals::default(),
+            is_complete: false,
+        }
+    }
+
+    /// Reads the blocks that are in the file when it is written up to byte `end`. Answers whether
+    /// it has all that it was made for.
+    pub(super) fn read_up_to(&mut self, end: u64) -> Result<bool, SnapshotError> {
+        if self.offset == 0 {
+            if end < START_BYTES as u64 {
+                return Ok(false);
+            }
+            self.check_start()?;
+        }
+        let is_large = self.purpose == Purpose::Load && end > self.offset + READ_AHEAD_FROM_BYTES;
+        let mut rows = std::mem::take(&mut self.rows);
+        let take = |block| {
+            load(&mut rows, &block);
+            Ok(())
+        };
+        let read = read_ahead(is_large, || self.next_kept(end), take);
+        self.rows = rows;
+        read.map(|()| self.is_complete)
+    }
+
+    /// Reads up to the next block whose rows are kept.
+    fn next_kept(&mut self, end: u64) -> Result<Option<(Space, Vec<u8>)>, SnapshotError> {
+        while !self.is_complete && self.read_block(end)? {
+            let space = SPACES[self.place];
+            let is_kept =
+                self.purpose == Purpose::Load || matches!(space, Space::Bundles | Space::Meta);
+            if is_kept && self.block[0] == space as u8 {
+                return Ok(Some((space, std::mem::take(&mut self.block))));
+            }
+        }
+        Ok(None)
+    }
+
+    /// What was read.
+    pub(crate) fn finish(self) -> Result<Contents, SnapshotError> {
+        if !self.is_complete {
+            return Err(self.damaged(self.offset, "the file ends too early"));
+        }
+        let (path, offset) = (self.path, self.offset);
+        let damaged = |why: &str| SnapshotError::Corrupt { path, offset, why: why.to_owned() };
+        let Some(head) = self.head else { return Err(damaged("the file has no head")) };
+        let FileHead { cluster, time, cluster_version, has_store, point, counted } = head;
+        let bundles = published(&self.rows);
+        let has_rows = has_store && self.purpose != Purpose::Head;
+        let rows = self.rows.loaded(point.slot);
+        let store = has_rows.then(|| Store::load(rows)).transpose().map_err(damaged)?;
+        let revision = store.as_ref().map(Store::revision);
+        let store = store.filter(|_| self.purpose == Purpose::Load);
+        let head = SnapshotHead { cluster, point, time, cluster_version, bundles, counted };
+        let digest = self.totals.digest.value();
+        Ok(Contents { loaded: Loaded { head, store, digest }, revision, totals: self.totals })
+    }
+
+    fn damaged(&self, offset: u64, why: impl ToString) -> SnapshotError {
+        SnapshotError::Corrupt { path: self.path.clone(), offset, why: why.to_string() }
+    }
+
+    fn fill(&self, buffer: &mut [u8], offset: u64) -> Result<(), SnapshotError> {
+        let failed = |source| {
+            let (action, path) = ("read", self.path.clone());
+            SnapshotError::Io { action, path, source }
+        };
+        self.file.read(buffer, offset).map_err(failed)
+    }
+
+    fn check_start(&mut self) -> Result<(), SnapshotError> {
+        let mut start = [0; START_BYTES];
+        self.fill(&mut start, 0)?;
+        let found = read_u32(&start, MAGIC.len());
+        if start == file_start(found) && found != LAYOUT_VERSION {
+            return Err(SnapshotError::Layout { path: self.path.clone(), found });
+        }
+        if start != file_start(LAYOUT_VERSION) {
+            return Err(self.damaged(0, "the file does not begin as a snapshot does"));
+        }
+        self.offset = START_BYTES as u64;
+        Ok(())
+    }
+
+    /// Reads the next block, unless part of it lies behind `end`.
+    fn read_block(&mut self, end: u64) -> Result<bool, SnapshotError> {
+        let content_at = self.offset + BLOCK_HEADER_BYTES as u64;
+        // The header and the kind.
+        let mut start = [0; BLOCK_HEADER_BYTES + 1];
+        if self.offset + start.len() as u64 > end {
+            return Ok(false);
+        }
+        self.fill(&mut start, self.offset)?;
+        let length = read_u32(&start, 0) as usize;
+        let block_end = content_at + length as u64;
+        if length == 0 || length > BLOCK_BYTES_MAX || block_end > self.file_bytes {
+            return Err(self.damaged(self.offset, "the length of a block cannot be right"));
+        }
+        let kind = start[BLOCK_HEADER_BYTES];
+        if self.purpose == Purpose::Head && kind != HEAD && kind != Space::Bundles as u8 {
+            self.is_complete = true;
+            return Ok(false);
+        }
+        if block_end > end {
+            return Ok(false);
+        }
+        let mut block = std::mem::take(&mut self.block);
+        block.resize(length, 0);
+        self.fill(&mut block, content_at)?;
+        if crc32c::crc32c(&block) != read_u32(&start, 4) {
+            return Err(self.damaged(self.offset, "the checksum of a block does not match"));
+        }
+        let body_at = content_at + 1;
+        match (kind, &self.head) {
+            (HEAD, None) => self.take_head(body_at, &block[1..])?,
+            (HEAD, Some(_)) => return Err(self.damaged(self.offset, "this is a second head")),
+            (_, None) => return Err(self.damaged(self.offset, "the head is missing")),
+            (END, Some(_)) => self.take_end(block_end, &block[1..])?,
+            (_, Some(_)) => self.check_rows(body_at, kind, &block[1..])?,
+        }
+        (self.block, self.offset) = (block, block_end);
+        Ok(true)
+    }
+
+    fn take_head(&mut self, at: u64, body: &[u8]) -> Result<(), SnapshotError> {
+        let head = decode_head(body).map_err(|error| self.damaged(at, error))?;
+        let path = || self.path.clone();
+        if let Some((wanted, slot)) = self.expected {
+            if wanted != head.cluster {
+                return Err(SnapshotError::Foreign { path: path(), found: head.cluster, wanted });
+            }
+            if slot != head.point.slot {
+                return Err(self.damaged(at, "this is the snapshot of another slot"));
+            }
+        }
+        if !Build::own().runs(head.cluster_version) {
+            let (found, runs) = (head.cluster_version, Build::own().cluster_versions);
+            return Err(SnapshotError::ClusterVersion { path: path(), found, runs });
+        }
+        self.head = Some(head);
+        Ok(())
+    }
+
+    fn check_rows(&mut self, at: u64, kind: u8, rows: &[u8]) -> Result<(), SnapshotError> {
+        let place = SPACES.iter().position(|space| *space as u8 == kind);
+        let Some(place) = place.filter(|place| *place >= self.place) else {
+            return Err(self.damaged(at, "rows of this kind do not belong here"));
+        };
+        let is_same_space = place == self.place;
+        let space = SPACES[place];
+        let before = self.last_key.take().filter(|_| is_same_space);
+        let mut last = before.as_deref();
+        let mut left = rows;
+        while !left.is_empty() {
+            let row_at = at + (rows.len() - left.len()) as u64;
+            let Some((row, rest)) = split_first(left) else {
+                return Err(self.damaged(row_at, "a row is longer than what is left"));
+            };
+            let key = split_first(row).filter(|(key, value)| has_layout(space, key, value));
+            let Some((key, _)) = key else {
+                return Err(self.damaged(row_at, "this is no row of a store"));
+            };
+            if last.is_some_and(|last| last >= key) {
+                return Err(self.damaged(row_at, "the rows are not in the order of their keys"));
+            }
+            self.totals.add(space, row);
+            (last, left) = (Some(key), rest);
+        }
+        (self.place, self.last_key) = (place, last.map(<[u8]>::to_vec));
+        Ok(())
+    }
+
+    fn take_end(&mut self, end: u64, body: &[u8]) -> Result<(), SnapshotError> {
+        if *body != self.totals.encode() {
+            return Err(self.damaged(self.offset, "the rows are not those that were written"));
+        }
+        if end != self.file_bytes {
+            return Err(self.damaged(end, "the file goes on after its end"));
+        }
+        self.is_complete = true;
+        Ok(())
+    }
+}
+
+/// The head in the first bytes of a file, unless it is damaged.
+pub(crate) fn head_in(start: &[u8]) -> Option<FileHead> {
+    let (header, content) = start.get(START_BYTES..)?.split_at_checked(BLOCK_HEADER_BYTES)?;
+    let block = content.get(..read_u32(header, 0) as usize)?;
+    decode_head(block.get(1..).filter(|_| crc32c::crc32c(block) == read_u32(header, 4))?).ok()
+}
+
+/// Whether the first bytes of a file say that it comes from a node without a store.
+pub fn lacks_rows(start: &[u8]) -> bool {
+    head_in(start).is_some_and(|head| !head.has_store)
+}
+
+/// Adds the rows of a block that was checked.
+fn load(rows: &mut MemoryEngine, (space, block): &(Space, Vec<u8>)) {
+    let (mut left, mut found) = (&block[1..], Vec::new());
+    while let Some((row, rest)) = split_first(left) {
+        found.extend(split_first(row));
+        left = rest;
+    }
+    rows.load(*space, &found);
+}
+
+/// What a snapshot's file holds.
+#[derive(Debug)]
+pub struct Checked {
+    /// What every node needs.
+    pub head: SnapshotHead,
+    /// The store's revision; none if the file has only the head.
+    pub revision: Option<u64>,
+    /// How long the file is.
+    pub file_bytes: u64,
+    /// How many keys clients see.
+    pub keys: u64,
+    /// How many bytes the keys and the values of all rows have.
+    pub row_bytes: u64,
+    /// Equal in the snapshots of equal stores.
+    pub digest: u64,
+}
+
+/// Checks all of a snapshot's file without loading it, whichever cluster it belongs to.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn check(path: &Path) -> Result<Checked, SnapshotError> {
+    let failed = |source| SnapshotError::Io { action: "read", path: path.to_owned(), source };
+    let file = File::open(path).map_err(failed)?;
+    let bytes = file.length().map_err(failed)?;
+    let mut reader =
+        SnapshotReader::new(path.to_owned(), Arc::new(file), bytes, Purpose::Check, None);
+    reader.read_up_to(bytes)?;
+    let Contents { loaded, revision, totals, .. } = reader.finish()?;
+    let Totals { keys, bytes: row_bytes, digest, .. } = totals;
+    let digest = digest.value();
+    Ok(Checked { head: loaded.head, revision, file_bytes: bytes, keys, row_bytes, digest })
+}
+
+fn read_u32(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+}

@@ -1,0 +1,229 @@
+//! The complete snapshots on a node's disk: reads them for peers, and removes old ones.
+//!
+//! Pieces are sent as they are on disk, and the peer checks them. A peer that finds damage begins
+//! anew, and that makes this node check its own file. It also checks its newest
+//! file from time to time; see `scrub`.
+
+use super::folder::{SnapshotFolder, failed};
+use super::reader::{Purpose, SnapshotError, SnapshotReader};
+use super::{PIECE_BYTES, PieceWanted, SnapshotEvent, SnapshotPiece};
+use crate::disk::files::Handle;
+use crate::disk::scrub::ScrubPace;
+use crate::paxos::ballot::{NodeId, Slot};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a snapshot that the log needs no more stays for a peer that asked for a part of it. A
+/// peer that lost its connection asks again sooner; without this, a large store could not be
+/// transferred at all while the cluster is busy.
+const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// A file that failed its check is checked again after so long, if a peer asks. The error may have
+/// passed, or the snapshot that was to replace the file may have failed.
+const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
+
+/// See the module's documentation.
+pub(crate) struct SnapshotSender {
+    folder: SnapshotFolder,
+    /// In the order of their slots.
+    held: Vec<Held>,
+    pace: ScrubPace,
+}
+
+/// One file.
+struct Held {
+    slot: Slot,
+    bytes: u64,
+    file: Option<Arc<dyn Handle>>,
+    /// When a peer asked for a part of it.
+    asked: Option<Duration>,
+    /// The peers that began a transfer of it.
+    readers: BTreeSet<NodeId>,
+    state: FileState,
+    /// Its check is a routine, for which no peer waits.
+    is_scrubbed: bool,
+    /// The start of the node removed it.
+    is_gone: bool,
+}
+
+enum FileState {
+    Sound,
+    /// Sound up to this byte; there is no reader before the first step.
+    Checking(Option<Box<SnapshotReader>>, u64),
+    /// Found so at this time. It stays until a newer one makes it needless: its head may still be
+    /// of use at a start.
+    Damaged(Duration),
+}
+
+impl SnapshotSender {
+    /// Of the snapshots that are in the folder.
+    pub(crate) fn new(folder: SnapshotFolder) -> Result<SnapshotSender, SnapshotError> {
+        let mut sender = SnapshotSender { folder, held: Vec::new(), pace: ScrubPace::default() };
+        for slot in sender.folder.slots()? {
+            let (_, bytes) = sender.folder.open(slot)?;
+            sender.add(slot, bytes);
+        }
+        Ok(sender)
+    }
+
+    /// The folder has a new file for this slot.
+    pub(crate) fn add(&mut self, slot: Slot, bytes: u64) {
+        self.held.retain(|held| held.slot != slot);
+        let place = self.held.partition_point(|held| held.slot < slot);
+        let (readers, state) = (BTreeSet::new(), FileState::Sound);
+        let (file, asked, is_scrubbed, is_gone) = (None, None, false, false);
+        let held = Held { slot, bytes, file, asked, readers, state, is_scrubbed, is_gone };
+        self.held.insert(place, held);
+        self.pace = ScrubPace::default();
+    }
+
+    /// Begins a check of the newest file, if it is time for that.
+    pub(crate) fn scrub(&mut self, now: Duration) {
+        if self.pace.is_due(now)
+            && let Some(newest) = self.held.iter_mut().rfind(|held| !held.is_gone)
+        {
+            self.pace.passed(newest.bytes, now);
+            if !newest.is_in_doubt() {
+                (newest.state, newest.is_scrubbed) = (FileState::Checking(None, 0), true);
+            }
+        }
+    }
+
+    /// Whether the only checks under way are routine.
+    pub(crate) fn is_scrubbing(&self) -> bool {
+        let mut checked = self.held.iter().filter(|held| held.is_in_doubt());
+        self.is_checking() && checked.all(|held| held.is_scrubbed)
+    }
+
+    /// Looks at the files anew: a start removes some, and replaces others.
+    pub(super) fn measure(&mut self) {
+        for held in &mut self.held {
+            match self.folder.open(held.slot) {
+                Ok((_, bytes)) => held.bytes = bytes,
+                Err(_) => held.is_gone = true,
+            }
+        }
+    }
+
+    /// Of all files, the oldest first.
+    pub(crate) fn slots(&self) -> impl DoubleEndedIterator<Item = Slot> {
+        self.held.iter().map(|held| held.slot)
+    }
+
+    /// Reads a piece of at most so many bytes for a peer.
+    pub(crate) fn read(
+        &mut self,
+        PieceWanted { to, slot, offset }: PieceWanted,
+        bytes_max: usize,
+        now: Duration,
+    ) -> SnapshotEvent {
+        if let Some(newest) = self.held.last_mut()
+            && matches!(newest.state, FileState::Damaged(at) if now >= at + CHECK_AGAIN_AFTER)
+        {
+            newest.state = FileState::Checking(None, 0);
+        }
+        let is_wanted = |held: &&mut Held| held.is_served() && slot.is_none_or(|s| held.slot == s);
+        let piece = self.held.iter_mut().rfind(is_wanted).and_then(|held| {
+            held.asked = Some(now);
+            let read = held.read(&self.folder, offset, bytes_max);
+            let is_anew = slot.is_none() && !held.readers.insert(to);
+            if is_anew || read.is_err() {
+                held.is_scrubbed = false;
+                if !held.is_in_doubt() {
+                    held.state = FileState::Checking(None, 0);
+                }
+            }
+            Some((held.slot, held.bytes, read.ok()?))
+        });
+        let (slot, file_bytes, bytes) = piece.unwrap_or_else(|| {
+            let newest = self.held.iter().rfind(|held| held.is_served());
+            let (slot, bytes) = newest.map_or((Slot(0), 0), |held| (held.slot, held.bytes));
+            (slot, bytes, Bytes::new())
+        });
+        SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, bytes })
+    }
+
+    /// Whether [`SnapshotSender::check`] has something to do.
+    pub(super) fn is_checking(&self) -> bool {
+        self.held.iter().any(Held::is_in_doubt)
+    }
+
+    /// Checks the next piece of a file that is in doubt.
+    pub(crate) fn check(&mut self, now: Duration) -> Option<SnapshotEvent> {
+        let held = self.held.iter_mut().rfind(|held| held.is_in_doubt())?;
+        let error = held.check(&self.folder).err()?;
+        held.state = FileState::Damaged(now);
+        Some(SnapshotEvent::Damaged { slot: held.slot, why: error.to_string() })
+    }
+
+    /// Removes the snapshots after `base`, up to `last`.
+    pub(super) fn remove_between(&mut self, base: Slot, last: Slot) {
+        for held in self.held.extract_if(.., |held| base < held.slot && held.slot <= last) {
+            self.folder.remove(&self.folder.path(held.slot));
+        }
+    }
+
+    /// Removes the snapshots before the one that the log needs, unless a peer reads them.
+    pub(super) fn remove_before(&mut self, needed: Slot, now: Duration) {
+        let Some(needed) = self.slots().rfind(|slot| *slot <= needed) else { return };
+        let is_needless = |held: &mut Held| {
+            let is_asked = held.asked.is_some_and(|asked| now < asked + PEER_PAUSE_MAX);
+            held.slot < needed && !is_asked
+        };
+        for held in self.held.extract_if(.., is_needless) {
+            self.folder.remove(&self.folder.path(held.slot));
+        }
+    }
+}
+
+impl Held {
+    fn is_served(&self) -> bool {
+        !matches!(self.state, FileState::Damaged(_))
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        matches!(self.state, FileState::Checking(..))
+    }
+
+    /// A piece from `offset` on.
+    fn read(
+        &mut self,
+        folder: &SnapshotFolder,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<Bytes, SnapshotError> {
+        let file = match &self.file {
+            Some(file) => file,
+            None => self.file.insert(folder.open(self.slot)?.0),
+        };
+        let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut piece = vec![0; left.min(bytes_max)];
+        file.read(&mut piece, offset).map_err(failed("read", &folder.path(self.slot)))?;
+        Ok(Bytes::from(piece))
+    }
+
+    /// One step of a check. After the last the file counts as sound again.
+    fn check(&mut self, folder: &SnapshotFolder) -> Result<(), SnapshotError> {
+        let FileState::Checking(reader, end) = std::mem::replace(&mut self.state, FileState::Sound)
+        else {
+            return Ok(());
+        };
+        let mut reader = match reader {
+            Some(reader) => reader,
+            None => {
+                let (path, file) = (folder.path(self.slot), folder.open(self.slot)?.0);
+                file.drop_cache();
+                let expected = Some((folder.cluster, self.slot));
+                Box::new(SnapshotReader::new(path, file, self.bytes, Purpose::Check, expected))
+            }
+        };
+        let end = self.bytes.min(end + PIECE_BYTES as u64);
+        if reader.read_up_to(end)? || end == self.bytes {
+            return reader.finish().map(drop);
+        }
+        self.state = FileState::Checking(Some(reader), end);
+        Ok(())
+    }
+}

@@ -1,0 +1,213 @@
+//! A node's snapshots on disk, and the thread that works on them.
+
+use super::folder::SnapshotFolder;
+use super::queue::Requests;
+use super::reader::SnapshotError;
+use super::store_notes::StoreNotes;
+use super::worker::SnapshotWorker;
+use super::{Loaded, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotPiece, Snapshots};
+use crate::disk::files::Storage;
+use crate::disk::log::prepare_directory;
+use crate::disk::log::thread::AbortOnPanic;
+use crate::paxos::ballot::{ClusterId, Slot};
+use crate::telemetry::watchdog::{Beat, Watched, Work};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// The longest time that one step may take: a mebibyte written and synced, and the memory of a
+/// large store freed once its snapshot is written.
+const STEP_MAX: Duration = Duration::from_secs(5);
+
+/// How long the end of the process waits for a step. What a step leaves unfinished is removed at
+/// the next start.
+const END_MAX: Duration = Duration::from_secs(1);
+
+/// How the thread is watched.
+pub fn watched() -> Watched {
+    Watched {
+        name: "snapshots".to_owned(),
+        limit: STEP_MAX,
+        next: "check the disk of the data directory (dmesg, iostat); the log grows until snapshots \
+               can be written",
+    }
+}
+
+/// The node's end of its snapshots. Dropping it ends the thread.
+pub struct DiskSnapshots {
+    requests: Arc<Requests>,
+    folder: SnapshotFolder,
+    /// As the process found them.
+    notes: StoreNotes,
+    /// None if the caller has the worker.
+    thread: Option<Thread>,
+}
+
+struct Thread {
+    thread: JoinHandle<()>,
+    /// Closed when the thread is done.
+    ended: Receiver<()>,
+}
+
+/// Opens the snapshots in `directory`, which is made if it is not there, and which no other process
+/// may use: the lock of the node's log stands for both. `keeps_store` says whether this node keeps
+/// a store; `beat` is the thread's (see [`watched`]); `on_event` is called from the thread and must
+/// not wait.
+///
+/// # Errors
+/// When the directory is open to other users, or cannot be read or written.
+pub fn open(
+    directory: &Path,
+    cluster: ClusterId,
+    keeps_store: bool,
+    storage: Arc<dyn Storage>,
+    beat: Beat,
+    on_event: impl Fn(SnapshotEvent) + Send + 'static,
+) -> Result<DiskSnapshots, SnapshotError> {
+    prepare_directory(directory)?;
+    let (mut snapshots, worker) = open_stepped(directory, cluster, keeps_store, storage)?;
+    let requests = Arc::clone(&snapshots.requests);
+    let thread = Thread::start(move || run(&requests, worker, &beat, on_event));
+    let path = directory.to_owned();
+    let no_thread = |source| SnapshotError::Io { action: "start a thread for", path, source };
+    snapshots.thread = Some(thread.map_err(no_thread)?);
+    Ok(snapshots)
+}
+
+/// As [`open`], but nothing happens unless the caller lets the worker take its steps. The directory
+/// must exist.
+///
+/// # Errors
+/// When the directory cannot be read.
+pub fn open_stepped(
+    directory: &Path,
+    cluster: ClusterId,
+    keeps_store: bool,
+    storage: Arc<dyn Storage>,
+) -> Result<(DiskSnapshots, SnapshotWorker), SnapshotError> {
+    let folder = SnapshotFolder { directory: directory.to_owned(), cluster, keeps_store, storage };
+    let requests = Arc::<Requests>::default();
+    let worker = SnapshotWorker::new(Arc::clone(&requests), folder.clone())?;
+    let notes = StoreNotes::read(&folder)?;
+    Ok((DiskSnapshots { requests, folder, notes, thread: None }, worker))
+}
+
+impl DiskSnapshots {
+    /// The newest sound snapshot at or below `up_to`; none if there is no snapshot. If all are
+    /// damaged and other learners can supply the rows, the head of the newest. This waits for the
+    /// disk, so it is for a node that starts.
+    ///
+    /// # Errors
+    /// When there are snapshots, and none can be used.
+    pub fn load_newest(&self, up_to: Slot) -> Result<Option<Loaded>, SnapshotError> {
+        let loaded = self.folder.load_newest(up_to);
+        self.requests.files_changed();
+        loaded
+    }
+
+    /// Removes, for good, the snapshots that include more than the log, which knows everything up
+    /// to `chosen`. They came from peers, and the log never said that it goes on from them. After
+    /// an unsafe recovery it might hold other values in those slots.
+    ///
+    /// # Errors
+    /// When the disk does not do it.
+    pub fn remove_after(&self, chosen: Slot) -> Result<(), SnapshotError> {
+        self.folder.remove_after(chosen)
+    }
+}
+
+impl Snapshots for DiskSnapshots {
+    fn take(&mut self, snapshot: Snapshot) {
+        self.requests.take(snapshot);
+    }
+
+    fn read_for_peer(&mut self, wanted: PieceWanted) {
+        self.requests.read(wanted);
+    }
+
+    fn receive(&mut self, piece: SnapshotPiece) {
+        self.requests.receive(piece);
+    }
+
+    fn keep_from(&mut self, slot: Slot) {
+        self.requests.keep_from(slot);
+    }
+
+    fn logged(&mut self, bytes: u64) {
+        self.requests.set_logged(bytes);
+    }
+
+    fn rebuild(&mut self, step: RebuildStep) {
+        self.requests.rebuild(step);
+    }
+
+    fn reject(&mut self, slot: Slot) {
+        self.requests.reject(slot);
+    }
+
+    fn notes(&self) -> StoreNotes {
+        self.notes.clone()
+    }
+
+    fn note(&mut self, notes: StoreNotes) {
+        self.requests.note(notes);
+    }
+}
+
+impl Drop for DiskSnapshots {
+    fn drop(&mut self) {
+        self.requests.end();
+        if let Some(thread) = self.thread.take() {
+            thread.end();
+        }
+    }
+}
+
+impl Thread {
+    fn start(work: impl FnOnce() + Send + 'static) -> io::Result<Thread> {
+        let (ends, ended) = sync_channel(1);
+        let thread = std::thread::Builder::new().name("snapshots".into()).spawn(move || {
+            let _guard = AbortOnPanic;
+            let _ends = ends;
+            work();
+        })?;
+        Ok(Thread { thread, ended })
+    }
+
+    /// Waits until the thread has ended, unless the disk hangs.
+    fn end(self) {
+        if self.ended.recv_timeout(END_MAX) == Err(RecvTimeoutError::Timeout) {
+            tracing::warn!("the node ends while a snapshot is written or read; check the disk");
+            return;
+        }
+        // A panic of the thread has ended the process already.
+        let _ = self.thread.join();
+    }
+}
+
+/// Takes the worker's steps until the node drops its end.
+fn run(
+    requests: &Requests,
+    mut worker: SnapshotWorker,
+    beat: &Beat,
+    on_event: impl Fn(SnapshotEvent),
+) {
+    let clock = Instant::now();
+    let mut goes_on = true;
+    while goes_on {
+        beat.busy(Work::Snapshot);
+        let begun = clock.elapsed();
+        if let Some(event) = worker.step(begun) {
+            on_event(event);
+        }
+        let took = clock.elapsed() - begun;
+        beat.idle();
+        goes_on = match worker.pause(took) {
+            Some(pause) => requests.rest(pause),
+            None => requests.wait(),
+        };
+    }
+}

@@ -1,0 +1,241 @@
+//! The autopilot: has a learner take the place of a dead acceptor.
+//!
+//! Only a leader acts. It notes since when a member has not answered it, and asks the rules (see
+//! `autopilot_rules`) several times a second. It makes changes in the same way as an operator's
+//! request, so the same checks stand before them, and a change that comes first is respected. What
+//! another leader noted is not known here: a new leader waits for the whole time again.
+
+use super::Members;
+use super::autopilot_rules::{Idle, Replacement, Seen, View, decide, span};
+use crate::node::observe::recorder::Recorder;
+use crate::node::observe::status::AutopilotStatus;
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::NodeId;
+use crate::paxos::configuration::Configuration;
+use crate::paxos::replica::Replica;
+use crate::settings::autopilot::{AutopilotMode, AutopilotSettings};
+use crate::telemetry::metrics::AutopilotMetrics;
+use crate::wire::build::SNAPSHOTS_VERSION;
+use crate::wire::peer::member_call::ChangeProgress;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tracing::info;
+
+/// How often the leader looks. Between the two changes of a replacement the cluster bears no
+/// failure more than before the first, so that time is short.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// A node that did not look for longer was stopped. That time counts for no member's silence.
+const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
+
+/// A change of the members takes a new ballot of the same leader, without a leader for a moment.
+/// After a longer time the cluster was without a quorum: then nodes are only starting again.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+
+/// See the module's documentation.
+pub(crate) struct Autopilot {
+    settings: AutopilotSettings,
+    numbers: AutopilotMetrics,
+    looked: Duration,
+    /// When this node led last.
+    led: Duration,
+    /// Since when members do not answer this node, which leads.
+    silent_since: BTreeMap<NodeId, Duration>,
+    /// What came of the last look.
+    decision: String,
+    /// The last change that this node made, and when; a replacement takes two.
+    last: Option<(Duration, String)>,
+    /// The dead acceptor whose replacement was reported, and the learner that takes its place: the
+    /// next looks find that there is more to do, or the same.
+    reported: Option<(NodeId, Option<NodeId>)>,
+}
+
+impl Autopilot {
+    /// It is off.
+    pub(crate) fn new(numbers: AutopilotMetrics) -> Autopilot {
+        Autopilot {
+            settings: AutopilotSettings::default(),
+            numbers,
+            looked: Duration::ZERO,
+            led: Duration::ZERO,
+            silent_since: BTreeMap::new(),
+            decision: String::new(),
+            last: None,
+            reported: None,
+        }
+    }
+
+    /// These settings are in force from now on.
+    pub(crate) fn set(&mut self, settings: AutopilotSettings) {
+        if settings != self.settings {
+            if settings.mode == AutopilotMode::Off {
+                self.silent_since.clear();
+            }
+            self.settings = settings;
+            self.reported = None;
+            self.decision = "it begins to watch the acceptors".to_owned();
+        }
+    }
+
+    /// For people; none while it is off.
+    pub(crate) fn status(&self, now: Duration) -> Option<AutopilotStatus> {
+        let last = self.last.clone();
+        (self.settings.mode != AutopilotMode::Off).then(|| AutopilotStatus {
+            mode: self.settings.mode,
+            decision: self.decision.clone(),
+            last_change: last.map(|(when, what)| (now.saturating_sub(when), what)),
+        })
+    }
+
+    /// A tick passed.
+    pub(crate) fn tick(
+        &mut self,
+        members: &mut Members,
+        node: &mut Node<impl World>,
+        network: &mut Network<impl Peers>,
+        recorder: &mut Recorder,
+    ) {
+        let now = node.now();
+        let since = now.saturating_sub(self.looked);
+        if self.settings.mode == AutopilotMode::Off || since < LOOK_EVERY {
+            return;
+        }
+        self.looked = now;
+        if since > LOOK_GAP_MAX {
+            self.silent_since.values_mut().for_each(|when| *when += since);
+        }
+        let Some(replica) = node.replica() else { return };
+        let leader = replica.status().leader;
+        if let Some(leader) = leader.filter(|leader| *leader != node.id()) {
+            self.silent_since.clear();
+            self.reported = None;
+            let leader = node.name(leader);
+            self.decision = format!("the leader decides: see `paxos status` at {leader}");
+            return;
+        }
+        if replica.is_leading() {
+            self.led = now;
+        } else if now.saturating_sub(self.led) > LEADERLESS_MAX {
+            self.silent_since.clear();
+        }
+        // Also between two ballots of this node, which a change of the members takes.
+        self.observe(replica.configurations().newest(), node, network);
+        if !replica.is_leading() {
+            self.decision = "no leader is known".to_owned();
+        } else if members.may_change(node) == Some(true) {
+            match self.look(replica, node, network) {
+                Ok(replacement) => self.replace(replacement, members, node, network, recorder),
+                Err(why) => {
+                    self.decision = why.to_string();
+                    // These two come between the changes of one replacement.
+                    let goes_on = matches!(why, Idle::Changing | Idle::JustElected);
+                    self.reported.take_if(|_| !goes_on);
+                }
+            }
+        } else {
+            self.decision =
+                format!("members change only from cluster version {SNAPSHOTS_VERSION} on");
+        }
+    }
+
+    /// Notes which members do not answer.
+    fn observe(
+        &mut self,
+        newest: &Configuration,
+        node: &Node<impl World>,
+        network: &Network<impl Peers>,
+    ) {
+        let now = node.now();
+        let answers = |id: NodeId| id == node.id() || network.answers(id, now);
+        self.silent_since.retain(|id, _| newest.member(*id).is_some() && !answers(*id));
+        for id in newest.participants().filter(|id| !answers(*id)) {
+            self.silent_since.entry(id).or_insert(now);
+        }
+    }
+
+    /// What the rules say of what this leader sees.
+    fn look(
+        &self,
+        replica: &Replica<Bytes>,
+        node: &Node<impl World>,
+        network: &Network<impl Peers>,
+    ) -> Result<Replacement, Idle> {
+        let (now, configuration) = (node.now(), replica.configurations().newest());
+        let chosen = replica.status().chosen;
+        let seen = |id: NodeId| {
+            let peer = network.outlook.peer(id);
+            let due = configuration.member(id).and_then(|member| member.roles.acceptor);
+            let known = peer.and_then(|peer| peer.chosen).unwrap_or_default();
+            let is_here = id == node.id();
+            Seen {
+                silent: self.silent_since.get(&id).map(|since| now.saturating_sub(*since)),
+                votes: is_here
+                    || peer.and_then(|peer| peer.votes_as).is_none_or(|told| told == due),
+                lacks: if is_here { 0 } else { chosen.0.saturating_sub(known.0) },
+                keeps_store: if is_here {
+                    node.applied.store().is_some()
+                } else {
+                    peer.is_some_and(|peer| peer.keeps_store != Some(false))
+                },
+            }
+        };
+        let view = View {
+            configuration,
+            members: configuration.participants().map(|id| (id, seen(id))).collect(),
+            is_settled: replica.leads_in() == Some(configuration.number),
+            is_changing: replica.is_changing(),
+            replaced: self.last.as_ref().map(|(when, _)| now.saturating_sub(*when)),
+            window: replica.configurations().window(),
+        };
+        decide(&view, &self.settings)
+    }
+
+    /// Makes the change, or only reports it.
+    fn replace(
+        &mut self,
+        replacement: Replacement,
+        members: &mut Members,
+        node: &mut Node<impl World>,
+        network: &mut Network<impl Peers>,
+        recorder: &mut Recorder,
+    ) {
+        let Replacement { dead, silent, learner, change } = replacement;
+        let begun = self.reported.filter(|(reported, _)| *reported == dead);
+        let learner = learner.or(begun.and_then(|(_, learner)| learner));
+        let is_dry = self.settings.mode == AutopilotMode::DryRun;
+        let (name, silent) = (node.name(dead), span(silent));
+        let what = match (learner.map(|learner| node.name(learner)), is_dry) {
+            (Some(learner), false) => format!("{learner} takes the place of {name}"),
+            (Some(learner), true) => format!("{learner} would take the place of {name}"),
+            (None, false) => format!("{name} loses its vote"),
+            (None, true) => format!("{name} would lose its vote"),
+        };
+        let what = format!("{what}, which has not answered for {silent}");
+        if !is_dry {
+            let follows = node.newest().map(|newest| newest.number);
+            let progress = members.lead(follows, &change, node, network);
+            if !node.replica().is_some_and(Replica::is_changing) {
+                // The learner's log has to become that of a voter first, or the change is refused.
+                let why = match progress {
+                    Some(ChangeProgress::Refused(failure)) => failure.message,
+                    Some(ChangeProgress::Waits(why)) => why,
+                    _ => "this node leads no more".to_owned(),
+                };
+                self.decision = format!("{what}; not yet: {why}");
+                return;
+            }
+            self.last = Some((node.now(), what.clone()));
+        }
+        if begun.is_none() {
+            recorder.autopilot(node.wall(), learner, dead, is_dry);
+            let counter = if is_dry { &self.numbers.dry_runs } else { &self.numbers.replacements };
+            counter.inc();
+            info!(dry_run = is_dry, "autopilot: {what}");
+        }
+        self.reported = Some((dead, learner));
+        self.decision = what;
+    }
+}

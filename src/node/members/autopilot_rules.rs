@@ -1,0 +1,404 @@
+//! Whether an acceptor is replaced: the autopilot's decision, a pure function of the configuration,
+//! of what the leader sees of its members, and of the settings.
+//!
+//! A dead acceptor is replaced in two changes. First a learner becomes an acceptor, then the dead
+//! one becomes a learner, so that a quorum is never more than the acceptors that answer. An even
+//! number of acceptors tolerates no more failures than one less, so where the number is even, the
+//! dead one is demoted at once. That is also how a leader goes on which takes over between the two
+//! changes: it needs to know nothing of the first.
+//!
+//! Nothing is done while several acceptors are missing. That is the network of the leader, or a
+//! site, and not a dead node; and the cluster could lose its quorum in the middle.
+
+use crate::paxos::ballot::NodeId;
+use crate::paxos::configuration::{Configuration, Member};
+use crate::paxos::members::change::{MemberChange, RoleSet};
+use crate::paxos::quorum::QuorumSystem;
+use crate::settings::autopilot::AutopilotSettings;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+/// The least time between two replacements. New acceptors must first prove themselves: nodes that
+/// die one after the other have a common cause, which more replacements do not remove.
+pub(super) const REPLACE_EVERY: Duration = Duration::from_secs(300);
+
+/// What the leader sees of a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Seen {
+    /// For how long it has not answered; none if it answers.
+    pub(crate) silent: Option<Duration>,
+    /// Whether it votes as the voter that the configuration names.
+    pub(crate) votes: bool,
+    /// Chosen slots that it does not know of.
+    pub(crate) lacks: u64,
+    /// Whether it keeps a store.
+    pub(crate) keeps_store: bool,
+}
+
+/// What the decision is made of, beside the settings.
+#[derive(Debug, Clone)]
+pub(crate) struct View<'a> {
+    /// The newest configuration.
+    pub(crate) configuration: &'a Configuration,
+    /// Its members that have a role.
+    pub(crate) members: BTreeMap<NodeId, Seen>,
+    /// Whether the leader's first no-op in this configuration is chosen.
+    pub(super) is_settled: bool,
+    /// Whether a change of the members is under way.
+    pub(crate) is_changing: bool,
+    /// How long ago this node replaced an acceptor, if it did.
+    pub(crate) replaced: Option<Duration>,
+    /// A learner has caught up if it lacks no more slots than this.
+    pub(crate) window: u64,
+}
+
+/// One change of the members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Replacement {
+    /// The dead acceptor.
+    pub(crate) dead: NodeId,
+    /// For how long it has been silent.
+    pub(crate) silent: Duration,
+    /// The learner that becomes an acceptor; none if the dead one is demoted.
+    pub(crate) learner: Option<NodeId>,
+    /// The change.
+    pub(crate) change: MemberChange,
+}
+
+/// Why nothing is changed. Nodes are named.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Idle {
+    /// Every acceptor answers.
+    AllAnswer,
+    /// These acceptors do not answer, or have no vote.
+    SeveralMissing(Vec<String>),
+    /// So many of all nodes with a role do not answer.
+    MostSilent(usize, usize),
+    /// This acceptor is silent, but not for long enough.
+    Silent(String, Duration),
+    /// The leader was elected just now.
+    JustElected,
+    /// Another change is under way.
+    Changing,
+    /// Quorum sizes were set that are no majorities.
+    QuorumSizes(String),
+    /// The last replacement was this long ago.
+    Pause(String, Duration),
+    /// No learner with a store answers that could replace this acceptor.
+    NoLearner(String),
+    /// The learner that could replace this acceptor lacks so many slots.
+    Behind(String, String, u64),
+}
+
+/// A length of time in whole seconds, for people.
+pub(super) fn span(time: Duration) -> String {
+    humantime::format_duration(Duration::from_secs(time.as_secs())).to_string()
+}
+
+impl fmt::Display for Idle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Idle::AllAnswer => f.write_str("every acceptor answers"),
+            Idle::SeveralMissing(names) => write!(
+                f,
+                "several acceptors do not answer or have no vote ({}): check the network; to \
+                 replace nodes that are lost: paxos members",
+                names.join(", ")
+            ),
+            Idle::MostSilent(silent, all) => write!(
+                f,
+                "{silent} of {all} nodes do not answer: check the network, and remove members that \
+                 are gone: paxos members remove"
+            ),
+            Idle::Silent(name, silent) => {
+                write!(f, "{name} has not answered for {}", span(*silent))
+            }
+            Idle::JustElected => f.write_str("the leader was elected just now"),
+            Idle::Changing => f.write_str("a change of the members is under way"),
+            Idle::QuorumSizes(name) => write!(
+                f,
+                "{name} is dead, and quorum sizes are set that are no majorities: replace it by \
+                 hand: paxos members"
+            ),
+            Idle::Pause(name, ago) => write!(
+                f,
+                "{name} is dead, and is replaced in {}: there was a replacement {} ago",
+                span(REPLACE_EVERY.saturating_sub(*ago)),
+                span(*ago)
+            ),
+            Idle::NoLearner(name) => write!(
+                f,
+                "{name} is dead, and no learner with a store answers that could replace it: add one"
+            ),
+            Idle::Behind(name, learner, lacks) => write!(
+                f,
+                "{name} is dead, and is replaced when {learner} has caught up: it lacks {lacks} \
+                 entries"
+            ),
+        }
+    }
+}
+
+/// At most one change, or the reason why there is none.
+pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Replacement, Idle> {
+    let configuration = view.configuration;
+    let silent = |id: &NodeId| view.members.get(id).and_then(|seen| seen.silent);
+    let is_missing =
+        |id: &NodeId| view.members.get(id).is_none_or(|seen| seen.silent.is_some() || !seen.votes);
+    let acceptors: Vec<NodeId> = configuration.acceptors().collect();
+    let dead = acceptors.iter().find_map(|id| Some((*id, silent(id)?)));
+    let Some((dead, silence)) = dead else { return Err(Idle::AllAnswer) };
+    let missing: Vec<NodeId> = acceptors.iter().copied().filter(is_missing).collect();
+    if missing.len() > 1 {
+        let names = missing.into_iter().map(|id| name(configuration, id));
+        return Err(Idle::SeveralMissing(names.collect()));
+    }
+    if silence < settings.dead_after {
+        return Err(Idle::Silent(name(configuration, dead), silence));
+    }
+    let all_silent = view.members.values().filter(|seen| seen.silent.is_some()).count();
+    if all_silent * 2 > view.members.len() {
+        return Err(Idle::MostSilent(all_silent, view.members.len()));
+    }
+    if !view.is_settled {
+        return Err(Idle::JustElected);
+    }
+    if view.is_changing {
+        return Err(Idle::Changing);
+    }
+    let count = u16::try_from(acceptors.len()).unwrap_or(u16::MAX);
+    if QuorumSystem::majority(count) != Ok(configuration.quorums()) {
+        return Err(Idle::QuorumSizes(name(configuration, dead)));
+    }
+    let roles = configuration.member(dead).map(|member| RoleSet::of(member.roles));
+    let roles = roles.unwrap_or_default();
+    if acceptors.len().is_multiple_of(2) {
+        let to = RoleSet { learner: roles.learner, ..RoleSet::default() };
+        let change = MemberChange::Demote { name: name(configuration, dead), to };
+        return Ok(Replacement { dead, silent: silence, learner: None, change });
+    }
+    if let Some(ago) = view.replaced.filter(|ago| *ago < REPLACE_EVERY) {
+        return Err(Idle::Pause(name(configuration, dead), ago));
+    }
+    let learner = successor(view, dead, settings)?;
+    // It takes over as a proposer as well, or one dead node after the other would leave none.
+    let to = RoleSet { learner: false, ..roles };
+    let change = MemberChange::Promote { name: name(configuration, learner), to };
+    Ok(Replacement { dead, silent: silence, learner: Some(learner), change })
+}
+
+fn name(configuration: &Configuration, id: NodeId) -> String {
+    configuration.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
+}
+
+/// The learner that has caught up and is in the zone with the fewest of the other acceptors.
+fn successor(view: &View<'_>, dead: NodeId, settings: &AutopilotSettings) -> Result<NodeId, Idle> {
+    let members = view.configuration.members();
+    let zone = |member: &Member| settings.zones.get(&member.name);
+    let neighbours = |member: &Member| {
+        let others = members.iter().filter(|(id, other)| {
+            **id != dead && other.roles.acceptor.is_some() && zone(other) == zone(member)
+        });
+        others.count()
+    };
+    let spare = |(id, member): (&NodeId, &Member)| {
+        let seen = view.members.get(id)?;
+        let is_spare = member.roles.learner && member.roles.acceptor.is_none();
+        let serves = seen.silent.is_none() && seen.keeps_store;
+        (is_spare && serves).then_some((seen.lacks, neighbours(member), *id))
+    };
+    let spare: Vec<(u64, usize, NodeId)> = members.iter().filter_map(spare).collect();
+    let ready = spare.iter().filter(|(lacks, ..)| *lacks <= view.window);
+    if let Some((.., learner)) = ready.min_by_key(|(_, neighbours, id)| (*neighbours, *id)) {
+        return Ok(*learner);
+    }
+    let name = |id| name(view.configuration, id);
+    Err(match spare.iter().min() {
+        Some((lacks, _, learner)) => Idle::Behind(name(dead), name(*learner), *lacks),
+        None => Idle::NoLearner(name(dead)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::{ProposerId, VoterGeneration};
+    use crate::paxos::configuration::{ConfigurationNumber, Roles};
+    use crate::settings::autopilot::AutopilotMode;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+    const WINDOW: u64 = 4;
+
+    /// Nodes n1, n2, … with these roles: `a` for all, `v` for an acceptor alone, `l` for a learner.
+    fn configuration(roles: &str) -> Configuration {
+        let member = |(at, role): (usize, char)| {
+            let id = at as u64 + 1;
+            let roles = Roles {
+                proposer: ProposerId::new(id).ok().filter(|_| role == 'a'),
+                acceptor: (role != 'l').then_some(VoterGeneration(id)),
+                learner: role != 'v',
+            };
+            (NodeId(id), Member { name: format!("n{id}"), address: format!("h{id}:1"), roles })
+        };
+        let members = roles.chars().enumerate().map(member).collect();
+        let acceptors = roles.chars().filter(|role| *role != 'l').count() as u16;
+        let quorums = QuorumSystem::majority(acceptors).unwrap();
+        Configuration::new(ConfigurationNumber(1), members, quorums).unwrap()
+    }
+
+    /// All answer and have caught up.
+    fn view(configuration: &Configuration) -> View<'_> {
+        let seen = Seen { silent: None, votes: true, lacks: 0, keeps_store: true };
+        View {
+            configuration,
+            members: configuration.participants().map(|id| (id, seen)).collect(),
+            is_settled: true,
+            is_changing: false,
+            replaced: None,
+            window: WINDOW,
+        }
+    }
+
+    fn silent<'a>(mut view: View<'a>, nodes: &[u64], time: Duration) -> View<'a> {
+        for id in nodes {
+            view.members.get_mut(&NodeId(*id)).unwrap().silent = Some(time);
+        }
+        view
+    }
+
+    fn settings(zones: &[(&str, &str)]) -> AutopilotSettings {
+        let zone = |(node, zone): &(&str, &str)| ((*node).to_owned(), (*zone).to_owned());
+        let zones = zones.iter().map(zone).collect();
+        AutopilotSettings { mode: AutopilotMode::On, dead_after: 10 * MINUTE, zones }
+    }
+
+    fn decided(view: &View<'_>) -> Result<MemberChange, Idle> {
+        decide(view, &settings(&[])).map(|replacement| replacement.change)
+    }
+
+    fn promote(id: u64, to: RoleSet) -> MemberChange {
+        MemberChange::Promote { name: format!("n{id}"), to }
+    }
+
+    fn demote(id: u64, learner: bool) -> MemberChange {
+        let to = RoleSet { learner, ..RoleSet::default() };
+        MemberChange::Demote { name: format!("n{id}"), to }
+    }
+
+    const VOTER: RoleSet = RoleSet { learner: false, ..RoleSet::ALL };
+    const LONG: Duration = Duration::from_secs(3600);
+
+    #[test]
+    fn a_learner_takes_the_place_of_a_dead_acceptor_in_two_changes() {
+        let three = configuration("aaal");
+        assert_eq!(decided(&view(&three)), Err(Idle::AllAnswer));
+        let dead = silent(view(&three), &[3], LONG);
+        assert_eq!(decided(&dead), Ok(promote(4, VOTER)));
+        // The second change, whichever node leads by then, and whatever the time since the first.
+        let four = configuration("aaaa");
+        let dead = View { replaced: Some(MINUTE), ..silent(view(&four), &[3], LONG) };
+        assert_eq!(decided(&dead), Ok(demote(3, true)));
+        let after = configuration("aala");
+        assert_eq!(decided(&silent(view(&after), &[3], LONG)), Err(Idle::AllAnswer));
+        // An acceptor without a store gets no store, and its successor proposes only if it did.
+        let acceptor = RoleSet { acceptor: true, ..RoleSet::default() };
+        let [before, between] = ["aavl", "aavv"].map(configuration);
+        assert_eq!(decided(&silent(view(&before), &[3], LONG)), Ok(promote(4, acceptor)));
+        assert_eq!(decided(&silent(view(&between), &[3], LONG)), Ok(demote(3, false)));
+    }
+
+    #[test]
+    fn nothing_is_done_but_in_calm_and_after_the_time_that_is_set() {
+        let three = configuration("aaal");
+        let dead = || silent(view(&three), &[3], LONG);
+        let n3 = || "n3".to_owned();
+        let in_time = 10 * MINUTE - Duration::from_millis(1);
+        let sizes = QuorumSystem::flexible(3, 3, 1).unwrap();
+        let members = three.members().clone();
+        let odd_sizes = Configuration::new(three.number, members, sizes).unwrap();
+        let table = [
+            (silent(view(&three), &[3], in_time), Idle::Silent(n3(), in_time)),
+            (View { is_settled: false, ..dead() }, Idle::JustElected),
+            (View { is_changing: true, ..dead() }, Idle::Changing),
+            (View { replaced: Some(MINUTE), ..dead() }, Idle::Pause(n3(), MINUTE)),
+            (silent(view(&odd_sizes), &[3], LONG), Idle::QuorumSizes(n3())),
+        ];
+        for (view, why) in table {
+            assert_eq!(decided(&view), Err(why));
+        }
+        let later = View { replaced: Some(REPLACE_EVERY), ..dead() };
+        assert_eq!(decided(&later), Ok(promote(4, VOTER)));
+    }
+
+    #[test]
+    fn several_missing_nodes_are_no_dead_node() {
+        let five = configuration("aaaaall");
+        let names = |ids: &[u64]| ids.iter().map(|id| format!("n{id}")).collect();
+        let two = silent(view(&five), &[2, 4], LONG);
+        assert_eq!(decided(&two), Err(Idle::SeveralMissing(names(&[2, 4]))));
+        // One that answers and lost its log is missing in a quorum as well.
+        let mut voteless = silent(view(&five), &[2], LONG);
+        voteless.members.get_mut(&NodeId(5)).unwrap().votes = false;
+        assert_eq!(decided(&voteless), Err(Idle::SeveralMissing(names(&[2, 5]))));
+        let seven = configuration("aaallll");
+        let most = silent(view(&seven), &[3, 4, 5, 6], LONG);
+        assert_eq!(decided(&most), Err(Idle::MostSilent(4, 7)));
+    }
+
+    #[test]
+    fn only_a_learner_that_serves_and_has_caught_up_takes_over() {
+        let five = configuration("aaall");
+        let n3 = || "n3".to_owned();
+        let with = |change: &dyn Fn(&mut Seen, &mut Seen)| {
+            let mut view = silent(view(&five), &[3], LONG);
+            let mut last = view.members[&NodeId(5)];
+            change(view.members.get_mut(&NodeId(4)).unwrap(), &mut last);
+            view.members.insert(NodeId(5), last);
+            decided(&view)
+        };
+        assert_eq!(with(&|_, _| ()), Ok(promote(4, VOTER)));
+        assert_eq!(with(&|first, _| first.silent = Some(LONG)), Ok(promote(5, VOTER)));
+        assert_eq!(with(&|first, _| first.keeps_store = false), Ok(promote(5, VOTER)));
+        assert_eq!(with(&|first, _| first.lacks = WINDOW), Ok(promote(4, VOTER)));
+        assert_eq!(with(&|first, _| first.lacks = WINDOW + 1), Ok(promote(5, VOTER)));
+        let behind = with(&|first, last| (first.lacks, last.lacks) = (90, 80));
+        assert_eq!(behind, Err(Idle::Behind(n3(), "n5".to_owned(), 80)));
+        let none = with(&|first, last| {
+            (first.keeps_store, last.keeps_store) = (false, false);
+        });
+        assert_eq!(none, Err(Idle::NoLearner(n3())));
+        let alone = configuration("aaa");
+        assert_eq!(decided(&silent(view(&alone), &[3], LONG)), Err(Idle::NoLearner(n3())));
+    }
+
+    #[test]
+    fn acceptors_are_spread_over_zones() {
+        let six = configuration("aaalll");
+        let dead = silent(view(&six), &[3], LONG);
+        let chosen = |zones: &[(&str, &str)]| {
+            decide(&dead, &settings(zones)).unwrap().learner.map(|learner| learner.0)
+        };
+        let two = [("n1", "a"), ("n2", "b"), ("n3", "c")];
+        let with = |more: [(&'static str, &'static str); 3]| chosen(&[two, more].concat());
+        assert_eq!(with([("n4", "a"), ("n5", "b"), ("n6", "c")]), Some(6));
+        assert_eq!(with([("n4", "a"), ("n5", "d"), ("n6", "c")]), Some(5));
+        assert_eq!(with([("n4", "b"), ("n5", "a"), ("n6", "a")]), Some(4), "all are as good");
+        // Nodes that are not listed share a zone: the two other acceptors, and the first learner.
+        assert_eq!(chosen(&[("n6", "c")]), Some(6));
+        assert_eq!(chosen(&[]), Some(4));
+    }
+
+    #[test]
+    fn each_reason_says_what_is_the_matter() {
+        let n3 = || "n3".to_owned();
+        for (why, part) in [
+            (Idle::Silent(n3(), Duration::from_millis(61_500)), "n3 has not answered for 1m 1s"),
+            (Idle::SeveralMissing(vec![n3(), "n4".to_owned()]), "(n3, n4)"),
+            (Idle::Pause(n3(), MINUTE), "replaced in 4m: there was a replacement 1m ago"),
+            (Idle::Behind(n3(), "n4".to_owned(), 9), "n4 has caught up: it lacks 9 entries"),
+        ] {
+            assert!(why.to_string().contains(part), "{why}");
+        }
+    }
+}

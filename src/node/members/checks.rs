@@ -1,0 +1,190 @@
+//! Whether the cluster would go on well with other members. The leader looks before it proposes
+//! them: a configuration that governs once is replaced only by a quorum of its own.
+
+use crate::node::snapshots::copies::copies_needed;
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::configuration::{Configuration, Member, Roles};
+use crate::paxos::message::DiskHealth;
+use crate::wire::failure::{Code, Failure};
+
+/// What speaks against the next configuration, if anything does.
+pub(super) fn objection(
+    next: &Configuration,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Option<Failure> {
+    let now = node.newest()?;
+    let answers = |id: NodeId| id == node.id() || network.answers(id, node.now());
+    let takes_part_anew = |(id, member): &(&NodeId, &Member)| {
+        let before = now.member(**id).map_or(Roles::default(), |member| member.roles);
+        let Roles { acceptor, proposer, .. } = member.roles;
+        (acceptor.is_some() && acceptor != before.acceptor)
+            || (proposer.is_some() && before.proposer.is_none())
+    };
+    let mut anew = next.members().iter().filter(takes_part_anew);
+    anew.find_map(|(id, member)| unready(*id, member, answers(*id), now, node, network))
+        .or_else(|| no_quorum(next, &answers, node, network))
+        .or_else(|| last_store(now, next, node, network))
+        .or_else(|| no_successor(next, &answers))
+}
+
+fn refused(message: String, hint: impl Into<String>) -> Failure {
+    Failure::new(Code::ConditionFailed, message, hint)
+}
+
+/// The leader gets no answer from a node that the change needs.
+pub(crate) fn silent(name: &str, leader: &Node<impl World>) -> Failure {
+    let message = format!("{name} does not answer the leader, {}", leader.name(leader.id()));
+    let hint = format!("start {name}, or correct its address: paxos members address {name}");
+    refused(message, format!("{hint} HOST:PORT"))
+}
+
+/// How many entries a node lacks and may lack, if they are too many.
+fn lag(id: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> Option<(u64, u64)> {
+    let replica = node.replica()?;
+    let (chosen, window) = (replica.status().chosen, replica.configurations().window());
+    let known = network.outlook.peer(id).and_then(|peer| peer.chosen).unwrap_or(Slot(0));
+    let lacks = chosen.0.saturating_sub(known.0);
+    (id != node.id() && lacks > window).then_some((lacks, window))
+}
+
+/// A node that is to vote or propose must answer, and know nearly all that is chosen.
+fn unready(
+    id: NodeId,
+    member: &Member,
+    answers: bool,
+    now: &Configuration,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Option<Failure> {
+    let name = &member.name;
+    if !answers {
+        return Some(silent(name, node));
+    }
+    let (lacks, window) = lag(id, node, network)?;
+    let message = format!("{name} lacks {lacks} entries, and may lack {window} at most");
+    let is_client = now.member(id).is_none_or(|member| member.roles.is_client());
+    Some(refused(
+        message,
+        if is_client {
+            format!(
+                "a client reads no log: paxos members promote {name} --to learner, and repeat this \
+                 when \"paxos members\" shows that it has caught up"
+            )
+        } else {
+            "repeat this when \"paxos members\" shows that it has caught up".to_owned()
+        },
+    ))
+}
+
+/// A node that is to vote from now on, and whose disk takes no votes at present: the new acceptors
+/// might have no quorum without it.
+pub(super) fn idle_voter(
+    next: &Configuration,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Option<String> {
+    let now = node.newest()?;
+    let is_idle =
+        |id: NodeId| network.outlook.peer(id).is_some_and(|peer| peer.disk != DiskHealth::Healthy);
+    let mut anew = next.voters().filter(|(id, generation)| !now.is_voter(*id, *generation));
+    let (idle, _) = anew.find(|(id, _)| is_idle(*id))?;
+    next.member(idle).map(|member| member.name.clone())
+}
+
+/// Enough acceptors must answer to elect a leader among the new members, and vote as the voters
+/// that the configuration names.
+fn no_quorum(
+    next: &Configuration,
+    answers: &impl Fn(NodeId) -> bool,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Option<Failure> {
+    let votes = |id: NodeId, generation| {
+        let told = network.outlook.peer(id).and_then(|peer| peer.votes_as);
+        id == node.id() || told.is_none_or(|told| told == Some(generation))
+    };
+    let voters = next.voters().filter(|(id, generation)| answers(*id) && votes(*id, *generation));
+    let (voters, needed) = (voters.count(), next.quorums().campaign());
+    (voters < needed).then(|| {
+        let all = next.quorums().acceptors();
+        let message = format!(
+            "there would be no quorum: of {all} acceptors {voters} answer and vote, and {needed} \
+             are needed"
+        );
+        let hint = "bring acceptors back first, remove those that are lost, or set other quorum \
+                    sizes: paxos members quorums";
+        refused(message, hint)
+    })
+}
+
+/// A learner drops its store when it leaves, and logs may no longer hold the data. So one that
+/// stays must answer, have a store, and have caught up; and enough of them must hold durably what
+/// the logs have dropped.
+fn last_store(
+    now: &Configuration,
+    next: &Configuration,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Option<Failure> {
+    let leaves = now.learners().find(|id| !next.keeps_store(*id))?;
+    let name = node.name(leaves);
+    let has_store = |id: &NodeId| {
+        if *id == node.id() {
+            return node.applied.store().is_some();
+        }
+        // The founding learners begin with one.
+        let is_silent = network.outlook.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
+        let has_one = network.outlook.has_reported_store(*id) || (is_silent && now.number.0 == 1);
+        has_one && network.answers(*id, node.now())
+    };
+    let staying = || next.learners().filter(|id| now.keeps_store(*id));
+    if !staying().any(|id| has_store(&id) && lag(id, node, network).is_none()) {
+        let message =
+            format!("{name} may have the only store: no other learner answers with a current one");
+        return Some(refused(message, "repeat this when another learner runs and has caught up"));
+    }
+    let dropped = network.copies.dropped(node);
+    let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =
+        staying().partition(|id| has_store(id) && holds(*id, dropped, node, network));
+    // The others get no snapshot before a store in dispute is given up.
+    let is_disputed = network.copies.disputed.contains(&leaves);
+    let needed = if is_disputed { 1 } else { copies_needed(next, staying().count()) };
+    let is_short = holding.len() < needed && dropped > Slot(0) && !planted!(LastCopyLeaves);
+    is_short.then(|| {
+        let lacking: Vec<String> = lacking.into_iter().map(|id| node.name(id)).collect();
+        let message = format!(
+            "{name} cannot give up its store yet: the logs have dropped the entries up to slot \
+             {dropped}, which {needed} of the other learners must hold, and {} do (not: {})",
+            holding.len(),
+            lacking.join(", ")
+        );
+        refused(message, "repeat this when these run and have caught up, or add another learner")
+    })
+}
+
+/// Whether a learner with a store has applied this slot, and would still have after a crash. Below
+/// cluster version 4 only its snapshots prove that, so a disk that keeps up will do.
+fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
+    let is_durable = network.copies.durable(id) >= slot;
+    if id == node.id() {
+        return is_durable;
+    }
+    network.outlook.peer(id).is_some_and(|peer| {
+        let keeps_up = !network.copies.are_reported && peer.disk == DiskHealth::Healthy;
+        peer.chosen >= Some(slot) && (is_durable || keeps_up)
+    })
+}
+
+/// A leader that is to propose no more hands over first, so there must be a node that can.
+fn no_successor(next: &Configuration, answers: &impl Fn(NodeId) -> bool) -> Option<Failure> {
+    let proposes = |(_, member): &(&NodeId, &Member)| member.roles.proposer.is_some();
+    let mut proposers = next.members().iter().filter(proposes);
+    (!proposers.any(|(id, _)| answers(*id))).then(|| {
+        let message = "no proposer that answers would be left to lead".to_owned();
+        refused(message, "start another proposer, or promote another member to proposer")
+    })
+}

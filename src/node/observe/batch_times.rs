@@ -1,0 +1,97 @@
+//! How long the batches of a leader take: to a quorum of votes, and until they are known chosen
+//! with every slot before them.
+
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::telemetry::metrics::ConsensusMetrics;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// A batch that was proposed and is not known chosen.
+#[derive(Debug)]
+struct Batch {
+    last: Slot,
+    proposed: Duration,
+    voters: Vec<NodeId>,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(crate) struct BatchTimes {
+    numbers: ConsensusMetrics,
+    /// In order. The core keeps only a few on their way, so this is as short.
+    batches: VecDeque<Batch>,
+}
+
+impl BatchTimes {
+    pub(crate) fn new(numbers: ConsensusMetrics) -> BatchTimes {
+        BatchTimes { numbers, batches: VecDeque::new() }
+    }
+
+    /// The batch that ends with this slot is on its way.
+    pub(crate) fn proposed(&mut self, last: Slot, now: Duration) {
+        self.batches.push_back(Batch { last, proposed: now, voters: Vec::new() });
+    }
+
+    /// An acceptor voted for these slots; so many votes are a quorum.
+    pub(crate) fn voted(
+        &mut self,
+        acceptor: NodeId,
+        (first, last): (Slot, Slot),
+        quorum: usize,
+        now: Duration,
+    ) {
+        let voted = |batch: &&mut Batch| first <= batch.last && batch.last <= last;
+        for batch in self.batches.iter_mut().filter(voted) {
+            if batch.voters.contains(&acceptor) {
+                continue;
+            }
+            batch.voters.push(acceptor);
+            if batch.voters.len() == quorum {
+                let took = now.saturating_sub(batch.proposed);
+                self.numbers.phases.phase2_seconds.observe(took);
+            }
+        }
+    }
+
+    /// Everything up to this slot is known chosen.
+    pub(crate) fn chosen(&mut self, chosen: Slot, now: Duration) {
+        while let Some(batch) = self.batches.pop_front_if(|batch| batch.last <= chosen) {
+            self.numbers.commit_seconds.observe(now.saturating_sub(batch.proposed));
+        }
+    }
+
+    /// The node leads no longer. What is still on its way may be chosen, but under another node's
+    /// ballot.
+    pub(crate) fn clear(&mut self) {
+        self.batches.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_its_quorum_with_the_last_vote_that_it_needs() {
+        let numbers = ConsensusMetrics::default();
+        let mut times = BatchTimes::new(numbers.clone());
+        let at = Duration::from_millis;
+        times.proposed(Slot(3), at(10));
+        times.proposed(Slot(5), at(11));
+        let phase2 = &numbers.phases.phase2_seconds;
+        let mut vote = |acceptor, first, last, now| {
+            times.voted(NodeId(acceptor), (Slot(first), Slot(last)), 2, at(now));
+            (phase2.count(), phase2.sum())
+        };
+        assert_eq!(vote(1, 4, 5, 12), (0, at(0)));
+        assert_eq!(vote(1, 4, 5, 13), (0, at(0)), "a vote counts once");
+        assert_eq!(vote(2, 4, 5, 14), (1, at(3)), "the later batch is first");
+        assert_eq!(vote(3, 4, 5, 15), (1, at(3)), "a quorum is reached once");
+        assert_eq!(vote(1, 1, 2, 16), (1, at(3)), "a part of the batch");
+        assert_eq!(vote(1, 1, 3, 20), (1, at(3)));
+        assert_eq!(vote(3, 1, 3, 20), (2, at(13)));
+        assert_eq!(numbers.commit_seconds.count(), 0);
+        times.chosen(Slot(5), at(21));
+        assert_eq!(numbers.commit_seconds.count(), 2);
+    }
+}

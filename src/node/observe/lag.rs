@@ -1,0 +1,95 @@
+//! Which nodes lag: they answer, and still lack slots that were chosen seconds ago.
+//!
+//! The leader does not wait for a node that is slower than the writers. Such a node serves no
+//! linearizable read and soon cannot vote, so status must not call the cluster healthy.
+
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::Slot;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// A node lags if it lacks what was chosen so long ago: the default timeout of a read.
+const LAGS_AFTER: Duration = Duration::from_secs(5);
+
+/// A node also lags if it has been so far behind for all of [`LAGS_AFTER`]: each of its
+/// linearizable reads then takes that long, and a client with a short timeout gets none.
+const TRAILS_BY: Duration = Duration::from_secs(1);
+
+/// How often the end of the log is noted.
+const NOTE_EVERY: Duration = Duration::from_millis(500);
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Lag {
+    /// The highest slot that this node or its leader knew chosen, over the last [`LAGS_AFTER`].
+    noted: VecDeque<(Duration, Slot)>,
+    /// What was chosen [`LAGS_AFTER`] ago.
+    expected: Slot,
+    /// When this node last had what was chosen [`TRAILS_BY`] before.
+    level_at: Duration,
+}
+
+impl Lag {
+    /// A tick passed.
+    pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
+        let (Some(replica), now) = (node.replica(), node.now()) else { return };
+        while let Some((_, slot)) = self.noted.pop_front_if(|(when, _)| *when + LAGS_AFTER <= now) {
+            self.expected = slot;
+        }
+        if self.noted.back().is_none_or(|(when, _)| *when + NOTE_EVERY <= now) {
+            let status = replica.status();
+            let leaders = status.leader.and_then(|leader| network.outlook.peer(leader)?.chosen);
+            let mut older = self.noted.iter().rev().filter(|(when, _)| *when + TRAILS_BY <= now);
+            if older.next().is_none_or(|(_, slot)| status.chosen >= *slot) {
+                self.level_at = now;
+            }
+            self.noted.push_back((now, status.chosen.max(leaders.unwrap_or_default())));
+        }
+    }
+
+    /// If this node lags: why it is not healthy, and what to do.
+    pub(super) fn of_this_node(&self, node: &Node<impl World>) -> Option<(String, String)> {
+        let replica = node.replica().filter(|replica| !replica.is_client())?;
+        let newest = self.noted.back().map_or(self.expected, |(_, slot)| *slot);
+        let chosen = replica.status().chosen;
+        let trails = self.level_at + LAGS_AFTER <= node.now() && chosen < newest;
+        let by = self.behind(chosen).or(trails.then_some(TRAILS_BY))?;
+        ailment("this node", by, chosen, newest)
+    }
+
+    /// The same for each peer that lags. Only the leader knows how far they are.
+    pub(super) fn of_peers(
+        &self,
+        node: &Node<impl World>,
+        network: &Network<impl Peers>,
+    ) -> Vec<(String, String)> {
+        let Some(replica) = node.replica().filter(|replica| replica.is_leading()) else {
+            return Vec::new();
+        };
+        let peers = replica.governing().participants().filter(|id| *id != node.id());
+        let lagging = peers.filter_map(|id| {
+            let chosen = replica.position_of(id).filter(|_| network.answers(id, node.now()))?;
+            ailment(&node.name(id), self.behind(chosen)?, chosen, replica.status().chosen)
+        });
+        lagging.collect()
+    }
+
+    /// How far a node at this slot is behind at least, if that makes it lag.
+    fn behind(&self, chosen: Slot) -> Option<Duration> {
+        (chosen < self.expected).then_some(LAGS_AFTER)
+    }
+}
+
+fn ailment(name: &str, by: Duration, chosen: Slot, newest: Slot) -> Option<(String, String)> {
+    let why = format!(
+        "{name} is lagging by more than {} s: it is at slot {chosen} of {newest}",
+        by.as_secs()
+    );
+    let next = format!(
+        "if {name} does not catch up, its disk or its link is slower than the writes: check \
+         them, or write less"
+    );
+    (!planted!(LagUnreported)).then_some((why, next))
+}

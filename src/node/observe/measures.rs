@@ -1,0 +1,416 @@
+//! What the driver counts while it works, and notes for people. Never input to anything.
+//!
+//! The core has no clock, so it says in notes what it did, and the time of a note is the time at
+//! which the driver finds it: before anything that belongs to it is sent. It
+//! counts batches, not single commands: a batch of a thousand costs as much as a batch of one.
+//!
+//! What no note tells is seen in the messages: this node's pledges and refusals on their way out,
+//! votes and requests on their way in.
+
+use super::batch_times::BatchTimes;
+use super::campaigns::Campaigns;
+use crate::paxos::ballot::{Ballot, NodeId, Slot};
+use crate::paxos::depths::Depth;
+use crate::paxos::effects::{Note, Offence, StepDown};
+use crate::paxos::message::{Message, Pledge, Statement};
+use crate::telemetry::metrics::ConsensusMetrics;
+use prometheus_client::metrics::counter::Counter;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Notes kept until [`Measures::take_notes`] takes them; a batch makes a handful.
+const NOTES_MAX: usize = 1024;
+
+/// How often people read of the refusals of one peer for one reason. A node that was removed and
+/// still runs, or one that waits to be a voter, is refused several times a second.
+const REFUSED_EVERY: Duration = Duration::from_secs(60);
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(crate) struct Measures {
+    id: NodeId,
+    numbers: ConsensusMetrics,
+    notes: Vec<Note>,
+    batches: BatchTimes,
+    /// How many votes are a quorum.
+    phase2: usize,
+    campaigns: Campaigns,
+    /// When the batch of slots that is being applied was begun.
+    applying: Option<Duration>,
+    /// When this node began to try to lead, unless it leads or follows since.
+    campaigning: Option<Duration>,
+    /// When phase 1 began last, and under which ballot.
+    prepared: Option<(Ballot, Duration)>,
+    /// The ballot under which it leads.
+    leads: Option<Ballot>,
+    /// The node that led last.
+    leader: Option<NodeId>,
+    /// The highest ballot that this node's acceptor promised.
+    promised: Ballot,
+    /// Requests refused in phase 1 and in phase 2.
+    refusals: [Counter; 2],
+    /// Which of these counts a refusal of the request that is being handled.
+    request: usize,
+    /// When people last read that a peer was refused for this reason. There are as many peers as
+    /// have a certificate of this cluster.
+    refused: BTreeMap<(NodeId, Offence), Duration>,
+}
+
+impl Measures {
+    pub(crate) fn new(id: NodeId, numbers: ConsensusMetrics) -> Measures {
+        Measures {
+            id,
+            refusals: numbers.phases.refusals(),
+            batches: BatchTimes::new(numbers.clone()),
+            phase2: 0,
+            numbers,
+            notes: Vec::new(),
+            campaigns: Campaigns::new(),
+            applying: None,
+            campaigning: None,
+            prepared: None,
+            leads: None,
+            leader: None,
+            promised: Ballot::ZERO,
+            request: 0,
+            refused: BTreeMap::new(),
+        }
+    }
+
+    /// A peer's message is about to be handled.
+    pub(crate) fn received<V>(&mut self, from: NodeId, message: &Message<V>, now: Duration) {
+        match message {
+            Message::Pledge(Pledge::Accepted { ballot, first, last, .. }) => {
+                self.voted(from, *ballot, (*first, *last), now);
+            }
+            Message::Statement(Statement::Prepare { .. }) => self.request = 0,
+            Message::Statement(Statement::Accept { .. }) => self.request = 1,
+            Message::Statement(Statement::TransferLeadership { ballot }) => {
+                self.campaigns.asked_by(from, *ballot);
+            }
+            _ => {}
+        }
+    }
+
+    /// A message leaves.
+    pub(crate) fn sent<V>(&mut self, message: &Message<V>) {
+        match message {
+            Message::Pledge(Pledge::Promise { ballot, .. }) => self.promised(*ballot),
+            // Votes under this node's own ballot are counted when they are noted.
+            Message::Pledge(Pledge::Accepted { ballot, first, last, .. })
+                if self.prepared.is_none_or(|(own, _)| own.incarnation != ballot.incarnation) =>
+            {
+                self.votes(*first, *last);
+            }
+            // Only a request that was just handled is refused.
+            Message::Statement(Statement::Refused { .. }) => {
+                self.refusals[self.request].inc();
+            }
+            _ => {}
+        }
+    }
+
+    /// A peer refused a connection after the one before broke.
+    pub(crate) fn refused_by(&mut self, peer: NodeId) {
+        self.campaigns.refused(peer);
+    }
+
+    /// Counts a ballot once, however often and in however many parts it is promised.
+    fn promised(&mut self, ballot: Ballot) {
+        if ballot > self.promised {
+            self.promised = ballot;
+            self.numbers.phases.promises.inc();
+        }
+    }
+
+    fn votes(&self, first: Slot, last: Slot) {
+        self.numbers.phases.votes.inc_by(last.0.saturating_sub(first.0).saturating_add(1));
+    }
+
+    fn voted(&mut self, acceptor: NodeId, ballot: Ballot, slots: (Slot, Slot), now: Duration) {
+        if self.leads == Some(ballot) {
+            self.batches.voted(acceptor, slots, self.phase2, now);
+        }
+    }
+
+    /// Counts what happened, and keeps what people want to read of. So many votes are a quorum.
+    pub(crate) fn take_in(&mut self, mut notes: Vec<Note>, phase2: usize, now: Duration) {
+        self.phase2 = phase2;
+        notes.retain(|note| self.note(note, now));
+        let room = NOTES_MAX.saturating_sub(self.notes.len());
+        self.notes.extend(notes.into_iter().take(room));
+    }
+
+    /// What happened since the last call.
+    pub(crate) fn take_notes(&mut self) -> Vec<Note> {
+        std::mem::take(&mut self.notes)
+    }
+
+    /// How many notes are kept.
+    pub(crate) fn depth(&self) -> Depth {
+        Depth::new("notes for people", self.notes.len(), NOTES_MAX)
+    }
+
+    /// Counts what happened; says whether people want to read of it as well.
+    fn note(&mut self, note: &Note, now: Duration) -> bool {
+        match *note {
+            Note::Proposed { last, commands } => {
+                self.numbers.proposals.inc_by(commands);
+                self.batches.proposed(last, now);
+                return false;
+            }
+            Note::ReadRound => {
+                self.numbers.read_rounds.inc();
+                return false;
+            }
+            Note::PromisedItself { ballot, .. } => {
+                self.promised(ballot);
+                return false;
+            }
+            Note::AcceptedItself { ballot, first, last, .. } => {
+                self.votes(first, last);
+                self.voted(self.id, ballot, (first, last), now);
+                return false;
+            }
+            Note::Campaigning(ballot) => self.campaigns_under(ballot, now),
+            Note::Leading(ballot) => self.leads_under(ballot, now),
+            Note::SteppedDown(_, why) => {
+                if why == StepDown::Superseded {
+                    self.numbers.preemptions.inc();
+                }
+                self.stops_leading();
+            }
+            Note::Following(leader, ballot) => {
+                self.campaigning = None;
+                self.campaigns.follows(leader, ballot);
+                self.led_by(leader);
+            }
+            Note::Refused(from, offence) => {
+                self.numbers.messages_refused.inc();
+                return self.is_news((from, offence), now);
+            }
+            Note::LeaderLost(leader) => self.campaigns.lost(leader),
+            Note::PreVoting
+            | Note::CampaignLost(_)
+            | Note::ProposerClash(_)
+            | Note::Fenced { .. } => {}
+        }
+        true
+    }
+
+    /// Whether it is time to say again that a peer is refused for this reason.
+    fn is_news(&mut self, refused: (NodeId, Offence), now: Duration) -> bool {
+        let told = self.refused.get(&refused);
+        let is_news = told.is_none_or(|told| now.saturating_sub(*told) >= REFUSED_EVERY);
+        if is_news {
+            self.refused.insert(refused, now);
+        }
+        is_news
+    }
+
+    fn campaigns_under(&mut self, ballot: Ballot, now: Duration) {
+        let leads = self.leads.is_some();
+        self.numbers.elections_started.inc();
+        self.numbers.phases.campaigns(self.campaigns.begin(leads)).inc();
+        // A leader campaigns only to get above a ballot that ended its own.
+        if leads {
+            self.numbers.preemptions.inc();
+        }
+        self.stops_leading();
+        self.campaigning.get_or_insert(now);
+        self.prepared = Some((ballot, now));
+    }
+
+    fn leads_under(&mut self, ballot: Ballot, now: Duration) {
+        self.numbers.elections_won.inc();
+        self.leads = Some(ballot);
+        if let Some(begun) = self.campaigning.take() {
+            self.numbers.election_seconds.observe(now.saturating_sub(begun));
+        }
+        if let Some((_, begun)) = self.prepared {
+            self.numbers.phases.phase1_seconds.observe(now.saturating_sub(begun));
+        }
+        self.led_by(self.id);
+    }
+
+    fn stops_leading(&mut self) {
+        self.leads = None;
+        self.batches.clear();
+    }
+
+    fn led_by(&mut self, leader: NodeId) {
+        if self.leader.replace(leader) != Some(leader) {
+            self.numbers.leader_changes.inc();
+        }
+    }
+
+    /// Everything up to `last` is known chosen, and what is new of it is about to be applied.
+    pub(crate) fn chosen(&mut self, chosen: Slot, now: Duration) {
+        self.applying = Some(now);
+        self.batches.chosen(chosen, now);
+    }
+
+    /// The batch of slots, if there was one, is applied.
+    pub(crate) fn applied(&mut self, now: Duration) {
+        if let Some(begun) = self.applying.take() {
+            self.numbers.apply_seconds.observe(now.saturating_sub(begun));
+        }
+    }
+
+    /// So many linearizable reads were answered.
+    pub(crate) fn reads_served(&self, reads: usize) {
+        if reads > 0 {
+            self.numbers.reads_confirmed.inc_by(reads as u64);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::{Incarnation, ProposalNumber, VoterGeneration};
+    use crate::paxos::configuration::ConfigurationNumber;
+    use crate::paxos::message::Vote;
+    use crate::telemetry::phase_metrics::CampaignCause;
+
+    const BALLOT: Ballot = Ballot::ZERO;
+
+    fn at(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    fn measures() -> (Measures, ConsensusMetrics) {
+        let numbers = ConsensusMetrics::default();
+        (Measures::new(NodeId(1), numbers.clone()), numbers)
+    }
+
+    #[test]
+    fn a_run_is_timed_from_its_proposal_until_its_last_slot_is_chosen() {
+        let (mut measures, numbers) = measures();
+        assert!(!measures.note(&Note::Proposed { last: Slot(3), commands: 2 }, at(10)));
+        assert!(!measures.note(&Note::Proposed { last: Slot(5), commands: 2 }, at(11)));
+        measures.applied(at(12));
+        measures.chosen(Slot(2), at(12));
+        assert_eq!((numbers.commit_seconds.count(), numbers.apply_seconds.count()), (0, 0));
+        measures.applied(at(13));
+        measures.chosen(Slot(4), at(20));
+        measures.applied(at(21));
+        assert_eq!((numbers.commit_seconds.count(), numbers.apply_seconds.count()), (1, 2));
+        measures.chosen(Slot(5), at(22));
+        assert_eq!((numbers.commit_seconds.count(), numbers.proposals.get()), (2, 4));
+    }
+
+    #[test]
+    fn refusals_are_all_counted_and_told_of_once_in_a_while() {
+        let (mut measures, numbers) = measures();
+        let mut is_told =
+            |peer, offence, now| measures.note(&Note::Refused(NodeId(peer), offence), now);
+        assert!(is_told(2, Offence::Stranger, at(0)));
+        assert!(!is_told(2, Offence::Stranger, at(50)));
+        assert!(is_told(2, Offence::StaleGeneration, at(50)));
+        assert!(is_told(3, Offence::Stranger, at(50)));
+        assert!(is_told(2, Offence::Stranger, REFUSED_EVERY));
+        assert_eq!(numbers.messages_refused.get(), 5);
+    }
+
+    #[test]
+    fn what_a_lost_leader_had_on_its_way_is_not_timed() {
+        let (mut measures, numbers) = measures();
+        measures.note(&Note::Leading(BALLOT), at(0));
+        measures.note(&Note::Proposed { last: Slot(3), commands: 3 }, at(1));
+        measures.note(&Note::SteppedDown(BALLOT, StepDown::QuorumLost), at(2));
+        measures.chosen(Slot(9), at(60_000));
+        assert_eq!((numbers.commit_seconds.count(), numbers.preemptions.get()), (0, 0));
+    }
+
+    #[test]
+    fn an_election_lasts_from_the_first_campaign_to_leading() {
+        let (mut measures, numbers) = measures();
+        measures.note(&Note::Campaigning(BALLOT), at(100));
+        measures.note(&Note::Following(NodeId(2), BALLOT), at(200));
+        measures.note(&Note::Campaigning(BALLOT), at(1_000));
+        measures.note(&Note::CampaignLost(BALLOT), at(1_100));
+        measures.note(&Note::Campaigning(BALLOT), at(1_200));
+        measures.note(&Note::Leading(BALLOT), at(1_300));
+        assert_eq!((numbers.elections_started.get(), numbers.elections_won.get()), (3, 1));
+        assert_eq!(numbers.election_seconds.count(), 1);
+        assert_eq!(numbers.election_seconds.sum(), at(300));
+        assert_eq!(numbers.leader_changes.get(), 2);
+    }
+
+    #[test]
+    fn a_leader_that_must_go_above_another_ballot_is_preempted_and_no_new_leader() {
+        let (mut measures, numbers) = measures();
+        measures.note(&Note::Leading(BALLOT), at(0));
+        measures.note(&Note::Campaigning(BALLOT), at(1));
+        measures.note(&Note::Leading(BALLOT), at(2));
+        assert_eq!((numbers.preemptions.get(), numbers.leader_changes.get()), (1, 1));
+        measures.note(&Note::SteppedDown(BALLOT, StepDown::Superseded), at(3));
+        assert_eq!(numbers.preemptions.get(), 2);
+    }
+
+    #[test]
+    fn each_try_of_phase_1_is_timed_by_itself() {
+        let (mut measures, numbers) = measures();
+        measures.note(&Note::Campaigning(BALLOT), at(1_000));
+        measures.note(&Note::CampaignLost(BALLOT), at(1_100));
+        measures.note(&Note::Campaigning(BALLOT), at(1_200));
+        measures.note(&Note::Leading(BALLOT), at(1_300));
+        assert_eq!(numbers.phases.phase1_seconds.sum(), at(100));
+        assert_eq!(numbers.phases.campaigns(CampaignCause::Start).get(), 1);
+        assert_eq!(numbers.phases.campaigns(CampaignCause::Retry).get(), 1);
+    }
+
+    fn ballot(number: u64, incarnation: u64) -> Ballot {
+        let number = ProposalNumber::from_raw(number);
+        Ballot { number, incarnation: Incarnation(incarnation) }
+    }
+
+    #[test]
+    fn pledges_count_once_whoever_gets_them() {
+        let (mut measures, numbers) = measures();
+        let counted = || (numbers.phases.promises.get(), numbers.phases.votes.get());
+        let (own, other) = (ballot(101, 1), ballot(202, 2));
+        let generation = VoterGeneration(1);
+        let promise = |ballot, part| {
+            let (first_unchosen, votes, parts) = (Slot(1), Vec::<Vote<u64>>::new(), 2);
+            let promise =
+                Pledge::Promise { ballot, generation, first_unchosen, votes, part, parts };
+            Message::from(promise)
+        };
+        let accepted = |ballot| {
+            let (first, last) = (Slot(4), Slot(6));
+            Message::<u64>::from(Pledge::Accepted { ballot, generation, first, last })
+        };
+        measures.note(&Note::Campaigning(own), at(0));
+        let first_unchosen = Slot(1);
+        measures.note(&Note::PromisedItself { ballot: own, first_unchosen, votes: 0 }, at(0));
+        assert_eq!(counted(), (1, 0));
+        // A learner that counts votes gets what this node accepts of its own proposals.
+        let (first, last) = (Slot(1), Slot(3));
+        let generation = VoterGeneration(1);
+        measures.note(&Note::AcceptedItself { ballot: own, generation, first, last }, at(0));
+        measures.sent(&accepted(own));
+        assert_eq!(counted(), (1, 3));
+        measures.sent(&promise(other, 0));
+        measures.sent(&promise(other, 1));
+        measures.sent(&accepted(other));
+        assert_eq!(counted(), (2, 6));
+    }
+
+    #[test]
+    fn a_refusal_is_counted_in_the_phase_of_its_request() {
+        let (mut measures, numbers) = measures();
+        let ballot = BALLOT;
+        let configuration = ConfigurationNumber(1);
+        let prepare = Statement::<u64>::Prepare { ballot, configuration, first: Slot(1) };
+        let (first, entries, chosen) = (Slot(1), Vec::new(), Slot(0));
+        let accept = Statement::Accept { ballot, configuration, first, entries, chosen };
+        let refused = Statement::<u64>::Refused { ballot, promised: ballot, hears: None };
+        for request in [accept.clone(), prepare, accept] {
+            measures.received(NodeId(2), &request.into(), at(0));
+            measures.sent(&Message::from(refused.clone()));
+        }
+        assert_eq!(numbers.phases.refusals().map(|refusals| refusals.get()), [1, 2]);
+    }
+}

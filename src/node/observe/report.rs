@@ -1,0 +1,498 @@
+//! How a node describes itself, from what it knows alone.
+
+use super::lag::Lag;
+use super::status::{
+    Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName, SnapshotStatus, StoreStatus,
+    TransferStatus, join,
+};
+use crate::node::requests::admission::Admission;
+use crate::node::snapshots::NodeSnapshots;
+use crate::node::snapshots::store_rebuild::StoreRebuild;
+use crate::node::state::network::{Network, SILENT_ELECTIONS};
+use crate::node::state::node::Node;
+use crate::node::state::peer_health::{Peer, PeerTable, Silence};
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
+use crate::paxos::configuration::{Configuration, Roles};
+use crate::paxos::message::DiskHealth;
+use crate::paxos::quorum::QuorumSystem;
+use crate::paxos::replica::{self, Replica};
+use crate::store::Store;
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+/// What a node knows of itself beside its protocol state.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The cluster's identity, once it has one.
+    pub cluster_id: Option<ClusterId>,
+    /// The node's name.
+    pub node: String,
+    /// The node's id.
+    pub id: NodeId,
+}
+
+fn role_names(roles: Roles) -> Vec<RoleName> {
+    let mut names = Vec::new();
+    if roles.proposer.is_some() {
+        names.push(RoleName::Proposer);
+    }
+    if roles.acceptor.is_some() {
+        names.push(RoleName::Acceptor);
+    }
+    if roles.learner {
+        names.push(RoleName::Learner);
+    }
+    names
+}
+
+/// Everything `paxos status` shows.
+pub(crate) fn status(
+    identity: &Identity,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+    snapshots: &NodeSnapshots,
+    admission: &Admission,
+    lag: &Lag,
+) -> NodeStatus {
+    let blank = NodeStatus::blank(&identity.cluster, &identity.node, node.id(), node.now());
+    let Some(replica) = node.replica() else { return without_log(blank) };
+    let status = replica.status();
+    let newest = replica.configurations().newest();
+    let members = members(newest, &status, node, network);
+    let roles = newest.member(node.id()).map_or_else(Vec::new, |m| role_names(m.roles));
+    let voteless = voteless(newest, &status, node.id(), &network.outlook);
+    let reachable = newest
+        .acceptors()
+        .filter(|id| members.iter().any(|m| m.id == *id && m.state == PeerState::Up))
+        .filter(|id| !voteless.contains(id))
+        .count();
+    let known = replica.configurations();
+    let leader = status.leader.and_then(|id| Some((id, known.member(id)?.name.clone())));
+    let mut ailments = ailments(&status);
+    ailments.extend(membership_ailment(node, newest));
+    let others = voteless.iter().filter(|id| **id != node.id());
+    ailments.extend(others.clone().map(|id| voteless_ailment(&node.name(*id))));
+    // A learner has caught up only when its store has.
+    let built = snapshots.rebuild.as_ref().and_then(StoreRebuild::slot).unwrap_or_default();
+    let problem = snapshots.problem();
+    ailments.extend(snapshots.ailments(node));
+    let snapshots = snapshot_status(node, snapshots);
+    ailments.extend(snapshot_ailments(&snapshots, problem));
+    ailments.extend(lag.of_this_node(node).filter(|_| snapshots.transfer.is_none()));
+    let lagging = lag.of_peers(node, network);
+    let space = admission.ailments(node, &network.outlook);
+    // All nodes report the one that has little space left, and only that one is ill.
+    let of_others =
+        others.count() + lagging.len() + if admission.is_low() { 0 } else { space.len() };
+    ailments.extend(lagging.into_iter().chain(space));
+    let memory = admission.store(node);
+    let store = node.applied.store();
+    let (health, why, next) = diagnose(newest.quorums(), &ailments, &members, reachable, &leader);
+    let is_ailing = ailments.len() > of_others;
+    NodeStatus {
+        cluster_id: identity.cluster_id,
+        state: state(&status, &roles),
+        roles,
+        leader,
+        ballot: status.ballot,
+        chosen: status.chosen,
+        applied: if node.lacks_store() { built } else { node.applied.slot() },
+        revision: store.map(Store::revision),
+        phase1: newest.quorums().phase1(),
+        phase2: newest.quorums().phase2(),
+        acceptors: newest.quorums().acceptors(),
+        reachable,
+        voteless: voteless.iter().map(|id| node.name(*id)).collect(),
+        members,
+        disk: status.disk,
+        snapshots,
+        store: memory.map(|(bytes, bytes_max)| StoreStatus { bytes, bytes_max }),
+        no_space: admission.problem(node, &network.outlook),
+        health,
+        is_ailing,
+        why,
+        next,
+        cluster_version: store.map(Store::cluster_version),
+        ..blank
+    }
+}
+
+/// Acceptors of the configuration that say they have no vote in it.
+fn voteless(
+    newest: &Configuration,
+    status: &replica::Status,
+    me: NodeId,
+    outlook: &PeerTable,
+) -> BTreeSet<NodeId> {
+    let has_no_vote = |id: &NodeId| {
+        let told = outlook.peer(*id).and_then(|peer| peer.votes_as);
+        let due = newest.member(*id).and_then(|member| member.roles.acceptor);
+        if *id == me { status.fenced } else { told.is_some_and(|told| told != due) }
+    };
+    newest.acceptors().filter(has_no_vote).collect()
+}
+
+fn members(
+    configuration: &Configuration,
+    status: &replica::Status,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Vec<MemberStatus> {
+    let now = node.now();
+    let timeout = network.election_timeout() * SILENT_ELECTIONS;
+    let leads = status.leading.is_some();
+    let is_client = node.replica().is_some_and(Replica::is_client);
+    let unknown = Peer::default();
+    configuration
+        .members()
+        .iter()
+        .map(|(id, member)| {
+            let peer = network.outlook.peer(*id).unwrap_or(&unknown);
+            // Only a leader, or a node that sends pre-votes for want of one, gets messages from
+            // all members; a follower can expect them from its leader, and a client few. Its
+            // replica knows how long the leader of a client may be silent.
+            let silence = match status.leader {
+                Some(leader) if leader == *id && !is_client => Silence::OfLeader,
+                Some(_) if !leads => Silence::Natural,
+                _ => Silence::AfterQuestion,
+            };
+            let me = *id == node.id();
+            MemberStatus {
+                name: member.name.clone(),
+                id: *id,
+                roles: role_names(member.roles),
+                address: member.address.clone(),
+                state: if me { PeerState::Up } else { peer.state(now, timeout, silence) },
+                round_trip: peer.round_trip.mean(),
+                chosen: if me { Some(status.chosen) } else { peer.chosen },
+                // No message carries it.
+                applied: me.then(|| node.applied.slot()),
+                last_heard: if me {
+                    Some(Duration::ZERO)
+                } else {
+                    peer.last_heard.map(|heard| now.saturating_sub(heard))
+                },
+                error: peer.broken.as_ref().map(|(_, error)| error.clone()),
+            }
+        })
+        .collect()
+}
+
+fn without_log(blank: NodeStatus) -> NodeStatus {
+    NodeStatus {
+        why: "this node holds neither a log nor a genesis, so it has no vote and knows no member; \
+              its directory is new or was deleted"
+            .to_owned(),
+        next: "run the cluster without this node; never restore an old copy of its log, \
+               because the node may have voted since"
+            .to_owned(),
+        ..blank
+    }
+}
+
+fn state(status: &replica::Status, roles: &[RoleName]) -> NodeState {
+    if status.leading.is_some() {
+        NodeState::Leader
+    } else if roles.contains(&RoleName::Proposer) {
+        let candidate = status.campaigning && status.leader.is_none();
+        if candidate { NodeState::Candidate } else { NodeState::Follower }
+    } else if roles.contains(&RoleName::Acceptor) {
+        NodeState::Acceptor
+    } else if roles.contains(&RoleName::Learner) {
+        NodeState::Learner
+    } else {
+        NodeState::Client
+    }
+}
+
+/// In one word, why, and what to do. What ails this node's own disk comes on top of what ails the
+/// cluster, and never instead.
+fn diagnose(
+    quorums: QuorumSystem,
+    ailments: &[Ailment],
+    members: &[MemberStatus],
+    reachable: usize,
+    leader: &Option<(NodeId, String)>,
+) -> (Health, String, String) {
+    let (mut health, mut why, mut next) = diagnose_cluster(quorums, members, reachable, leader);
+    for (own_why, own_next) in ailments {
+        if health == Health::Healthy {
+            health = Health::Degraded;
+        }
+        join(&mut why, own_why);
+        join(&mut next, own_next);
+    }
+    (health, why, next)
+}
+
+/// What is wrong beside the cluster as a whole, and what to do.
+type Ailment = (String, String);
+
+fn ailments(status: &replica::Status) -> Vec<Ailment> {
+    let fence = status.fenced.then(|| {
+        let why = "fenced: this node's log is older than the promises that other nodes saw from \
+                   it, so it does not vote";
+        let next = "find out how its directory lost durable data (an old copy restored, a second \
+                    node started from a copy, a disk that reports syncs it did not do), then let \
+                    it vote as a new voter: paxos members replace";
+        (why.to_owned(), next.to_owned())
+    });
+    fence.into_iter().chain(disk_ailment(status.disk)).collect()
+}
+
+/// What the newest configuration says of this node, where that differs from what the node does.
+fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option<Ailment> {
+    if newest.member(node.id()).is_none() {
+        let why = format!("this node is no member of configuration {}", newest.number.0);
+        let next = "stop it if it was removed, or register it: paxos members add";
+        return Some((why, next.to_owned()));
+    }
+    node.lacks_store().then(|| {
+        let why = "this learner keeps no store yet: it was far behind, was promoted, or discarded \
+                   a damaged one";
+        let next = "wait until it has built one; if its log is cut, another learner must have a \
+                    snapshot that reaches its log_first_slot";
+        (why.to_owned(), next.to_owned())
+    })
+}
+
+/// Of another node.
+fn voteless_ailment(name: &str) -> Ailment {
+    let why = format!("{name} cannot vote: its log is lost or outdated");
+    (why, format!("see `paxos status` at {name}"))
+}
+
+fn snapshot_status(node: &Node<impl World>, snapshots: &NodeSnapshots) -> SnapshotStatus {
+    let newest = snapshots.newest();
+    let time = node.time();
+    let age = |since: ClusterTime| Duration::from_nanos(time.0.saturating_sub(since.0));
+    let transfer = snapshots.progress().map(|progress| TransferStatus {
+        from: node.name(progress.from),
+        slot: progress.slot,
+        received_bytes: progress.received_bytes,
+        bytes: progress.bytes,
+    });
+    SnapshotStatus {
+        slot: newest.map(|newest| newest.slot),
+        age: newest.map_or(Duration::ZERO, |newest| age(newest.time)),
+        bytes: newest.and_then(|newest| newest.bytes),
+        log_first: node.replica().map_or(Slot(0), Replica::truncation_point),
+        transfer,
+        differing: differing(node, snapshots),
+    }
+}
+
+/// The nodes whose store was last seen to differ from that of this node, as long as both keep one.
+fn differing(node: &Node<impl World>, snapshots: &NodeSnapshots) -> Vec<String> {
+    let newest = node.newest().filter(|_| node.applied.store().is_some());
+    let stores: BTreeSet<NodeId> = newest.into_iter().flat_map(Configuration::learners).collect();
+    let differing = snapshots.held().differing().keys();
+    differing.filter(|id| stores.contains(*id)).map(|id| node.name(*id)).collect()
+}
+
+fn snapshot_ailments(snapshots: &SnapshotStatus, problem: Option<&str>) -> Vec<Ailment> {
+    let mut ailments = Vec::new();
+    if let Some(TransferStatus { from, received_bytes, bytes, .. }) = &snapshots.transfer {
+        let percent = received_bytes.saturating_mul(100) / (*bytes).max(1);
+        let why = format!(
+            "this node needs more than the logs still hold, and gets a snapshot from {from} \
+             ({percent} %)"
+        );
+        ailments.push((why, "wait until it has caught up".to_owned()));
+    }
+    if let Some(problem) = problem {
+        let next = "check the space and the health of this node's disk; the node tries again by \
+                    itself, and its log grows until then";
+        ailments.push((problem.to_owned(), next.to_owned()));
+    }
+    if !snapshots.differing.is_empty() {
+        let why = format!(
+            "the store of this node differs from that of {}: data was damaged",
+            snapshots.differing.join(" and ")
+        );
+        let next = "a node that differs from a majority of the stores rebuilds its own; if this \
+                    stays, there is no such majority: see PaxosStoresDiffer in docs/runbooks.md";
+        ailments.push((why, next.to_owned()));
+    }
+    ailments
+}
+
+fn disk_ailment(disk: DiskHealth) -> Option<Ailment> {
+    let (why, next) = match disk {
+        DiskHealth::Healthy => return None,
+        DiskHealth::Full => (
+            "the disk of this node is full; it accepts no writes",
+            "free space in its data directory",
+        ),
+        DiskHealth::Stalled => (
+            "the disk of this node has not finished a write for an election timeout",
+            "check the disk; the node continues by itself once the disk works",
+        ),
+    };
+    Some((why.to_owned(), next.to_owned()))
+}
+
+fn diagnose_cluster(
+    quorums: QuorumSystem,
+    members: &[MemberStatus],
+    reachable: usize,
+    leader: &Option<(NodeId, String)>,
+) -> (Health, String, String) {
+    let missing: Vec<&str> =
+        members.iter().filter(|m| !may_answer(m)).map(|m| m.name.as_str()).collect();
+    if leader.is_some() && missing.is_empty() {
+        return (Health::Healthy, String::new(), String::new());
+    }
+    if leader.is_some() {
+        let mut why = format!("not all members can be reached{}", list(&missing));
+        if !members.iter().any(|m| m.roles.contains(&RoleName::Learner) && may_answer(m)) {
+            why.push_str("; no node that keeps a store is among the others, so requests wait");
+            return (Health::NoQuorum, why, restart(&missing));
+        }
+        if reachable < quorums.campaign() {
+            let _infallible = write!(
+                why,
+                "; if the leader is lost no election can succeed: that needs {} of {} acceptors, \
+                 and {reachable} can be reached",
+                quorums.campaign(),
+                quorums.acceptors()
+            );
+        }
+        return (Health::Degraded, why, restart(&missing));
+    }
+    if reachable >= quorums.campaign() {
+        let why = "no leader yet: an election is under way".to_owned();
+        return (Health::NoQuorum, why, "wait a moment and ask again".to_owned());
+    }
+    let why = format!(
+        "no leader: {reachable} of {} acceptors can be reached, and electing one and writing \
+         need {}{}",
+        quorums.acceptors(),
+        quorums.campaign(),
+        list(&missing)
+    );
+    (Health::NoQuorum, why, restart(&missing))
+}
+
+/// Whether nothing speaks against it.
+fn may_answer(member: &MemberStatus) -> bool {
+    matches!(member.state, PeerState::Up | PeerState::Unknown)
+}
+
+/// What to do about missing nodes.
+fn restart(missing: &[&str]) -> String {
+    let (who, cannot) = match missing {
+        [] => ("the missing nodes".to_owned(), "they cannot"),
+        [one] => ((*one).to_owned(), "it cannot"),
+        several => (several.join(" and "), "they cannot"),
+    };
+    format!(
+        "start {who} again, or find out why {cannot} be reached: `paxos-ctl status` and \
+         `paxos-ctl logs`"
+    )
+}
+
+fn list(missing: &[&str]) -> String {
+    if missing.is_empty() { String::new() } else { format!(" (missing: {})", missing.join(", ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sick_disk_hides_no_missing_quorum() {
+        let quorums = QuorumSystem::majority(3).expect("a quorum system");
+        let ails = |disk| Vec::from_iter(disk_ailment(disk));
+        let full = ails(DiskHealth::Full);
+        let (health, why, next) = diagnose(quorums, &full, &[], 1, &None);
+        assert_eq!(health, Health::NoQuorum);
+        assert!(why.contains("1 of 3 acceptors") && why.contains("disk"), "{why}");
+        assert!(next.contains("start the missing nodes") && next.contains("free space"), "{next}");
+        let leader = Some((NodeId(1), "node1".to_owned()));
+        let (health, why, _) = diagnose(quorums, &ails(DiskHealth::Stalled), &[], 3, &leader);
+        assert_eq!(health, Health::Degraded);
+        assert!(why.starts_with("the disk of this node"), "{why}");
+    }
+
+    fn member(id: u64, roles: &[RoleName], state: PeerState) -> MemberStatus {
+        MemberStatus {
+            name: format!("node{id}"),
+            id: NodeId(id),
+            roles: roles.to_vec(),
+            address: String::new(),
+            state,
+            round_trip: None,
+            chosen: None,
+            applied: None,
+            last_heard: None,
+            error: None,
+        }
+    }
+
+    /// With a small quorum for writes a cluster serves on when an election would already fail.
+    #[test]
+    fn a_leader_that_could_not_be_replaced_is_no_secret() {
+        let quorums = QuorumSystem::flexible(5, 4, 2).expect("a quorum system");
+        let all = [RoleName::Proposer, RoleName::Acceptor, RoleName::Learner];
+        let leader = Some((NodeId(1), "node1".to_owned()));
+        let told = |up: u64| {
+            let state = |id| if id <= up { PeerState::Up } else { PeerState::Down };
+            let members: Vec<_> = (1..=5).map(|id| member(id, &all, state(id))).collect();
+            diagnose_cluster(quorums, &members, up as usize, &leader)
+        };
+        assert_eq!(told(5).0, Health::Healthy);
+        let (health, why, _) = told(4);
+        assert_eq!(health, Health::Degraded);
+        assert!(!why.contains("election"), "{why}");
+        let (health, why, next) = told(2);
+        assert_eq!(health, Health::Degraded, "it serves");
+        for part in ["if the leader is lost", "4 of 5 acceptors", "2 can be reached"] {
+            assert!(why.contains(part), "{why}");
+        }
+        assert!(next.starts_with("start node3 and node4 and node5"), "{next}");
+    }
+
+    #[test]
+    fn without_any_store_in_reach_nothing_is_served() {
+        let quorums = QuorumSystem::majority(1).expect("a quorum system");
+        let leader = Some((NodeId(1), "node1".to_owned()));
+        let told = |states: [PeerState; 2]| {
+            let members = [
+                member(1, &[RoleName::Proposer, RoleName::Acceptor], PeerState::Up),
+                member(2, &[RoleName::Learner], states[0]),
+                member(3, &[RoleName::Learner], states[1]),
+            ];
+            diagnose_cluster(quorums, &members, 1, &leader)
+        };
+        assert_eq!(told([PeerState::Down, PeerState::Up]).0, Health::Degraded);
+        assert_eq!(told([PeerState::Down, PeerState::Unknown]).0, Health::Degraded);
+        let (health, why, _) = told([PeerState::Down, PeerState::Suspect]);
+        assert_eq!(health, Health::NoQuorum);
+        assert!(why.contains("store"), "{why}");
+    }
+
+    #[test]
+    fn stores_that_differ_and_snapshots_that_fail_are_told() {
+        let mut snapshots = SnapshotStatus::default();
+        assert_eq!(snapshot_ailments(&snapshots, None), []);
+        snapshots.differing = vec!["node2".to_owned(), "node3".to_owned()];
+        let ailments = snapshot_ailments(&snapshots, Some("the snapshot was not written: full"));
+        assert!(ailments[0].0.ends_with("written: full") && ailments[0].1.contains("disk"));
+        assert!(ailments[1].0.contains("differs from that of node2 and node3"), "{ailments:?}");
+    }
+
+    #[test]
+    fn what_to_do_is_said_of_one_and_of_several() {
+        let said = restart(&["node1"]);
+        assert!(said.starts_with("start node1 again, or find out why it cannot be"), "{said}");
+        for missing in [&[][..], &["node1", "node2"]] {
+            let said = restart(missing);
+            assert!(said.contains("find out why they cannot be"), "{said}");
+        }
+    }
+}

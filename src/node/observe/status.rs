@@ -1,0 +1,531 @@
+//! What a node says of itself: one value, published whole, readable without waiting for the node's
+//! loop.
+//!
+//! Made from local knowledge alone, so that it answers when there is no quorum, no leader and no
+//! peer.
+
+use crate::disk::LOG_WRITER_LOOP;
+pub use crate::gossip::record::Health;
+use crate::gossip::record::Record;
+use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
+use crate::paxos::message::DiskHealth;
+use crate::settings::autopilot::AutopilotMode;
+use crate::settings::{QuorumSizes, live};
+use crate::telemetry::watchdog::Stall;
+use crate::transport::pki::keyring::Standing;
+use crate::wire::build::Build;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What the node's thread is called where loops are named.
+pub const NODE_LOOP: &str = "node";
+
+/// What the runtime is called there, which carries connections and clients' requests.
+pub const RUNTIME_LOOP: &str = "runtime";
+
+/// What the node is doing now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeState {
+    /// Leads.
+    Leader,
+    /// Could lead, and follows.
+    Follower,
+    /// Runs phase 1, or asks whether it should.
+    Candidate,
+    /// Votes only.
+    Acceptor,
+    /// Learns only.
+    Learner,
+    /// Holds no role.
+    Client,
+}
+
+/// What the node thinks of a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PeerState {
+    /// Heard from lately.
+    Up,
+    /// Silent for longer than usual.
+    Suspect,
+    /// Cannot be reached.
+    Down,
+    /// No message came from it since this node started.
+    Unknown,
+}
+
+/// Names of the roles a node has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RoleName {
+    /// Proposes.
+    Proposer,
+    /// Votes.
+    Acceptor,
+    /// Learns.
+    Learner,
+}
+
+/// One member as this node sees it.
+#[derive(Debug, Clone)]
+pub struct MemberStatus {
+    /// Name in the configuration.
+    pub name: String,
+    /// Its id.
+    pub id: NodeId,
+    /// Its roles; none for a client.
+    pub roles: Vec<RoleName>,
+    /// `host:port`.
+    pub address: String,
+    /// What this node thinks of it; itself is always up.
+    pub state: PeerState,
+    /// Smoothed round trip, when measured.
+    pub round_trip: Option<Duration>,
+    /// The end of the chosen prefix it last told, when known.
+    pub chosen: Option<Slot>,
+    /// The last slot it applied, when known: others do not tell.
+    pub applied: Option<Slot>,
+    /// How long ago its last message came; none if never, zero for itself.
+    pub last_heard: Option<Duration>,
+    /// Why it cannot be reached, in the transport's words.
+    pub error: Option<String>,
+}
+
+/// What gossip brought of a node without a vote. Shown to people, and input to nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Gossiped {
+    /// What the node said of itself last.
+    pub record: Arc<Record>,
+    /// Up, suspect or unknown, by the last sign of life that any node had.
+    pub state: PeerState,
+    /// How long ago that was.
+    pub age: Duration,
+}
+
+/// Where a node serves its health and its metrics over HTTP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HttpStatus {
+    /// `host:port`.
+    pub address: String,
+    /// Why nothing is served there; none while it is.
+    pub problem: Option<String>,
+}
+
+/// What the node has of snapshots, and what its log holds after them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SnapshotStatus {
+    /// The last slot in the newest one; none before there is one.
+    pub slot: Option<Slot>,
+    /// How long ago that slot was applied.
+    pub age: Duration,
+    /// Size of its file; none if it was written before this process started.
+    pub bytes: Option<u64>,
+    /// The first slot that the log holds.
+    pub log_first: Slot,
+    /// What comes from a peer.
+    pub transfer: Option<TransferStatus>,
+    /// The members whose store differed from this one at the same slot, by name.
+    pub differing: Vec<String>,
+}
+
+/// Memory of a store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StoreStatus {
+    /// What it takes, in bytes.
+    pub bytes: u64,
+    /// What it may take, by the settings of this node.
+    pub bytes_max: u64,
+}
+
+/// A snapshot that a node gets from a peer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransferStatus {
+    /// The peer's name.
+    pub from: String,
+    /// The last slot in it.
+    pub slot: Slot,
+    /// How much of it is here.
+    pub received_bytes: u64,
+    /// Size of its file.
+    pub bytes: u64,
+}
+
+/// What the autopilot does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AutopilotStatus {
+    /// How it was switched on.
+    pub mode: AutopilotMode,
+    /// What it decided at its last look, and why.
+    pub decision: String,
+    /// The last replacement that it made at this node, and how long ago.
+    pub last_change: Option<(Duration, String)>,
+}
+
+/// Everything that `paxos status` shows.
+#[derive(Debug, Clone)]
+pub struct NodeStatus {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The cluster's identity; none on a node that was never given a genesis.
+    pub cluster_id: Option<ClusterId>,
+    /// This node's name.
+    pub node: String,
+    /// This node's id.
+    pub id: NodeId,
+    /// This node's roles.
+    pub roles: Vec<RoleName>,
+    /// What it is doing.
+    pub state: NodeState,
+    /// The leader, as far as it knows.
+    pub leader: Option<(NodeId, String)>,
+    /// The highest ballot that it promised or leads under.
+    pub ballot: Ballot,
+    /// The end of the chosen prefix.
+    pub chosen: Slot,
+    /// The last slot applied to the store.
+    pub applied: Slot,
+    /// The log durably holds everything up to here, all of it chosen.
+    pub durable: Slot,
+    /// The store's revision; none on a node that keeps no store.
+    pub revision: Option<u64>,
+    /// Phase-1 quorum size.
+    pub phase1: usize,
+    /// Phase-2 quorum size.
+    pub phase2: usize,
+    /// How many acceptors there are.
+    pub acceptors: usize,
+    /// How many of them this node reaches, itself included.
+    pub reachable: usize,
+    /// Names of acceptors that have no vote: their logs are lost or outdated.
+    pub voteless: Vec<String>,
+    /// Every member, itself included, by id.
+    pub members: Vec<MemberStatus>,
+    /// What gossip brought of the members without a vote. The node's thread knows nothing of it; it
+    /// is added when the status is read.
+    pub gossip: Arc<BTreeMap<NodeId, Gossiped>>,
+    /// Whether this node's disk takes what the log writes.
+    pub disk: DiskHealth,
+    /// Its snapshots.
+    pub snapshots: SnapshotStatus,
+    /// The memory of its store; none on a node that keeps none.
+    pub store: Option<StoreStatus>,
+    /// Why writes that add data are refused; none while they are not.
+    pub no_space: Option<String>,
+    /// Its autopilot; none while that is off.
+    pub autopilot: Option<AutopilotStatus>,
+    /// Whether the node was told to stop; the node's thread does not know, it is added when the
+    /// status is read.
+    pub stopping: bool,
+    /// Where health and metrics are served over HTTP; none if nowhere. Added as `stopping` is.
+    pub http: Option<HttpStatus>,
+    /// In one word.
+    pub health: Health,
+    /// Whether something is wrong with this node itself, and not only with others.
+    pub is_ailing: bool,
+    /// Why it is not healthy; empty when it is.
+    pub why: String,
+    /// What to do about it; empty when there is nothing to do.
+    pub next: String,
+    /// Since this process started.
+    pub uptime: Duration,
+    /// How long ago the node's thread published this: a tick or two, and longer where there are
+    /// hundreds of members or that thread is stuck.
+    pub age: Duration,
+    /// The process's loops that stand still; the node's thread knows of none, they are added when
+    /// the status is read.
+    pub stalled: Vec<Stall>,
+    /// Its certificates and the active trust bundle; the node's thread knows nothing of them, they
+    /// are added when the status is read.
+    pub keys: Option<Standing>,
+    /// The program's version.
+    pub version: &'static str,
+    /// The version that the cluster is at; none on a node that keeps no store.
+    pub cluster_version: Option<u16>,
+}
+
+/// With less than this left of a certificate something is wrong: certificates are renewed much
+/// earlier.
+const CERTIFICATE_LEFT_MIN_SECONDS: i64 = 7 * 24 * 3600;
+
+impl NodeStatus {
+    /// Of a node that knows nothing but its name.
+    pub(crate) fn blank(cluster: &str, node: &str, id: NodeId, uptime: Duration) -> NodeStatus {
+        NodeStatus {
+            cluster: cluster.to_owned(),
+            cluster_id: None,
+            node: node.to_owned(),
+            id,
+            roles: Vec::new(),
+            state: NodeState::Client,
+            leader: None,
+            ballot: Ballot::ZERO,
+            chosen: Slot(0),
+            applied: Slot(0),
+            durable: Slot(0),
+            revision: None,
+            phase1: 0,
+            phase2: 0,
+            acceptors: 0,
+            reachable: 0,
+            voteless: Vec::new(),
+            members: Vec::new(),
+            gossip: Arc::default(),
+            disk: DiskHealth::Healthy,
+            snapshots: SnapshotStatus::default(),
+            store: None,
+            no_space: None,
+            autopilot: None,
+            stopping: false,
+            http: None,
+            health: Health::NoQuorum,
+            is_ailing: false,
+            why: String::new(),
+            next: String::new(),
+            uptime,
+            age: Duration::ZERO,
+            stalled: Vec::new(),
+            keys: None,
+            version: &Build::own().version,
+            cluster_version: None,
+        }
+    }
+
+    /// Whether the log waits for a write that the disk does not finish. A full disk may hang, too.
+    pub fn disk_hangs(&self) -> bool {
+        let is_log = |stall: &Stall| stall.name == LOG_WRITER_LOOP;
+        self.disk == DiskHealth::Stalled || self.stalled.iter().any(is_log)
+    }
+
+    /// What this node thinks of a member: what its own link shows, and without one what gossip
+    /// brought.
+    pub fn state_of(&self, member: &MemberStatus) -> PeerState {
+        match (member.state, self.gossip.get(&member.id)) {
+            (PeerState::Unknown, Some(gossiped)) => gossiped.state,
+            (state, _) => state,
+        }
+    }
+
+    /// The health of this node alone: other nodes that are missing do not count, as long as it
+    /// serves.
+    pub fn own_health(&self) -> Health {
+        match self.health {
+            Health::NoQuorum => Health::NoQuorum,
+            Health::Healthy | Health::Degraded if self.is_ailing => Health::Degraded,
+            Health::Healthy | Health::Degraded => Health::Healthy,
+        }
+    }
+
+    /// Slots that are known to be chosen in the cluster and that this node has not applied.
+    pub fn lag(&self) -> u64 {
+        let known = self.members.iter().filter_map(|member| member.chosen);
+        let newest = known.chain([self.chosen]).max().unwrap_or(self.chosen);
+        newest.0.saturating_sub(self.applied.0)
+    }
+
+    /// As it is at `now`, on the node's clock, while these loops stand still. It is asked for from
+    /// outside of the node's thread, which may be one of them.
+    pub fn seen(mut self, now: Duration, stalled: Vec<Stall>) -> NodeStatus {
+        self.age = now.saturating_sub(self.uptime);
+        self.uptime = self.uptime.max(now);
+        for stall in &stalled {
+            let (name, seconds) = (&stall.name, stall.lasts.as_secs_f64());
+            let mut why = format!(
+                "the loop {name} has been blocked for {seconds:.1} s, {}",
+                stall.work.describe()
+            );
+            if *name == NODE_LOOP {
+                let age = self.age.as_secs_f64();
+                why.push_str(&format!("; the data about the cluster is {age:.1} s old"));
+            }
+            self.ails(&why, stall.next);
+        }
+        self.stalled = stalled;
+        self
+    }
+
+    /// With the node's certificates and its active trust bundle.
+    pub fn with_keys(mut self, keys: Standing) -> NodeStatus {
+        if let Some(problem) = &keys.problem {
+            let why = format!("the keys on disk are not in use: {problem}");
+            self.ails(&why, "have the cluster's own delivered: paxos-ctl keys resume");
+        }
+        let left = keys.host.remaining_seconds.min(keys.peer.remaining_seconds);
+        if left < CERTIFICATE_LEFT_MIN_SECONDS {
+            let hours = left.unsigned_abs() / 3600;
+            let why = if left > 0 {
+                format!("a certificate of this node runs out in {hours} hours")
+            } else {
+                format!("a certificate of this node ran out {hours} hours ago")
+            };
+            self.ails(&why, &format!("renew it: paxos-ctl keys renew {}", self.node));
+        }
+        self.keys = Some(keys);
+        self
+    }
+
+    /// With what is wrong about the settings.
+    pub fn with_settings(mut self, settings: &live::Standing) -> NodeStatus {
+        if let Some(mistake) = &settings.refused {
+            let why = format!("the settings were refused, those before are in force: {mistake}");
+            self.ails(&why, "mend the file; \"paxos config diff\" names every mistake");
+        }
+        let QuorumSizes { phase1, phase2 } = settings.loaded.settings.quorum;
+        let is_other = (phase1, phase2) != (self.phase1, self.phase2);
+        if phase1 > 0 && self.acceptors > 0 && is_other {
+            let why = format!(
+                "the settings have quorums of {phase1} and {phase2}; those of the log, {} and {}, \
+                 are in force",
+                self.phase1, self.phase2
+            );
+            self.ails(&why, "correct quorum in the settings file, or remove it");
+        }
+        self
+    }
+
+    /// Adds what else is wrong, and what to do about it. This hides nothing that is worse.
+    fn ails(&mut self, why: &str, next: &str) {
+        self.is_ailing = true;
+        if self.health == Health::Healthy {
+            self.health = Health::Degraded;
+        }
+        join(&mut self.why, why);
+        join(&mut self.next, next);
+    }
+}
+
+/// Adds one more clause.
+pub(crate) fn join(text: &mut String, more: &str) {
+    if !text.is_empty() {
+        text.push_str("; ");
+    }
+    text.push_str(more);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::record::{Report, Stamp};
+    use crate::telemetry::watchdog::Work;
+
+    fn status(health: Health, why: &str, next: &str) -> NodeStatus {
+        NodeStatus {
+            health,
+            why: why.into(),
+            next: next.into(),
+            ..NodeStatus::blank("local", "node1", NodeId(1), Duration::from_secs(100))
+        }
+    }
+
+    fn stall(name: &str, work: Work) -> Stall {
+        Stall { name: name.into(), lasts: Duration::from_millis(7_250), work, next: "look at it" }
+    }
+
+    #[test]
+    fn gossip_tells_the_state_of_a_member_only_without_a_link() {
+        let (address, program, applied) = (String::new(), String::new(), None);
+        let report = Report { health: Health::Healthy, address, program, applied };
+        let stamp = Stamp { incarnation: 1, version: 1 };
+        let record = Arc::new(Record { id: NodeId(2), stamp, report });
+        let gossiped = Gossiped { record, state: PeerState::Suspect, age: Duration::ZERO };
+        let mut status = status(Health::Healthy, "", "");
+        status.gossip = Arc::new(BTreeMap::from([(NodeId(2), gossiped)]));
+        let state = |id, state| {
+            status.state_of(&MemberStatus {
+                name: String::new(),
+                id: NodeId(id),
+                roles: Vec::new(),
+                address: String::new(),
+                state,
+                round_trip: None,
+                chosen: None,
+                applied: None,
+                last_heard: None,
+                error: None,
+            })
+        };
+        assert_eq!(state(2, PeerState::Unknown), PeerState::Suspect);
+        assert_eq!(state(2, PeerState::Up), PeerState::Up);
+        assert_eq!(state(3, PeerState::Unknown), PeerState::Unknown);
+    }
+
+    #[test]
+    fn a_stalled_loop_is_named_beside_what_else_is_wrong_and_hides_nothing() {
+        let now = Duration::from_millis(100_010);
+        let well = status(Health::Healthy, "", "").seen(now, Vec::new());
+        assert_eq!((well.health, well.age), (Health::Healthy, Duration::from_millis(10)));
+        assert!(well.why.is_empty() && well.next.is_empty());
+
+        let disk = || vec![stall("log-writer", Work::Syncing)];
+        let ill = status(Health::Healthy, "", "").seen(now, disk());
+        assert_eq!((ill.health, ill.stalled), (Health::Degraded, disk()));
+        assert_eq!(
+            ill.why,
+            "the loop log-writer has been blocked for 7.2 s, making the log durable"
+        );
+        assert_eq!(ill.next, "look at it");
+
+        let missing = status(Health::Degraded, "node2 is missing", "start node2");
+        assert_eq!((well.own_health(), missing.own_health()), (Health::Healthy, Health::Healthy));
+        assert_eq!(missing.seen(now, disk()).own_health(), Health::Degraded);
+
+        let lost = status(Health::NoQuorum, "no leader", "start node2").seen(now, disk());
+        assert_eq!((lost.health, lost.own_health()), (Health::NoQuorum, Health::NoQuorum));
+        assert!(lost.why.starts_with("no leader; the loop log-writer"), "{}", lost.why);
+        assert_eq!(lost.next, "start node2; look at it");
+    }
+
+    #[test]
+    fn keys_that_are_not_in_use_and_certificates_near_their_end_are_told() {
+        use crate::transport::pki::keyring::CertificateLife;
+        let standing = |remaining_seconds, problem: Option<&str>| {
+            let life = CertificateLife { serial: 1, remaining_seconds };
+            let problem = problem.map(str::to_owned);
+            Standing { epoch: 2, revocations: 1, host: life, peer: life, problem, in_log: None }
+        };
+        let with = |keys| status(Health::Healthy, "", "").with_keys(keys);
+        let day = 24 * 3600;
+        let well = with(standing(80 * day, None));
+        assert_eq!((well.health, well.why.as_str()), (Health::Healthy, ""));
+        let late = with(standing(2 * day, None));
+        assert_eq!(late.health, Health::Degraded);
+        assert_eq!(late.why, "a certificate of this node runs out in 48 hours");
+        assert_eq!(late.next, "renew it: paxos-ctl keys renew node1");
+        let over = with(standing(-3 * 3600, None));
+        assert_eq!(over.why, "a certificate of this node ran out 3 hours ago");
+        let old = with(standing(80 * day, Some("it is older")));
+        assert_eq!(old.health, Health::Degraded);
+        assert_eq!(old.why, "the keys on disk are not in use: it is older");
+        let lost = status(Health::NoQuorum, "no leader", "").with_keys(standing(day, None));
+        assert_eq!(lost.health, Health::NoQuorum);
+        assert!(lost.why.starts_with("no leader; a certificate"), "{}", lost.why);
+    }
+
+    #[test]
+    fn quorum_sizes_that_differ_from_those_of_the_log_are_told() {
+        use crate::settings::{Environment, Loaded};
+        let with = |quorum: &str| {
+            let needed = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:1']\ndata_dir: /d\n";
+            let text = format!("{needed}{quorum}");
+            let loaded = Loaded::parse(text.as_bytes(), &Environment::default()).unwrap();
+            let settings = live::Standing { loaded, waiting: Vec::new(), refused: None };
+            let formed = status(Health::Healthy, "", "");
+            NodeStatus { acceptors: 3, phase1: 2, phase2: 2, ..formed }.with_settings(&settings)
+        };
+        assert_eq!(with("").health, Health::Healthy);
+        assert_eq!(with("quorum: {phase1: 2, phase2: 2}\n").health, Health::Healthy);
+        let other = with("quorum: {phase1: 3, phase2: 1}\n");
+        assert_eq!(other.health, Health::Degraded);
+        assert_eq!(
+            other.why,
+            "the settings have quorums of 3 and 1; those of the log, 2 and 2, are in force"
+        );
+    }
+
+    #[test]
+    fn a_status_of_a_stuck_node_says_how_old_it_is() {
+        let now = Duration::from_secs(107);
+        let stuck = vec![stall(NODE_LOOP, Work::Message)];
+        let seen = status(Health::Healthy, "", "").seen(now, stuck);
+        assert_eq!((seen.age, seen.uptime), (Duration::from_secs(7), now));
+        assert!(seen.why.ends_with("; the data about the cluster is 7.0 s old"), "{}", seen.why);
+    }
+}

@@ -1,0 +1,151 @@
+//! How a slot was chosen, as far as the recorders of all members tell: one question to each of
+//! them, and the answers that came before a deadline. A member that did not answer is named, and
+//! one to which no link stands is not waited for.
+
+use super::recorder::Recorder;
+use super::story;
+use crate::node::state::event::{RequestError, Trace};
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::configuration::Configuration;
+use crate::paxos::depths::Depth;
+use crate::wire::peer::PeerMessage;
+use crate::wire::peer::trace_call::{EVENTS_MAX, TraceMessage};
+use crate::wire::show::event::ProtocolEvent;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Traces under way at once. People ask for them, one at a time.
+const TRACES_MAX: usize = 64;
+
+/// No member is waited for longer than this: a few round trips around the world.
+const TRACE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// What the members know of a slot.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Traced {
+    /// Of each member in order; not yet merged.
+    pub events: Vec<ProtocolEvent>,
+    /// Members that told nothing, by name.
+    pub silent: Vec<String>,
+    /// Members that may have known more, which their recorders hold no longer.
+    pub forgotten: Vec<String>,
+}
+
+struct Pending {
+    trace: Trace,
+    awaited: BTreeSet<NodeId>,
+    traced: Traced,
+}
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Traces {
+    pending: BTreeMap<u64, Pending>,
+    last_token: u64,
+}
+
+impl Traces {
+    /// How many are under way.
+    pub(crate) fn depth(&self) -> Depth {
+        Depth::new("traces under way", self.pending.len(), TRACES_MAX)
+    }
+
+    /// A client asks.
+    pub(crate) fn begin(
+        &mut self,
+        mut trace: Trace,
+        node: &Node<impl World>,
+        recorder: &Recorder,
+        network: &mut Network<impl Peers>,
+    ) {
+        if self.pending.len() >= TRACES_MAX {
+            (trace.reply)(Err(RequestError::Busy(format!(
+                "{TRACES_MAX} traces are under way at this node already; try again shortly"
+            ))));
+            return;
+        }
+        trace.deadline = trace.deadline.min(node.now() + TRACE_WAIT_MAX);
+        let mut traced = Traced { events: about(trace.slot, node, recorder), ..Traced::default() };
+        if recorder.forgot(trace.slot) {
+            traced.forgotten.push(node.name(node.id()));
+        }
+        let mut awaited = BTreeSet::new();
+        let members = node.newest().into_iter().flat_map(Configuration::members);
+        for (id, member) in members.filter(|(id, _)| **id != node.id()) {
+            match network.outlook.link(*id) {
+                Some(true) => _ = awaited.insert(*id),
+                // Nodes without a role have no links to one another, and record little.
+                None if member.roles.is_client() => {}
+                _ => traced.silent.push(member.name.clone()),
+            }
+        }
+        if awaited.is_empty() {
+            (trace.reply)(Ok(traced));
+            return;
+        }
+        self.last_token += 1;
+        let token = self.last_token;
+        let to: Vec<NodeId> = awaited.iter().copied().collect();
+        let ask = TraceMessage::Ask { token, slot: trace.slot.0 };
+        self.pending.insert(token, Pending { trace, awaited, traced });
+        network.send(&to, PeerMessage::Trace(ask));
+    }
+
+    /// A member asks, or answers.
+    pub(crate) fn on_message(
+        &mut self,
+        from: NodeId,
+        message: TraceMessage,
+        node: &Node<impl World>,
+        recorder: &Recorder,
+        network: &mut Network<impl Peers>,
+    ) {
+        if !node.is_member(from) {
+            return;
+        }
+        match message {
+            TraceMessage::Ask { token, slot } => {
+                let slot = Slot(slot);
+                let (events, forgot) = (about(slot, node, recorder), recorder.forgot(slot));
+                let told = TraceMessage::Told { token, events, forgot };
+                network.send(&[from], PeerMessage::Trace(told));
+            }
+            TraceMessage::Told { token, events, forgot } => {
+                let Some(pending) = self.pending.get_mut(&token) else { return };
+                if !pending.awaited.remove(&from) {
+                    return;
+                }
+                pending.traced.events.extend(events);
+                pending.traced.forgotten.extend(forgot.then(|| node.name(from)));
+                if pending.awaited.is_empty() {
+                    self.end(token, node);
+                }
+            }
+        }
+    }
+
+    /// Ends the traces whose time is up, without the members that did not answer.
+    pub(crate) fn expire(&mut self, now: Duration, node: &Node<impl World>) {
+        let late = |(_, pending): &(&u64, &Pending)| pending.trace.deadline <= now;
+        let tokens: Vec<u64> = self.pending.iter().filter(late).map(|(token, _)| *token).collect();
+        tokens.into_iter().for_each(|token| self.end(token, node));
+    }
+
+    fn end(&mut self, token: u64, node: &Node<impl World>) {
+        let Some(Pending { trace, awaited, mut traced }) = self.pending.remove(&token) else {
+            return;
+        };
+        traced.silent.extend(awaited.iter().map(|id| node.name(*id)));
+        (trace.reply)(Ok(traced));
+    }
+}
+
+/// What this node recorded of a slot.
+fn about(slot: Slot, node: &Node<impl World>, recorder: &Recorder) -> Vec<ProtocolEvent> {
+    let me = node.name(node.id());
+    let about = recorder.about(slot, EVENTS_MAX);
+    about.map(|recorded| story::told(recorded, &me, |id| node.name(id))).collect()
+}

@@ -1,0 +1,387 @@
+//! Which writes a node refuses because there is no space for more data.
+//!
+//! Every node with a store keeps all data in memory and applies every chosen slot. A store that
+//! refused a chosen write because of a limit of its own would differ from the others, so the limit
+//! holds before a write is proposed: at the node that takes it from a client. Only writes that add
+//! data are refused. Deletions make room, and neither sessions nor trust bundles add much: their
+//! tables have limits of their own.
+//!
+//! * **Memory.** A store may take as much as `store_bytes_max` says at its node. The smallest limit
+//!   counts for the whole cluster, since no node can do with less data than the others. A value
+//!   that replaces one of at least its size is no more data.
+//!   Request ids have a budget of their own: see `id_budget`.
+//! * **Disk.** When the disks of so many acceptors lack room for the next file of their logs that
+//!   the others are no quorum, no value is taken any more. What is left of the current files is for
+//!   deletions, after which the next snapshot is smaller.
+//!
+//! Nodes with little left tell all others. One that is gone tells nothing, and stops no write.
+//!
+//! **A cluster that has more already** goes on after an upgrade. Where no limit is set, and the
+//! store was larger than the default when the node loaded it, the store may grow by another eighth.
+//! The node warns all the while, so an operator has time to set a limit.
+//!
+//! **How far a limit can be exceeded.** A node counts what its store has and what its own clients
+//! have under way. It does not know what other nodes have admitted in the last milliseconds; that
+//! is a few writes, and at most 64 MiB for each node. Nodes of older versions admit everything. So
+//! a node also drops forwarded writes that add data once the limit is exceeded by an eighth, which
+//! the default leaves room for. Their clients are told that the outcome is unknown: a copy may have
+//! gone another way.
+
+use super::id_budget::IdBudget;
+use super::waiting::{Requests, scoped_id};
+use crate::disk::engine::MemoryEngine;
+use crate::node::state::event::{RequestError, Write};
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::peer_health::PeerTable;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::NodeId;
+use crate::paxos::message::DiskHealth;
+use crate::settings::StoreLimit;
+use crate::store::Store;
+use crate::store::command::{Command, Operation};
+use crate::wire::log::command::decode_command;
+use crate::wire::peer::PeerMessage;
+use crate::wire::peer::member_call::{MemberMessage, MemberSpace};
+use crate::wire::show::report::mebibytes;
+use bytes::Bytes;
+use std::time::Duration;
+use tracing::{info, warn};
+
+/// From this percentage of a limit on, nodes warn, and tell each other. At ten percent more data a
+/// month that is two months before the end.
+const LOW_PERCENT: u64 = 80;
+
+/// How often a node with little left tells the others again. They may have missed it, or started
+/// since.
+const TELL_EVERY: Duration = Duration::from_secs(5);
+
+/// It also tells them when its store has changed by one part in so many of the limit: a node
+/// without a store knows only what it is told.
+const STEPS: u64 = 64;
+
+/// One part in so many of the limit; see the module's documentation.
+const EXCESS_PART: u64 = 8;
+
+/// See the module's documentation.
+pub(crate) struct Admission {
+    /// What the settings say; none until they do.
+    limit: Option<StoreLimit>,
+    /// Memory that the store took when this node loaded it, at its start or from a peer.
+    loaded_bytes: u64,
+    /// Whether the disk has room for the next file of the log.
+    has_disk: bool,
+    /// What this node told the others last, and when, while it has little left.
+    told: Option<(MemberSpace, Duration)>,
+}
+
+/// The store with the least room.
+#[derive(Debug, Clone, Copy)]
+struct Tightest {
+    id: NodeId,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+impl Tightest {
+    fn free(&self) -> u64 {
+        self.bytes_max.saturating_sub(self.bytes)
+    }
+}
+
+/// Why no data can be added.
+enum Shortage {
+    /// This store has as much as it may.
+    Memory(Tightest),
+    /// The disks of these acceptors are nearly full.
+    Disks(Vec<NodeId>),
+}
+
+impl Shortage {
+    fn what(&self, node: &Node<impl World>) -> String {
+        match self {
+            Shortage::Memory(Tightest { id, bytes, bytes_max }) => format!(
+                "the store of {} takes {} of the {} that it may (store_bytes_max)",
+                node.name(*id),
+                mebibytes(*bytes),
+                mebibytes(*bytes_max)
+            ),
+            Shortage::Disks(nodes) => {
+                let names: Vec<String> = nodes.iter().map(|id| node.name(*id)).collect();
+                format!("no room for the next file of the log on the disk of {}", names.join(", "))
+            }
+        }
+    }
+
+    fn next(&self) -> &'static str {
+        match self {
+            Shortage::Memory(_) => {
+                "delete keys, or raise store_bytes_max on nodes that have the memory"
+            }
+            Shortage::Disks(_) => "free space on these disks (reads and deletions still work)",
+        }
+    }
+}
+
+fn is_nearly_full(bytes: u64, bytes_max: u64) -> bool {
+    bytes.saturating_mul(100) / bytes_max.max(1) >= LOW_PERCENT
+}
+
+/// Whether the others should learn of the new state at once.
+fn differs(told: &MemberSpace, now: &MemberSpace) -> bool {
+    let moved = told.store_bytes.abs_diff(now.store_bytes);
+    let has_moved = moved > now.store_bytes_max / STEPS;
+    has_moved || (told.has_disk, told.store_bytes_max) != (now.has_disk, now.store_bytes_max)
+}
+
+impl Admission {
+    /// Without a limit.
+    pub(crate) fn new() -> Admission {
+        Admission { limit: None, loaded_bytes: 0, has_disk: true, told: None }
+    }
+
+    /// The settings have this limit now; they say so for the first time when the node starts.
+    pub(crate) fn set_limit(&mut self, limit: StoreLimit, node: &Node<impl World>) {
+        if self.limit.replace(limit).is_none() {
+            self.loaded(node);
+        }
+    }
+
+    /// The store was loaded.
+    pub(crate) fn loaded(&mut self, node: &Node<impl World>) {
+        self.loaded_bytes = node.applied.store().map_or(0, Store::memory);
+    }
+
+    /// Memory that the store may take, in bytes.
+    fn store_bytes_max(&self) -> Option<u64> {
+        let StoreLimit { bytes, is_default } = self.limit?;
+        let loaded = self.loaded_bytes;
+        let had_more = is_default && loaded > bytes;
+        Some(if had_more { loaded + loaded / EXCESS_PART } else { bytes })
+    }
+
+    /// Memory that the store of this node takes and may take, in bytes; none on a node that keeps
+    /// none.
+    pub(crate) fn store(&self, node: &Node<impl World>) -> Option<(u64, u64)> {
+        let limit = self.store_bytes_max()?;
+        Some((IdBudget::new(node.applied.store()?, limit).counted(), limit))
+    }
+
+    /// Whether old request ids should make room for new ones.
+    pub(crate) fn needs_memory_of_ids(&self, node: &Node<impl World>) -> bool {
+        let own = node.applied.store().zip(self.store_bytes_max());
+        own.is_some_and(|(store, limit)| IdBudget::new(store, limit).is_half_used())
+    }
+
+    /// A tick passed. `may_tell` says whether the cluster's version allows messages about members.
+    pub(crate) fn tick(
+        &mut self,
+        has_disk: bool,
+        may_tell: bool,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        self.has_disk = has_disk;
+        let (store_bytes, store_bytes_max) = self.store(node).unwrap_or_default();
+        let (space, now) = (MemberSpace { store_bytes, store_bytes_max, has_disk }, node.now());
+        let is_due = self.told.is_none_or(|(told, when)| {
+            now.saturating_sub(when) >= TELL_EVERY || differs(&told, &space)
+        });
+        let is_low = !has_disk || is_nearly_full(store_bytes, store_bytes_max);
+        let was_low = self.told.is_some();
+        if !is_due || !(was_low || is_low) {
+            return;
+        }
+        match (was_low, is_low) {
+            (false, true) => warn!(?space, "little space is left for more data"),
+            (true, false) => info!(?space, "there is space for more data again"),
+            _ => {}
+        }
+        self.told = is_low.then_some((space, now));
+        let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
+        let others: Vec<NodeId> = members.copied().filter(|id| *id != node.id()).collect();
+        if may_tell && !others.is_empty() {
+            network.send(&others, PeerMessage::Members(MemberMessage::Space(space)));
+        }
+    }
+
+    /// Whether a client's write may be proposed, while these others wait at this node.
+    pub(crate) fn check(
+        &self,
+        write: &Write,
+        waiting: &Requests,
+        node: &Node<impl World>,
+        outlook: &PeerTable,
+    ) -> Result<(), RequestError> {
+        self.check_data(&write.operation, waiting.write_bytes(), node, outlook)?;
+        let is_of_client =
+            matches!(write.operation, Operation::Put { .. } | Operation::Delete { .. });
+        let store = node.applied.store().filter(|_| is_of_client && write.request_id.is_some());
+        let Some((store, tightest)) = store.and_then(|s| Some((s, self.tightest(node, outlook)?)))
+        else {
+            return Ok(());
+        };
+        let budget = IdBudget::new(store, tightest.bytes_max);
+        // A repetition adds no id, and is the only way to settle an unknown outcome.
+        let is_known = || scoped_id(write).is_some_and(|id| store.has_request_id(&id));
+        if budget.has_room(waiting.writes.len(), node.time()) || is_known() {
+            Ok(())
+        } else {
+            Err(budget.refusal())
+        }
+    }
+
+    fn check_data(
+        &self,
+        operation: &Operation,
+        under_way: usize,
+        node: &Node<impl World>,
+        outlook: &PeerTable,
+    ) -> Result<(), RequestError> {
+        let Operation::Put { key, value, .. } = operation else { return Ok(()) };
+        let refused = |shortage: Shortage| {
+            let (what, next) = (shortage.what(node), shortage.next());
+            let text = format!("no data can be added: {what}; nothing was written; {next}");
+            Err(RequestError::NoSpace(text))
+        };
+        if let Some(disks) = self.nearly_full_disks(node, outlook) {
+            return refused(Shortage::Disks(disks));
+        }
+        let Some(tightest) = self.tightest(node, outlook) else { return Ok(()) };
+        let (free, under_way) = (tightest.free(), under_way as u64);
+        let whole = Store::<MemoryEngine>::memory_of(key, value);
+        if whole + under_way <= free {
+            // Nearly always, and without a look into the store.
+            return Ok(());
+        }
+        let store = node.applied.store();
+        match store.map_or(whole, |store| store.growth(key, value)) {
+            0 => Ok(()),
+            growth if growth > free => match store.map(|s| IdBudget::new(s, tightest.bytes_max)) {
+                Some(ids) if ids.is_in_the_way_of(growth) => Err(ids.refusal()),
+                _ => refused(Shortage::Memory(tightest)),
+            },
+            growth if growth + under_way > free => Err(RequestError::Busy(format!(
+                "{} are free in the store, and this node has {} of writes under way; nothing was \
+                 written: try again shortly",
+                mebibytes(free),
+                mebibytes(under_way)
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Takes out the forwarded commands that would add data or request ids to a store which has
+    /// far too much of them.
+    pub(crate) fn hold_back(
+        &self,
+        commands: &mut Vec<Bytes>,
+        node: &Node<impl World>,
+        outlook: &PeerTable,
+    ) {
+        let (Some(store), Some(tightest)) = (node.applied.store(), self.tightest(node, outlook))
+        else {
+            return;
+        };
+        let excess = tightest.bytes.saturating_sub(tightest.bytes_max);
+        let has_too_much = excess > tightest.bytes_max / EXCESS_PART;
+        let has_too_many_ids = IdBudget::new(store, tightest.bytes_max).is_exceeded(node.time());
+        if !has_too_much && !has_too_many_ids {
+            return;
+        }
+        commands.retain(|command| {
+            let Ok(Command { operation, request_id, .. }) = decode_command(command) else {
+                return true;
+            };
+            let adds_id = || request_id.is_some_and(|id| !store.has_request_id(&id));
+            match operation {
+                Operation::Put { key, value, .. }
+                    if has_too_much && store.growth(&key, &value) > 0 =>
+                {
+                    false
+                }
+                Operation::Put { .. } | Operation::Delete { .. } => {
+                    !(has_too_many_ids && adds_id())
+                }
+                _ => true,
+            }
+        });
+    }
+
+    /// Whether this node itself has little space left.
+    pub(crate) fn is_low(&self) -> bool {
+        self.told.is_some()
+    }
+
+    /// Why no data can be added, if none can.
+    pub(crate) fn problem(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<String> {
+        self.shortage(node, outlook).map(|shortage| shortage.what(node))
+    }
+
+    /// What is short or soon will be, and what to do about it.
+    pub(crate) fn ailments(
+        &self,
+        node: &Node<impl World>,
+        outlook: &PeerTable,
+    ) -> Vec<(String, String)> {
+        let mut ailments = Vec::new();
+        let shortage = self.shortage(node, outlook);
+        if let Some(shortage) = &shortage {
+            let why = format!("no data can be added: {}", shortage.what(node));
+            ailments.push((why, shortage.next().to_owned()));
+        } else if let Some(tightest) = self.tightest(node, outlook)
+            && is_nearly_full(tightest.bytes, tightest.bytes_max)
+        {
+            let low = Shortage::Memory(tightest);
+            ailments.push((low.what(node), format!("before it is full, {}", low.next())));
+        }
+        // A disk without any room is reported as such.
+        let disk = node.replica().map(|replica| replica.status().disk);
+        let is_told =
+            disk == Some(DiskHealth::Full) || matches!(shortage, Some(Shortage::Disks(_)));
+        if !self.has_disk && !is_told {
+            let why = "the disk of this node has no room for the next file of its log";
+            ailments.push((why.to_owned(), "free space in its data directory".to_owned()));
+        }
+        ailments
+    }
+
+    fn shortage(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<Shortage> {
+        if let Some(disks) = self.nearly_full_disks(node, outlook) {
+            return Some(Shortage::Disks(disks));
+        }
+        let smallest = Store::<MemoryEngine>::memory_of(&[0], &[]);
+        let tightest = self.tightest(node, outlook);
+        tightest.filter(|tightest| tightest.free() < smallest).map(Shortage::Memory)
+    }
+
+    /// The store with the least room, as far as this node knows.
+    fn tightest(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<Tightest> {
+        let own = self.store(node);
+        let own = own.map(|(bytes, bytes_max)| Tightest { id: node.id(), bytes, bytes_max });
+        let others = outlook.spaces(node.now()).filter(|(_, space)| space.store_bytes_max > 0);
+        let others = others.map(|(id, MemberSpace { store_bytes, store_bytes_max, .. })| {
+            // Stores are equal at equal slots, and the own one is newer than a message.
+            let own = node.applied.store();
+            let bytes =
+                own.map_or(store_bytes, |own| IdBudget::new(own, store_bytes_max).counted());
+            Tightest { id, bytes, bytes_max: store_bytes_max }
+        });
+        own.into_iter().chain(others).min_by_key(Tightest::free)
+    }
+
+    /// The acceptors without room for the next file of their logs, if the others are no quorum.
+    fn nearly_full_disks(
+        &self,
+        node: &Node<impl World>,
+        outlook: &PeerTable,
+    ) -> Option<Vec<NodeId>> {
+        let own = Some(node.id()).filter(|_| !self.has_disk);
+        let others = outlook.spaces(node.now()).filter(|(_, space)| !space.has_disk);
+        let full: Vec<NodeId> = own.into_iter().chain(others.map(|(id, _)| id)).collect();
+        let newest = node.newest().filter(|_| !full.is_empty())?;
+        let (full, others): (Vec<NodeId>, Vec<NodeId>) =
+            newest.acceptors().partition(|id| full.contains(id));
+        (others.len() < newest.quorums().phase2()).then_some(full)
+    }
+}

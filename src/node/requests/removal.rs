@@ -1,0 +1,106 @@
+//! Makes a node refuse reads and writes once it has been removed from the cluster, and keeps its id
+//! from being used again.
+//!
+//! The leader ignores a removed node, so its clients would otherwise wait for their deadlines
+//! before they try another one. A write that was already forwarded must never be reported as not
+//! applied. A node that restarts reads from its log that it is no member.
+
+use crate::node::state::event::RequestError;
+use crate::node::state::node::Node;
+use crate::node::state::world::World;
+use crate::paxos::ballot::NodeId;
+use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis};
+use crate::paxos::replica::Replica;
+use crate::wire::failure::{Code, Failure};
+use std::time::Duration;
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(crate) enum Removal {
+    /// It joins, and may not know the configuration that names it yet.
+    NeverMember,
+    Member,
+    /// When the node learned of its removal, on its own clock.
+    Removed(Duration),
+}
+
+impl Removal {
+    /// As the log of a node that starts says. A node that joins knows the founders only; one that
+    /// was stopped while it caught up refuses until it has learned that it is a member.
+    pub(crate) fn at_start(node: &Node<impl World>) -> Removal {
+        match node.newest() {
+            Some(newest) if newest.member(node.id()).is_some() => Removal::Member,
+            Some(newest) if newest.number > ConfigurationNumber(1) => {
+                Removal::Removed(Duration::ZERO)
+            }
+            _ => Removal::NeverMember,
+        }
+    }
+
+    /// Looks at the newest configuration.
+    pub(crate) fn follow(&mut self, node: &Node<impl World>) {
+        let Some(newest) = node.newest() else { return };
+        let is_listed = || newest.removed().contains(&node.id());
+        if newest.member(node.id()).is_some() {
+            *self = Removal::Member;
+        } else if matches!(self, Removal::Member)
+            || (matches!(self, Removal::NeverMember) && is_listed())
+        {
+            *self = Removal::Removed(node.now());
+        }
+    }
+
+    /// Whether the node knew of its removal at that time.
+    pub(crate) fn was_known_at(&self, time: Duration) -> bool {
+        matches!(self, Removal::Removed(since) if *since <= time)
+    }
+}
+
+/// The ids of removed nodes, which no node gets again: certificates, votes and sessions name them.
+///
+/// From cluster version 4 on each configuration lists them. Below it only the founders and the
+/// members of the last configurations are known.
+pub(crate) struct RemovedIds {
+    founders: Vec<NodeId>,
+}
+
+impl RemovedIds {
+    pub(crate) fn new(genesis: Option<&Genesis>) -> RemovedIds {
+        let founders =
+            genesis.into_iter().flat_map(|genesis| genesis.configuration.members().keys());
+        RemovedIds { founders: founders.copied().collect() }
+    }
+
+    /// The next configuration with the ids that are removed by then. Refuses one that has such an
+    /// id among its members.
+    pub(crate) fn record(
+        &self,
+        next: Configuration,
+        node: &Node<impl World>,
+    ) -> Result<Configuration, Failure> {
+        let Some(known) = node.replica().map(Replica::configurations) else { return Ok(next) };
+        let newest = known.newest();
+        let mut ever = known.members();
+        ever.extend(self.founders.iter().chain(newest.removed()));
+        let mut joining = next.members().keys().filter(|id| newest.member(**id).is_none());
+        if let Some(id) = joining.find(|id| ever.contains(id)) {
+            let message = format!("id {} belonged to a node that was removed", id.0);
+            let hint = "give the node an id that no node ever had, and an empty data directory";
+            return Err(Failure::new(Code::ConditionFailed, message, hint));
+        }
+        let may_list = node.applied.has_marks();
+        Ok(if may_list || !newest.removed().is_empty() { next.with_removed(ever) } else { next })
+    }
+}
+
+/// For a request that was certainly not applied.
+pub(crate) fn refusal() -> RequestError {
+    let why = "this node was removed from the cluster; nothing was applied: ask another node";
+    RequestError::NoQuorum(why.to_owned())
+}
+
+/// For a write that had left this node.
+pub(crate) fn unknown_outcome() -> RequestError {
+    let why = "this node was removed from the cluster while the write was on its way";
+    RequestError::unknown_outcome(why)
+}

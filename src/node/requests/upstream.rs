@@ -1,0 +1,460 @@
+//! How a node without a store serves its clients all the same: it has one node with a store tell it
+//! what becomes of its commands, and look things up.
+//!
+//! Requests stay here, where they came in: this node numbers its commands, proposes them again, and
+//! keeps their deadlines. Of the other node, its upstream, it needs only what the log says anyway,
+//! so any other learner will do as soon as this one falls silent, or answers without any result: it
+//! may be cut off from all other nodes. Nothing is lost by a change and nothing happens twice.
+//!
+//! The cost: a read takes one hop more, and a list that is read page by page ends with an error if
+//! its upstream goes away.
+
+use super::removal;
+use super::submit::Handout;
+use super::waiting::READS_WAITING_MAX;
+use crate::node::state::event::{Lookup, RequestError};
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::NodeId;
+use crate::paxos::depths::Depth;
+use crate::wire::peer::PeerMessage;
+use crate::wire::peer::store_call::{Found, StoreAnswer, StoreCall};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How often the upstream is asked while anything waits: as often as a leader sends heartbeats.
+/// Outcomes are sent as they come; asking again finds what got lost, and shows that the upstream
+/// lives.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+/// An upstream node that does not answer for so long is left for another, if its answers usually
+/// come quickly: three questions in vain, be it by requests of which each gives up sooner.
+const UPSTREAM_PATIENCE: Duration = Duration::from_millis(175);
+
+/// Each upstream node that is left in a row gets twice the time of the one before, for it may be
+/// the network that is slow; but no more than this.
+const UPSTREAM_PATIENCE_MAX: Duration = Duration::from_secs(4);
+
+/// How many times its usual answer an upstream node may take.
+const ANSWERS_PER_PATIENCE: u32 = 4;
+
+/// An upstream node that answers, but has told neither an outcome nor what was looked up for so
+/// long while both were due, is left for another. Long enough for a full page over a slow link, and
+/// short enough that a request of the usual timeout succeeds at the next upstream node.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+
+/// And no sooner than after so many election timeouts: new leaders take that long.
+const STUCK_ELECTIONS: u32 = 2;
+
+/// And no sooner than after so many times what it may be silent.
+const STUCK_PATIENCES: u32 = 4;
+
+/// How often the time doubles if no upstream node after the other gets anywhere: then it is not
+/// they, and changing costs lists. 16 s at the least.
+const STUCK_DOUBLINGS_MAX: u32 = 3;
+
+/// A look-up that was sent longer ago than this is sent again.
+const LOOKUP_RETRY: Duration = Duration::from_millis(500);
+
+/// How often the upstream is asked to keep the view of a list whose client reads slowly: three
+/// times in the half minute that it keeps one by itself, so that two may get lost.
+const KEEP_EVERY: Duration = Duration::from_secs(10);
+
+/// How long such a client may rest before the next page: a person reads, or fetches a coffee. After
+/// that its list is lost, for the view holds on to what the store has replaced since.
+const LIST_IDLE_MAX: Duration = Duration::from_secs(600);
+
+/// A list of which some pages were read.
+struct Begun {
+    /// When the last of them came.
+    read: Duration,
+    /// When the upstream was told last that it is wanted.
+    kept: Duration,
+}
+
+struct Waiting {
+    lookup: Lookup,
+    tried: Option<Duration>,
+    /// When this upstream node was asked first.
+    asked: Option<Duration>,
+}
+
+/// How long something has been waited for in vain. Rests in between do not count, and do not make
+/// it start over either: requests that give up one after the other all wait for the same answer.
+#[derive(Default)]
+struct Vain {
+    since: Option<Duration>,
+    /// What was waited before the last rest.
+    before: Duration,
+}
+
+impl Vain {
+    fn goes_on(&mut self, now: Duration) {
+        self.since.get_or_insert(now);
+    }
+
+    fn rests(&mut self, now: Duration) {
+        if let Some(since) = self.since.take() {
+            self.before += now.saturating_sub(since);
+        }
+    }
+
+    /// It came, or is no longer expected. Answers how long it took since the last rest.
+    fn ends(&mut self, now: Duration) -> Option<Duration> {
+        let took = self.since.map(|since| now.saturating_sub(since));
+        *self = Vain::default();
+        took
+    }
+
+    /// How long so far.
+    fn lasted(&self, now: Duration) -> Duration {
+        self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    }
+}
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Upstream {
+    /// Added to the tokens of this process, which count from 0, on their way to an upstream node
+    /// and taken off again: an answer to an earlier life of this node then matches no token.
+    base: u64,
+    /// The node that serves this one.
+    id: Option<NodeId>,
+    asked: Option<Duration>,
+    /// The upstream's answer to a question.
+    unanswered: Vain,
+    patience: Duration,
+    lookups: BTreeMap<u64, Waiting>,
+    /// Lists whose views the upstream keeps.
+    begun: BTreeMap<u64, Begun>,
+    /// Since when writes have waited and the upstream has told no outcome.
+    unsettled: Option<Duration>,
+    /// When this node last knew no leader: no upstream node gets anywhere then.
+    leaderless: Duration,
+    /// How many upstream nodes were left in a row because they got nowhere.
+    stuck: u32,
+}
+
+impl Upstream {
+    /// None is chosen yet. `base` is random.
+    pub(crate) fn new(base: u64) -> Upstream {
+        Upstream { base, ..Upstream::default() }
+    }
+
+    /// The node that serves this one, if any does.
+    pub(crate) fn id(&self) -> Option<NodeId> {
+        self.id
+    }
+
+    /// Look-ups that wait.
+    pub(crate) fn pending(&self) -> usize {
+        self.lookups.len()
+    }
+
+    /// How many look-ups wait.
+    pub(crate) fn depth(&self) -> Depth {
+        Depth::new("look-ups waiting", self.lookups.len(), READS_WAITING_MAX)
+    }
+
+    /// Whether that page is what a client waits for.
+    fn awaits(&self, token: u64, page: u64) -> bool {
+        self.lookups.get(&token).is_some_and(|waiting| waiting.lookup.page == page)
+    }
+
+    /// The upstream told an outcome, or what was looked up.
+    fn got_on(&mut self) {
+        self.unsettled = None;
+        self.stuck = 0;
+    }
+
+    /// Whether the upstream answers for longer than `limit` without telling what is awaited. Pages
+    /// of a list that was begun do not count: no other upstream node has them.
+    fn is_stuck(&self, limit: Duration, now: Duration) -> bool {
+        let limit = limit * 2_u32.pow(self.stuck.min(STUCK_DOUBLINGS_MAX));
+        let waited = |since: Duration| now.saturating_sub(since) > limit;
+        let waits = |waiting: &Waiting| {
+            let needs_leader = waiting.lookup.linearizable;
+            let floor = if needs_leader { self.leaderless } else { Duration::ZERO };
+            waiting.lookup.page == 0 && waiting.asked.is_some_and(|asked| waited(asked.max(floor)))
+        };
+        self.unsettled.is_some_and(|since| waited(since.max(self.leaderless)))
+            || self.lookups.values().any(waits)
+    }
+
+    /// A client of this node wants to know something.
+    pub(crate) fn look_up(&mut self, lookup: Lookup) {
+        if self.lookups.len() >= READS_WAITING_MAX {
+            (lookup.reply)(Err(RequestError::Busy(format!(
+                "{READS_WAITING_MAX} reads wait at this node already; try again shortly"
+            ))));
+            return;
+        }
+        let waiting = Waiting { lookup, tried: None, asked: None };
+        self.lookups.insert(waiting.lookup.token, waiting);
+    }
+
+    /// The client has read enough of a list.
+    pub(crate) fn leave(&mut self, token: u64, network: &mut Network<impl Peers>) {
+        self.lookups.remove(&token);
+        self.leave_view(token, network);
+    }
+
+    /// Tells the upstream that the view which it keeps for this token is no longer needed.
+    fn leave_view(&mut self, token: u64, network: &mut Network<impl Peers>) {
+        self.begun.remove(&token);
+        if let Some(upstream) = self.id {
+            let token = self.base.wrapping_add(token);
+            network.send(&[upstream], PeerMessage::Call(StoreCall::Leave { token }));
+        }
+    }
+
+    /// At the end of a batch: asks the upstream for what is awaited.
+    pub(crate) fn call(
+        &mut self,
+        node: &Node<impl World>,
+        handout: &Handout,
+        network: &mut Network<impl Peers>,
+    ) {
+        // Look-ups that began before this node had a store end where they began.
+        let has_store = node.applied.store().is_some();
+        if (has_store && self.lookups.is_empty() && self.begun.is_empty())
+            || node.replica().is_none()
+        {
+            return;
+        }
+        let awaits_outcomes = !has_store && !handout.requests.writes.is_empty();
+        let now = node.now();
+        self.keep_views(now, network);
+        if handout.is_leaderless() {
+            self.leaderless = now;
+        }
+        if awaits_outcomes {
+            self.unsettled.get_or_insert(now);
+        } else {
+            self.unsettled = None;
+        }
+        if !awaits_outcomes && self.lookups.is_empty() {
+            self.unanswered.rests(now);
+            return;
+        }
+        self.choose(node, network);
+        let Some(upstream) = self.id else { return };
+        for (token, waiting) in &mut self.lookups {
+            let stale = waiting.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY);
+            if stale {
+                waiting.tried = Some(now);
+                waiting.asked.get_or_insert(now);
+                let call = StoreCall::Read {
+                    token: self.base.wrapping_add(*token),
+                    page: waiting.lookup.page,
+                    linearizable: waiting.lookup.linearizable,
+                    patience: waiting.lookup.deadline.saturating_sub(now),
+                    query: waiting.lookup.query.clone(),
+                };
+                network.send(&[upstream], PeerMessage::Call(call));
+            }
+        }
+        if self.asked.is_none_or(|asked| now.saturating_sub(asked) >= ASK_EVERY) {
+            self.asked = Some(now);
+            self.unanswered.goes_on(now);
+            network.send(&[upstream], PeerMessage::Call(handout.ask_outcomes()));
+        }
+    }
+
+    /// Has the upstream keep the views of lists that are read slowly.
+    fn keep_views(&mut self, now: Duration, network: &mut Network<impl Peers>) {
+        self.begun.retain(|_, list| now.saturating_sub(list.read) < LIST_IDLE_MAX);
+        let Some(upstream) = self.id else { return };
+        for (token, list) in &mut self.begun {
+            if now.saturating_sub(list.kept) >= KEEP_EVERY {
+                list.kept = now;
+                let token = self.base.wrapping_add(*token);
+                network.send(&[upstream], PeerMessage::Call(StoreCall::Keep { token }));
+            }
+        }
+    }
+
+    /// Whether the upstream answers and gets nowhere. Looked at as often as it is asked.
+    fn gets_nowhere(&self, election_timeout: Duration, now: Duration) -> bool {
+        if self.asked.is_some_and(|asked| now.saturating_sub(asked) < ASK_EVERY) {
+            return false;
+        }
+        let elections = election_timeout * STUCK_ELECTIONS;
+        let patience = self.patience.max(UPSTREAM_PATIENCE) * STUCK_PATIENCES;
+        self.is_stuck(STUCK_AFTER.max(elections).max(patience), now)
+    }
+
+    /// Keeps the upstream while it answers, gets on and its link stands; else takes the next
+    /// learner whose link stands, or any.
+    fn choose(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
+        let now = node.now();
+        let patience = self.patience.max(UPSTREAM_PATIENCE);
+        let silent = self.unanswered.lasted(now) > patience;
+        let link = |id: NodeId| network.outlook.link(id);
+        let Some(newest) = node.newest() else { return };
+        let keeps_store = |id: &NodeId| {
+            let peer = network.outlook.peer(*id);
+            *id != node.id() && peer.is_none_or(|peer| peer.keeps_store != Some(false))
+        };
+        let mut learners: Vec<NodeId> = newest.learners().filter(keeps_store).collect();
+        if silent || learners.is_empty() {
+            // The report of a store that was built since may be lost.
+            learners = newest.learners().filter(|id| *id != node.id()).collect();
+        }
+        // An upstream node whose link broke is left at once, but only for one whose link stands;
+        // and so is one that gets nowhere.
+        let better =
+            |upstream| learners.iter().any(|id| *id != upstream && link(*id) == Some(true));
+        let is_stuck = self.gets_nowhere(network.election_timeout(), now);
+        let broken = |upstream| link(upstream) == Some(false);
+        if self.id.is_some_and(|upstream| {
+            !silent && !((broken(upstream) || is_stuck) && better(upstream))
+        }) {
+            return;
+        }
+        // The nodes that are served this way spread over the learners; an upstream node that failed
+        // is tried last.
+        let start = match self.id {
+            Some(upstream) => learners.iter().position(|id| *id == upstream).map_or(0, |at| at + 1),
+            None => usize::try_from(node.id().0).unwrap_or(0),
+        };
+        let in_turn = (0..learners.len())
+            .map(|at| learners[(start + at) % learners.len()])
+            .collect::<Vec<_>>();
+        // One that was silent is not asked again at once because no other link is known to stand:
+        // what is known of links may be old.
+        let is_apt = |id: NodeId| !silent || Some(id) != self.id;
+        let stands = in_turn.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
+        let next = stands.or(in_turn.first()).copied();
+        if silent {
+            self.patience = (patience * 2).min(UPSTREAM_PATIENCE_MAX);
+        } else if is_stuck {
+            self.stuck += 1;
+        }
+        self.unanswered = Vain::default();
+        self.unsettled = None;
+        if next != self.id {
+            self.id = next;
+            self.fail_continued();
+            // The new one is asked at once.
+            self.asked = None;
+            for waiting in self.lookups.values_mut() {
+                (waiting.tried, waiting.asked) = (None, None);
+            }
+        }
+    }
+
+    /// Lists of which pages were read go on at no other node: their view was there.
+    fn fail_continued(&mut self) {
+        self.begun.clear();
+        let continued = |(_, waiting): &(&u64, &Waiting)| waiting.lookup.page > 0;
+        let tokens = self.lookups.iter().filter(continued).map(|(token, _)| *token);
+        for token in tokens.collect::<Vec<_>>() {
+            self.end_lookup(token, Err(list_lost()));
+        }
+    }
+
+    fn end_lookup(&mut self, token: u64, result: Result<Found, RequestError>) {
+        if let Some(waiting) = self.lookups.remove(&token) {
+            (waiting.lookup.reply)(result);
+        }
+    }
+
+    /// The upstream answers.
+    pub(crate) fn on_answer(
+        &mut self,
+        from: NodeId,
+        answer: StoreAnswer,
+        node: &mut Node<impl World>,
+        handout: &mut Handout,
+        network: &mut Network<impl Peers>,
+    ) {
+        let newest = node.newest();
+        if !newest.is_some_and(|newest| newest.learners().any(|learner| learner == from)) {
+            return;
+        }
+        let is_upstream = self.id == Some(from);
+        let now = node.now();
+        match answer {
+            StoreAnswer::Outcomes { nonce, session, outcomes } => {
+                if is_upstream && let Some(took) = self.unanswered.ends(now) {
+                    let patience = took * ANSWERS_PER_PATIENCE;
+                    self.patience = patience.min(UPSTREAM_PATIENCE_MAX);
+                }
+                if node.applied.store().is_some() {
+                    // Outcomes come from there alone. A node that learned of the end of its session
+                    // before it applied the writes under it would have them executed again.
+                    return;
+                }
+                let is_opened = handout.session_opened(session, nonce, node);
+                if is_upstream && (is_opened || !outcomes.is_empty()) {
+                    self.got_on();
+                }
+                for (sequence, outcome) in outcomes {
+                    handout.settle(session, sequence, outcome, node);
+                }
+                handout.answer(&node.applied);
+            }
+            StoreAnswer::Found { token, page, found } => {
+                let token = token.wrapping_sub(self.base);
+                // Answers may come twice and late, and from an upstream node that was left: only
+                // the page that is waited for counts, and those behind it could not be had there.
+                if !self.awaits(token, page) || !(found.ended || is_upstream) {
+                    return;
+                }
+                if is_upstream {
+                    self.got_on();
+                    if !found.ended {
+                        self.begun.insert(token, Begun { read: now, kept: now });
+                    } else if page > 0 {
+                        self.leave_view(token, network);
+                    }
+                }
+                self.end_lookup(token, Ok(found));
+            }
+            StoreAnswer::Unreadable { token, page, busy, why } => {
+                let token = token.wrapping_sub(self.base);
+                if !is_upstream || !self.awaits(token, page) {
+                    return;
+                }
+                self.begun.remove(&token);
+                let error = match (page > 0, busy) {
+                    (_, true) => RequestError::Busy(why),
+                    (true, false) => list_lost(),
+                    (false, false) => RequestError::NoQuorum(why),
+                };
+                self.end_lookup(token, Err(error));
+            }
+        }
+    }
+
+    /// This node was removed: refuses all look-ups.
+    pub(crate) fn give_up(&mut self) {
+        for token in self.lookups.keys().copied().collect::<Vec<_>>() {
+            self.end_lookup(token, Err(removal::refusal()));
+        }
+    }
+
+    /// Refuses look-ups whose time is up.
+    pub(crate) fn expire(&mut self, now: Duration, why: &str) {
+        let late = |(_, waiting): &(&u64, &Waiting)| waiting.lookup.deadline <= now;
+        let tokens = self.lookups.iter().filter(late).map(|(token, _)| *token);
+        for token in tokens.collect::<Vec<_>>() {
+            self.end_lookup(
+                token,
+                Err(RequestError::NoQuorum(format!(
+                    "this node keeps no store, and no learner answered the read before its \
+                     deadline ({why}); try again, or ask a learner: `paxos members` lists them"
+                ))),
+            );
+        }
+    }
+}
+
+pub(crate) fn list_lost() -> RequestError {
+    RequestError::NoQuorum(
+        "the node from whose store the list was read went away in the middle of it; list again"
+            .to_owned(),
+    )
+}

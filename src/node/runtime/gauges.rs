@@ -1,0 +1,107 @@
+//! The numbers that say how this node is now, set each time its status is published.
+
+use crate::disk::Log;
+use crate::node::driver::Driver;
+use crate::node::observe::status::{
+    MemberStatus, NodeStatus, PeerState, SnapshotStatus, StoreStatus,
+};
+use crate::node::state::world::{Peers, TICK, World};
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::peer_metrics::OnePeer;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// See the module's documentation.
+pub(crate) struct Gauges {
+    metrics: Arc<Metrics>,
+    /// The other members by name, in the order of the status; none before any were known. Until
+    /// then the page shows those that the settings name.
+    peers: Option<Vec<(String, OnePeer)>>,
+}
+
+fn count(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+impl Gauges {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Gauges {
+        Gauges { metrics, peers: None }
+    }
+
+    /// Sets all of them.
+    pub(crate) fn set<L: Log, P: Peers, W: World>(
+        &mut self,
+        driver: &Driver<L, P, W>,
+        status: &NodeStatus,
+    ) {
+        let numbers = &self.metrics.consensus;
+        numbers.has_leader.set(i64::from(status.leader.is_some()));
+        numbers.ballot_number.set(count(status.ballot.number.value()));
+        numbers.chosen_slot.set(count(status.chosen.0));
+        numbers.applied_slot.set(count(status.applied.0));
+        numbers.applied_lag.set(count(status.lag()));
+        numbers.revision.set(count(status.revision.unwrap_or(0)));
+        numbers.keys.set(count(driver.views().load().as_ref().map_or(0, |v| v.count())));
+        let StoreStatus { bytes, bytes_max } = status.store.unwrap_or_default();
+        numbers.store_bytes.set(count(bytes));
+        numbers.store_bytes_max.set(count(bytes_max));
+        if let Some(replica) = driver.replica() {
+            let replica = replica.status();
+            numbers.is_leader.set(i64::from(replica.leading.is_some()));
+            numbers.slots_in_flight.set(count(replica.in_flight as u64));
+            numbers.fenced.set(i64::from(replica.fenced));
+        }
+        numbers.requests_pending.set(count(driver.pending() as u64));
+        let up = status.members.iter().filter(|member| member.state == PeerState::Up).count();
+        numbers.members.set(count(status.members.len() as u64));
+        numbers.members_up.set(count(up as u64));
+        // A node that knows no configuration lacks at least its own acceptor.
+        let needed = status.phase1.max(status.phase2).max(1);
+        let margin = count(status.reachable as u64) - count(needed as u64);
+        numbers.quorum_margin.set(margin);
+        numbers.has_quorum.set(i64::from(margin >= 0));
+        self.set_snapshots(&status.snapshots, driver.wall());
+        let timing = driver.timing();
+        let seconds = |ticks| (TICK * ticks).as_secs_f64();
+        numbers.timeouts.election.set(seconds(timing.election));
+        numbers.timeouts.heartbeat.set(seconds(timing.heartbeat));
+        numbers.timeouts.request.set(seconds(timing.request));
+        self.set_peers(status);
+    }
+
+    fn set_snapshots(&self, snapshots: &SnapshotStatus, wall: Duration) {
+        let numbers = &self.metrics.consensus.snapshots;
+        numbers.log_first_slot.set(count(snapshots.log_first.0));
+        numbers.stores_differing.set(count(snapshots.differing.len() as u64));
+        if let Some(slot) = snapshots.slot {
+            numbers.slot.set(count(slot.0));
+            numbers.taken.set(wall.saturating_sub(snapshots.age).as_secs_f64());
+            numbers.bytes.set(count(snapshots.bytes.unwrap_or(0)));
+        }
+    }
+
+    fn set_peers(&mut self, status: &NodeStatus) {
+        if status.members.is_empty() {
+            return;
+        }
+        // Nodes without a role have no links to one another.
+        let is_linked = |member: &&MemberStatus| {
+            member.id != status.id && !(status.roles.is_empty() && member.roles.is_empty())
+        };
+        let others = || status.members.iter().filter(is_linked);
+        let is_shown = self.peers.as_ref().is_some_and(|peers| {
+            others().map(|member| &member.name).eq(peers.iter().map(|(name, _)| name))
+        });
+        if !is_shown {
+            let names: Vec<&str> = others().map(|member| member.name.as_str()).collect();
+            let peers = self.metrics.peers.show(&names);
+            self.peers = Some(names.into_iter().map(str::to_owned).zip(peers).collect());
+        }
+        let peers = self.peers.iter().flatten();
+        for (MemberStatus { state, round_trip, .. }, (_, peer)) in others().zip(peers) {
+            peer.up.set(i64::from(*state == PeerState::Up));
+            peer.suspected.set(i64::from(*state == PeerState::Suspect));
+            peer.round_trip.set(round_trip.unwrap_or_default().as_secs_f64());
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Gossip on a running node: a task of the runtime that feeds `gossip`'s state machine and sends
+//! what comes out.
+//!
+//! The node's thread has no part in it. The task reads the status that this thread publishes, and
+//! publishes what it learned as one value, from which [`NodeHandle::status`] takes it.
+//!
+//! What arrives goes through a short queue. When the queue is full, or the task has taken as many
+//! messages as it may in a round, more are dropped: a flood costs the node no more than that.
+
+use super::handle::NodeHandle;
+use crate::gossip::ROUND_SECONDS;
+use crate::gossip::exchange::{Gossip, Seen};
+use crate::gossip::message::GossipMessage;
+use crate::gossip::record::{ADDRESS_BYTES_MAX, Report, State};
+use crate::node::observe::status::{Gossiped, NodeStatus, PeerState, RoleName};
+use crate::paxos::ballot::NodeId;
+use crate::telemetry::gossip_metrics::{GossipMetrics, STATES};
+use crate::transport::peers::PeerAddress;
+use crate::transport::peers::gossip::{GossipArrival, GossipLinks};
+use crate::wire::frame::GOSSIP_PROTOCOL;
+use crate::wire::peer::gossip::{decode_gossip, encode_gossip};
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
+use tracing::debug;
+
+/// Messages that wait to be looked at. A node gets two or three in a round.
+const ARRIVALS_MAX: usize = 64;
+
+/// Messages that the task takes in one round: forty times what usually comes, and a few
+/// milliseconds of work. When a thousand nodes start at once, those without an answer ask others.
+const TAKEN_PER_ROUND_MAX: u32 = 128;
+
+const ROUND: Duration = Duration::from_secs(ROUND_SECONDS);
+
+/// What is known of the nodes without a vote. It is replaced whole.
+pub type GossipView = ArcSwap<BTreeMap<NodeId, Gossiped>>;
+
+/// Where gossip arrives. Nothing here waits.
+#[derive(Debug)]
+pub struct GossipInbox {
+    queue: mpsc::Sender<GossipArrival>,
+    /// Peers whose links came up lately, and whether they take part in gossip.
+    linked: Mutex<BTreeMap<NodeId, bool>>,
+    metrics: GossipMetrics,
+}
+
+impl GossipInbox {
+    /// A message came.
+    pub(crate) fn push(&self, message: GossipArrival) {
+        if self.queue.try_send(message).is_err() {
+            self.metrics.dropped.inc();
+        }
+    }
+
+    /// This node's link to a peer showed which protocol both speak.
+    pub(crate) fn linked(&self, peer: NodeId, protocol: u16) {
+        self.lock_linked().insert(peer, protocol >= GOSSIP_PROTOCOL);
+    }
+
+    fn lock_linked(&self) -> MutexGuard<'_, BTreeMap<NodeId, bool>> {
+        self.linked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The task, before it runs.
+pub struct GossipTask {
+    inbox: Arc<GossipInbox>,
+    arrivals: mpsc::Receiver<GossipArrival>,
+    view: Arc<GossipView>,
+}
+
+impl GossipTask {
+    /// Nothing is known yet.
+    pub fn new(metrics: GossipMetrics) -> GossipTask {
+        let (queue, arrivals) = mpsc::channel(ARRIVALS_MAX);
+        let inbox = GossipInbox { queue, linked: Mutex::default(), metrics };
+        GossipTask { inbox: Arc::new(inbox), arrivals, view: Arc::default() }
+    }
+
+    /// Where messages are to arrive.
+    pub fn inbox(&self) -> Arc<GossipInbox> {
+        Arc::clone(&self.inbox)
+    }
+
+    /// Where it publishes what it learns.
+    pub fn view(&self) -> Arc<GossipView> {
+        Arc::clone(&self.view)
+    }
+
+    /// Takes part in gossip for as long as the runtime lives. `node` tells how this node is and who
+    /// the members are, and `listening` where it listens.
+    pub async fn run(self, node: NodeHandle, links: GossipLinks, listening: Vec<SocketAddr>) {
+        let GossipTask { inbox, mut arrivals, view } = self;
+        let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let started = u64::try_from(started.as_millis()).unwrap_or(u64::MAX);
+        let core = Gossip::new(node.status().id, started, rand::random());
+        let mut exchanges = Exchanges { core, inbox, view, node, links, listening };
+        // Nodes that were started together take their turns one after the other.
+        tokio::time::sleep(ROUND.mul_f64(rand::random())).await;
+        let mut rounds = tokio::time::interval(ROUND);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut taken = 0;
+        loop {
+            tokio::select! {
+                _ = rounds.tick() => {
+                    taken = 0;
+                    exchanges.round();
+                }
+                Some(message) = arrivals.recv(), if taken < TAKEN_PER_ROUND_MAX => {
+                    taken += 1;
+                    exchanges.take(message);
+                }
+            }
+        }
+    }
+}
+
+struct Exchanges {
+    core: Gossip,
+    inbox: Arc<GossipInbox>,
+    view: Arc<GossipView>,
+    node: NodeHandle,
+    links: GossipLinks,
+    listening: Vec<SocketAddr>,
+}
+
+impl Exchanges {
+    fn round(&mut self) {
+        let status = self.node.status();
+        let votes = |roles: &[RoleName]| roles.contains(&RoleName::Acceptor);
+        let members = status.members.iter().map(|member| (member.id, votes(&member.roles)));
+        self.core.set_members(members.collect());
+        self.inbox.lock_linked().retain(|peer, is_able| !self.core.linked(*peer, *is_able));
+        self.core.report(report(&status, &self.listening));
+        if let Some((partner, message)) = self.core.tick()
+            && let Some(member) = status.members.iter().find(|member| member.id == partner)
+        {
+            let (name, address) = (member.name.clone(), member.address.clone());
+            let body = self.encode(&message);
+            self.links.send(PeerAddress { id: partner, name, address }, body);
+        }
+        self.publish();
+    }
+
+    fn take(&mut self, message: GossipArrival) {
+        let GossipArrival { from, body, replies } = message;
+        self.inbox.metrics.received.inc();
+        self.inbox.metrics.received_bytes.inc_by(body.len() as u64);
+        let message = match decode_gossip(&body) {
+            Ok(message) => message,
+            Err(error) => return debug!(%from, %error, "a message of gossip cannot be read"),
+        };
+        if let Some(reply) = self.core.step(from, message)
+            && replies.try_send(self.encode(&reply)).is_err()
+        {
+            self.inbox.metrics.dropped.inc();
+        }
+    }
+
+    /// A message about to be sent.
+    fn encode(&self, message: &GossipMessage) -> Bytes {
+        let body = encode_gossip(message);
+        self.inbox.metrics.sent.inc();
+        self.inbox.metrics.sent_bytes.inc_by(body.len() as u64);
+        body
+    }
+
+    fn publish(&self) {
+        let gossiped = |Seen { record, state, age }| {
+            let state = match state {
+                State::Up => PeerState::Up,
+                State::Suspect => PeerState::Suspect,
+                State::Unknown => PeerState::Unknown,
+            };
+            (record.id, Gossiped { record, state, age: Duration::from_secs(age) })
+        };
+        let seen: BTreeMap<NodeId, Gossiped> = self.core.seen().map(gossiped).collect();
+        let states = [PeerState::Up, PeerState::Suspect, PeerState::Unknown];
+        for (state, name) in states.into_iter().zip(STATES) {
+            let count = seen.values().filter(|gossiped| gossiped.state == state).count();
+            self.inbox.metrics.nodes.of(name).set(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+        self.view.store(Arc::new(seen));
+    }
+}
+
+/// What this node says of itself.
+fn report(status: &NodeStatus, listening: &[SocketAddr]) -> Report {
+    let registered = status.members.iter().find(|member| member.id == status.id);
+    let registered = registered.map_or("", |member| member.address.as_str());
+    let mut address = address(listening, registered);
+    if address.len() > ADDRESS_BYTES_MAX {
+        address.clear();
+    }
+    let keeps_store = status.revision.is_some();
+    Report {
+        health: status.own_health(),
+        address,
+        program: status.version.to_owned(),
+        applied: keeps_store.then_some(status.applied),
+    }
+}
+
+/// Where other hosts reach this node, as far as it can tell: it may listen on all addresses of its
+/// host, and then its registered name stands for them.
+fn address(listening: &[SocketAddr], registered: &str) -> String {
+    let Some(listens) = listening.iter().min_by_key(|address| address.ip().is_loopback()) else {
+        return registered.to_owned();
+    };
+    match registered.rsplit_once(':') {
+        Some((host, _)) if listens.ip().is_unspecified() => format!("{host}:{}", listens.port()),
+        _ => listens.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_names_an_address_that_others_can_use() {
+        let listening = |texts: &[&str]| -> Vec<SocketAddr> {
+            texts.iter().map(|text| text.parse().unwrap()).collect()
+        };
+        let all = listening(&["0.0.0.0:7023"]);
+        assert_eq!(address(&all, "edge7.example:7022"), "edge7.example:7023");
+        let two = listening(&["127.0.0.1:7022", "[2001:db8::7]:7022"]);
+        assert_eq!(address(&two, "edge7.example:7022"), "[2001:db8::7]:7022");
+        assert_eq!(address(&[], "edge7.example:7022"), "edge7.example:7022");
+    }
+}

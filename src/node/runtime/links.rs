@@ -1,0 +1,195 @@
+//! Between the node and its SSH links: frames become events, messages become frames.
+//!
+//! Runs on the transport's tasks, so nothing here waits: a message that finds no room in the inbox
+//! is dropped, as if the network had lost it.
+
+use super::gossip::GossipInbox;
+use super::inbox::Inbox;
+use crate::node::state::event::Event;
+use crate::node::state::world::Peers;
+use crate::paxos::ballot::NodeId;
+use crate::paxos::message::{Message, Statement};
+use crate::telemetry::metrics::Metrics;
+use crate::transport::Lane;
+use crate::transport::peers::gossip::GossipArrival;
+use crate::transport::peers::routes::Reach;
+use crate::transport::peers::{PeerAddress, Peers as SshLinks};
+use crate::transport::server::{LinkDown, PeerEvents};
+use crate::wire::frame::GOSSIP_PROTOCOL;
+use crate::wire::peer::member_call::MemberMessage;
+use crate::wire::peer::snapshot_call::SnapshotMessage;
+use crate::wire::peer::store_call::StoreAnswer;
+use crate::wire::peer::{PeerMessage, decode_peer, encode_peer};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use tracing::{info, warn};
+
+/// Hands what comes over the links to the node.
+pub struct Arrivals {
+    inbox: Arc<Inbox>,
+    gossip: Arc<GossipInbox>,
+    metrics: Arc<Metrics>,
+    links: OnceLock<Arc<SshLinks>>,
+    /// The newest protocol that this node and a peer speak, by the peer's last greeting.
+    protocols: Mutex<BTreeMap<NodeId, u16>>,
+}
+
+impl Arrivals {
+    /// For this inbox; gossip has one of its own.
+    pub fn new(inbox: Arc<Inbox>, gossip: Arc<GossipInbox>, metrics: Arc<Metrics>) -> Arrivals {
+        Arrivals { inbox, gossip, metrics, links: OnceLock::new(), protocols: Mutex::default() }
+    }
+
+    /// The links to wake when a peer shows that it lives; set once, when they are made.
+    pub fn attach(&self, links: Arc<SshLinks>) {
+        let _already_attached = self.links.set(links);
+    }
+
+    fn protocols(&self) -> MutexGuard<'_, BTreeMap<NodeId, u16>> {
+        self.protocols.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the peer's program knows messages like this one.
+    fn knows(&self, peer: NodeId, message: &PeerMessage) -> bool {
+        let is_new = matches!(message, PeerMessage::Members(MemberMessage::Space(_)));
+        !is_new || self.protocols().get(&peer).is_some_and(|spoken| *spoken >= GOSSIP_PROTOCOL)
+    }
+
+    /// What the peer is called, or its id.
+    fn name(&self, peer: NodeId) -> String {
+        let known = self.links.get().and_then(|links| links.name(peer));
+        known.unwrap_or_else(|| peer.to_string())
+    }
+}
+
+impl PeerEvents for Arrivals {
+    fn frame(&self, from: NodeId, _lane: Lane, body: Bytes) {
+        match decode_peer(&body) {
+            Ok(message) => {
+                let event = match message {
+                    PeerMessage::Paxos(message) => Event::Peer(from, message),
+                    PeerMessage::RollbackCheck(seen) => Event::RollbackCheck(from, seen),
+                    PeerMessage::Call(call) => Event::StoreCall(from, call),
+                    PeerMessage::Answer(answer) => Event::StoreAnswer(from, answer),
+                    PeerMessage::Trace(message) => Event::TraceMessage(from, message),
+                    PeerMessage::Snapshot(message) => Event::SnapshotMessage(from, message),
+                    PeerMessage::Members(message) => Event::Members(from, message),
+                };
+                if !self.inbox.push_peer(event) {
+                    self.metrics.consensus.messages_refused.inc();
+                }
+            }
+            Err(error) => {
+                self.metrics.consensus.messages_refused.inc();
+                let from = self.name(from);
+                warn!(%from, %error, "a peer's message cannot be read; is its version newer?");
+            }
+        }
+    }
+
+    fn greeted(&self, from: NodeId, _lane: Lane) {
+        if let Some(links) = self.links.get() {
+            links.nudge(from);
+        }
+    }
+
+    fn speaks(&self, peer: NodeId, protocol: u16) {
+        self.protocols().insert(peer, protocol);
+        self.gossip.linked(peer, protocol);
+    }
+
+    fn gossip(&self, message: GossipArrival) {
+        self.gossip.push(message);
+    }
+
+    fn link_up(&self, peer: NodeId, lane: Lane) {
+        if lane == Lane::Consensus {
+            info!(peer = %self.name(peer), "link up");
+            self.inbox.push_own(Event::LinkUp(peer));
+        }
+    }
+
+    fn link_down(&self, peer: NodeId, lane: Lane, why: LinkDown) {
+        if lane == Lane::Consensus {
+            let name = self.name(peer);
+            info!(peer = %name, refused = why.refused, error = why.error, "link down");
+            let LinkDown { refused, error } = why;
+            self.inbox.push_own(Event::LinkDown { peer, refused, error });
+        }
+    }
+}
+
+/// The node's way to its peers.
+pub struct Departures {
+    /// To all peers.
+    pub links: Arc<SshLinks>,
+    /// Knows which messages a peer can read.
+    pub arrivals: Arc<Arrivals>,
+}
+
+impl Peers for Departures {
+    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
+        let body = encode_peer(&message);
+        let lane = lane(&message, body.len());
+        for peer in to.iter().filter(|peer| self.arrivals.knows(**peer, &message)) {
+            self.links.send(*peer, lane, body.clone());
+        }
+    }
+
+    fn backlogged(&self) -> BTreeSet<NodeId> {
+        self.links.backlogged()
+    }
+
+    fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
+        Some(self.links.reach(peer))
+    }
+}
+
+/// A message above this goes by the bulk lane, whatever it is. Heartbeats and votes behind it would
+/// be late by 50 ms at 10 Mbit/s, which is the pace of heartbeats.
+const URGENT_BYTES_MAX: usize = 64 << 10;
+
+/// By which connection a message of this size goes. Chosen entries for a node that lags, what was
+/// read for others and what recorders tell are bulk, and so are large values. Pieces of
+/// snapshots have a lane of their own; everything else is urgent. Messages of different lanes
+/// overtake each other, which the protocol stands.
+pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
+    match message {
+        PeerMessage::Snapshot(SnapshotMessage::Piece { bytes, .. }) if !bytes.is_empty() => {
+            Lane::Snapshots
+        }
+        _ if bytes > URGENT_BYTES_MAX && !planted!(ValuesDelayVotes) => Lane::Bulk,
+        PeerMessage::Paxos(Message::Statement(Statement::Fetched { .. }))
+        | PeerMessage::Answer(StoreAnswer::Found { .. })
+        | PeerMessage::Trace(_)
+        | PeerMessage::Snapshot(_) => Lane::Bulk,
+        PeerMessage::Paxos(_)
+        | PeerMessage::RollbackCheck(_)
+        | PeerMessage::Call(_)
+        | PeerMessage::Answer(_)
+        | PeerMessage::Members(_) => Lane::Consensus,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::gossip::GossipTask;
+    use super::*;
+    use crate::wire::peer::member_call::MemberSpace;
+
+    /// They would warn in their logs about each of them.
+    #[test]
+    fn older_programs_get_no_messages_that_they_do_not_know() {
+        let metrics = Arc::new(Metrics::new("c", "n1"));
+        let gossip = GossipTask::new(metrics.gossip.clone()).inbox();
+        let arrivals = Arrivals::new(Arc::default(), gossip, metrics);
+        arrivals.speaks(NodeId(2), 1);
+        arrivals.speaks(NodeId(3), GOSSIP_PROTOCOL);
+        let space = MemberSpace { store_bytes: 9, store_bytes_max: 10, has_disk: true };
+        let messages = [MemberMessage::BecomeVoter, MemberMessage::Space(space)];
+        let messages = messages.map(PeerMessage::Members);
+        let known = |peer| [0, 1].map(|at: usize| arrivals.knows(NodeId(peer), &messages[at]));
+        assert_eq!([1, 2, 3].map(known), [[true, false], [true, false], [true, true]]);
+    }
+}

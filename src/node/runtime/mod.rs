@@ -1,0 +1,12 @@
+//! The tasks around the driver, and their queues: the only asynchronous code of a node's state.
+//!
+//! [`runner`] feeds the driver from the [`inbox`]. Clients hold a [`handle`], [`links`] turns
+//! frames into events, and [`gossip`] has a task of its own. The simulator replaces all of them.
+
+pub mod clock;
+mod gauges;
+pub mod gossip;
+pub mod handle;
+pub mod inbox;
+pub mod links;
+pub mod runner;

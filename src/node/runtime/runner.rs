@@ -1,0 +1,198 @@
+//! The driver's task: takes events in batches, keeps the clock ticking, publishes what others read.
+
+use super::gauges::Gauges;
+use super::inbox::Inbox;
+use crate::disk::Log;
+use crate::node::driver::Driver;
+use crate::node::observe::report::Identity;
+use crate::node::observe::status::{NODE_LOOP, NodeStatus};
+use crate::node::state::event::Event;
+use crate::node::state::world::{Peers, TICK, World};
+use crate::paxos::effects::Note;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::watchdog::{Beat, Watched, Work};
+use arc_swap::ArcSwap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{error, info, warn};
+
+/// Ticks made up for when the thread was held up. Enough for a busy machine; after a long pause (a
+/// suspended process) time starts anew rather than all timeouts at once.
+const LATE_TICKS_MAX: u32 = 4;
+
+/// The longest time that one batch may take. Peers miss a leader long before, and no batch that the
+/// lanes can hold takes nearly as long on any machine.
+const TURN_MAX: Duration = Duration::from_secs(2);
+
+/// The status lists every member, and takes the longer to make the more there are. With fewer than
+/// this it is published at each tick, with fewer than twice as many at every second one, and so on:
+/// hundreds of members cost the thread no more than these. Of as many as there can be it is still
+/// less than a second old.
+const MEMBERS_PER_TICK: usize = 64;
+
+/// How the node's thread is watched. It turns at each tick, so it is never idle.
+pub fn watched() -> Watched {
+    Watched {
+        name: NODE_LOOP.to_owned(),
+        limit: TURN_MAX,
+        next: "check the disk of the data directory and the machine's load; if the thread stays \
+               blocked, restart this node; the others continue without it",
+    }
+}
+
+/// What the thread does with an event.
+fn work(event: &Event) -> Work {
+    match event {
+        Event::Persisted(..)
+        | Event::DiskFull(_)
+        | Event::ReadBack(_)
+        | Event::Snapshot(_)
+        | Event::LinkUp(_)
+        | Event::LinkDown { .. }
+        | Event::Timeouts(_)
+        | Event::StoreLimit(_)
+        | Event::Autopilot(_)
+        | Event::Tick => Work::News,
+        Event::Peer(..)
+        | Event::RollbackCheck(..)
+        | Event::StoreCall(..)
+        | Event::StoreAnswer(..)
+        | Event::TraceMessage(..)
+        | Event::SnapshotMessage(..)
+        | Event::Members(..) => Work::Message,
+        Event::Write(_)
+        | Event::Read(_)
+        | Event::Lookup(_)
+        | Event::Leave(_)
+        | Event::TakeSnapshot(_)
+        | Event::Recall(_)
+        | Event::Trace(_)
+        | Event::ChangeMembers(_)
+        | Event::Transfer(_) => Work::Request,
+    }
+}
+
+/// See the module's documentation.
+pub struct Runner<L, P, W> {
+    /// Does the work.
+    pub driver: Driver<L, P, W>,
+    /// Brings it.
+    pub inbox: Arc<Inbox>,
+    /// The node's name, id and cluster.
+    pub identity: Identity,
+    /// Where the status is read.
+    pub status: Arc<ArcSwap<NodeStatus>>,
+    /// Where the numbers go.
+    pub metrics: Arc<Metrics>,
+    /// Says that it turns.
+    pub beat: Beat,
+}
+
+impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
+    /// Runs until the inbox is closed. Returns the driver, for dropping it waits for the disk.
+    pub async fn run(mut self) -> Driver<L, P, W> {
+        let mut batch: Vec<Event> = Vec::new();
+        let mut gauges = Gauges::new(Arc::clone(&self.metrics));
+        let mut next_tick = self.driver.now() + TICK;
+        let mut unpublished = 0;
+        let mut timer = pin!(tokio::time::sleep(TICK));
+        loop {
+            self.beat.busy(Work::Waiting);
+            tokio::select! {
+                biased;
+                () = self.inbox.arrived() => {}
+                () = &mut timer => {}
+            }
+            let open = self.inbox.take(&mut batch);
+            // Before the events: a tick looks which links are backlogged, and links cannot send
+            // what this batch gives them until it ends.
+            self.beat.busy(Work::Ticking);
+            let ticked = self.tick(&mut next_tick);
+            if ticked || timer.is_elapsed() {
+                let left = next_tick.saturating_sub(self.driver.now());
+                timer.as_mut().reset(tokio::time::Instant::now() + left);
+            }
+            for event in batch.drain(..) {
+                self.beat.goes_on(work(&event));
+                self.driver.handle(event);
+            }
+            self.beat.goes_on(Work::Answering);
+            self.driver.finish();
+            self.beat.goes_on(Work::Publishing);
+            let notes = self.driver.take_notes();
+            let noted = self.note(&notes);
+            unpublished += usize::from(ticked);
+            if noted || unpublished > self.status.load().members.len() / MEMBERS_PER_TICK {
+                unpublished = 0;
+                self.publish(&mut gauges);
+            }
+            if !open {
+                return self.driver;
+            }
+        }
+    }
+
+    fn tick(&mut self, next_tick: &mut Duration) -> bool {
+        let now = self.driver.now();
+        let mut ticked = false;
+        for _ in 0..LATE_TICKS_MAX {
+            if *next_tick > now {
+                return ticked;
+            }
+            self.driver.handle(Event::Tick);
+            *next_tick += TICK;
+            ticked = true;
+        }
+        *next_tick = now + TICK;
+        ticked
+    }
+
+    fn publish(&self, gauges: &mut Gauges) {
+        let status = self.driver.status(&self.identity);
+        gauges.set(&self.driver, &status);
+        self.status.store(Arc::new(status));
+    }
+
+    /// Writes what happened to the program's log; says whether anything did.
+    fn note(&self, notes: &[Note]) -> bool {
+        for note in notes {
+            match note {
+                Note::PreVoting => info!("asks whether a leader is missed"),
+                Note::Campaigning(ballot) => info!(%ballot, "phase 1: prepare"),
+                Note::CampaignLost(ballot) => info!(%ballot, "phase 1 given up"),
+                Note::Leading(ballot) => info!(%ballot, "leads"),
+                Note::SteppedDown(ballot, why) => info!(%ballot, ?why, "leads no longer"),
+                Note::Following(leader, ballot) => {
+                    info!(leader = %self.driver.name(*leader), %ballot, "follows");
+                }
+                Note::LeaderLost(leader) => {
+                    info!(leader = %self.driver.name(*leader), "the leader is lost");
+                }
+                Note::Refused(from, offence) => {
+                    warn!(from = %self.driver.name(*from), ?offence, "refused a message");
+                }
+                Note::ProposerClash(ballot) => warn!(
+                    %ballot,
+                    "another process issues ballots under this node's proposer id, or did before \
+                     this one started; if this line repeats, check whether a copy of this node \
+                     runs"
+                ),
+                Note::Fenced { by, ballot, last } => error!(
+                    seen_by = %self.driver.name(*by),
+                    %ballot,
+                    slot = last.0,
+                    "this node's log is behind: it does not hold what its acceptor was seen to \
+                     pledge (an old copy of the directory, a second node over a copy of it, or a \
+                     disk that lied). The acceptor votes no more; see `paxos status`"
+                ),
+                // Everyday work; the driver counts it and keeps it to itself.
+                Note::Proposed { .. }
+                | Note::ReadRound
+                | Note::PromisedItself { .. }
+                | Note::AcceptedItself { .. } => {}
+            }
+        }
+        !notes.is_empty()
+    }
+}

@@ -1,0 +1,325 @@
+//! What nodes tell each other of their stores, and when all stores take a snapshot to compare.
+//!
+//! [`super::digests`] weighs the digests, and [`super::dispute`] says what follows while no
+//! majority agrees. From cluster version 4 on, the node also notes on its disk what it must know of
+//! this after a restart, and the leader asks for snapshots that the size of the log would not.
+
+use super::NodeSnapshots;
+use super::store_rebuild::StoreRebuild;
+use crate::disk::snapshots::Loaded;
+use crate::disk::snapshots::store_notes::StoreNotes;
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::configuration::{Configuration, ConfigurationNumber};
+use crate::paxos::replica::Replica;
+use crate::wire::build::COORDINATION_VERSION;
+use crate::wire::peer::PeerMessage;
+use crate::wire::peer::store_claim::{Holding, StoreClaim};
+use std::time::Duration;
+use tracing::{error, warn};
+
+/// How often the stores are compared at least. The rest of the hour is for writing the snapshots.
+const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
+
+/// How often they are compared while a store that could decide a dispute has no snapshot of the
+/// slot in question. A large snapshot takes so long.
+const COMPARE_IN_DISPUTE_EVERY: Duration = Duration::from_secs(60);
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(crate) struct Comparison {
+    /// Whether the cluster is known to be at version 4 or later.
+    has_flags: bool,
+    /// The configuration whose learners are compared.
+    members: Option<ConfigurationNumber>,
+    /// What the disk was given last.
+    notes: StoreNotes,
+    /// What the others were told last of the newest snapshot.
+    claim: Option<StoreClaim>,
+    /// What they were told last of how far the store is durable.
+    durable: Option<Slot>,
+    /// The last entry that asked for a snapshot, and when this node applied it.
+    asked: (Slot, Duration),
+    /// A node needs a snapshot of this slot or a later one.
+    wanted: Slot,
+}
+
+impl Comparison {
+    /// Of a node that starts with these notes. Only a cluster of version 4 has any.
+    pub(crate) fn new(notes: StoreNotes) -> Comparison {
+        Comparison { has_flags: notes != StoreNotes::default(), notes, ..Comparison::default() }
+    }
+
+    /// A peer's snapshot is at this version.
+    pub(super) fn saw_version(&mut self, version: u16) {
+        self.has_flags |= version >= COORDINATION_VERSION;
+    }
+}
+
+impl NodeSnapshots {
+    /// A peer says something of its store.
+    pub(super) fn on_claim(
+        &mut self,
+        from: NodeId,
+        claim: StoreClaim,
+        node: &mut Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        if !node.is_member(from) {
+            return;
+        }
+        self.follow_learners(node);
+        self.comparison.has_flags |= claim.has_flags();
+        match claim {
+            StoreClaim::Durable(slot) => return network.copies.set_durable(from, slot),
+            StoreClaim::Wanted(slot) => {
+                self.comparison.wanted = self.comparison.wanted.max(slot);
+                return;
+            }
+            StoreClaim::Nothing => {
+                self.held.forget(from);
+                network.copies.set_durable(from, Slot(0));
+            }
+            StoreClaim::Snapshot(held) => {
+                network.copies.has_snapshot(from, held.slot);
+                self.dispute.heard(from, node.now());
+                if self.held.told(from, held) {
+                    differs(&node.name(from), held.slot);
+                }
+            }
+        }
+        self.discard_if_outvoted(node);
+    }
+
+    /// This node's store has this digest at this slot.
+    pub(crate) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
+        self.follow_learners(node);
+        for peer in self.held.taken(slot, digest) {
+            differs(&node.name(peer), slot);
+        }
+        self.discard_if_outvoted(node);
+    }
+
+    /// Keeps up with the members and the version of the cluster.
+    fn follow_learners(&mut self, node: &Node<impl World>) {
+        self.comparison.has_flags |= node.applied.has_marks();
+        let Some(newest) = node.newest() else { return };
+        if self.comparison.members.replace(newest.number) != Some(newest.number) {
+            self.held.set_stores(newest.learners().collect());
+            self.look_for_dispute(node);
+        }
+    }
+
+    /// The digests have changed.
+    pub(super) fn look_for_dispute(&mut self, node: &Node<impl World>) {
+        self.dispute.look(&self.held, self.comparison.has_flags, node.now());
+        self.keep_notes();
+    }
+
+    pub(super) fn keep_notes(&mut self) {
+        let notes = self.held.notes();
+        if self.comparison.has_flags && notes != self.comparison.notes {
+            self.comparison.notes = notes.clone();
+            self.disk.note(notes);
+        }
+    }
+
+    /// A tick passed; the log is durable up to this slot.
+    pub(super) fn tick_comparison(
+        &mut self,
+        durable: Slot,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        self.follow_learners(node);
+        let differing = self.held.differing().keys().chain(self.dispute.parties());
+        let discarded: Vec<NodeId> =
+            differing.copied().filter(|id| network.lacks_store(*id)).collect();
+        discarded.iter().for_each(|peer| self.held.forget(*peer));
+        if self.dispute.is_open() || !discarded.is_empty() {
+            self.look_for_dispute(node);
+        }
+        if node.applied.compared_at() > self.comparison.asked.0 {
+            self.comparison.asked = (node.applied.compared_at(), node.now());
+        }
+        let copies = &mut network.copies;
+        copies.set_durable(node.id(), node.applied.store().map_or(Slot(0), |_| durable));
+        copies.are_reported = self.comparison.has_flags;
+        copies.disputed.clone_from(self.dispute.parties());
+        let dropped = copies.dropped(node);
+        let has_caught_up = self.durable_claim(node, network).is_some_and(|durable| {
+            self.comparison.durable.is_none_or(|told| told < dropped && dropped <= durable)
+        });
+        if has_caught_up || self.claim(node) != self.comparison.claim {
+            self.tell(node, network);
+        } else if !network.copies.untold.is_empty() {
+            let untold = std::mem::take(&mut network.copies.untold);
+            self.tell_those(|id| untold.contains(&id), node, network);
+        }
+    }
+
+    /// What there is to say of this node's newest snapshot.
+    fn claim(&self, node: &Node<impl World>) -> Option<StoreClaim> {
+        let has_store = node.applied.store().is_some();
+        match self.held.newest().filter(|_| has_store) {
+            Some(_) if self.is_install_unlogged() => None,
+            Some(held) if self.comparison.has_flags => Some(StoreClaim::Snapshot(held)),
+            // Without the flag that says so, a copy would count as a second opinion.
+            Some(_) if self.held.may_echo_source() => None,
+            Some(held) => {
+                Some(StoreClaim::Snapshot(Holding { is_copy: false, is_disputed: false, ..held }))
+            }
+            None => {
+                let had_one = matches!(self.comparison.claim, Some(StoreClaim::Snapshot(_)));
+                let needs_one = node.lacks_store() || (has_store && node.lacks_entries());
+                (had_one || needs_one).then_some(StoreClaim::Nothing)
+            }
+        }
+    }
+
+    fn durable_claim(
+        &self,
+        node: &Node<impl World>,
+        network: &Network<impl Peers>,
+    ) -> Option<Slot> {
+        let is_due = self.comparison.has_flags && node.applied.store().is_some();
+        is_due.then(|| network.copies.durable(node.id()))
+    }
+
+    /// Tells all other nodes with a role what this one holds.
+    pub(crate) fn tell(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+        network.copies.untold.clear();
+        self.tell_those(|_| true, node, network);
+        self.comparison.claim = self.claim(node);
+        self.comparison.durable = self.durable_claim(node, network);
+    }
+
+    fn tell_those(
+        &self,
+        is_told: impl Fn(NodeId) -> bool,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        let members = node.newest().into_iter().flat_map(Configuration::participants);
+        let others: Vec<NodeId> = members.filter(|id| *id != node.id() && is_told(*id)).collect();
+        let durable = self.durable_claim(node, network).map(StoreClaim::Durable);
+        for claim in self.claim(node).into_iter().chain(durable).filter(|_| !others.is_empty()) {
+            network.send(&others, PeerMessage::Snapshot(claim.message()));
+        }
+    }
+
+    /// The slot of which this node needs the stores to take a snapshot, or of a later one.
+    fn wanted(&self, node: &Node<impl World>) -> Option<Slot> {
+        match self.rebuild {
+            Some(StoreRebuild::Fetching(from)) => {
+                let from = from.max(Slot(1));
+                self.held.all().all(|(_, held)| held.slot < from).then_some(from)
+            }
+            Some(_) => None,
+            None => self.wanted_for_repair(node),
+        }
+    }
+
+    /// Has all stores take a snapshot at one slot, if there is a reason to.
+    pub(super) fn ask_for_snapshots(
+        &mut self,
+        node: &mut Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        let own = self.wanted(node);
+        let wanted = std::mem::take(&mut self.comparison.wanted).max(own.unwrap_or_default());
+        let leader = node.replica().and_then(|replica| replica.status().leader);
+        let Some(leader) = leader.filter(|_| self.comparison.has_flags) else { return };
+        if leader != node.id() {
+            if let Some(slot) = own {
+                network.send(&[leader], PeerMessage::Snapshot(StoreClaim::Wanted(slot).message()));
+            }
+            return;
+        }
+        let (asked_at, when) = self.comparison.asked;
+        let since = node.now().saturating_sub(when);
+        let is_due = (since >= COMPARE_EVERY && self.held.stores().len() > 1)
+            || (asked_at < wanted && wanted <= node.applied.slot().next())
+            || (since >= COMPARE_IN_DISPUTE_EVERY && self.lacks_an_opinion(node, network));
+        if is_due && let Some((replica, effects)) = node.protocol() {
+            // A truncation point that drops nothing; see `due_snapshots`.
+            replica.propose_truncation(Slot(0), effects);
+        }
+    }
+
+    /// Whether stores are in dispute, and one that keeps up with the log has not told its digest of
+    /// the newest slot.
+    fn lacks_an_opinion(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
+        let newest = self.held.all().map(|(_, held)| held.slot).max();
+        let Some(newest) = newest.filter(|_| self.dispute.is_open()) else { return false };
+        let keeps_up = |id: NodeId| {
+            let chosen = network.outlook.peer(id).and_then(|peer| peer.chosen);
+            if id == node.id() {
+                return node.applied.store().is_some();
+            }
+            network.answers(id, node.now()) && !network.lacks_store(id) && chosen >= Some(newest)
+        };
+        let has_told = |id| self.held.all().any(|(of, held)| of == id && held.slot == newest);
+        self.held.stores().iter().any(|id| keeps_up(*id) && !has_told(*id))
+    }
+
+    /// Whether this peer gets no snapshot from here. One without a store reads only the head.
+    pub(super) fn withholds(
+        &self,
+        to: NodeId,
+        node: &Node<impl World>,
+        network: &Network<impl Peers>,
+    ) -> bool {
+        let is_learner = node.newest().is_some_and(|newest| newest.keeps_store(to));
+        let is_contested = self.dispute.is_open()
+            || (self.comparison.has_flags && self.held.is_in_doubt())
+            || self.held.outvoted_at().is_some();
+        let needs_rows = is_learner || !network.lacks_store(to);
+        self.is_damaged || (is_contested && needs_rows && !planted!(DisputedSnapshotSent))
+    }
+
+    /// Whether this node takes no snapshot with rows from any peer. One that lacks the newest
+    /// members cannot know how a dispute ended, and leaves the decision to the sender.
+    pub(super) fn awaits_verdict(&self, node: &Node<impl World>) -> bool {
+        self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent)
+    }
+
+    /// Whether a peer's snapshot turned out to be in dispute while it came. It is removed then.
+    pub(crate) fn rejects(&mut self, loaded: &Loaded, node: &Node<impl World>) -> bool {
+        let slot = loaded.head.point.slot;
+        let is_rejected = loaded.store.is_some()
+            && slot > node.applied.slot()
+            && knows_members(node)
+            && self.held.is_contested((slot, loaded.digest))
+            && !planted!(DisputedSnapshotSent);
+        if is_rejected {
+            warn!(%slot, "a peer's snapshot is not installed: another store differs from it");
+            self.disk.reject(slot);
+            self.not_installed(node);
+            self.transfer.refused(node.now());
+        }
+        is_rejected
+    }
+
+    /// A peer's snapshot is not kept. A node that still has its store holds no copy of it.
+    pub(super) fn not_installed(&mut self, node: &Node<impl World>) {
+        if node.applied.store().is_some() {
+            self.held.not_copied();
+            self.keep_notes();
+        }
+    }
+}
+
+fn knows_members(node: &Node<impl World>) -> bool {
+    !node.replica().is_some_and(Replica::is_outdated)
+}
+
+fn differs(peer: &str, slot: Slot) {
+    error!(
+        peer, %slot,
+        "the store of this peer differs from the one here: one of them was damaged; see \
+         `paxos status`"
+    );
+}

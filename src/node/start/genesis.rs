@@ -1,0 +1,230 @@
+//! How a log begins: the genesis file is consumed, once, durably.
+//!
+//! A log without a genesis takes no part in anything. One that has a genesis keeps it, whatever
+//! file turns up later: a second file for the same cluster is what a crash between the two steps
+//! below leaves behind, and one for another cluster is a mistake to be told, not obeyed.
+
+use super::restored::first_snapshot;
+use crate::disk::files::Storage;
+use crate::disk::log::DiskLog;
+use crate::disk::snapshots::reader::SnapshotError;
+use crate::disk::{Log, LogEvent};
+use crate::paxos::ballot::NodeId;
+use crate::paxos::members::unsafe_recovery::UnsafeRecoveryError;
+use crate::paxos::record::{Record, Recovered};
+use crate::wire::failure::Code;
+use crate::wire::log::genesis::{BACKUP_FILE, GenesisError, decode_genesis_at};
+use crate::wire::log::recovery_file::RecoveryFileError;
+use bytes::Bytes;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+use tracing::info;
+
+/// The file's name in the data directory.
+pub const GENESIS_FILE: &str = "genesis.yaml";
+
+/// How long the records that are added before a node takes part may take to become durable. After
+/// that the start fails, and an operator should look at the disk.
+const FIRST_SYNC_MAX: Duration = Duration::from_secs(60);
+
+/// Whether a start that ended with this error may succeed later without a person: a disk that does
+/// not answer, has no room or is not there yet, too many open files. A file that is missing, not
+/// readable for this account, or not text stays so.
+pub fn may_pass(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, IsADirectory, NotADirectory, NotFound, PermissionDenied};
+    let lasts = [NotFound, PermissionDenied, InvalidData, IsADirectory, NotADirectory];
+    !lasts.contains(&error.kind())
+}
+
+/// Why a log cannot begin.
+#[derive(Debug, thiserror::Error)]
+pub enum FoundingError {
+    /// The file cannot be read or removed.
+    #[error("cannot {action} {path}: {source}; check its permissions and its disk")]
+    Io {
+        /// What was tried.
+        action: &'static str,
+        /// On which file.
+        path: PathBuf,
+        /// What went wrong.
+        source: io::Error,
+    },
+    /// The file is no genesis.
+    #[error("{path}: {source}")]
+    Genesis {
+        /// Which file.
+        path: PathBuf,
+        /// What is wrong.
+        source: GenesisError,
+    },
+    /// The log belongs to another cluster than the file.
+    #[error(
+        "{path} founds cluster {wanted}, but the log beside it belongs to cluster \
+         {found}; remove the file \
+         if the log is right, or give this node a directory of its own"
+    )]
+    OtherCluster {
+        /// Which file.
+        path: PathBuf,
+        /// The file's cluster.
+        wanted: String,
+        /// The log's cluster.
+        found: String,
+    },
+    /// The recovery file cannot be read.
+    #[error("{path}: {source}")]
+    RecoveryFile {
+        /// Which file.
+        path: PathBuf,
+        /// What is wrong.
+        source: RecoveryFileError,
+    },
+    /// The unsafe recovery does not fit this log.
+    #[error(
+        "{path} was not applied, and the log is unchanged: {source}; remove the file if it is \
+         here by mistake, else repeat paxos-ctl recover"
+    )]
+    UnsafeRecovery {
+        /// Which file.
+        path: PathBuf,
+        /// Why not.
+        source: UnsafeRecoveryError,
+    },
+    /// The backup that the cluster is formed from cannot be taken over.
+    #[error("the node cannot begin with the backup that its genesis names: {0}")]
+    Backup(SnapshotError),
+    /// The disk did not take what the log begins with, or goes on with.
+    #[error("what was added to the log did not become durable within {0:?}; look at the disk")]
+    Slow(Duration),
+    /// The log contradicts itself.
+    #[error("the log cannot begin: {0}")]
+    Replay(#[from] crate::paxos::record::ReplayError),
+}
+
+impl FoundingError {
+    /// How the node's process ends: [`Code::BadSettings`] is final and wants a person, after
+    /// anything else the process is started again.
+    pub fn code(&self) -> Code {
+        match self {
+            FoundingError::Io { source, .. }
+            | FoundingError::Backup(SnapshotError::Io { source, .. })
+                if may_pass(source) =>
+            {
+                Code::Internal
+            }
+            FoundingError::Backup(SnapshotError::Corrupt { .. }) => Code::Corrupt,
+            FoundingError::Slow(_) => Code::Internal,
+            _ => Code::BadSettings,
+        }
+    }
+}
+
+/// Consumes the genesis file in `data_dir`, if there is one, into a log that has none, and the
+/// backup that it names.
+///
+/// # Errors
+/// When the file or the backup cannot be used, or is for another cluster than the log.
+pub fn found(
+    (data_dir, me): (&Path, NodeId),
+    log: &mut DiskLog,
+    recovered: &mut Recovered<Bytes>,
+    durable: &Receiver<LogEvent>,
+    disk: &Arc<dyn Storage>,
+) -> Result<(), FoundingError> {
+    let path = data_dir.join(GENESIS_FILE);
+    let Some(text) = read_optional(&path)? else { return Ok(()) };
+    let (file, revision) = decode_genesis_at(&text)
+        .map_err(|source| FoundingError::Genesis { path: path.clone(), source })?;
+    if let Some(genesis) = &recovered.genesis
+        && genesis.cluster != file.genesis.cluster
+    {
+        return Err(FoundingError::OtherCluster {
+            path,
+            wanted: file.genesis.cluster.to_string(),
+            found: genesis.cluster.to_string(),
+        });
+    }
+    // Of the two records, a crash may have left only the first.
+    let snapshot = first_snapshot(data_dir, me, &file, revision, recovered.chosen, disk)?;
+    let genesis = recovered
+        .genesis
+        .is_none()
+        .then_some(Record::Genesis { genesis: file.genesis, generation: file.generation });
+    let records: Vec<_> = genesis.into_iter().chain(snapshot.map(Record::Installed)).collect();
+    if !records.is_empty() {
+        append(records, log, recovered, durable)?;
+        info!("the log begins: genesis consumed");
+    }
+    consumed(&data_dir.join(BACKUP_FILE))?;
+    consumed(&path)
+}
+
+/// The file's text; none if there is no file.
+pub(super) fn read_optional(path: &Path) -> Result<Option<String>, FoundingError> {
+    match std::fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(FoundingError::Io { action: "read", path: path.to_owned(), source }),
+    }
+}
+
+/// Appends records, and waits until they are durable.
+pub(crate) fn append(
+    records: Vec<Record<Bytes>>,
+    log: &mut DiskLog,
+    recovered: &mut Recovered<Bytes>,
+    durable: &Receiver<LogEvent>,
+) -> Result<(), FoundingError> {
+    for record in &records {
+        recovered.replay(record.clone())?;
+    }
+    let end = recovered.end;
+    log.append(records);
+    log.sync();
+    let is_durable = |event| match event {
+        LogEvent::Durable { position, .. } => position >= end,
+        LogEvent::Full | LogEvent::Room | LogEvent::ReadBack(_) => false,
+    };
+    let mut events = std::iter::from_fn(|| durable.recv_timeout(FIRST_SYNC_MAX).ok());
+    if events.any(is_durable) { Ok(()) } else { Err(FoundingError::Slow(FIRST_SYNC_MAX)) }
+}
+
+/// Removes a file that was taken up; one that is gone already is as good.
+pub(super) fn consumed(path: &Path) -> Result<(), FoundingError> {
+    match std::fs::remove_file(path) {
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(FoundingError::Io { action: "remove", path: path.to_owned(), source })
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_a_person_must_mend_ends_a_node_for_good() {
+        let failed = |source: io::Error| {
+            FoundingError::Io { action: "read", path: PathBuf::from(GENESIS_FILE), source }.code()
+        };
+        for kind in [
+            io::ErrorKind::StorageFull,
+            io::ErrorKind::TimedOut,
+            io::ErrorKind::Interrupted,
+            io::ErrorKind::StaleNetworkFileHandle,
+        ] {
+            assert_eq!(failed(kind.into()), Code::Internal, "{kind}");
+        }
+        let broken_disk = rustix::io::Errno::IO;
+        assert_eq!(failed(broken_disk.into()), Code::Internal);
+        assert_eq!(FoundingError::Slow(FIRST_SYNC_MAX).code(), Code::Internal);
+        assert_eq!(failed(io::ErrorKind::PermissionDenied.into()), Code::BadSettings);
+        let path = PathBuf::from(GENESIS_FILE);
+        let source = decode_genesis_at("no genesis").unwrap_err();
+        assert_eq!(FoundingError::Genesis { path, source }.code(), Code::BadSettings);
+    }
+}

@@ -1,0 +1,39 @@
+//! What a driver is given when its node starts.
+
+use crate::disk::snapshots::{Loaded, Snapshots};
+use crate::node::state::applied::Judge;
+use crate::node::state::settings::TimeoutBounds;
+use crate::paxos::ballot::NodeId;
+use crate::paxos::record::Recovered;
+use crate::telemetry::metrics::ConsensusMetrics;
+use bytes::Bytes;
+
+/// What a driver is made of.
+pub struct Parts<L, P, W> {
+    /// Which node this is.
+    pub id: NodeId,
+    /// The cluster's name; with the id it makes the principal of the node's session.
+    pub cluster: String,
+    /// The acceptor's log.
+    pub log: L,
+    /// What the log held.
+    pub recovered: Recovered<Bytes>,
+    /// The way to other nodes.
+    pub peers: P,
+    /// Clock and randomness.
+    pub world: W,
+    /// Between which bounds the election timeout moves, until the settings are reloaded.
+    pub bounds: TimeoutBounds,
+    /// Where it counts what it does.
+    pub metrics: ConsensusMetrics,
+    /// Decides which trust bundles of the log are valid.
+    pub judge: Judge,
+    /// Where snapshots are written, and come from.
+    pub snapshots: Box<dyn Snapshots>,
+    /// The newest of them that the log goes on from, if there is one.
+    pub loaded: Option<Loaded>,
+    /// A snapshot covers entries of at least so many bytes:
+    /// [`SNAPSHOT_AFTER`](crate::node::snapshots::schedule::SNAPSHOT_AFTER), the same on all nodes
+    /// of a cluster.
+    pub snapshot_after: u64,
+}

@@ -1,0 +1,71 @@
+//! Applies an unsafe recovery to a survivor's log; see [`crate::paxos::members::unsafe_recovery`].
+//!
+//! The file is applied when the process starts, durably, before the node answers anything. Until it
+//! is removed, each start repeats it, with the same result.
+
+use super::genesis::{FoundingError, append, consumed, read_optional};
+use crate::disk::LogEvent;
+use crate::disk::log::DiskLog;
+use crate::paxos::ballot::NodeId;
+use crate::paxos::members::unsafe_recovery::{
+    UnsafeRecovery, UnsafeRecoveryError, recovery_records,
+};
+use crate::paxos::record::{Record, Recovered};
+use crate::wire::log::recovery_file::{RECOVERY_FILE, decode_recovery};
+use bytes::Bytes;
+use std::path::Path;
+use std::sync::mpsc::Receiver;
+use tracing::warn;
+
+/// Applies the recovery file in `data_dir`, if there is one, to the log of node `me`.
+///
+/// # Errors
+/// When the file cannot be used, or is not for this log; then the log is as it was.
+pub fn take_up(
+    data_dir: &Path,
+    me: NodeId,
+    log: &mut DiskLog,
+    recovered: &mut Recovered<Bytes>,
+    durable: &Receiver<LogEvent>,
+) -> Result<(), FoundingError> {
+    let path = data_dir.join(RECOVERY_FILE);
+    let Some(text) = read_optional(&path)? else { return Ok(()) };
+    let recovery = decode_recovery(&text)
+        .map_err(|source| FoundingError::RecoveryFile { path: path.clone(), source })?;
+    let records = records(recovered, me, &recovery)
+        .map_err(|source| FoundingError::UnsafeRecovery { path: path.clone(), source })?;
+    if !records.is_empty() {
+        append(records, log, recovered, durable)?;
+        warn!(
+            taken_over_to = %recovery.last, configuration = recovery.configuration.number.0,
+            "unsafe recovery: the cluster continues with its survivors"
+        );
+    }
+    consumed(&path)
+}
+
+/// What is to be appended. A log without a vote first becomes the new voter that the recovery
+/// names.
+fn records(
+    recovered: &Recovered<Bytes>,
+    me: NodeId,
+    recovery: &UnsafeRecovery<Bytes>,
+) -> Result<Vec<Record<Bytes>>, UnsafeRecoveryError> {
+    let named = recovery.configuration.member(me).and_then(|member| member.roles.acceptor);
+    let has_no_vote = recovered.fenced || recovered.generation.is_none();
+    let Some(generation) = named.filter(|_| has_no_vote && named != recovered.generation) else {
+        return recovery_records(recovered, me, recovery);
+    };
+    let (voter, promise) = (Record::Voter(generation), Record::Promised(recovered.promised));
+    let mut reborn = recovered.clone();
+    reborn.replay(voter.clone()).map_err(|_| UnsafeRecoveryError::NoGenesis)?;
+    Ok([vec![voter, promise], recovery_records(&reborn, me, recovery)?].concat())
+}
+
+/// Whether a recovery file in `data_dir` has node `me` keep a store. One that cannot be used is
+/// reported when it is applied.
+pub(crate) fn makes_learner(data_dir: &Path, me: NodeId) -> bool {
+    let text = read_optional(&data_dir.join(RECOVERY_FILE)).ok().flatten();
+    let recovery = text.and_then(|text| decode_recovery(&text).ok());
+    recovery.is_some_and(|recovery| recovery.configuration.keeps_store(me))
+}

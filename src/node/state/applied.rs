@@ -1,0 +1,513 @@
+//! What the chosen entries amount to on this node: a store, if it is a learner, and in any case how
+//! far they reach, what time it is, and which trust bundle is the newest. Readers get the store and
+//! the bundle from here without asking the node's thread.
+//!
+//! The first entries may be in a snapshot only: a node starts from the newest one that it has, and
+//! one that lacks entries which no log holds any more goes on from a snapshot of a peer.
+//!
+//! A node that only votes or proposes takes entries in to know their configurations and their time,
+//! and keeps no value of them in memory.
+
+use super::cluster_clock::ClusterClock;
+use super::world::World;
+use crate::disk::engine::MemoryEngine;
+pub(crate) use crate::disk::engine::old_views::free_elsewhere;
+use crate::disk::read_ahead::read_ahead;
+use crate::disk::snapshots::{Loaded, Snapshot};
+use crate::disk::{Log, LogError};
+use crate::node::snapshots::schedule::{Due, DueSnapshots};
+use crate::node::start::genesis::may_pass;
+use crate::paxos::ballot::{ClusterTime, Slot};
+use crate::paxos::configuration::Genesis;
+use crate::paxos::message::{Entry, Payload};
+use crate::paxos::replica::Replica;
+use crate::store::Store;
+use crate::store::command::{Command, Operation, Outcome};
+use crate::store::engine::Engine;
+use crate::store::machine::Contents;
+use crate::store::order::{Order, Verdict};
+use crate::store::upkeep::Upkeep;
+use crate::transport::pki::succession::Published;
+use crate::wire::build::{Build, COORDINATION_VERSION};
+use crate::wire::failure::Code;
+use crate::wire::log::command::{decode_command, publishes_bundle, written_key};
+use crate::wire::log::marks::{decode_upkeep, split_mark};
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// What clients read: immutable, shared without locks.
+pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
+
+/// The command of a slot, where there is a store to execute it, and its outcome unless it is void.
+pub(crate) type Executed = Option<(Command, Option<Outcome>)>;
+
+/// Bytes of log read at once while a store is rebuilt.
+const LOG_READ_BYTES: usize = 1 << 20;
+
+/// So many entries are read on one thread while they are applied on another. Fewer take a tenth of
+/// a second.
+const READ_AHEAD_FROM_ENTRIES: u64 = 32_768;
+
+/// Entries whose rows are fetched together: about as many reads as a processor has under way.
+pub(crate) const PREFETCHED_MAX: usize = 32;
+
+/// A store that takes less memory lies in the processor's caches.
+const PREFETCHED_FROM_BYTES: u64 = 8 << 20;
+
+/// The store cannot be rebuilt from the log.
+#[derive(Debug, thiserror::Error)]
+pub enum RebuildError {
+    /// What is in it is not what it should be.
+    #[error(
+        "cannot rebuild the store from the log: {0}; move log/ and store/ out of the data \
+         directory, and have this node begin anew: paxos-ctl deploy --replace NODE"
+    )]
+    Log(String),
+    /// The disk did not return it this time.
+    #[error("cannot read slots from {slot} on to rebuild the store: {source}")]
+    Unread {
+        /// The first slot that is missing.
+        slot: Slot,
+        /// What the disk said.
+        source: LogError,
+    },
+    /// The log no longer holds the first entries, and no snapshot takes their place.
+    #[error(
+        "the log begins at slot {}, and no snapshot of what came before can be used; copy one that \
+         ends with a slot from {before} to {chosen} from the directory store/ of another node, or \
+         move log/ and store/ out of the data directory, and have this node begin anew: paxos-ctl \
+         deploy --replace NODE",
+        .before.next()
+    )]
+    NoSnapshot {
+        /// The last slot that the log does not hold.
+        before: Slot,
+        /// The last one that it does.
+        chosen: Slot,
+    },
+    /// It is of a cluster that has gone on.
+    #[error(
+        "the cluster is at version {version}, and this program runs clusters of version {} to {}; \
+         start a newer program here (paxos-ctl deploy puts it back)",
+        .runs.0,
+        .runs.1
+    )]
+    Version {
+        /// The cluster's.
+        version: u16,
+        /// What this program runs.
+        runs: (u16, u16),
+    },
+}
+
+impl RebuildError {
+    fn unread(slot: Slot, source: LogError) -> RebuildError {
+        match &source {
+            LogError::Io { source: error, .. } if may_pass(error) => {
+                RebuildError::Unread { slot, source }
+            }
+            _ => RebuildError::Log(format!("slots from {slot}: {source}")),
+        }
+    }
+
+    /// How the node's process ends: after [`Code::Corrupt`] and [`Code::BadSettings`] it is not
+    /// started again without a person.
+    pub fn code(&self) -> Code {
+        match self {
+            RebuildError::Log(_) | RebuildError::NoSnapshot { .. } => Code::Corrupt,
+            RebuildError::Unread { .. } => Code::Internal,
+            RebuildError::Version { .. } => Code::BadSettings,
+        }
+    }
+}
+
+/// Judges the trust bundles that come by, in their order: what they claim as epoch, and their text.
+pub type Judge = Box<dyn FnMut(u64, &[u8]) -> Option<Published> + Send>;
+
+/// What the chosen entries are applied to when a node starts, and how.
+pub(crate) struct Foundation {
+    pub(crate) judge: Judge,
+    /// The newest snapshot, if there is one.
+    pub(crate) loaded: Option<Loaded>,
+    /// A snapshot covers at least so many bytes of entries.
+    pub(crate) snapshot_after: u64,
+}
+
+/// See the module's documentation.
+pub(crate) struct Applied {
+    store: Option<Store<MemoryEngine>>,
+    slot: Slot,
+    /// The highest stamp that counts.
+    time: ClusterTime,
+    clock: ClusterClock,
+    order: Order,
+    /// As far as this node knows; a node without a store learns only versions from 4 on.
+    cluster_version: u16,
+    judge: Judge,
+    views: Arc<ArcSwapOption<StoreView>>,
+    bundles: watch::Sender<Option<Published>>,
+    /// None on a node that was never given a genesis.
+    snapshots: Option<DueSnapshots>,
+}
+
+impl Applied {
+    /// What the snapshot holds, or nothing yet.
+    pub(crate) fn new(
+        with_store: bool,
+        genesis: Option<&Genesis>,
+        foundation: Foundation,
+    ) -> Applied {
+        let Foundation { judge, loaded, snapshot_after } = foundation;
+        let mut applied = Applied {
+            store: with_store.then(|| Store::new(MemoryEngine::new())),
+            slot: Slot(0),
+            time: ClusterTime(0),
+            clock: ClusterClock::new(ClusterTime(0), Duration::ZERO),
+            order: Order::default(),
+            cluster_version: 1,
+            judge,
+            views: Arc::default(),
+            bundles: watch::Sender::new(None),
+            snapshots: genesis.map(|genesis| DueSnapshots::new(genesis, snapshot_after)),
+        };
+        // A node that only came to keep a store has snapshots without rows.
+        if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some() || !with_store) {
+            applied.go_on_from(loaded, Duration::ZERO);
+        }
+        applied
+    }
+
+    /// A store beside this one that no reader sees: what the snapshot holds, or nothing yet.
+    pub(crate) fn anew(&self, loaded: Option<Loaded>) -> Applied {
+        // Trust bundles were judged when they came by first.
+        let foundation =
+            Foundation { judge: Box::new(|_, _| None), loaded: None, snapshot_after: 0 };
+        let mut anew = Applied::new(true, None, foundation);
+        anew.snapshots = self.snapshots.as_ref().map(DueSnapshots::anew);
+        if let Some(loaded) = loaded {
+            anew.go_on_from(loaded, Duration::ZERO);
+        }
+        anew
+    }
+
+    /// From now on this node keeps the store that was built beside it.
+    pub(crate) fn adopt(&mut self, built: Applied) {
+        assert_eq!(built.slot, self.slot, "a store is taken into use when it has caught up");
+        (self.store, self.snapshots) = (built.store, built.snapshots);
+        (self.time, self.order) = (built.time, built.order);
+        self.cluster_version = built.cluster_version;
+        self.publish();
+    }
+
+    /// Takes the place of what was applied: the same as if all slots up to that of the snapshot
+    /// had been applied here. On a node with a store the snapshot must have one.
+    pub(crate) fn go_on_from(&mut self, Loaded { head, store, .. }: Loaded, now: Duration) {
+        assert!(head.point.slot > self.slot, "a snapshot of slots that are applied");
+        self.slot = head.point.slot;
+        if self.store.is_some() {
+            let before = self.store.replace(store.expect("the snapshot of another store has rows"));
+            if self.views.load().is_some() {
+                // The view that readers have holds the old rows as well.
+                free_elsewhere((before, self.views.swap(self.view().map(Arc::new))));
+            }
+        }
+        // Each may be signed by a key that only the one before names.
+        for (epoch, signed) in &head.bundles {
+            self.judge_bundle(*epoch, signed);
+        }
+        self.time = head.time;
+        self.clock.set(head.time, now);
+        self.cluster_version = self.cluster_version.max(head.cluster_version);
+        self.order = match &self.store {
+            Some(store) => store.order(),
+            None if self.has_marks() => Order::after_unseen(self.slot),
+            None => Order::default(),
+        };
+        if let Some(snapshots) = &mut self.snapshots {
+            snapshots.go_on_from(head);
+        }
+    }
+
+    /// Takes in what the log holds up to `chosen`.
+    pub(crate) fn rebuild<L: Log>(
+        &mut self,
+        log: &mut L,
+        chosen: Slot,
+        replica: &Replica<Bytes>,
+        world: &impl World,
+    ) -> Result<(), RebuildError> {
+        let before = replica.truncation_point().previous();
+        if self.slot < before {
+            return Err(RebuildError::NoSnapshot { before, chosen });
+        }
+        let (mut next, has_store) = (self.slot.next(), self.store.is_some());
+        let is_long = chosen.0.saturating_sub(self.slot.0) > READ_AHEAD_FROM_ENTRIES;
+        let read = || {
+            if next > chosen {
+                return Ok(None);
+            }
+            let entries = log
+                .read(next, chosen, LOG_READ_BYTES)
+                .map_err(|error| RebuildError::unread(next, error))?;
+            if entries.is_empty() {
+                return Err(RebuildError::Log(format!("slot {next} is chosen but missing")));
+            }
+            next = Slot(next.0 + entries.len() as u64);
+            let decoded = entries.into_iter().map(|entry| (contents(&entry, has_store), entry));
+            Ok(Some(decoded.collect::<Vec<_>>()))
+        };
+        read_ahead(is_long, read, |entries| {
+            for group in entries.chunks(PREFETCHED_MAX) {
+                self.prefetch(group.iter().map(|(_, entry)| entry));
+                for (contents, entry) in group {
+                    self.take_in(self.slot.next(), entry, contents);
+                    if let Some(version) = self.too_new() {
+                        let runs = Build::own().cluster_versions;
+                        return Err(RebuildError::Version { version, runs });
+                    }
+                }
+            }
+            Ok(())
+        })?;
+        self.clock = ClusterClock::new(self.time, world.steady());
+        self.publish();
+        Ok(())
+    }
+
+    /// These entries come next: has the processor fetch the rows that they write.
+    pub(crate) fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a Arc<Entry<Bytes>>>) {
+        let store = self.store.as_ref().filter(|store| store.memory() >= PREFETCHED_FROM_BYTES);
+        let Some(store) = store else { return };
+        let keys = entries.filter_map(|entry| match &entry.payload {
+            Payload::Command(command) => written_key(command),
+            _ => None,
+        });
+        store.prefetch(&keys.collect::<Vec<_>>());
+    }
+
+    /// The version that the cluster is at, if this program does not know it yet. A log begins at
+    /// the first, so older ones come by.
+    fn too_new(&self) -> Option<u16> {
+        Some(self.cluster_version).filter(|version| *version > Build::own().cluster_versions.1)
+    }
+
+    /// Takes in the next slot, which another leader stamped, when the node's steady clock shows
+    /// `now`. Answers as [`Applied::apply_own`].
+    pub(crate) fn apply(&mut self, slot: Slot, entry: &Entry<Bytes>, now: Duration) -> Executed {
+        let (verdict, executed) = self.apply_next(slot, entry);
+        if entry.stamp != ClusterTime(0) && verdict != Verdict::Void {
+            self.clock.set(self.time, now);
+        }
+        executed
+    }
+
+    /// Takes in the next slot, which this node stamped under its present ballot.
+    pub(super) fn apply_own(&mut self, slot: Slot, entry: &Entry<Bytes>) -> Executed {
+        self.apply_next(slot, entry).1
+    }
+
+    /// # Panics
+    /// When the cluster is raised to a version that this program does not know: what comes next in
+    /// the log would be read wrongly, and a process that is started anew says what to do.
+    fn apply_next(&mut self, slot: Slot, entry: &Entry<Bytes>) -> (Verdict, Executed) {
+        let contents = contents(entry, self.store.is_some());
+        let (verdict, outcome) = self.take_in(slot, entry, &contents);
+        if let Some(version) = self.too_new() {
+            panic!("the cluster was raised to version {version}, which this program does not know");
+        }
+        let command = contents.command.filter(|_| self.store.is_some());
+        (verdict, command.map(|command| (command, outcome)))
+    }
+
+    fn take_in(
+        &mut self,
+        slot: Slot,
+        entry: &Entry<Bytes>,
+        contents: &Contents,
+    ) -> (Verdict, Option<Outcome>) {
+        assert_eq!(slot, self.slot.next(), "slots are applied in order and without gaps");
+        self.slot = slot;
+        let verdict = self.order.judge(contents.mark, contents.upkeep);
+        let command = contents.command.as_ref().filter(|_| verdict != Verdict::Void);
+        let operation = command.map(|command| &command.operation);
+        if let Some(Operation::PublishBundle { epoch, signed }) = operation {
+            self.judge_bundle(*epoch, signed);
+            if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.store.is_none()) {
+                snapshots.published(*epoch, signed);
+            }
+        }
+        let before = self.store.as_ref().map_or(0, Store::cluster_version);
+        let store = self.store.as_mut();
+        let outcome = store.and_then(|store| store.apply_contents(slot, entry.stamp, contents));
+        if verdict == Verdict::Counts {
+            self.time = self.time.max(entry.stamp);
+        }
+        let shown = match (&self.store, contents.upkeep) {
+            (Some(store), _) => store.cluster_version(),
+            (None, Some(Upkeep::Version(version))) => version,
+            (None, _) => contents.mark.map_or(1, |_| COORDINATION_VERSION),
+        };
+        self.cluster_version = self.cluster_version.max(shown);
+        if let Some(snapshots) = &mut self.snapshots {
+            snapshots.reached(self.time, self.cluster_version);
+            snapshots.applied(slot, entry, self.store.as_ref(), before);
+        }
+        (verdict, outcome)
+    }
+
+    fn judge_bundle(&mut self, epoch: u64, signed: &[u8]) {
+        if let Some(believed) = (self.judge)(epoch, signed) {
+            self.bundles.send_replace(Some(believed));
+        }
+    }
+
+    /// Up to where nodes without a store may drop entries.
+    pub(crate) fn droppable(&self) -> Slot {
+        self.snapshots.as_ref().map_or(Slot(0), DueSnapshots::droppable)
+    }
+
+    /// The slot of the last entry that asked all stores for a snapshot.
+    pub(crate) fn compared_at(&self) -> Slot {
+        self.snapshots.as_ref().map_or(Slot(0), DueSnapshots::compared_at)
+    }
+
+    /// Bytes of entries since the last snapshot.
+    pub(crate) fn since_snapshot(&self) -> u64 {
+        self.snapshots.as_ref().map_or(0, DueSnapshots::counted)
+    }
+
+    /// The snapshot that is to be written now.
+    pub(crate) fn take_due_snapshot(&mut self) -> Option<Due> {
+        self.snapshots.as_mut()?.take()
+    }
+
+    /// A snapshot of the store as it is now; none on a node that keeps none.
+    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
+        self.snapshot_or_head().filter(|snapshot| snapshot.store.is_some())
+    }
+
+    /// The same, or its head on a node that keeps no store.
+    pub(crate) fn snapshot_or_head(&self) -> Option<Snapshot> {
+        Some(self.snapshots.as_ref()?.snapshot(self.slot, self.store.as_ref()))
+    }
+
+    /// The last slot taken in.
+    pub(crate) fn slot(&self) -> Slot {
+        self.slot
+    }
+
+    /// Whether this node knows that the cluster is at version 4 or later.
+    pub(crate) fn has_marks(&self) -> bool {
+        self.cluster_version >= COORDINATION_VERSION
+    }
+
+    /// Replicated time when the node's steady clock shows `now`.
+    pub(crate) fn time(&self, now: Duration) -> ClusterTime {
+        self.clock.read(now)
+    }
+
+    /// The store, on a learner.
+    pub(crate) fn store(&self) -> Option<&Store<MemoryEngine>> {
+        self.store.as_ref()
+    }
+
+    /// From now on this node keeps no store.
+    pub(crate) fn drop_store(&mut self) {
+        let Some(store) = self.store.take() else { return };
+        if let Some(snapshots) = &mut self.snapshots {
+            snapshots.go_on_without(&store);
+        }
+        free_elsewhere((store, self.views.swap(None)));
+    }
+
+    /// The store as it is now.
+    pub(crate) fn view(&self) -> Option<StoreView> {
+        self.store.as_ref().map(Store::view)
+    }
+
+    /// Shows readers the store as it is now.
+    pub(crate) fn publish(&self) {
+        let shown = self.views.load().as_ref().map(|view| view.applied());
+        if shown != self.store.as_ref().map(Store::applied) {
+            self.views.store(self.view().map(Arc::new));
+        }
+    }
+
+    /// The store as readers see it.
+    pub(crate) fn views(&self) -> Arc<ArcSwapOption<StoreView>> {
+        Arc::clone(&self.views)
+    }
+
+    /// The newest valid trust bundle.
+    pub(crate) fn bundles(&self) -> watch::Receiver<Option<Published>> {
+        self.bundles.subscribe()
+    }
+}
+
+/// What the entry holds, as far as this node has a use for it.
+fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
+    let Payload::Command(bytes) = &entry.payload else { return Contents::default() };
+    let (mark, inner) = split_mark(bytes);
+    let inner = bytes.slice_ref(inner);
+    // A command that this version cannot read is one that no version could write: the codec of its
+    // origin checked it. It changes nothing, on any node alike.
+    let is_wanted = has_store || publishes_bundle(&inner);
+    let command = is_wanted.then(|| decode_command(&inner).ok()).flatten();
+    let upkeep = command.is_none().then(|| decode_upkeep(&inner).ok()).flatten();
+    Contents { mark, command, upkeep }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::command::SessionId;
+    use crate::wire::log::command::encode_command;
+
+    fn entry(operation: Operation) -> Entry<Bytes> {
+        let command = Command {
+            session: SessionId::NONE,
+            sequence: 1,
+            acknowledged_below: 0,
+            principal: "operator".to_owned(),
+            request_id: None,
+            operation,
+        };
+        Entry { payload: Payload::Command(encode_command(&command)), ..Entry::noop() }
+    }
+
+    #[test]
+    fn a_disk_that_does_not_answer_is_no_damaged_log() {
+        let code = |error: LogError| RebuildError::unread(Slot(3), error).code();
+        let io = |kind: std::io::ErrorKind| {
+            code(LogError::Io { action: "read", path: "log".into(), source: kind.into() })
+        };
+        assert_eq!(io(std::io::ErrorKind::TimedOut), Code::Internal);
+        assert_eq!(io(std::io::ErrorKind::NotFound), Code::Corrupt);
+        assert_eq!(code(LogError::Missing { slot: Slot(3) }), Code::Corrupt);
+    }
+
+    #[test]
+    fn bundles_are_judged_in_their_order_whether_or_not_there_is_a_store() {
+        for with_store in [true, false] {
+            let (sender, judged) = std::sync::mpsc::sync_channel(8);
+            let judge: Judge = Box::new(move |epoch, signed: &[u8]| {
+                sender.try_send((epoch, signed.to_vec())).unwrap();
+                None
+            });
+            let foundation = Foundation { judge, loaded: None, snapshot_after: 0 };
+            let mut applied = Applied::new(with_store, None, foundation);
+            for (slot, epoch) in (1..).zip([4, u64::MAX, 5]) {
+                let signed = Bytes::from_static(b"signed");
+                let publish = entry(Operation::PublishBundle { epoch, signed });
+                applied.apply(Slot(2 * slot - 1), &publish, Duration::ZERO);
+                applied.apply(Slot(2 * slot), &entry(Operation::CloseSession), Duration::ZERO);
+            }
+            assert!(applied.bundles().borrow().is_none(), "none was believed");
+            let epochs: Vec<u64> = judged.try_iter().map(|(epoch, _)| epoch).collect();
+            assert_eq!(epochs, [4, u64::MAX, 5]);
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The parts of a node's state that every request touches: the protocol's roles, the store, the log
+//! and the peers. [`event`] lists what can happen to them, and [`world`] what they need from
+//! outside.
+
+pub(crate) mod acceptor_log;
+pub(crate) mod applied;
+mod cluster_clock;
+pub mod event;
+pub(crate) mod network;
+pub(crate) mod node;
+pub(crate) mod own_votes;
+pub(crate) mod peer_health;
+pub mod settings;
+pub mod timeouts;
+mod value;
+pub mod world;

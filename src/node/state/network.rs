@@ -1,0 +1,142 @@
+//! The other nodes: the way to them, what they look like from here, how long to wait for them, and
+//! what their acceptors pledged.
+
+use super::node::Node;
+use super::peer_health::{Peer, PeerTable, Silence};
+use super::settings::Timeouts;
+use super::timeouts::{self, Measured, Smoothed};
+use super::world::{Peers, TICK, World};
+use crate::node::observe::status::PeerState;
+use crate::node::snapshots::copies::StoreCopies;
+use crate::paxos::ballot::NodeId;
+use crate::paxos::message::Pledge;
+use crate::paxos::replica::Replica;
+use crate::paxos::rollback::HighestPledge;
+use crate::paxos::timing::Timing;
+use crate::transport::peers::PeerAddress;
+use crate::transport::peers::routes::Reach;
+use crate::wire::peer::PeerMessage;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Silence for so many election timeouts means something.
+pub(crate) const SILENT_ELECTIONS: u32 = 2;
+
+/// See the module's documentation.
+pub(crate) struct Network<P> {
+    links: P,
+    pub(crate) outlook: PeerTable,
+    pub(crate) copies: StoreCopies,
+    /// The highest pledge of each acceptor that was seen.
+    highest_pledges: BTreeMap<NodeId, HighestPledge>,
+    timeouts: Timeouts,
+    /// Of this node's own log.
+    sync_time: Smoothed,
+    timing: Timing,
+}
+
+impl<P: Peers> Network<P> {
+    /// Nothing is measured yet.
+    pub(crate) fn new(links: P, timeouts: Timeouts) -> Network<P> {
+        Network {
+            links,
+            outlook: PeerTable::default(),
+            copies: StoreCopies::default(),
+            highest_pledges: BTreeMap::new(),
+            timeouts,
+            sync_time: Smoothed::default(),
+            timing: timeouts::timing(&timeouts, &Measured::default()),
+        }
+    }
+
+    /// Sends one message to each of `to`.
+    pub(crate) fn send(&mut self, to: &[NodeId], message: PeerMessage) {
+        self.links.send(to, message);
+    }
+
+    /// The peers for which earlier messages still wait to be sent.
+    pub(crate) fn backlogged(&self) -> BTreeSet<NodeId> {
+        self.links.backlogged()
+    }
+
+    /// See [`Peers::reach`].
+    pub(crate) fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
+        self.links.reach(peer)
+    }
+
+    /// This node's link to a peer stands. The peer learns what its acceptor was seen to pledge.
+    pub(crate) fn link_up(&mut self, peer: NodeId, now: Duration) {
+        self.outlook.link_up(peer, now);
+        self.copies.link_up(peer);
+        if let Some(seen) = self.highest_pledges.get(&peer) {
+            self.links.send(&[peer], PeerMessage::RollbackCheck(*seen));
+        }
+    }
+
+    /// Keeps the highest pledge of each acceptor, to send it to that acceptor when a link to it
+    /// stands again. One that pledges under another ballot now is sent it at once: if that pledge
+    /// is from an old log, what is kept here is about to be replaced.
+    pub(crate) fn remember_pledge(
+        &mut self,
+        of: NodeId,
+        pledge: &Pledge<Bytes>,
+        node: &Node<impl World>,
+    ) {
+        let seen = HighestPledge::of(pledge);
+        let configurations = node.replica().map(Replica::configurations);
+        if !configurations.is_some_and(|known| known.is_voter(of, seen.generation)) {
+            return;
+        }
+        let known = self.highest_pledges.insert(of, seen);
+        let Some(known) = known.filter(|known| known.generation == seen.generation) else { return };
+        self.highest_pledges.insert(of, known.max(seen));
+        if known.ballot != seen.ballot && of != node.id() {
+            self.links.send(&[of], PeerMessage::RollbackCheck(known));
+        }
+    }
+
+    /// Whether a peer answers this node, which leads.
+    pub(crate) fn answers(&self, id: NodeId, now: Duration) -> bool {
+        let limit = self.election_timeout() * SILENT_ELECTIONS;
+        let state = |peer: &Peer| peer.state(now, limit, Silence::AfterQuestion);
+        self.outlook.peer(id).map(state) == Some(PeerState::Up)
+    }
+
+    /// Whether a peer said that it keeps no store.
+    pub(crate) fn lacks_store(&self, id: NodeId) -> bool {
+        self.outlook.peer(id).is_some_and(|peer| peer.keeps_store == Some(false))
+    }
+
+    /// A sync of this node's log took so long.
+    pub(crate) fn synced(&mut self, took: Duration) {
+        self.sync_time.add(took);
+    }
+
+    /// Other bounds hold from the next tick on.
+    pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) {
+        self.timeouts = timeouts;
+    }
+
+    /// Has the replica wait for as long as suits what is measured now.
+    pub(crate) fn retime(&mut self, replica: &mut Replica<Bytes>) {
+        if replica.is_client() {
+            // A client gets few heartbeats, so the time between them says nothing of the network.
+            self.outlook.forget_gap();
+        }
+        let round_trip = self.outlook.slowest_round_trip(replica.configurations().newest());
+        let measured = Measured { round_trip, gap: self.outlook.gap(), sync: self.sync_time };
+        self.timing = timeouts::timing(&self.timeouts, &measured);
+        replica.retime(self.timing);
+        replica.expect_syncs(timeouts::hung(&self.timeouts, &measured));
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        self.timing
+    }
+
+    /// The silence after which a leader is given up.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        TICK * self.timing.election
+    }
+}

@@ -1,0 +1,612 @@
+//! One change of the members, and the configuration that it makes of the newest one.
+//!
+//! Whether a node answers and has caught up is not known here: the leader's node looks at that
+//! before it proposes the configuration. A change that is in force already makes no new
+//! configuration, so a request for one can be repeated.
+
+use crate::paxos::ballot::{NodeId, PROPOSERS_PER_COUNTER, ProposerId, VoterGeneration};
+use crate::paxos::configuration::{
+    Configuration, ConfigurationError, ConfigurationNumber, Configurations, Member, Roles,
+};
+use crate::paxos::quorum::{QuorumError, QuorumSystem};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Members of a cluster. A configuration is one entry of the log, and each part of the log begins
+/// with a copy: with this many members it has less than two mebibytes.
+pub const MEMBERS_MAX: usize = 4096;
+
+/// The longest name of a node: a label of DNS.
+const NAME_BYTES_MAX: usize = 63;
+
+/// The longest address: a name of DNS, brackets and a port.
+const ADDRESS_BYTES_MAX: usize = 262;
+
+/// Some of the three roles, by name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct RoleSet {
+    /// Proposes.
+    pub proposer: bool,
+    /// Votes.
+    pub acceptor: bool,
+    /// Keeps a store.
+    pub learner: bool,
+}
+
+impl RoleSet {
+    /// All three.
+    pub const ALL: RoleSet = RoleSet { proposer: true, acceptor: true, learner: true };
+
+    /// The roles that a member has.
+    pub fn of(roles: Roles) -> RoleSet {
+        RoleSet {
+            proposer: roles.proposer.is_some(),
+            acceptor: roles.acceptor.is_some(),
+            learner: roles.learner,
+        }
+    }
+
+    /// These roles and those.
+    pub fn with(self, other: RoleSet) -> RoleSet {
+        RoleSet {
+            proposer: self.proposer || other.proposer,
+            acceptor: self.acceptor || other.acceptor,
+            learner: self.learner || other.learner,
+        }
+    }
+}
+
+impl fmt::Display for RoleSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names =
+            [(self.learner, "learner"), (self.acceptor, "acceptor"), (self.proposer, "proposer")];
+        let names: Vec<&str> =
+            names.iter().filter(|(has, _)| *has).map(|(_, name)| *name).collect();
+        match names[..] {
+            [] => f.write_str("client"),
+            _ => f.write_str(&names.join(",")),
+        }
+    }
+}
+
+/// See the module's documentation. A member is called by its name or its id.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum MemberChange {
+    /// Registers a node, without any role.
+    Add {
+        /// Its name.
+        name: String,
+        /// Its id, which no other node ever had.
+        id: NodeId,
+        /// `host:port`.
+        address: String,
+    },
+    /// Gives it roles on top of those that it has.
+    Promote {
+        /// The member.
+        name: String,
+        /// The new roles.
+        to: RoleSet,
+    },
+    /// Takes all its roles but these.
+    Demote {
+        /// The member.
+        name: String,
+        /// The roles that it keeps.
+        to: RoleSet,
+    },
+    /// Ends its membership.
+    Remove {
+        /// The member.
+        name: String,
+    },
+    /// Has an acceptor vote that lost its log, or was fenced, as the voter that its log is now.
+    Replace {
+        /// The member.
+        name: String,
+    },
+    /// Has it reached at another address.
+    Address {
+        /// The member.
+        name: String,
+        /// `host:port`.
+        address: String,
+    },
+    /// Sets how many acceptors make a quorum.
+    Quorums {
+        /// Promises needed to lead.
+        phase1: u16,
+        /// Acceptances needed to choose.
+        phase2: u16,
+    },
+}
+
+/// Why a change makes no configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ChangeError {
+    /// A node cannot have this name.
+    BadName(String),
+    /// This is no address.
+    BadAddress(String),
+    /// There is no such member; these are the members.
+    Unknown(String, Vec<String>),
+    /// Another node has or had the id.
+    IdTaken(NodeId, String),
+    /// Another node has or had the name.
+    NameTaken(String, NodeId),
+    /// The node is a member, and is reached elsewhere.
+    Elsewhere {
+        /// Its name.
+        name: String,
+        /// Its address.
+        now: String,
+        /// The one that was asked for.
+        asked: String,
+    },
+    /// There are [`MEMBERS_MAX`] members.
+    TooManyMembers,
+    /// There are as many proposers as ids for them.
+    TooManyProposers,
+    /// The member has fewer roles than it is to keep.
+    LacksRoles(String, RoleSet),
+    /// The member does not vote, so its vote cannot be replaced.
+    NoAcceptor(String),
+    /// The log of this member is the memory of no voter, or it has not said of which.
+    NoVoter(NodeId),
+    /// Quorum sizes that were chosen do not do for another number of acceptors. Those given here do
+    /// for both.
+    Sizes {
+        /// How many acceptors there would be.
+        acceptors: u16,
+        /// The sizes for phase 1 and 2.
+        sizes: (u16, u16),
+        /// Sizes to set first.
+        fitting: (u16, u16),
+    },
+    /// The members would make no configuration.
+    Invalid(ConfigurationError),
+}
+
+impl fmt::Display for ChangeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ChangeError::BadName(name) => write!(
+                f,
+                "a node cannot be called {name:?}; use up to {NAME_BYTES_MAX} small letters, \
+                 digits, dots, dashes and underscores, and begin with a letter or digit"
+            ),
+            ChangeError::BadAddress(address) => {
+                write!(f, "{address:?} is no address; write HOST:PORT")
+            }
+            ChangeError::Unknown(name, members) => {
+                write!(f, "no member is called {name:?}; the members are {}", members.join(", "))
+            }
+            ChangeError::IdTaken(id, name) => {
+                write!(f, "id {} belongs to {name}; take one that no node ever had", id.0)
+            }
+            ChangeError::NameTaken(name, id) => {
+                write!(f, "the node with id {} is called {name}; take another name", id.0)
+            }
+            ChangeError::Elsewhere { name, now, asked } => write!(
+                f,
+                "{name} is a member already, at {now}; to change its address: paxos members \
+                 address {name} {asked}"
+            ),
+            ChangeError::TooManyMembers => write!(
+                f,
+                "the cluster has {MEMBERS_MAX} members, as many as it can; remove one that is gone"
+            ),
+            ChangeError::TooManyProposers => write!(
+                f,
+                "the cluster has {PROPOSERS_PER_COUNTER} proposers, as many as it can; demote one"
+            ),
+            ChangeError::LacksRoles(name, roles) => write!(
+                f,
+                "{name} does not have all roles that it is to keep ({roles}); give it roles with: \
+                 paxos members promote {name} --to {roles}"
+            ),
+            ChangeError::NoAcceptor(name) => write!(
+                f,
+                "{name} is no acceptor, so it has no vote to replace; make it one with: paxos \
+                 members promote {name} --to acceptor"
+            ),
+            ChangeError::NoVoter(id) => write!(
+                f,
+                "node {} has not said which voter its log is; repeat the command in a moment",
+                id.0
+            ),
+            ChangeError::Sizes { acceptors, sizes: (phase1, phase2), fitting } => write!(
+                f,
+                "quorums of {phase1} for phase 1 and {phase2} for phase 2 do not do for \
+                 {acceptors} acceptors; set sizes first that do for both: paxos members quorums \
+                 --phase1 {} --phase2 {}",
+                fitting.0, fitting.1
+            ),
+            ChangeError::Invalid(error) => match error {
+                ConfigurationError::NoProposer => {
+                    f.write_str("no proposer would be left; promote another member first")
+                }
+                ConfigurationError::NoLearner => {
+                    f.write_str("no learner would be left; promote another member first")
+                }
+                ConfigurationError::Quorum(QuorumError::NoAcceptors) => {
+                    f.write_str("no acceptor would be left; promote another member first")
+                }
+                other => write!(f, "{other}"),
+            },
+        }
+    }
+}
+
+impl std::error::Error for ChangeError {}
+
+/// A name that can stand in a certificate, in a path and in a line of an ssh_config.
+pub fn is_node_name(name: &str) -> bool {
+    let first = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let inner = |c: char| first(c) || matches!(c, '-' | '.' | '_');
+    name.len() <= NAME_BYTES_MAX && name.chars().all(inner) && name.starts_with(first)
+}
+
+/// Whether it has the form `host:port`, with brackets around an IPv6 address.
+fn is_address(text: &str) -> bool {
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+    let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let is_plain = |c: char| c.is_ascii_graphic() && !matches!(c, '/' | '@' | '[' | ']');
+    let bare = bracketed.unwrap_or(host);
+    text.len() <= ADDRESS_BYTES_MAX
+        && port.parse::<u16>().is_ok_and(|port| port > 0)
+        && !bare.is_empty()
+        && bare.chars().all(is_plain)
+        && (bracketed.is_some() || !bare.contains(':'))
+}
+
+impl MemberChange {
+    /// Checks what can be said without knowing the members.
+    ///
+    /// # Errors
+    /// For a name or an address that cannot be one.
+    pub fn check(&self) -> Result<(), ChangeError> {
+        if let MemberChange::Add { address, .. } | MemberChange::Address { address, .. } = self
+            && !is_address(address)
+        {
+            return Err(ChangeError::BadAddress(address.clone()));
+        }
+        match self.member() {
+            Some(name) if !is_node_name(name) => Err(ChangeError::BadName(name.to_owned())),
+            _ => Ok(()),
+        }
+    }
+
+    /// The member that it is about; none if it is about all.
+    pub fn member(&self) -> Option<&str> {
+        match self {
+            MemberChange::Add { name, .. }
+            | MemberChange::Promote { name, .. }
+            | MemberChange::Demote { name, .. }
+            | MemberChange::Remove { name }
+            | MemberChange::Replace { name }
+            | MemberChange::Address { name, .. } => Some(name),
+            MemberChange::Quorums { .. } => None,
+        }
+    }
+
+    /// The configuration that follows the newest one by this change; none if that one has it
+    /// already. `voter` says which voter the log of a node is now.
+    ///
+    /// # Errors
+    /// When the change cannot be made.
+    pub fn next(
+        &self,
+        configurations: &Configurations,
+        voter: impl Fn(NodeId) -> Option<VoterGeneration>,
+    ) -> Result<Option<Configuration>, ChangeError> {
+        self.check()?;
+        let newest = configurations.newest();
+        let mut members = newest.members().clone();
+        match self {
+            MemberChange::Add { name, id, address } => {
+                let member = new_member(configurations, *id, name, address)?;
+                let now = members.entry(*id).or_insert(member).address.clone();
+                if now != *address {
+                    let (name, asked) = (name.clone(), address.clone());
+                    return Err(ChangeError::Elsewhere { name, now, asked });
+                }
+            }
+            MemberChange::Remove { name } => match find(newest, name) {
+                Ok(id) => _ = members.remove(&id),
+                // It was removed by the last change.
+                Err(_) if configurations.known().any(|known| find(known, name).is_ok()) => {}
+                Err(unknown) => return Err(unknown),
+            },
+            MemberChange::Quorums { .. } => {}
+            MemberChange::Promote { name, .. }
+            | MemberChange::Demote { name, .. }
+            | MemberChange::Replace { name }
+            | MemberChange::Address { name, .. } => {
+                let id = find(newest, name)?;
+                if let Some(member) = members.get_mut(&id) {
+                    self.change(id, member, configurations, voter(id))?;
+                }
+            }
+        }
+        let quorums = self.quorums(newest, &members)?;
+        if members == *newest.members() && quorums == newest.quorums() {
+            return Ok(None);
+        }
+        let number = ConfigurationNumber(newest.number.0 + 1);
+        Configuration::new(number, members, quorums).map(Some).map_err(ChangeError::Invalid)
+    }
+
+    fn change(
+        &self,
+        id: NodeId,
+        member: &mut Member,
+        configurations: &Configurations,
+        voter: Option<VoterGeneration>,
+    ) -> Result<(), ChangeError> {
+        let roles = &mut member.roles;
+        let voter = voter.ok_or(ChangeError::NoVoter(id));
+        match self {
+            MemberChange::Promote { to, .. } => {
+                roles.learner |= to.learner;
+                if to.acceptor && roles.acceptor.is_none() {
+                    roles.acceptor = Some(voter?);
+                }
+                if to.proposer && roles.proposer.is_none() {
+                    roles.proposer = Some(free_proposer_id(configurations, id)?);
+                }
+            }
+            MemberChange::Demote { to, .. } => {
+                let has = RoleSet::of(*roles);
+                if has.with(*to) != has {
+                    return Err(ChangeError::LacksRoles(member.name.clone(), *to));
+                }
+                roles.learner &= to.learner;
+                roles.acceptor = roles.acceptor.filter(|_| to.acceptor);
+                roles.proposer = roles.proposer.filter(|_| to.proposer);
+            }
+            MemberChange::Replace { .. } if roles.acceptor.is_none() => {
+                return Err(ChangeError::NoAcceptor(member.name.clone()));
+            }
+            MemberChange::Replace { .. } => roles.acceptor = Some(voter?),
+            MemberChange::Address { address, .. } => member.address.clone_from(address),
+            MemberChange::Add { .. }
+            | MemberChange::Remove { .. }
+            | MemberChange::Quorums { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// The quorums for these members: as asked for, or as they were. A majority stays one.
+    fn quorums(
+        &self,
+        newest: &Configuration,
+        members: &BTreeMap<NodeId, Member>,
+    ) -> Result<QuorumSystem, ChangeError> {
+        let invalid = |error| ChangeError::Invalid(ConfigurationError::Quorum(error));
+        let acceptors = members.values().filter(|member| member.roles.acceptor.is_some()).count();
+        let acceptors = u16::try_from(acceptors).unwrap_or(u16::MAX);
+        if let MemberChange::Quorums { phase1, phase2 } = self {
+            return QuorumSystem::flexible(acceptors, *phase1, *phase2).map_err(invalid);
+        }
+        let now = newest.quorums();
+        let size = |size: usize| u16::try_from(size).unwrap_or(u16::MAX);
+        let (before, sizes) = (size(now.acceptors()), (size(now.phase1()), size(now.phase2())));
+        if acceptors == 0 || QuorumSystem::majority(before) == Ok(now) {
+            return QuorumSystem::majority(acceptors).map_err(invalid);
+        }
+        QuorumSystem::flexible(acceptors, sizes.0, sizes.1).map_err(|_| {
+            let fitting = fitting(before, acceptors, sizes.0);
+            ChangeError::Sizes { acceptors, sizes, fitting }
+        })
+    }
+}
+
+/// Sizes that do for both numbers of acceptors, with the least change of phase 1. Where there are
+/// none, a majority, which follows the number of acceptors.
+fn fitting(before: u16, after: u16, phase1: u16) -> (u16, u16) {
+    let (fewest, most) = (before.min(after), before.max(after));
+    let phase1 = phase1.min(fewest);
+    let phase2 = most + 1 - phase1;
+    let majority = before / 2 + 1;
+    if phase2 <= fewest { (phase1, phase2) } else { (majority, majority) }
+}
+
+/// A member by its name, or by its id.
+fn find(configuration: &Configuration, name: &str) -> Result<NodeId, ChangeError> {
+    let members = configuration.members();
+    let by_name = members.iter().find(|(_, member)| member.name == name);
+    let by_id = || members.iter().find(|(id, _)| id.0.to_string() == name);
+    by_name.or_else(by_id).map(|(id, _)| *id).ok_or_else(|| {
+        let names = members.values().map(|member| member.name.clone());
+        ChangeError::Unknown(name.to_owned(), names.collect())
+    })
+}
+
+/// A client, if neither its id nor its name is known to be another node's.
+fn new_member(
+    configurations: &Configurations,
+    id: NodeId,
+    name: &str,
+    address: &str,
+) -> Result<Member, ChangeError> {
+    let known = || configurations.known().flat_map(|known| known.members());
+    if let Some((_, other)) = known().find(|(other, member)| **other == id && member.name != name) {
+        return Err(ChangeError::IdTaken(id, other.name.clone()));
+    }
+    if let Some((other, _)) = known().find(|(other, member)| **other != id && member.name == name) {
+        return Err(ChangeError::NameTaken(name.to_owned(), *other));
+    }
+    let members = configurations.newest().members();
+    if members.len() >= MEMBERS_MAX && !members.contains_key(&id) {
+        return Err(ChangeError::TooManyMembers);
+    }
+    let (name, address) = (name.to_owned(), address.to_owned());
+    Ok(Member { name, address, roles: Roles::default() })
+}
+
+/// A proposer id that no other node has in a configuration that is known: the node's own id if it
+/// can be one.
+fn free_proposer_id(
+    configurations: &Configurations,
+    id: NodeId,
+) -> Result<ProposerId, ChangeError> {
+    let is_free = |proposer: &ProposerId| {
+        let owner = |known: &Configuration| known.proposer(*proposer);
+        configurations.known().filter_map(owner).all(|owner| owner == id)
+    };
+    let ids = std::iter::once(id.0).chain(0..PROPOSERS_PER_COUNTER);
+    let mut ids = ids.filter_map(|id| ProposerId::new(id).ok());
+    ids.find(is_free).ok_or(ChangeError::TooManyProposers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::{ClusterId, Slot};
+    use crate::paxos::configuration::Genesis;
+
+    /// So many nodes with all roles, and a client.
+    fn cluster(nodes: u64, quorums: QuorumSystem) -> Configurations {
+        let member = |id: u64| {
+            let all = Roles {
+                proposer: Some(ProposerId::new(id).unwrap()),
+                acceptor: Some(VoterGeneration(id)),
+                learner: true,
+            };
+            let roles = if id > nodes { Roles::default() } else { all };
+            (NodeId(id), Member { name: format!("n{id}"), address: format!("h{id}:1"), roles })
+        };
+        let members = (1..=nodes + 1).map(member).collect();
+        let configuration = Configuration::new(ConfigurationNumber(1), members, quorums).unwrap();
+        Configurations::new(&Genesis { cluster: ClusterId(1), configuration, window: 4 })
+    }
+
+    fn majority(acceptors: u16) -> QuorumSystem {
+        QuorumSystem::majority(acceptors).unwrap()
+    }
+
+    fn made(
+        configurations: &Configurations,
+        change: &MemberChange,
+    ) -> Result<Option<Configuration>, ChangeError> {
+        change.next(configurations, |id| Some(VoterGeneration(100 + id.0)))
+    }
+
+    fn promote(name: &str, to: RoleSet) -> MemberChange {
+        MemberChange::Promote { name: name.to_owned(), to }
+    }
+
+    fn demote(name: &str, to: RoleSet) -> MemberChange {
+        MemberChange::Demote { name: name.to_owned(), to }
+    }
+
+    fn add(name: &str, id: u64, address: &str) -> MemberChange {
+        let (name, address) = (name.to_owned(), address.to_owned());
+        MemberChange::Add { name, id: NodeId(id), address }
+    }
+
+    #[test]
+    fn each_change_is_made_once_and_found_to_be_in_force_then() {
+        let remove = MemberChange::Remove { name: "n1".to_owned() };
+        let replace = MemberChange::Replace { name: "2".to_owned() };
+        let address =
+            MemberChange::Address { name: "n4".to_owned(), address: "[::1]:7022".to_owned() };
+        let learner = RoleSet { learner: true, ..RoleSet::default() };
+        let changes = [
+            (add("n5", 5, "h5:1"), 3, majority(3)),
+            (promote("n4", RoleSet::ALL), 4, majority(4)),
+            (demote("n3", learner), 2, majority(2)),
+            (remove, 2, majority(2)),
+            (replace, 3, majority(3)),
+            (address, 3, majority(3)),
+            (
+                MemberChange::Quorums { phase1: 3, phase2: 1 },
+                3,
+                QuorumSystem::flexible(3, 3, 1).unwrap(),
+            ),
+        ];
+        for (change, acceptors, quorums) in changes {
+            let mut configurations = cluster(3, majority(3));
+            let next = made(&configurations, &change).unwrap().expect("it is new");
+            assert_eq!(next.number, ConfigurationNumber(2));
+            assert_eq!((next.acceptors().count(), next.quorums()), (acceptors, quorums));
+            configurations.chosen(Slot(1), next);
+            assert_eq!(made(&configurations, &change), Ok(None), "{change:?}");
+        }
+    }
+
+    #[test]
+    fn a_new_voter_is_the_one_that_its_log_is_and_proposes_under_a_free_id() {
+        let mut configurations = cluster(3, majority(3));
+        let change = promote("n4", RoleSet::ALL);
+        let no_voter = change.next(&configurations, |_| None);
+        assert_eq!(no_voter, Err(ChangeError::NoVoter(NodeId(4))));
+        let next = made(&configurations, &change).unwrap().unwrap();
+        let roles = next.member(NodeId(4)).unwrap().roles;
+        let own = ProposerId::new(4).ok();
+        assert_eq!((roles.acceptor, roles.proposer), (Some(VoterGeneration(104)), own));
+        // Node 103 cannot propose under its own id, nor under one that was another's a moment ago.
+        let gone = MemberChange::Remove { name: "n1".to_owned() };
+        configurations
+            .chosen(Slot(1), made(&configurations, &add("n103", 103, "h:1")).unwrap().unwrap());
+        configurations.chosen(Slot(9), made(&configurations, &gone).unwrap().unwrap());
+        let proposer = RoleSet { proposer: true, ..RoleSet::default() };
+        let next = made(&configurations, &promote("n103", proposer)).unwrap().unwrap();
+        assert_eq!(next.member(NodeId(103)).unwrap().roles.proposer, ProposerId::new(0).ok());
+    }
+
+    #[test]
+    fn what_cannot_be_is_refused_with_what_to_do() {
+        let one = cluster(1, majority(1));
+        let client = RoleSet::default();
+        let no = |error| Err(ChangeError::Invalid(error));
+        let last = QuorumError::NoAcceptors;
+        assert_eq!(made(&one, &demote("n1", client)), no(ConfigurationError::Quorum(last)));
+        let acceptor = RoleSet { acceptor: true, ..client };
+        assert_eq!(made(&one, &demote("n1", acceptor)), no(ConfigurationError::NoProposer));
+        let proposer = RoleSet { proposer: true, ..acceptor };
+        assert_eq!(made(&one, &demote("n1", proposer)), no(ConfigurationError::NoLearner));
+
+        let three = cluster(3, majority(3));
+        for (change, part) in [
+            (add("n9", 2, "h:1"), "id 2 belongs to n2"),
+            (add("n2", 9, "h:1"), "the node with id 2 is called n2"),
+            (add("n2", 2, "h9:1"), "paxos members address n2 h9:1"),
+            (add("N 9", 9, "h:1"), "cannot be called"),
+            (add("n9", 9, "h"), "write HOST:PORT"),
+            (add("n9", 9, "::1:7022"), "write HOST:PORT"),
+            (promote("n9", acceptor), "the members are n1, n2, n3, n4"),
+            (demote("n4", acceptor), "does not have all roles"),
+            (MemberChange::Replace { name: "n4".to_owned() }, "no vote to replace"),
+            (MemberChange::Quorums { phase1: 2, phase2: 1 }, "need not intersect"),
+        ] {
+            let error = made(&three, &change).unwrap_err().to_string();
+            assert!(error.contains(part) && error.contains("; "), "{change:?}: {error}");
+        }
+    }
+
+    /// Configured quorum sizes are kept, or the refusal names sizes that allow the change.
+    #[test]
+    fn sizes_that_are_named_do_for_both_numbers_of_acceptors() {
+        for acceptors in 1..=7_u16 {
+            for (phase1, phase2) in
+                (1..=acceptors).flat_map(|a| (1..=acceptors).map(move |b| (a, b)))
+            {
+                let Ok(quorums) = QuorumSystem::flexible(acceptors, phase1, phase2) else {
+                    continue;
+                };
+                let configurations = cluster(u64::from(acceptors), quorums);
+                let more = promote(&format!("n{}", acceptors + 1), RoleSet::ALL);
+                let fewer = MemberChange::Remove { name: "n1".to_owned() };
+                for change in [more, fewer].into_iter().take(usize::from(acceptors)) {
+                    let Err(error) = made(&configurations, &change) else { continue };
+                    let ChangeError::Sizes { fitting, .. } = error else { panic!("{error}") };
+                    let quorums = QuorumSystem::flexible(acceptors, fitting.0, fitting.1).unwrap();
+                    let configurations = cluster(u64::from(acceptors), quorums);
+                    assert!(made(&configurations, &change).is_ok(), "{acceptors} {fitting:?}");
+                }
+            }
+        }
+    }
+}

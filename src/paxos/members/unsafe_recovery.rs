@@ -1,0 +1,347 @@
+//! Unsafe recovery: a cluster continues with its survivors after a quorum was lost for good.
+//!
+//! No protocol can do this. An operator declares that the lost nodes never return, and this module
+//! extends the log of one survivor accordingly. Beyond the log's chosen prefix it takes, for each
+//! slot, what was learned there, else the vote of the highest ballot that any survivor holds, else
+//! a no-op. Then follow a configuration with the survivors only, and α no-ops, so that the
+//! configuration governs the first slot that can be proposed next. From there on the ordinary
+//! protocol runs: the other survivors learn these entries like any that they missed.
+//!
+//! Another survivor's log may know values to be chosen that this one lacks: a node that was
+//! catching up can be cut off between the values and the record that extends its chosen prefix.
+//! Such a value travels as a [`known_chosen`] vote, whose ballot is above all others.
+//!
+//! This is the part of phase 1 that is still possible ("Paxos Made Simple" §2.2, P2c). Whether it
+//! loses writes can be counted: each chosen value has votes from a phase-2 quorum, so if fewer
+//! acceptors are lost than such a quorum has, and all survivors kept their votes, every chosen
+//! value is found. If more are lost, they may have chosen values that no survivor knows.
+//!
+//! It must never happen to two logs of one cluster, or while the lost nodes could still choose.
+//! Nothing here can know that; [`recovery_records`] refuses what it can see. Repeating it on one
+//! log, as after a crash in the middle, gives the same result.
+
+use crate::paxos::ballot::{
+    Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
+};
+use crate::paxos::configuration::{Configuration, ConfigurationNumber};
+use crate::paxos::message::{Entry, Payload, Value, Vote};
+use crate::paxos::record::{Record, Recovered};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// What an operator declared after losing a quorum for good.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnsafeRecovery<V> {
+    /// For which cluster.
+    pub cluster: ClusterId,
+    /// The survivors.
+    pub configuration: Configuration,
+    /// The last slot of which any survivor holds anything.
+    pub last: Slot,
+    /// Votes of other survivors that count more than this log's own, and values that they know to
+    /// be chosen.
+    pub votes: Vec<Vote<V>>,
+}
+
+/// No proposer gets this far: it would be refused long before (see `dispatch`).
+fn above_all() -> Ballot {
+    Ballot { number: ProposalNumber::from_raw(u64::MAX), incarnation: Incarnation(u64::MAX) }
+}
+
+/// A value that is known to be chosen, in the form of a vote that wins over every real one. So it
+/// needs no place of its own among what survivors, controller and decree tell each other, and
+/// programs that know of votes alone do the right thing with it.
+pub fn known_chosen<V>(slot: Slot, entry: Arc<Entry<V>>) -> Vote<V> {
+    Vote { slot, ballot: above_all(), entry }
+}
+
+/// Whether a vote is a [`known_chosen`] value.
+pub fn is_known_chosen<V>(vote: &Vote<V>) -> bool {
+    vote.ballot == above_all()
+}
+
+/// Why a log cannot be the one that the survivors go on from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum UnsafeRecoveryError {
+    /// It never began.
+    NoGenesis,
+    /// It is of another cluster.
+    OtherCluster(ClusterId),
+    /// Its node is none of the survivors, or has no vote among them.
+    NoVoter(NodeId, Option<VoterGeneration>),
+    /// Its voter was fenced before.
+    Fenced,
+    /// It holds slots that the recovery file does not cover.
+    HoldsMore {
+        /// The last slot of which it holds something.
+        holds: Slot,
+        /// The last that they knew of.
+        known: Slot,
+    },
+    /// The log knows a configuration of this number or a later one.
+    Outdated {
+        /// What the log knows.
+        known: ConfigurationNumber,
+        /// What the recovery file has.
+        wanted: ConfigurationNumber,
+    },
+}
+
+impl fmt::Display for UnsafeRecoveryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            UnsafeRecoveryError::NoGenesis => {
+                f.write_str("the log never began, so it holds nothing")
+            }
+            UnsafeRecoveryError::OtherCluster(found) => write!(f, "the log is of cluster {found}"),
+            UnsafeRecoveryError::NoVoter(id, Some(generation)) => write!(
+                f,
+                "node {} has no vote as voter {:016x} among the survivors",
+                id.0, generation.0
+            ),
+            UnsafeRecoveryError::NoVoter(id, None) => write!(f, "node {} never had a vote", id.0),
+            UnsafeRecoveryError::Fenced => f.write_str("its voter is fenced, so its log is behind"),
+            UnsafeRecoveryError::HoldsMore { holds, known } => write!(
+                f,
+                "the log reaches slot {holds}, and the recovery file covers slots up to {known}"
+            ),
+            UnsafeRecoveryError::Outdated { known, wanted } => write!(
+                f,
+                "the log knows configuration {}, so {} is none of its successors",
+                known.0, wanted.0
+            ),
+        }
+    }
+}
+
+impl std::error::Error for UnsafeRecoveryError {}
+
+/// What is to be appended to the log of node `me`; nothing if it was appended before.
+///
+/// # Errors
+/// When this log cannot be the one.
+pub fn recovery_records<V: Value>(
+    recovered: &Recovered<V>,
+    me: NodeId,
+    recovery: &UnsafeRecovery<V>,
+) -> Result<Vec<Record<V>>, UnsafeRecoveryError> {
+    let genesis = recovered.genesis.as_ref().ok_or(UnsafeRecoveryError::NoGenesis)?;
+    if genesis.cluster != recovery.cluster {
+        return Err(UnsafeRecoveryError::OtherCluster(genesis.cluster));
+    }
+    if recovered.fenced {
+        return Err(UnsafeRecoveryError::Fenced);
+    }
+    let votes = recovered.generation.filter(|life| recovery.configuration.is_voter(me, *life));
+    if votes.is_none() {
+        return Err(UnsafeRecoveryError::NoVoter(me, recovered.generation));
+    }
+    let at = recovery.last.next();
+    let end = Slot(at.0.saturating_add(u64::from(genesis.window)));
+    let newest = recovered.members();
+    if recovered.members_since() == Some(at) && newest == Some(&recovery.configuration) {
+        return Ok(Vec::new());
+    }
+    let known = newest.map_or(genesis.configuration.number, |known| known.number);
+    if recovery.configuration.number <= known {
+        return Err(UnsafeRecoveryError::Outdated { known, wanted: recovery.configuration.number });
+    }
+    let holds = recovered.votes.keys().next_back().copied().unwrap_or(Slot(0));
+    let holds = holds.max(recovered.chosen);
+    if holds > recovery.last {
+        return Err(UnsafeRecoveryError::HoldsMore { holds, known: recovery.last });
+    }
+    let records = entries_until(recovered, recovery, at, end);
+    // Beyond the last slot lies at most what an attempt left that a crash cut short.
+    let is_ours = |slot: &Slot, entry: &Arc<Entry<V>>| {
+        let ours = Record::Learned { slot: *slot, entry: Arc::clone(entry) };
+        records.contains(&ours)
+    };
+    let stranger = recovered.learned.range(at..).find(|(slot, entry)| !is_ours(slot, entry));
+    match stranger {
+        Some((slot, _)) => {
+            Err(UnsafeRecoveryError::HoldsMore { holds: *slot, known: recovery.last })
+        }
+        None => Ok(records),
+    }
+}
+
+/// The entries up to `end`, with the configuration `at` its slot.
+fn entries_until<V: Value>(
+    recovered: &Recovered<V>,
+    recovery: &UnsafeRecovery<V>,
+    at: Slot,
+    end: Slot,
+) -> Vec<Record<V>> {
+    let carried: BTreeMap<Slot, &Vote<V>> =
+        recovery.votes.iter().map(|vote| (vote.slot, vote)).collect();
+    let mut records = Vec::new();
+    let mut slot = recovered.chosen.next();
+    while slot <= end {
+        let entry = if slot == at {
+            let payload = Payload::Configuration(recovery.configuration.clone());
+            Arc::new(Entry { payload, ..Entry::noop() })
+        } else if slot > at {
+            Arc::new(Entry::noop())
+        } else if let Some(entry) = recovered.learned.get(&slot) {
+            Arc::clone(entry)
+        } else {
+            let votes = recovered.votes.get(&slot).into_iter().chain(carried.get(&slot).copied());
+            let best = votes.max_by_key(|vote| vote.ballot);
+            best.map_or_else(|| Arc::new(Entry::noop()), |vote| Arc::clone(&vote.entry))
+        };
+        records.push(Record::Learned { slot, entry });
+        slot = slot.next();
+    }
+    records.push(Record::Chosen(end));
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::ProposerId;
+    use crate::paxos::configuration::{Genesis, Member, Roles};
+    use crate::paxos::quorum::QuorumSystem;
+
+    const WINDOW: u32 = 4;
+
+    fn configuration(number: u64, ids: &[u64]) -> Configuration {
+        let member = |id: &u64| {
+            let roles = Roles {
+                proposer: Some(ProposerId::new(*id).unwrap()),
+                acceptor: Some(VoterGeneration(*id)),
+                learner: true,
+            };
+            let (name, address) = (format!("n{id}"), "127.0.0.1:1".to_owned());
+            (NodeId(*id), Member { name, address, roles })
+        };
+        let members = ids.iter().map(member).collect();
+        let quorums = QuorumSystem::majority(ids.len() as u16).unwrap();
+        Configuration::new(ConfigurationNumber(number), members, quorums).unwrap()
+    }
+
+    fn vote(slot: u64, counter: u64, value: u64) -> Vote<u64> {
+        let number = ProposalNumber::from_raw(counter * 100 + 1);
+        let ballot = Ballot { number, incarnation: Incarnation(1) };
+        Vote { slot: Slot(slot), ballot, entry: Arc::new(command(value)) }
+    }
+
+    fn command(value: u64) -> Entry<u64> {
+        Entry { payload: Payload::Command(value), ..Entry::noop() }
+    }
+
+    /// The log of n1 of three: slot 1 chosen, votes in 2 and 4, and slot 5 learned.
+    fn log() -> Recovered<u64> {
+        let genesis = Genesis {
+            cluster: ClusterId(7),
+            configuration: configuration(1, &[1, 2, 3]),
+            window: WINDOW,
+        };
+        let mut log = Recovered::default();
+        let generation = Some(VoterGeneration(1));
+        let records = [
+            Record::Genesis { genesis, generation },
+            Record::Accepted(vote(1, 1, 10)),
+            Record::Chosen(Slot(1)),
+            Record::Accepted(vote(2, 2, 20)),
+            Record::Accepted(vote(4, 2, 40)),
+            Record::Learned { slot: Slot(5), entry: Arc::new(command(50)) },
+        ];
+        records.into_iter().for_each(|record| log.replay(record).unwrap());
+        log
+    }
+
+    fn recovery(last: u64) -> UnsafeRecovery<u64> {
+        UnsafeRecovery {
+            cluster: ClusterId(7),
+            configuration: configuration(2, &[1]),
+            last: Slot(last),
+            votes: Vec::new(),
+        }
+    }
+
+    fn values(records: &[Record<u64>]) -> Vec<Option<u64>> {
+        let value = |record: &Record<u64>| match record {
+            Record::Learned { entry, .. } => match entry.payload {
+                Payload::Command(value) => Some(Some(value)),
+                _ => Some(None),
+            },
+            _ => None,
+        };
+        records.iter().filter_map(value).collect()
+    }
+
+    #[test]
+    fn what_survivors_hold_is_chosen_and_the_configuration_governs_what_comes_next() {
+        let mut log = log();
+        let newer = UnsafeRecovery {
+            votes: vec![vote(3, 9, 30), vote(4, 1, 41), vote(2, 3, 21)],
+            ..recovery(6)
+        };
+        let records = recovery_records(&log, NodeId(1), &newer).unwrap();
+        let mut wanted = vec![Some(21), Some(30), Some(40), Some(50), None, None];
+        wanted.extend([None; WINDOW as usize]);
+        assert_eq!(values(&records), wanted);
+        records.iter().for_each(|record| log.replay(record.clone()).unwrap());
+        assert_eq!(log.chosen, Slot(7 + u64::from(WINDOW)));
+        assert_eq!(log.members_since(), Some(Slot(7)));
+        assert_eq!(log.members(), Some(&newer.configuration));
+        assert_eq!(log.votes.len() + log.learned.len(), 0);
+        assert_eq!(recovery_records(&log, NodeId(1), &newer), Ok(Vec::new()), "it is done");
+        let again = UnsafeRecovery { last: log.chosen, ..newer.clone() };
+        let stale = UnsafeRecoveryError::Outdated {
+            known: ConfigurationNumber(2),
+            wanted: ConfigurationNumber(2),
+        };
+        assert_eq!(recovery_records(&log, NodeId(1), &again), Err(stale));
+    }
+
+    #[test]
+    fn what_another_survivor_knows_to_be_chosen_wins_over_every_vote() {
+        let known = known_chosen(Slot(4), Arc::new(command(44)));
+        let highest = vote(4, u64::MAX / 100 - 1, 45);
+        assert!(is_known_chosen(&known) && !is_known_chosen(&highest));
+        let mut log = log();
+        log.votes.insert(Slot(4), highest);
+        let newer = UnsafeRecovery { votes: vec![known], ..recovery(5) };
+        let records = recovery_records(&log, NodeId(1), &newer).unwrap();
+        assert_eq!(values(&records)[..4], [Some(20), None, Some(44), Some(50)]);
+    }
+
+    #[test]
+    fn an_attempt_that_was_cut_short_anywhere_comes_to_the_same() {
+        let newer = UnsafeRecovery { votes: vec![vote(3, 9, 30)], ..recovery(5) };
+        let whole = recovery_records(&log(), NodeId(1), &newer).unwrap();
+        for cut in 0..whole.len() {
+            let mut log = log();
+            whole[..cut].iter().for_each(|record| log.replay(record.clone()).unwrap());
+            assert_eq!(
+                recovery_records(&log, NodeId(1), &newer).as_ref(),
+                Ok(&whole),
+                "cut at {cut}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_log_that_cannot_be_the_one_is_refused() {
+        let refused = |log: &Recovered<u64>, me, recovery: &UnsafeRecovery<u64>| {
+            recovery_records(log, NodeId(me), recovery).expect_err("it is refused")
+        };
+        assert_eq!(refused(&Recovered::default(), 1, &recovery(5)), UnsafeRecoveryError::NoGenesis);
+        let other = UnsafeRecovery { cluster: ClusterId(8), ..recovery(5) };
+        assert_eq!(refused(&log(), 1, &other), UnsafeRecoveryError::OtherCluster(ClusterId(7)));
+        let no_voter = UnsafeRecoveryError::NoVoter(NodeId(2), Some(VoterGeneration(1)));
+        assert_eq!(refused(&log(), 2, &recovery(5)), no_voter);
+        let fenced = Recovered { fenced: true, ..log() };
+        assert_eq!(refused(&fenced, 1, &recovery(5)), UnsafeRecoveryError::Fenced);
+        let more = UnsafeRecoveryError::HoldsMore { holds: Slot(4), known: Slot(3) };
+        assert_eq!(refused(&log(), 1, &recovery(3)), more);
+        let learned = UnsafeRecoveryError::HoldsMore { holds: Slot(5), known: Slot(4) };
+        assert_eq!(refused(&log(), 1, &recovery(4)), learned);
+        let stale = UnsafeRecovery { configuration: configuration(1, &[1]), ..recovery(5) };
+        assert!(matches!(refused(&log(), 1, &stale), UnsafeRecoveryError::Outdated { .. }));
+    }
+}

@@ -1,0 +1,231 @@
+//! Batches of proposals on their way to the acceptors, and when one is sent again.
+//!
+//! What is sent may be lost with a connection, so a batch is repeated to each acceptor that has not
+//! voted for it. Repeating costs as much as sending, and on a slow link it takes the place of what
+//! would have arrived. So it is done for each acceptor alone, after waits that double and begin
+//! with the time that the acceptor has been taking of late, and never while earlier messages to it
+//! still wait to be sent.
+
+use super::{Leading, Phase, Proposer};
+use crate::paxos::acceptor::VOTE_WINDOWS_MAX;
+use crate::paxos::ballot::{Ballot, NodeId, Slot};
+use crate::paxos::configuration::{Configuration, Configurations};
+use crate::paxos::message::{Entry, Statement, Value};
+use crate::paxos::outbox::Outbox;
+use crate::paxos::timing::Timing;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The longest wait before a batch is sent again, in request timeouts, unless the acceptor is known
+/// to take longer.
+const RESEND_REQUESTS_MAX: u32 = 16;
+
+/// An acceptor may take so many times as long as it did of late before it is sent a batch again.
+const VOTING_TIMES: u32 = 2;
+
+/// The least wait, in heartbeats.
+const RESEND_HEARTBEATS_MIN: u32 = 2;
+
+/// A batch above this takes longer than the small ones by which an acceptor may be known: it is
+/// given a request timeout at least.
+const LARGE_RUN_BYTES: usize = 64 << 10;
+
+/// What an acceptor took to vote counts less with each faster vote: by one part in so many.
+const VOTING_DECAY: u32 = 8;
+
+/// One batch on its way.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Batch<V> {
+    pub(crate) first: Slot,
+    pub(crate) entries: Vec<Arc<Entry<V>>>,
+    /// The tick at which it was proposed.
+    pub(crate) proposed: u64,
+    /// The acceptors that have not voted for all of it yet.
+    unanswered: BTreeMap<NodeId, Unanswered>,
+}
+
+/// A batch that an acceptor has not answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Unanswered {
+    /// Ticks since it was sent last.
+    age: u32,
+    /// Whether it was sent more than once, so that a vote may answer an earlier copy.
+    is_repeated: bool,
+    /// Ticks until it is sent again.
+    left: u32,
+    /// How long it waited for that.
+    wait: u32,
+}
+
+impl Unanswered {
+    /// How long the acceptor took, when it was known to take `voting` ticks before.
+    ///
+    /// The time since a batch was sent first would include what lost copies waited for. Each loss
+    /// would then make the next wait longer, without end. So an answer counts from the last copy,
+    /// unless it came too soon for that: then it answers an earlier one, and the acceptor takes a
+    /// little longer than was known. A batch that is not repeated measures it exactly.
+    fn took(&self, voting: u32) -> u32 {
+        if self.is_repeated && self.age < voting && !planted!(LossesTakenForSlowness) {
+            voting + voting.div_ceil(VOTING_DECAY)
+        } else {
+            self.age
+        }
+    }
+}
+
+impl<V> Batch<V> {
+    pub(crate) fn new(first: Slot, entries: Vec<Arc<Entry<V>>>, proposed: u64) -> Batch<V> {
+        Batch { first, entries, proposed, unanswered: BTreeMap::new() }
+    }
+
+    pub(crate) fn last(&self) -> Slot {
+        Slot(self.first.0 + self.entries.len() as u64 - 1)
+    }
+
+    /// It is sent to this acceptor, which should answer within so many ticks.
+    pub(super) fn await_vote(&mut self, acceptor: NodeId, wait: u32) {
+        self.unanswered
+            .insert(acceptor, Unanswered { age: 0, is_repeated: false, left: wait, wait });
+    }
+
+    /// Time passes. Answers the acceptors to which it is to be sent again.
+    fn due(&mut self, request: u32, backlogged: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        let mut due = Vec::new();
+        for (acceptor, unanswered) in &mut self.unanswered {
+            unanswered.age = unanswered.age.saturating_add(1);
+            if backlogged.contains(acceptor) && !planted!(SentTwiceAtOnce) {
+                continue;
+            }
+            unanswered.left = unanswered.left.saturating_sub(1);
+            if unanswered.left == 0 {
+                let longest = request.saturating_mul(RESEND_REQUESTS_MAX).max(unanswered.wait);
+                unanswered.wait = unanswered.wait.saturating_mul(2).min(longest);
+                if planted!(SentTwiceAtOnce) {
+                    unanswered.wait = request;
+                }
+                unanswered.left = unanswered.wait;
+                if !planted!(LossesTakenForSlowness) {
+                    (unanswered.age, unanswered.is_repeated) = (0, true);
+                }
+                due.push(*acceptor);
+            }
+        }
+        due
+    }
+}
+
+impl<V> Leading<V> {
+    /// The nodes that have no use yet for a batch that begins at `first`: they are so far behind
+    /// that they would neither vote for it nor keep it, and must fetch what comes before. On a full
+    /// line the batch would take the place of what they fetch. An acceptor whose vote a quorum may
+    /// need is none of them. Those that were left out get the batch like one that was lost, if it
+    /// is not chosen by then.
+    pub(super) fn too_far_behind(
+        &self,
+        first: Slot,
+        governing: &Configuration,
+        window: u64,
+        election: u32,
+    ) -> BTreeSet<NodeId> {
+        let reach = window * VOTE_WINDOWS_MAX;
+        let is_behind = |chosen: &Slot| chosen.0.saturating_add(reach) < first.0;
+        let positions = self.positions.iter();
+        let behind: BTreeSet<NodeId> =
+            positions.filter(|(_, chosen)| is_behind(chosen)).map(|(id, _)| *id).collect();
+        if behind.is_empty() || planted!(ValuesSentToLaggards) {
+            return BTreeSet::new();
+        }
+        let votes = |id: &NodeId| {
+            let follower = self.followers.get(id);
+            !behind.contains(id) && follower.is_some_and(|follower| follower.silent < election)
+        };
+        let is_quorum = governing.acceptors().filter(votes).count() >= governing.quorums().phase2();
+        if is_quorum { behind } else { BTreeSet::new() }
+    }
+}
+
+impl<V: Value> Proposer<V> {
+    /// How long to wait for an acceptor's vote before a batch of this size is sent to it again.
+    pub(super) fn vote_wait(&self, acceptor: NodeId, bytes: usize, timing: Timing) -> u32 {
+        let Phase::Leading(leading) = &self.phase else { return timing.request };
+        let voting = leading.followers.get(&acceptor).map_or(0, |follower| follower.voting);
+        if planted!(SentTwiceAtOnce) {
+            return timing.request;
+        }
+        let least = match voting {
+            1.. if bytes < LARGE_RUN_BYTES => timing.heartbeat * RESEND_HEARTBEATS_MIN,
+            _ => timing.request,
+        };
+        least.max(voting.saturating_mul(VOTING_TIMES))
+    }
+
+    /// An acceptor voted for these slots.
+    pub(crate) fn on_accepted(
+        &mut self,
+        from: NodeId,
+        ballot: Ballot,
+        (first, last): (Slot, Slot),
+    ) {
+        let Phase::Leading(leading) = &mut self.phase else { return };
+        if leading.ballot != ballot {
+            return;
+        }
+        let answered = |batch: &&mut Batch<V>| first <= batch.first && batch.last() <= last;
+        for batch in leading.batches.iter_mut().filter(answered) {
+            if let Some(unanswered) = batch.unanswered.remove(&from)
+                && let Some(follower) = leading.followers.get_mut(&from)
+            {
+                let before = follower.voting - follower.voting.div_ceil(VOTING_DECAY);
+                // At least one tick, for none means that nothing is known.
+                follower.voting = before.max(unanswered.took(follower.voting)).max(1);
+            }
+        }
+    }
+
+    /// A link to this peer stands again: what was sent over the one before may be lost.
+    pub(crate) fn send_anew(&mut self, peer: NodeId) {
+        let Phase::Leading(leading) = &mut self.phase else { return };
+        for batch in &mut leading.batches {
+            if let Some(unanswered) = batch.unanswered.get_mut(&peer) {
+                unanswered.left = 1;
+            }
+        }
+    }
+
+    /// Sends again what has waited for votes for too long.
+    pub(crate) fn resend(
+        &mut self,
+        chosen: Slot,
+        timing: Timing,
+        (configurations, backlogged): (&Configurations, &BTreeSet<NodeId>),
+        out: &mut Outbox<'_, V>,
+    ) {
+        let Phase::Leading(leading) = &mut self.phase else { return };
+        let ballot = leading.ballot;
+        for batch in &mut leading.batches {
+            let due = batch.due(timing.request, backlogged);
+            if !due.is_empty() && !planted!(NeverSentAgain) {
+                send(ballot, batch, due, chosen, configurations, out);
+            }
+        }
+    }
+}
+
+/// Sends a batch to these nodes.
+pub(crate) fn send<V: Value>(
+    ballot: Ballot,
+    batch: &Batch<V>,
+    to: impl IntoIterator<Item = NodeId>,
+    chosen: Slot,
+    configurations: &Configurations,
+    out: &mut Outbox<'_, V>,
+) {
+    let statement = Statement::Accept {
+        ballot,
+        configuration: configurations.governing(batch.last()).number,
+        first: batch.first,
+        entries: batch.entries.clone(),
+        chosen,
+    };
+    out.say_to_all(to, statement);
+}

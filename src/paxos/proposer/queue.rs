@@ -1,0 +1,141 @@
+//! Commands that wait at the leader for a place in a batch.
+//!
+//! The queue is bounded in entries, in bytes and in time. A command whose client will have given up
+//! before it is chosen is dropped unproposed: its slot goes to a client that still waits.
+
+use crate::paxos::depths::Depth;
+use crate::paxos::effects::{Rejection, Token};
+use crate::paxos::message::{RequestNumber, Value};
+use crate::paxos::outbox::Outbox;
+use std::collections::{BTreeSet, VecDeque};
+
+/// Commands that may wait. Beyond that a command is refused, and the node that holds the request
+/// tries again.
+const ENTRIES_MAX: usize = 16 * 1024;
+
+/// Bytes of commands that may wait, for the same reason.
+const BYTES_MAX: usize = 32 << 20;
+
+/// A command needs the time that the last batch took, and one part in so many more for the way
+/// back to its client.
+const RETURN_PART: u64 = 4;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Waiting<V> {
+    /// None if it came from a peer.
+    token: Option<Token>,
+    command: V,
+    /// The tick at which it came, and the one at which its client gives up, if it said so.
+    ticks: Option<(u64, u64)>,
+}
+
+/// See the module's documentation.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct CommandQueue<V> {
+    waiting: VecDeque<Waiting<V>>,
+    bytes: usize,
+    /// The requests of the commands that wait, and of those proposed and not known chosen.
+    held: BTreeSet<RequestNumber>,
+    /// Ticks since the queue was made.
+    now: u64,
+    /// Ticks that the last batch took until it was chosen.
+    choosing: u64,
+}
+
+impl<V: Value> CommandQueue<V> {
+    pub(crate) fn new() -> CommandQueue<V> {
+        let (waiting, held) = (VecDeque::new(), BTreeSet::new());
+        CommandQueue { waiting, bytes: 0, held, now: 0, choosing: 0 }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub(crate) fn now(&self) -> u64 {
+        self.now
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.now += 1;
+    }
+
+    /// A command from a peer has no token: without room it is dropped, and its origin asks again.
+    /// A node that waits long sends its requests again, and on a slow link each would take the
+    /// place of a new one: what is held already is not proposed twice.
+    pub(crate) fn push(&mut self, token: Option<Token>, mut command: V, out: &mut Outbox<'_, V>) {
+        let ticks = command.take_ticks_left().map(|left| (self.now, self.now.saturating_add(left)));
+        let weight = command.weight();
+        if self.waiting.len() >= ENTRIES_MAX || self.bytes + weight > BYTES_MAX {
+            if let Some(token) = token {
+                out.reject(token, Rejection::QueueFull);
+            }
+            return;
+        }
+        let request = command.request().filter(|_| !planted!(ForwardedTwiceAtOnce));
+        if request.is_some_and(|request| !self.held.insert(request)) {
+            return;
+        }
+        self.bytes += weight;
+        self.waiting.push_back(Waiting { token, command, ticks });
+    }
+
+    /// The next command that can still be chosen in time.
+    pub(super) fn pop(&mut self, out: &mut Outbox<'_, V>) -> Option<V> {
+        self.drop_late(out);
+        let Waiting { command, .. } = self.waiting.pop_front()?;
+        self.bytes -= command.weight();
+        Some(command)
+    }
+
+    /// Drops the late commands at the front. One that has not had to wait is tried whatever the
+    /// last batch took, or one slow batch would stop all writes.
+    pub(super) fn drop_late(&mut self, out: &mut Outbox<'_, V>) {
+        let (now, needed) = (self.now, self.choosing + self.choosing / RETURN_PART);
+        let is_late = |waiting: &mut Waiting<V>| {
+            waiting.ticks.is_some_and(|(came, ends)| came < now && ends < now + needed)
+                && !planted!(LateCommandsProposed)
+        };
+        while let Some(Waiting { token, command, .. }) = self.waiting.pop_front_if(is_late) {
+            self.bytes -= command.weight();
+            self.release(&command);
+            if let Some(token) = token {
+                out.reject(token, Rejection::QueueFull);
+            }
+        }
+    }
+
+    /// A batch that was proposed at this tick is chosen.
+    pub(crate) fn chosen(&mut self, proposed: u64) {
+        self.choosing = self.now - proposed;
+    }
+
+    /// Another copy of this command may be proposed from now on.
+    pub(crate) fn release(&mut self, command: &V) {
+        if let Some(request) = command.request() {
+            self.held.remove(&request);
+        }
+    }
+
+    /// A new ballot begins: only the commands that wait are held from now on.
+    pub(crate) fn restart(&mut self) {
+        self.held = self.waiting.iter().filter_map(|waiting| waiting.command.request()).collect();
+        self.choosing = 0;
+    }
+
+    /// Gives all commands up; the nodes that hold their requests propose them again.
+    pub(crate) fn clear(&mut self, out: &mut Outbox<'_, V>) {
+        self.bytes = 0;
+        self.held.clear();
+        for token in self.waiting.drain(..).filter_map(|waiting| waiting.token) {
+            out.reject(token, Rejection::NoLeader);
+        }
+    }
+
+    pub(crate) fn depths(&self) -> [Depth; 2] {
+        [
+            Depth::new("commands waiting", self.waiting.len(), ENTRIES_MAX),
+            Depth::new("bytes of commands waiting", self.bytes, BYTES_MAX),
+        ]
+    }
+}

@@ -1,0 +1,99 @@
+//! Authenticates with keys that an ssh-agent holds.
+//!
+//! As `ssh` does: a certificate is shown whether or not the agent has it, and the agent signs with
+//! the plain key. Only an agent that holds nothing but the certificate is asked by that.
+
+use super::callbacks::Callbacks;
+use super::{DialError, USER, judge_outcome};
+use russh::client::Handle;
+use russh::keys::agent::AgentIdentity;
+use russh::keys::agent::client::AgentClient;
+use russh::keys::ssh_key::{Certificate, HashAlg, PublicKey};
+use russh::{AgentAuthError, Signer};
+use std::path::Path;
+use tokio::net::UnixStream;
+
+/// An agent, and what it holds.
+struct Agent {
+    client: AgentClient<UnixStream>,
+    held: Vec<AgentIdentity>,
+}
+
+impl Agent {
+    fn holds(&self, key: &PublicKey) -> bool {
+        self.held.iter().any(|held| match held {
+            AgentIdentity::PublicKey { key: held, .. } => held.key_data() == key.key_data(),
+            AgentIdentity::Certificate { .. } => false,
+        })
+    }
+}
+
+impl Signer for Agent {
+    type Error = AgentAuthError;
+
+    async fn auth_sign(
+        &mut self,
+        identity: &AgentIdentity,
+        hash: Option<HashAlg>,
+        data: Vec<u8>,
+    ) -> Result<Vec<u8>, AgentAuthError> {
+        if let AgentIdentity::Certificate { certificate, .. } = identity {
+            let key = PublicKey::from(certificate.public_key().clone());
+            if self.holds(&key) {
+                let plain = AgentIdentity::PublicKey { key, comment: String::new() };
+                return self.client.auth_sign(&plain, hash, data).await;
+            }
+        }
+        self.client.auth_sign(identity, hash, data).await
+    }
+}
+
+/// Tries `certificate`, then `key`; without either, all that the agent holds.
+pub(crate) async fn authenticate(
+    handle: &mut Handle<Callbacks>,
+    socket: &Path,
+    key: Option<&PublicKey>,
+    certificate: Option<&Certificate>,
+    target: &str,
+) -> Result<(), DialError> {
+    let trouble = |reason: String| {
+        let socket = socket.display().to_string();
+        DialError::Agent { socket, reason }
+    };
+    let client = AgentClient::connect_uds(socket).await.map_err(|e| trouble(e.to_string()))?;
+    let mut agent = Agent { client, held: Vec::new() };
+    agent.held = agent.client.request_identities().await.map_err(|e| trouble(e.to_string()))?;
+    let wanted = |held: &AgentIdentity| {
+        let data = match held {
+            AgentIdentity::PublicKey { key, .. } => key.key_data(),
+            AgentIdentity::Certificate { certificate, .. } => certificate.public_key(),
+        };
+        key.is_none_or(|key| key.key_data() == data)
+    };
+    let mut identities: Vec<_> = agent.held.iter().filter(|held| wanted(held)).cloned().collect();
+    if let Some(certificate) = certificate {
+        let (certificate, comment) = (certificate.clone(), String::new());
+        identities.insert(0, AgentIdentity::Certificate { certificate, comment });
+    }
+    let mut first = None;
+    for identity in identities {
+        let (outcome, presented) = match identity {
+            AgentIdentity::Certificate { certificate, .. } => {
+                let presented = format!("the certificate \"{}\"", certificate.key_id());
+                let asking =
+                    handle.authenticate_certificate_with(USER, certificate, None, &mut agent);
+                (asking.await, presented)
+            }
+            AgentIdentity::PublicKey { key, .. } => {
+                let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));
+                (handle.authenticate_publickey_with(USER, key, None, &mut agent).await, presented)
+            }
+        };
+        let outcome = outcome.map_err(|e| trouble(e.to_string()));
+        match outcome.and_then(|outcome| judge_outcome(outcome, target, presented)) {
+            Ok(()) => return Ok(()),
+            Err(error) => _ = first.get_or_insert(error),
+        }
+    }
+    Err(first.unwrap_or_else(|| trouble("it does not hold the key".to_string())))
+}

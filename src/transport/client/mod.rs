@@ -1,0 +1,582 @@
+//! The dialling side: for links to peers, and for people's programs.
+//!
+//! A dial resolves the name anew, tries every address, proves the host by its certificate (the
+//! exact name that is expected, a CA that is known; never a bare key, never trust on first use),
+//! and then authenticates itself. Everything together has one time limit.
+//!
+//! What a connection receives is taken in russh's callbacks and kept in a bounded buffer per
+//! channel, so a channel without an active reader stops neither its connection nor the others on
+//! it. russh's client grants window on receipt and cannot be asked not to; a reader that falls
+//! [`INBOX_BYTES_MAX`] behind loses its channel. Programs that may be read slowly ask for less at a
+//! time.
+
+mod agent;
+mod callbacks;
+pub(crate) mod channel;
+pub mod config_text;
+pub mod credentials;
+mod proxy;
+
+use super::counters::Counters;
+use super::settings::Settings;
+use super::socket::{Socket, SocketControl};
+use crate::transport::pki::live::{DialledHost, LiveTrust};
+use crate::wire::show::escape::printable;
+use callbacks::{Callbacks, Shared};
+use channel::RawChannel;
+use futures::stream::{FuturesUnordered, StreamExt};
+use proxy::{Through, Way};
+use russh::Disconnect;
+use russh::client::{AuthResult, Handle};
+use russh::keys::PrivateKeyWithHashAlg;
+use russh::keys::ssh_key::{Certificate, HashAlg, PrivateKey, PublicKey};
+use std::collections::VecDeque;
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+
+pub(crate) use channel::DirectChannel;
+pub use channel::{
+    ChannelEvent, ChannelGone, ChannelReceiver, ChannelSender, ExecChannel, INBOX_BYTES_MAX,
+};
+
+/// Bytes that may wait for the kernel on a client's connection. At least all that the server's
+/// windows allow on 32 channels: with this much room a client always goes on reading, and the
+/// dead-lock of two ends that only write cannot form. Memory is taken only when it happens.
+const CLIENT_WRITE_BEHIND_BYTES: usize = 40 << 20;
+
+/// When an address does not answer at once, the next one is tried beside it after this time.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
+
+/// The part of a dial's time that looking up the name may take.
+const LOOK_UP_SHARE: f64 = 0.8;
+
+/// The user name in the protocol. No node looks at it: the key is the identity.
+pub(super) const USER: &str = "paxos";
+
+/// A node to dial.
+#[derive(Clone)]
+pub struct Endpoint {
+    /// Name or address.
+    pub host: String,
+    /// Port of its SSH server.
+    pub port: u16,
+    /// The one name that its host certificate must carry.
+    pub host_principal: String,
+    /// The CAs that may have signed that certificate.
+    pub check: HostCheck,
+    /// A program whose standard input and output are the connection, as OpenSSH's ProxyCommand,
+    /// with `%h` and `%p` in its words; otherwise it is dialled.
+    pub by_way_of: Option<Vec<String>>,
+}
+
+/// How a host key is verified.
+#[derive(Clone)]
+pub enum HostCheck {
+    /// The cluster's trust of the moment.
+    Trust(Arc<LiveTrust>),
+    /// As a known-hosts file says.
+    Authorities {
+        /// Host CAs: the `@cert-authority` lines.
+        believed: Vec<PublicKey>,
+        /// Revoked keys of hosts: the `@revoked` lines.
+        revoked: Vec<PublicKey>,
+    },
+}
+
+impl HostCheck {
+    /// Believes these host CAs about every host.
+    pub fn by(believed: Vec<PublicKey>) -> HostCheck {
+        HostCheck::Authorities { believed, revoked: Vec::new() }
+    }
+}
+
+/// How the dialling side authenticates.
+#[derive(Clone)]
+pub enum ClientIdentity {
+    /// A key, and the certificate for it.
+    Certificate {
+        /// Signs.
+        key: Arc<PrivateKey>,
+        /// Says whose key it is.
+        certificate: Box<Certificate>,
+    },
+    /// A plain key that the inventory lists.
+    Key(Arc<PrivateKey>),
+    /// A key that an ssh-agent holds, with the certificate if there is one.
+    Agent {
+        /// The agent's socket.
+        socket: PathBuf,
+        /// Which of its keys; without one, each of them is tried.
+        key: Option<PublicKey>,
+        /// For that key.
+        certificate: Option<Box<Certificate>>,
+    },
+}
+
+/// Why a dial failed.
+#[derive(Debug, thiserror::Error)]
+pub enum DialError {
+    /// The text is no `host:port`.
+    #[error("\"{0}\" is no address; give host:port, such as node1.example:7022 or [::1]:7022")]
+    Address(String),
+    /// The name has no address, or the name service does not answer.
+    #[error("no address for {host}: {source}; check the name, and the name service")]
+    Resolve {
+        /// The name.
+        host: String,
+        /// What the resolver said.
+        source: io::Error,
+    },
+    /// No address answers.
+    #[error(
+        "cannot connect to {target}: {}; \
+         check that the node runs and that the network lets this through",
+        attempts_text(attempts)
+    )]
+    Connect {
+        /// The node that was dialled.
+        target: String,
+        /// Each address and what happened.
+        attempts: Vec<(SocketAddr, io::Error)>,
+    },
+    /// Too slow.
+    #[error(
+        "{target} did not finish {stage} within {limit:?}; it is overloaded, stopped, or cut off"
+    )]
+    Timeout {
+        /// The node that was dialled.
+        target: String,
+        /// What it did not finish.
+        stage: &'static str,
+        /// The time limit.
+        limit: Duration,
+    },
+    /// The host did not prove that it is the one we mean.
+    #[error("{target} is not trusted: {reason}; nothing was sent to it")]
+    Host {
+        /// The node that was dialled.
+        target: String,
+        /// What is wrong with its proof.
+        reason: String,
+    },
+    /// The host ended the connection before it looked at any key.
+    #[error("{target} ended the connection: {reason}")]
+    TurnedAway {
+        /// The node that was dialled.
+        target: String,
+        /// What it said.
+        reason: String,
+    },
+    /// The host does not let us in.
+    #[error(
+        "{target} refused {presented}; the reason is in its log only: look for \"refused\" in \
+         `paxos-ctl logs`"
+    )]
+    Denied {
+        /// The node that was dialled.
+        target: String,
+        /// The key or certificate.
+        presented: String,
+    },
+    /// The agent cannot help.
+    #[error("cannot use the ssh-agent at {socket}: {reason}; check SSH_AUTH_SOCK and `ssh-add -l`")]
+    Agent {
+        /// Its socket.
+        socket: String,
+        /// What happened.
+        reason: String,
+    },
+    /// The program that was to make the connection cannot be run.
+    #[error("cannot reach {target}: cannot run {program}: {source}; see that it is on the PATH")]
+    Program {
+        /// The node that was dialled.
+        target: String,
+        /// What was to be run.
+        program: String,
+        /// Why not.
+        source: io::Error,
+    },
+    /// The connection broke before it was ready.
+    #[error("the connection to {target} broke during {stage}: {source}")]
+    Broken {
+        /// The node that was dialled.
+        target: String,
+        /// When.
+        stage: &'static str,
+        /// What happened.
+        source: russh::Error,
+    },
+}
+
+fn attempts_text(attempts: &[(SocketAddr, io::Error)]) -> String {
+    let texts: Vec<_> = attempts.iter().map(|(a, error)| format!("{a}: {error}")).collect();
+    if texts.is_empty() { "the name has no address".to_string() } else { texts.join(", ") }
+}
+
+impl DialError {
+    /// Whether every address refused the connection: no process listens there.
+    pub fn is_refused(&self) -> bool {
+        let refused = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
+        matches!(self, DialError::Connect { attempts, .. }
+            if !attempts.is_empty() && attempts.iter().all(|(_, error)| refused(error)))
+    }
+}
+
+/// Why something on a connection failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ChannelError {
+    /// The connection or the channel is gone.
+    #[error("the connection to {target} is gone: {reason}")]
+    Gone {
+        /// The node that was dialled.
+        target: String,
+        /// What happened.
+        reason: String,
+    },
+    /// The node answered no.
+    #[error("{target} does not offer {what}")]
+    Refused {
+        /// The node that was dialled.
+        target: String,
+        /// What was asked for.
+        what: String,
+    },
+}
+
+/// Splits `host:port`, with or without brackets around an IPv6 address.
+pub fn parse_address(text: &str) -> Result<(String, u16), DialError> {
+    let wrong = || DialError::Address(text.to_string());
+    let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
+    let port = port.parse().map_err(|_| wrong())?;
+    let bracketed = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
+    let host = bracketed.unwrap_or(host);
+    if host.is_empty() || (bracketed.is_none() && host.contains(':')) {
+        return Err(wrong());
+    }
+    Ok((host.to_string(), port))
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({}:{})", self.host_principal, self.host, self.port)
+    }
+}
+
+/// An authenticated connection to a node.
+pub struct Connection {
+    handle: Handle<Callbacks>,
+    shared: Arc<Shared>,
+    target: String,
+    control: SocketControl,
+}
+
+/// Which of the two kinds of dialler this is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialler {
+    Person,
+    Peer,
+}
+
+/// Connects to `endpoint` and authenticates as `identity`, for a person or an application.
+pub async fn dial(
+    endpoint: &Endpoint,
+    identity: &ClientIdentity,
+    settings: &Settings,
+) -> Result<Connection, DialError> {
+    dial_as(Dialler::Person, endpoint, identity, settings).await
+}
+
+pub(super) async fn dial_as(
+    dialler: Dialler,
+    endpoint: &Endpoint,
+    identity: &ClientIdentity,
+    settings: &Settings,
+) -> Result<Connection, DialError> {
+    let target = endpoint.to_string();
+    let limit = settings.dial_timeout;
+    let control = SocketControl::default();
+    let deadline = tokio::time::Instant::now() + limit;
+    let timeout = |stage| DialError::Timeout { target: target.clone(), stage, limit };
+    let connecting = reach(endpoint, &target, limit);
+    let stream = tokio::time::timeout_at(deadline, connecting)
+        .await
+        .map_err(|_| timeout("connecting"))??;
+    // russh's task for the connection goes on by itself unless its stream fails, also when this
+    // future is dropped.
+    let unfinished = control.cut_on_drop();
+    let secured = secure(dialler, stream, endpoint, identity, settings, &control);
+    let outcome = tokio::time::timeout_at(deadline, secured).await;
+    let connection = outcome.map_err(|_| timeout("the ssh handshake"))??;
+    unfinished.disarm();
+    Ok(connection)
+}
+
+async fn reach(endpoint: &Endpoint, target: &str, limit: Duration) -> Result<Way, DialError> {
+    let Some(words) = &endpoint.by_way_of else {
+        let host = endpoint.host.as_str();
+        let addresses =
+            look_up(host, limit, tokio::net::lookup_host((host, endpoint.port))).await?;
+        return Ok(Way::Dialled(connect_any(addresses.collect(), target).await?));
+    };
+    let through = Through::start(words, &endpoint.host, endpoint.port);
+    let through = through.map_err(|source| {
+        let (target, program) = (target.to_string(), words.join(" "));
+        DialError::Program { target, program, source }
+    })?;
+    Ok(Way::Through(Box::new(through)))
+}
+
+/// The addresses of a host. A name service that knows no answer may take much longer to say so
+/// than a dial may take in all, so less than that is left to it, and the error names the cause.
+///
+/// A look-up that is given up goes on in a thread of the runtime's, for 40 s at most with the usual
+/// resolver. A link begins one every few seconds, so few of them run at once, and no other dial
+/// waits for one.
+async fn look_up<T>(
+    host: &str,
+    limit: Duration,
+    answer: impl Future<Output = io::Result<T>>,
+) -> Result<T, DialError> {
+    let limit = limit.mul_f64(LOOK_UP_SHARE);
+    let silent = |_| {
+        let what = format!("the name service did not answer within {limit:?}");
+        Err(io::Error::new(io::ErrorKind::TimedOut, what))
+    };
+    let answer = tokio::time::timeout(limit, answer).await.unwrap_or_else(silent);
+    answer.map_err(|source| DialError::Resolve { host: host.to_owned(), source })
+}
+
+/// Tries every address, the next one beside the last when that does not answer quickly.
+async fn connect_any(
+    mut waiting: VecDeque<SocketAddr>,
+    target: &str,
+) -> Result<TcpStream, DialError> {
+    let mut connecting = FuturesUnordered::new();
+    let mut attempts = Vec::new();
+    loop {
+        if let Some(address) = waiting.pop_front() {
+            connecting.push(async move { (address, TcpStream::connect(address).await) });
+        }
+        if connecting.is_empty() {
+            return Err(DialError::Connect { target: target.to_string(), attempts });
+        }
+        tokio::select! {
+            Some((address, outcome)) = connecting.next() => match outcome {
+                Ok(stream) => return Ok(stream),
+                Err(error) => attempts.push((address, error)),
+            },
+            () = tokio::time::sleep(NEXT_ADDRESS_AFTER), if !waiting.is_empty() => {}
+        }
+    }
+}
+
+async fn secure(
+    dialler: Dialler,
+    stream: Way,
+    endpoint: &Endpoint,
+    identity: &ClientIdentity,
+    settings: &Settings,
+    control: &SocketControl,
+) -> Result<Connection, DialError> {
+    let target = endpoint.to_string();
+    let broken = |stage| {
+        let target = target.clone();
+        move |source| DialError::Broken { target, stage, source }
+    };
+    stream.set_nodelay().map_err(|e| broken("connecting")(e.into()))?;
+    let (config, behind) = match dialler {
+        Dialler::Person => (settings.client(), CLIENT_WRITE_BEHIND_BYTES),
+        // Nothing but window and keepalives comes back on a link, so writes may simply wait.
+        Dialler::Peer => (settings.peer(), 0),
+    };
+    let shared = Arc::new(Shared::default());
+    let expected = endpoint.host_principal.clone();
+    let check = endpoint.check.clone();
+    let callbacks = Callbacks { shared: shared.clone(), expected, check };
+    let socket = Socket::new(stream, behind, control.clone());
+    let connected = russh::client::connect_stream(Arc::new(config), socket, callbacks).await;
+    let mut handle = match connected {
+        Ok(handle) => handle,
+        Err(source) => {
+            return Err(match (shared.distrust(), shared.last_words().await) {
+                (Some(reason), _) => DialError::Host { target, reason },
+                (None, Some(reason)) => DialError::TurnedAway { target, reason },
+                (None, None) => broken("the ssh handshake")(source),
+            });
+        }
+    };
+    let authenticated = authenticate(&mut handle, identity, &target).await;
+    match (authenticated, identity) {
+        (Ok(()), _) => {}
+        // As `ssh` does: the key may be listed, whatever its certificate is worth here. And a
+        // certificate that ran out by the other side's clock, if not by ours, is refused by russh
+        // before the node can judge it; nodes accept the bare key of a member.
+        (Err(denied @ DialError::Denied { .. }), ClientIdentity::Certificate { key, .. }) => {
+            let plain = ClientIdentity::Key(key.clone());
+            let again = authenticate(&mut handle, &plain, &target).await;
+            again.map_err(|error| if dialler == Dialler::Peer { error } else { denied })?;
+        }
+        (Err(error), _) => return Err(error),
+    }
+    Ok(Connection { handle, shared, target, control: control.clone() })
+}
+
+async fn authenticate(
+    handle: &mut Handle<Callbacks>,
+    identity: &ClientIdentity,
+    target: &str,
+) -> Result<(), DialError> {
+    let broken = |source| {
+        let target = target.to_string();
+        DialError::Broken { target, stage: "authentication", source }
+    };
+    let (outcome, presented) = match identity {
+        ClientIdentity::Certificate { key, certificate } => {
+            let certificate = (**certificate).clone();
+            let presented = format!("the certificate \"{}\"", certificate.key_id());
+            let key = PrivateKeyWithHashAlg::new(key.clone(), None);
+            let outcome = handle.authenticate_openssh_cert(USER, key, certificate).await;
+            (outcome.map_err(broken)?, presented)
+        }
+        ClientIdentity::Key(key) => {
+            let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));
+            let key = PrivateKeyWithHashAlg::new(key.clone(), None);
+            (handle.authenticate_publickey(USER, key).await.map_err(broken)?, presented)
+        }
+        ClientIdentity::Agent { socket, key, certificate } => {
+            let (key, certificate) = (key.as_ref(), certificate.as_deref());
+            return agent::authenticate(handle, socket, key, certificate, target).await;
+        }
+    };
+    judge_outcome(outcome, target, presented)
+}
+
+/// russh tells "no" and "the connection ended" apart only by the methods that remain.
+pub(super) fn judge_outcome(
+    outcome: AuthResult,
+    target: &str,
+    presented: String,
+) -> Result<(), DialError> {
+    let target = target.to_string();
+    match outcome {
+        AuthResult::Success => Ok(()),
+        AuthResult::Failure { remaining_methods, .. } if remaining_methods.is_empty() => {
+            let source = russh::Error::Disconnect;
+            Err(DialError::Broken { target, stage: "authentication", source })
+        }
+        AuthResult::Failure { .. } => Err(DialError::Denied { target, presented }),
+    }
+}
+
+impl Connection {
+    /// Runs `command`, as `ssh node COMMAND` does. How long opening a channel may take is the
+    /// caller's to say; keepalives end a connection whose far end is dead.
+    pub async fn exec(&self, command: impl AsRef<[u8]>) -> Result<ExecChannel, ChannelError> {
+        let raw = self.open(Request::Exec(command.as_ref())).await?;
+        Ok(ExecChannel::new(raw))
+    }
+
+    /// Opens a subsystem, as `ssh -s node NAME` does.
+    pub async fn subsystem(&self, name: &str) -> Result<ExecChannel, ChannelError> {
+        let raw = self.open(Request::Subsystem(name)).await?;
+        Ok(ExecChannel::new(raw))
+    }
+
+    /// The same, for a caller that has tasks of its own.
+    pub(crate) async fn direct_subsystem(&self, name: &str) -> Result<DirectChannel, ChannelError> {
+        self.open(Request::Subsystem(name)).await.map(DirectChannel)
+    }
+
+    /// Says goodbye. Without it, the connection ends when it and its channels are dropped.
+    pub async fn close(&self) {
+        let _gone = self.handle.disconnect(Disconnect::ByApplication, "", "").await;
+    }
+
+    /// Counts what this link to a peer sends, receives and exchanges from now on.
+    pub(super) fn count(&self, counters: &Arc<Counters>, peer: &str) {
+        self.control.count(counters.labelled.traffic(peer));
+        let _counted_already = self.shared.counters.set(Arc::clone(counters));
+    }
+
+    /// What the host proved itself with.
+    pub(super) fn host(&self) -> Option<&DialledHost> {
+        self.shared.host.get()
+    }
+
+    /// Ends the connection at once, whatever it is doing.
+    pub fn cut(&self) {
+        self.control.cut();
+    }
+
+    /// Resolves once the connection is over, with the reason.
+    pub async fn closed(&self) -> String {
+        self.shared.over.cancelled().await;
+        self.shared.reason()
+    }
+
+    pub(super) async fn open(&self, request: Request<'_>) -> Result<RawChannel, ChannelError> {
+        let gone = |reason: String| ChannelError::Gone { target: self.target.clone(), reason };
+        let from_russh = |error: russh::Error| match error {
+            russh::Error::ChannelOpenFailure(_) => ChannelError::Refused {
+                target: self.target.clone(),
+                what: "one more channel on this connection".to_string(),
+            },
+            other => gone(other.to_string()),
+        };
+        let channel = self.handle.channel_open_session().await.map_err(from_russh)?;
+        let inbox = self.shared.register(channel.id());
+        // Without its reading half, russh queues nothing for the channel and cannot wait for a
+        // reader.
+        let (_unused, write) = channel.split();
+        match request {
+            Request::Exec(command) => write.exec(true, command).await,
+            Request::Subsystem(name) => write.request_subsystem(true, name).await,
+        }
+        .map_err(from_russh)?;
+        if inbox.answered().await.map_err(gone)? {
+            return Ok(RawChannel { write, inbox });
+        }
+        let _gone = write.close().await;
+        Err(ChannelError::Refused { target: self.target.clone(), what: request.to_string() })
+    }
+}
+
+/// What to ask for on a new channel.
+#[derive(Clone, Copy)]
+pub(super) enum Request<'a> {
+    Exec(&'a [u8]),
+    Subsystem(&'a str),
+}
+
+impl fmt::Display for Request<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Request::Exec(command) => write!(f, "the command \"{}\"", printable(command)),
+            Request::Subsystem(name) => write!(f, "the subsystem \"{name}\""),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_host_without_an_address_is_not_called_overloaded() {
+        let limit = Duration::from_millis(50);
+        let unknown = async { Err::<(), _>(io::Error::other("Name or service not known")) };
+        let told = look_up("paxos-9.paxos", limit, unknown).await.unwrap_err().to_string();
+        assert!(told.starts_with("no address for paxos-9.paxos: Name or service"), "{told}");
+        let silent = std::future::pending::<io::Result<()>>();
+        let told = look_up("paxos-9.paxos", limit, silent).await.unwrap_err().to_string();
+        assert!(
+            told.contains("no address") && told.contains("did not answer within 40ms"),
+            "{told}"
+        );
+    }
+}

@@ -1,0 +1,129 @@
+//! The listening end of a link between nodes: greets, checks, and hands frames on.
+//!
+//! Whatever does not fit ends the link with a reason and has no other effect: the sender's next
+//! dial starts afresh, and what was lost with the link is what messages may lose anyway.
+
+use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection};
+use crate::paxos::ballot::NodeId;
+use crate::transport::server::connection::GuestContext;
+use crate::transport::{Lane, LocalNode};
+use crate::wire::frame::{self, FrameDecoder, FrameKind, Hello};
+use bytes::BytesMut;
+use russh::ChannelWriteHalf;
+use russh::server::Msg;
+use std::time::Duration;
+
+/// Longest piece of a client's text that goes into our log.
+const LOGGED_CHARS_MAX: usize = 64;
+
+/// Shortens a client's text for a line of the log.
+pub(crate) fn shown(text: &str) -> String {
+    text.chars().take(LOGGED_CHARS_MAX).flat_map(char::escape_default).collect()
+}
+
+/// One link, from the node `from`.
+pub(crate) struct Link {
+    pub(crate) from: NodeId,
+    /// What it carries; none for gossip.
+    lane: Option<Lane>,
+    decoder: FrameDecoder,
+    greeted: bool,
+    /// Until the greeting is sent.
+    write: Option<ChannelWriteHalf<Msg>>,
+    gossip: Option<GossipIntake>,
+}
+
+impl Link {
+    pub(crate) fn new(
+        from: NodeId,
+        lane: Option<Lane>,
+        write: Option<ChannelWriteHalf<Msg>>,
+    ) -> Link {
+        Link { from, lane, decoder: FrameDecoder::new(), greeted: false, write, gossip: None }
+    }
+
+    /// Its SSH subsystem.
+    pub(crate) fn subsystem(&self) -> &'static str {
+        self.lane.map_or(GOSSIP_SUBSYSTEM, Lane::subsystem)
+    }
+
+    /// Time to leave the peer unread after each read.
+    pub(crate) fn pause(&self) -> Duration {
+        self.gossip.as_ref().map_or(Duration::ZERO, GossipIntake::pause)
+    }
+
+    /// Takes bytes of the stream, or says why the link must end.
+    pub(crate) fn take(&mut self, mut data: &[u8], context: &GuestContext) -> Result<(), String> {
+        context.counters.bytes_received.add(data.len() as u64);
+        while let Some(frame) = self.decoder.next(&mut data).map_err(|e| e.to_string())? {
+            match frame.kind {
+                FrameKind::Message if self.greeted => {
+                    context.counters.frames_received.increment();
+                    match (self.lane, &mut self.gossip) {
+                        (Some(lane), _) => context.peers.frame(self.from, lane, frame.body),
+                        (None, Some(gossip)) => gossip.take(self.from, frame.body, context),
+                        (None, None) => {}
+                    }
+                }
+                FrameKind::Hello if !self.greeted => {
+                    let theirs = frame::decode_hello(&frame.body).map_err(|e| e.to_string())?;
+                    self.greet(&theirs, context)?;
+                }
+                kind => return Err(format!("a {kind:?} frame has no place here")),
+            }
+        }
+        // Memory of a frame grows with what comes of it.
+        let is_too_long = if self.lane.is_none() { objection(&self.decoder) } else { None };
+        is_too_long.map_or(Ok(()), Err)
+    }
+
+    fn greet(&mut self, theirs: &Hello, context: &GuestContext) -> Result<(), String> {
+        let ours = our_hello(&context.local);
+        check_hello(&ours, theirs, self.from)?;
+        let mut out = BytesMut::new();
+        frame::put_frame(&mut out, FrameKind::Hello, &frame::encode_hello(&ours));
+        let greeting = out.freeze();
+        self.greeted = true;
+        match (self.lane, self.write.take()) {
+            (Some(lane), write) => {
+                if let Some(write) = write {
+                    tokio::spawn(async move { write.data_bytes(greeting).await });
+                }
+                context.peers.greeted(self.from, lane);
+            }
+            (None, Some(write)) => self.gossip = Some(GossipIntake::start(write, greeting)),
+            (None, None) => {}
+        }
+        Ok(())
+    }
+}
+
+/// What this node says first on a link.
+pub(super) fn our_hello(local: &LocalNode) -> Hello {
+    Hello {
+        protocol: frame::PROTOCOL_VERSIONS,
+        cluster: local.cluster_id.clone(),
+        node: local.id.0,
+        software: concat!("paxos ", env!("CARGO_PKG_VERSION")).to_string(),
+    }
+}
+
+/// Whether a peer, whose certificate says that it is `certified`, may go on after this greeting.
+pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Result<(), String> {
+    if theirs.node != certified.0 {
+        let claimed = NodeId(theirs.node);
+        return Err(format!("it claims to be {claimed}, but its certificate says {certified}"));
+    }
+    if !ours.cluster.is_empty() && !theirs.cluster.is_empty() && ours.cluster != theirs.cluster {
+        let (here, there) = (&ours.cluster, shown(&theirs.cluster));
+        return Err(format!("it belongs to the cluster {there}, not to {here}"));
+    }
+    if ours.common_protocol(theirs).is_none() {
+        let (a, b) = (ours.protocol, theirs.protocol);
+        return Err(format!(
+            "it speaks the protocol versions {} to {}, and this node {} to {}; upgrade the older",
+            b.0, b.1, a.0, a.1
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! The links to all peers, and how to send to one of them.
+//!
+//! Each peer has one connection per [`Lane`], dialled by us, on which frames flow from us to it;
+//! what it has to say to us comes over the connections that it dials. Sending never waits and never
+//! fails: what cannot go is dropped and counted, and the protocol above says it again.
+
+pub mod gossip;
+pub(crate) mod inbound;
+mod link;
+mod outbox;
+pub mod routes;
+
+use super::counters::Counters;
+use super::server::PeerEvents;
+use super::settings::Settings;
+use super::{Lane, LocalNode};
+use crate::paxos::ballot::NodeId;
+use crate::telemetry::watchdog::Watchdog;
+use crate::transport::pki::identity::NodeKeys;
+use crate::transport::pki::live::LiveTrust;
+use crate::wire::frame::BODY_BYTES_MAX;
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use gossip::GossipLinks;
+use link::{LinkContext, LinkTask, watched};
+use outbox::Outbox;
+use routes::{ADDRESSES, Reach, Routes};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::error;
+
+/// Where a peer is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeerAddress {
+    /// Its id; its certificate must say the same.
+    pub id: NodeId,
+    /// Its name; its host certificate must be for `NAME.CLUSTER.paxos`.
+    pub name: String,
+    /// `host:port`; resolved anew on each dial.
+    pub address: String,
+}
+
+/// What the links need.
+pub struct PeersOptions {
+    /// This node's identity.
+    pub local: LocalNode,
+    /// Limits and timeouts.
+    pub settings: Settings,
+    /// The trust in force; replaced whole when it changes.
+    pub trust: Arc<LiveTrust>,
+    /// This node's own keys; replaced whole when they change.
+    pub keys: Arc<ArcSwap<NodeKeys>>,
+    /// Counts.
+    pub counters: Arc<Counters>,
+    /// Watches the links' tasks.
+    pub watchdog: Watchdog,
+}
+
+/// The links of one node. Dropping it takes them down.
+pub struct Peers {
+    context: Arc<LinkContext>,
+    watchdog: Watchdog,
+    runtime: tokio::runtime::Handle,
+    /// What [`Peers::send`] reads, without a lock.
+    outboxes: ArcSwap<BTreeMap<NodeId, [Arc<Outbox>; Lane::ALL.len()]>>,
+    members: Mutex<BTreeMap<NodeId, Member>>,
+}
+
+struct Member {
+    address: watch::Sender<PeerAddress>,
+    outboxes: [Arc<Outbox>; Lane::ALL.len()],
+    nudges: [Arc<Notify>; Lane::ALL.len()],
+    stop: CancellationToken,
+}
+
+impl Peers {
+    /// No links yet; [`set_members`](Peers::set_members) makes them. Must be called within a
+    /// runtime, on which the links then live.
+    pub fn start(options: PeersOptions, events: Arc<dyn PeerEvents>) -> Peers {
+        let PeersOptions { local, settings, trust, keys, counters, watchdog } = options;
+        let settings = Arc::new(ArcSwap::from_pointee(settings));
+        let routes = Routes::default();
+        let context = LinkContext { local, settings, trust, keys, events, counters, routes };
+        Peers {
+            context: Arc::new(context),
+            watchdog,
+            runtime: tokio::runtime::Handle::current(),
+            outboxes: ArcSwap::default(),
+            members: Mutex::default(),
+        }
+    }
+
+    /// Queues a message's body for a peer. Never waits; drops it when the peer is unknown, its link
+    /// is down or its queue is full.
+    pub fn send(&self, to: NodeId, lane: Lane, body: Bytes) {
+        if body.len() > BODY_BYTES_MAX {
+            let bytes = body.len();
+            error!(%to, bytes, "a message over the frame limit was dropped; it should be in parts");
+            self.context.counters.frames_dropped_full.increment();
+            return;
+        }
+        match self.outboxes.load().get(&to) {
+            Some(outboxes) => outboxes[lane as usize].push(body),
+            None => self.context.counters.frames_dropped_down.increment(),
+        }
+    }
+
+    /// The peers for which earlier messages still wait to be sent, on any lane.
+    pub fn backlogged(&self) -> BTreeSet<NodeId> {
+        let outboxes = self.outboxes.load();
+        let waits = outboxes.iter().filter(|(_, lanes)| lanes.iter().any(|lane| lane.is_busy()));
+        waits.map(|(id, _)| *id).collect()
+    }
+
+    /// Sets the members to keep links to (this node itself is skipped). Existing links stay unless
+    /// the peer's address or name changed.
+    pub fn set_members(&self, peers: Vec<PeerAddress>) {
+        let mut members = self.members.lock().expect("no holder of this lock panics");
+        let others = peers.iter().filter(|peer| peer.id != self.context.local.id);
+        self.context.counters.show_peers(others.map(|peer| peer.name.as_str()));
+        members.retain(|id, member| {
+            let stays = peers.iter().any(|peer| peer.id == *id);
+            if !stays {
+                member.stop.cancel();
+            }
+            stays
+        });
+        for peer in peers {
+            if peer.id == self.context.local.id {
+                continue;
+            }
+            match members.get(&peer.id) {
+                Some(member) => {
+                    member.address.send_if_modified(|address| {
+                        let changes = *address != peer;
+                        *address = peer;
+                        changes
+                    });
+                }
+                None => {
+                    members.insert(peer.id, self.add(peer));
+                }
+            }
+        }
+        let outboxes = members.iter().map(|(id, member)| (*id, member.outboxes.clone())).collect();
+        self.outboxes.store(Arc::new(outboxes));
+    }
+
+    /// Where peers are dialled that do not answer at their addresses: at those of `hints`, and at
+    /// those that are noted in the keys directory.
+    pub(crate) fn set_hints(&self, hints: Vec<PeerAddress>, keys_dir: &Path) {
+        self.context.routes.set_hints(hints, keys_dir.join(ADDRESSES));
+    }
+
+    /// Whether a node, which may be this one, answers at an address. Never waits.
+    pub(crate) fn reach(&self, peer: &PeerAddress) -> Reach {
+        routes::reach(&self.context, &self.runtime, peer)
+    }
+
+    /// The limits and timeouts of links that are dialled from now on. Others can take their place.
+    pub fn settings(&self) -> &Arc<ArcSwap<Settings>> {
+        &self.context.settings
+    }
+
+    /// Connections for gossip, with the same identity, trust and settings.
+    pub fn gossip_links(&self) -> GossipLinks {
+        GossipLinks::new(Arc::clone(&self.context), self.runtime.clone())
+    }
+
+    /// What the peer is called; none if it is no member.
+    pub fn name(&self, peer: NodeId) -> Option<String> {
+        let members = self.members.lock().expect("no holder of this lock panics");
+        members.get(&peer).map(|member| member.address.borrow().name.clone())
+    }
+
+    /// Says that this peer is alive (a message of it came, say): a link that waits before its next
+    /// dial dials now. Costs nothing when the links are up.
+    pub fn nudge(&self, peer: NodeId) {
+        let members = self.members.lock().expect("no holder of this lock panics");
+        if let Some(member) = members.get(&peer) {
+            for nudge in &member.nudges {
+                nudge.notify_waiters();
+            }
+        }
+    }
+
+    fn add(&self, peer: PeerAddress) -> Member {
+        let context = &self.context;
+        let (id, name) = (peer.id, peer.name.clone());
+        let (address, address_of_links) = watch::channel(peer);
+        let stop = CancellationToken::new();
+        let nudges = Lane::ALL.map(|_| Arc::new(Notify::new()));
+        let outboxes = Lane::ALL.map(|lane| {
+            let bytes_max = context.settings.load().outbox_bytes_max;
+            let outbox = Arc::new(Outbox::new(bytes_max, context.counters.clone()));
+            let task = LinkTask {
+                peer: id,
+                lane,
+                address: address_of_links.clone(),
+                last: None,
+                outbox: outbox.clone(),
+                nudge: nudges[lane as usize].clone(),
+                context: context.clone(),
+                stop: stop.clone(),
+                beat: self.watchdog.watch(watched(&name, lane)),
+            };
+            self.runtime.spawn(task.run());
+            outbox
+        });
+        Member { address, outboxes, nudges, stop }
+    }
+}
+
+impl Drop for Peers {
+    fn drop(&mut self) {
+        for member in self.members.lock().expect("no holder of this lock panics").values() {
+            member.stop.cancel();
+        }
+    }
+}

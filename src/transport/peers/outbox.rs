@@ -1,0 +1,173 @@
+//! What waits to be sent to one peer on one lane: a bounded queue between the node's thread and the
+//! link's task.
+
+use crate::transport::counters::Counters;
+use crate::wire::frame::{self, FrameKind};
+use bytes::{Bytes, BytesMut};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+/// Frames gathered into one write. Larger writes do not get faster, smaller ones cost a packet
+/// each.
+const WRITE_BYTES: usize = 64 << 10;
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(crate) struct Outbox {
+    state: Mutex<OutboxState>,
+    ready: Notify,
+    bytes_max: AtomicUsize,
+    counters: Arc<Counters>,
+}
+
+#[derive(Debug, Default)]
+struct OutboxState {
+    bodies: VecDeque<Bytes>,
+    bytes: usize,
+    up: bool,
+    /// The piece that was taken last is still being written.
+    writing: bool,
+}
+
+impl Outbox {
+    pub(crate) fn new(bytes_max: usize, counters: Arc<Counters>) -> Outbox {
+        let state = Mutex::new(OutboxState::default());
+        let bytes_max = AtomicUsize::new(bytes_max);
+        Outbox { state, ready: Notify::new(), bytes_max, counters }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, OutboxState> {
+        self.state.lock().expect("no holder of this lock panics")
+    }
+
+    /// Queues a body, or drops it when there is no link or no room. Never waits.
+    pub(crate) fn push(&self, body: Bytes) {
+        let mut state = self.lock();
+        if !state.up {
+            drop(state);
+            self.counters.frames_dropped_down.increment();
+            return;
+        }
+        let bytes = state.bytes + body.len() + frame::HEADER_BYTES;
+        // A frame always fits into an empty queue, whatever the bound.
+        if bytes > self.bytes_max.load(Ordering::Relaxed) && !state.bodies.is_empty() {
+            drop(state);
+            self.counters.frames_dropped_full.increment();
+            return;
+        }
+        state.bytes = bytes;
+        state.bodies.push_back(body);
+        drop(state);
+        self.ready.notify_one();
+    }
+
+    pub(super) fn set_up(&self, up: bool) {
+        let mut state = self.lock();
+        if up && state.up {
+            return;
+        }
+        let dropped = state.bodies.len();
+        *state = OutboxState { up, ..OutboxState::default() };
+        drop(state);
+        self.counters.frames_dropped_down.add(dropped as u64);
+    }
+
+    /// Another bound holds from now on.
+    pub(super) fn set_bytes_max(&self, bytes_max: usize) {
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
+    /// Whether anything waits to be sent, or is being written.
+    pub(super) fn is_busy(&self) -> bool {
+        let state = self.lock();
+        state.writing || !state.bodies.is_empty()
+    }
+
+    pub(super) async fn until_busy(&self) {
+        while !self.is_busy() {
+            self.ready.notified().await;
+        }
+    }
+
+    /// Up to about [`WRITE_BYTES`] of frames, ready to be written. What was taken before counts as
+    /// written.
+    pub(crate) fn take(&self) -> Option<Bytes> {
+        let mut state = self.lock();
+        state.writing = !state.bodies.is_empty();
+        let mut frames = 0;
+        let mut bytes = 0;
+        for body in &state.bodies {
+            frames += 1;
+            bytes += body.len() + frame::HEADER_BYTES;
+            if bytes >= WRITE_BYTES {
+                break;
+            }
+        }
+        if frames == 0 {
+            return None;
+        }
+        let bodies: Vec<Bytes> = state.bodies.drain(..frames).collect();
+        state.bytes -= bytes;
+        drop(state);
+        // Copied outside of the lock, which the sender's thread takes for each message.
+        let mut out = BytesMut::with_capacity(bytes);
+        for body in &bodies {
+            frame::put_frame(&mut out, FrameKind::Message, body);
+        }
+        self.counters.frames_sent.add(frames as u64);
+        self.counters.bytes_sent.add(bytes as u64);
+        Some(out.freeze())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outbox(bytes_max: usize) -> Outbox {
+        Outbox::new(bytes_max, Arc::new(Counters::default()))
+    }
+
+    #[test]
+    fn without_a_link_nothing_is_kept() {
+        let outbox = outbox(1000);
+        outbox.push(Bytes::from_static(b"lost"));
+        assert!(outbox.take().is_none());
+        outbox.set_up(true);
+        outbox.push(Bytes::from_static(b"waits"));
+        outbox.set_up(false);
+        outbox.set_up(true);
+        assert!(outbox.take().is_none());
+        assert_eq!(outbox.counters.frames_dropped_down.value(), 2);
+    }
+
+    #[test]
+    fn a_full_outbox_drops_the_newest() {
+        let outbox = outbox(2 * (10 + frame::HEADER_BYTES));
+        outbox.set_up(true);
+        for n in 0..5_u8 {
+            outbox.push(Bytes::from(vec![n; 10]));
+        }
+        assert_eq!(outbox.counters.frames_dropped_full.value(), 3);
+        let taken = outbox.take().unwrap();
+        assert_eq!(taken[frame::HEADER_BYTES], 0);
+        assert_eq!(taken[taken.len() - 1], 1);
+        assert_eq!(outbox.lock().bytes, 0);
+    }
+
+    #[test]
+    fn small_frames_share_a_write_and_a_large_one_fits_an_empty_box() {
+        let outbox = outbox(1 << 20);
+        outbox.set_up(true);
+        for _ in 0..1000 {
+            outbox.push(Bytes::from(vec![0; 250]));
+        }
+        let first = outbox.take().unwrap();
+        assert!(first.len() >= WRITE_BYTES && first.len() < WRITE_BYTES + 256);
+        while outbox.take().is_some() {}
+        outbox.push(Bytes::from(vec![0; 2 << 20]));
+        assert_eq!(outbox.counters.frames_dropped_full.value(), 0);
+    }
+}

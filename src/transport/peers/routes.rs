@@ -1,0 +1,110 @@
+//! The addresses at which a peer may be found, and whether it is found at one.
+//!
+//! The log has one address for each member. If that is wrong, or the hosts moved, it can be
+//! corrected only by a quorum, which needs links. The certificate says who answers, so any address
+//! may be tried: the one of the last link, those in the settings, and those that the controller
+//! wrote into [`ADDRESSES`].
+
+use super::PeerAddress;
+use super::link::LinkContext;
+use crate::paxos::ballot::NodeId;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+/// A file in the keys directory with `ID HOST:PORT` on each line. May be missing.
+pub(crate) const ADDRESSES: &str = "addresses";
+
+/// How long a trial login may take: less than a client waits by default, so that it gets the
+/// reason.
+const TRIAL_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long its result counts. An operator may be starting the node there.
+const TRIAL_COUNTS: Duration = Duration::from_secs(1);
+
+/// Trials at a time. More than the acceptors of a cluster; further ones wait.
+const TRIALS_MAX: usize = 32;
+
+/// Whether a node answers at an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// It does, with its certificate.
+    Reached,
+    /// It does not.
+    Unreached,
+    /// It is being dialled; ask again.
+    Trying,
+}
+
+type Trials = BTreeMap<(NodeId, String), Option<(Instant, bool)>>;
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Routes {
+    /// The peers of the settings, and the path of [`ADDRESSES`].
+    hints: OnceLock<(Vec<PeerAddress>, PathBuf)>,
+    /// Where each link for consensus leads that is up.
+    linked: Mutex<BTreeMap<NodeId, String>>,
+    /// When each trial ended, and whether it succeeded.
+    trials: Mutex<Trials>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Routes {
+    pub(super) fn set_hints(&self, peers: Vec<PeerAddress>, file: PathBuf) {
+        let _set_already = self.hints.set((peers, file));
+    }
+
+    /// Where else a peer may be. The file is read anew, so it needs no reload.
+    pub(super) async fn hints(&self, peer: NodeId) -> Vec<String> {
+        let Some((peers, file)) = self.hints.get() else { return Vec::new() };
+        let file = file.clone();
+        let text = tokio::task::spawn_blocking(move || {
+            crate::transport::pki::keyfiles::read_optional(&file)
+        })
+        .await;
+        let text = text.ok().and_then(Result::ok).unwrap_or_default();
+        let lines = text.lines().filter_map(|line| line.split_once(' '));
+        let written = lines.filter(|(id, _)| id.parse() == Ok(peer.0)).map(|(_, address)| address);
+        let set = peers.iter().filter(|hint| hint.id == peer).map(|hint| hint.address.as_str());
+        written.take(1).chain(set).map(str::to_owned).collect()
+    }
+
+    /// The link for consensus to a peer leads to this address, or is down.
+    pub(super) fn set_linked(&self, peer: NodeId, address: Option<&str>) {
+        match address {
+            Some(address) => locked(&self.linked).insert(peer, address.to_owned()),
+            None => locked(&self.linked).remove(&peer),
+        };
+    }
+}
+
+/// Whether a node answers at this address. Begins a trial login where no link shows it.
+pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAddress) -> Reach {
+    if locked(&context.routes.linked).get(&peer.id) == Some(&peer.address) {
+        return Reach::Reached;
+    }
+    let key = (peer.id, peer.address.clone());
+    let mut trials = locked(&context.routes.trials);
+    trials.retain(|_, ended| ended.is_none_or(|(when, _)| when.elapsed() < TRIAL_COUNTS));
+    match trials.get(&key) {
+        Some(Some((_, true))) => return Reach::Reached,
+        Some(Some((_, false))) => return Reach::Unreached,
+        None if trials.len() < TRIALS_MAX => trials.insert(key.clone(), None),
+        Some(None) | None => return Reach::Trying,
+    };
+    let (context, peer) = (Arc::clone(context), peer.clone());
+    runtime.spawn(async move {
+        let settings = context.settings.load_full();
+        let login = tokio::time::timeout(TRIAL_LIMIT, context.log_in(&peer, &settings)).await;
+        let is_reached = login.is_ok_and(|login| login.map(|(link, _)| link.cut()).is_ok());
+        locked(&context.routes.trials).insert(key, Some((Instant::now(), is_reached)));
+    });
+    Reach::Trying
+}

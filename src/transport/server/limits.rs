@@ -1,0 +1,256 @@
+//! How many connections there may be, and for how long without authentication.
+//!
+//! Strangers cost memory and a key exchange each, so they are bounded in number, per source and in
+//! time. When there are too many, the oldest of them goes, not the newest: a client that means it
+//! is through within milliseconds, while an attacker that fills the table sits in it. So a flood
+//! from one address costs only that address, and peers still get in.
+
+use crate::transport::settings::Settings;
+use arc_swap::ArcSwap;
+use rustix::process::{Resource, getrlimit};
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio_util::sync::CancellationToken;
+
+/// Bits of an IPv6 address that name one customer's network; the rest is theirs to vary.
+const IPV6_SOURCE_MASK: u128 = !0 << 64;
+
+/// File descriptors for everything but connections of clients: the log, the store, links to peers,
+/// the local socket, and clients that are told that there is no room.
+const FILES_KEPT: u64 = 128;
+
+/// How many connections the system lets this process have. Without this limit a client beyond it
+/// would wait in the kernel's queue and hear nothing.
+pub(super) fn connections_possible() -> usize {
+    let connections = |files: u64| files.saturating_sub(FILES_KEPT).max(files / 2);
+    let files = getrlimit(Resource::Nofile).current;
+    files.map_or(usize::MAX, |files| usize::try_from(connections(files)).unwrap_or(usize::MAX))
+}
+
+/// Counts connections and cuts strangers.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    settings: Arc<ArcSwap<Settings>>,
+    /// What the system lets this process have.
+    possible: usize,
+    state: Mutex<AdmissionState>,
+}
+
+#[derive(Debug, Default)]
+struct AdmissionState {
+    next: u64,
+    connections: usize,
+    /// In order of arrival.
+    strangers: BTreeMap<u64, Stranger>,
+    per_source: HashMap<IpAddr, usize>,
+}
+
+#[derive(Debug)]
+struct Stranger {
+    source: IpAddr,
+    cut: CancellationToken,
+}
+
+/// One connection's place. Dropping it gives the place back.
+#[derive(Debug)]
+pub(crate) struct ConnectionPermit {
+    admission: Arc<Admission>,
+    number: u64,
+    cut: CancellationToken,
+}
+
+/// What one more connection means.
+#[derive(Debug)]
+pub(crate) enum Entry {
+    /// There are too many altogether.
+    Full,
+    /// It may go on; `cut` strangers had to go for it.
+    ConnectionPermit { place: ConnectionPermit, cut: usize },
+}
+
+impl Admission {
+    pub(crate) fn new(settings: Arc<ArcSwap<Settings>>, possible: usize) -> Arc<Admission> {
+        Arc::new(Admission { settings, possible, state: Mutex::default() })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, AdmissionState> {
+        self.state.lock().expect("no holder of this lock panics")
+    }
+
+    /// Connections altogether.
+    pub(crate) fn connections_max(&self) -> usize {
+        self.settings.load().connections_max.min(self.possible)
+    }
+
+    pub(super) fn enter(self: &Arc<Admission>, address: IpAddr) -> Entry {
+        let source = source_of(address);
+        let limits = self.settings.load();
+        let per_source_max = limits.unauthenticated_per_source_max;
+        let mut state = self.lock();
+        let mut cut = 0;
+        if state.per_source.get(&source).is_some_and(|count| *count >= per_source_max) {
+            cut += state.cut_oldest(|stranger| stranger.source == source);
+        }
+        if state.strangers.len() >= limits.unauthenticated_max {
+            cut += state.cut_oldest(|_| true);
+        }
+        if state.connections >= self.connections_max() {
+            return Entry::Full;
+        }
+        state.connections += 1;
+        state.next += 1;
+        let number = state.next;
+        let token = CancellationToken::new();
+        state.strangers.insert(number, Stranger { source, cut: token.clone() });
+        *state.per_source.entry(source).or_default() += 1;
+        drop(state);
+        Entry::ConnectionPermit {
+            place: ConnectionPermit { admission: self.clone(), number, cut: token },
+            cut,
+        }
+    }
+
+    /// Connections, and those among them that have not authenticated.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let state = self.lock();
+        (state.connections, state.strangers.len())
+    }
+}
+
+impl AdmissionState {
+    fn cut_oldest(&mut self, eligible: impl Fn(&Stranger) -> bool) -> usize {
+        let oldest = self.strangers.iter().find(|(_, stranger)| eligible(stranger));
+        let Some(number) = oldest.map(|(number, _)| *number) else { return 0 };
+        if let Some(stranger) = self.forget(number) {
+            stranger.cut.cancel();
+        }
+        1
+    }
+
+    fn forget(&mut self, number: u64) -> Option<Stranger> {
+        let stranger = self.strangers.remove(&number)?;
+        if let Some(count) = self.per_source.get_mut(&stranger.source) {
+            *count -= 1;
+            if *count == 0 {
+                self.per_source.remove(&stranger.source);
+            }
+        }
+        Some(stranger)
+    }
+}
+
+impl ConnectionPermit {
+    /// The connection has authenticated: it is no stranger any more, and cannot be cut as one.
+    pub(crate) fn authenticated(&self) {
+        self.admission.lock().forget(self.number);
+    }
+
+    /// Resolves when the connection has to go to make room.
+    pub(crate) fn cut(&self) -> CancellationToken {
+        self.cut.clone()
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        let mut state = self.admission.lock();
+        state.forget(self.number);
+        state.connections -= 1;
+    }
+}
+
+fn source_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & IPV6_SOURCE_MASK)),
+        v4 => v4,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(last: u8) -> IpAddr {
+        IpAddr::from([10, 0, 0, last])
+    }
+
+    fn admission(
+        unauthenticated_max: usize,
+        unauthenticated_per_source_max: usize,
+        connections_max: usize,
+    ) -> Arc<Admission> {
+        let settings = Settings {
+            unauthenticated_max,
+            unauthenticated_per_source_max,
+            connections_max,
+            ..Settings::default()
+        };
+        Admission::new(Arc::new(ArcSwap::from_pointee(settings)), usize::MAX)
+    }
+
+    fn enter(admission: &Arc<Admission>, from: IpAddr) -> (ConnectionPermit, usize) {
+        match admission.enter(from) {
+            Entry::ConnectionPermit { place, cut } => (place, cut),
+            Entry::Full => panic!("full"),
+        }
+    }
+
+    #[test]
+    fn the_oldest_stranger_goes_first() {
+        let admission = admission(2, 10, 100);
+        let (first, _) = enter(&admission, address(1));
+        let (second, _) = enter(&admission, address(2));
+        let (third, cut) = enter(&admission, address(3));
+        assert_eq!(cut, 1);
+        assert!(first.cut.is_cancelled());
+        assert!(!second.cut.is_cancelled() && !third.cut.is_cancelled());
+    }
+
+    #[test]
+    fn one_source_cuts_only_its_own() {
+        let admission = admission(10, 2, 100);
+        let (other, _) = enter(&admission, address(9));
+        let places: Vec<_> = (0..5).map(|_| enter(&admission, address(1)).0).collect();
+        let cut: Vec<_> = places.iter().map(|place| place.cut.is_cancelled()).collect();
+        assert_eq!(cut, [true, true, true, false, false]);
+        assert!(!other.cut.is_cancelled());
+    }
+
+    #[test]
+    fn the_authenticated_are_not_cut_and_places_come_back() {
+        let admission = admission(1, 1, 2);
+        let (known, _) = enter(&admission, address(1));
+        known.authenticated();
+        let (stranger, cut) = enter(&admission, address(1));
+        assert_eq!(cut, 0);
+        assert_eq!(admission.counts(), (2, 1));
+        assert!(matches!(admission.enter(address(2)), Entry::Full));
+        drop(stranger);
+        drop(known);
+        assert_eq!(admission.counts(), (0, 0));
+        assert!(admission.lock().per_source.is_empty());
+    }
+
+    #[test]
+    fn other_limits_hold_for_the_next_connection() {
+        let admission = admission(10, 10, 1);
+        let (_first, _) = enter(&admission, address(1));
+        assert!(matches!(admission.enter(address(2)), Entry::Full));
+        let more = Settings { connections_max: 2, ..Settings::default() };
+        admission.settings.store(Arc::new(more));
+        let (_second, _) = enter(&admission, address(2));
+        assert!(matches!(admission.enter(address(3)), Entry::Full));
+    }
+
+    #[test]
+    fn one_ipv6_network_is_one_source() {
+        let a: IpAddr = "2001:db8::1".parse().unwrap();
+        let b: IpAddr = "2001:db8::ffff:2".parse().unwrap();
+        let c: IpAddr = "2001:db8:0:1::1".parse().unwrap();
+        let mapped: IpAddr = "::ffff:10.0.0.1".parse().unwrap();
+        assert_eq!(source_of(a), source_of(b));
+        assert_ne!(source_of(a), source_of(c));
+        assert_eq!(source_of(mapped), address(1));
+    }
+}

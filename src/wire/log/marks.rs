@@ -1,0 +1,162 @@
+//! Layout 2 of commands, from cluster version 4 on: wrappers around a command of layout 1, and
+//! commands that belong to no client.
+//!
+//! | kind | fields | then | where |
+//! |---|---|---|---|
+//! | 0, marked | configuration, ballot, incarnation, applied slot | a command, or nothing | log |
+//! | 1, timed | microseconds left | a command | on the way to the leader |
+//! | 2, version | the cluster version | | log |
+//! | 3, drop request ids | | | log |
+//! | 4, revision jump | the revision | | log |
+//!
+//! A wrapper holds its command as it is, so unwrapping copies nothing.
+
+use crate::paxos::ballot::{Ballot, Incarnation, ProposalNumber, Slot};
+use crate::paxos::configuration::ConfigurationNumber;
+use crate::paxos::proposer::stamps::{Leadership, Mark};
+use crate::store::upkeep::Upkeep;
+use crate::wire::{DecodeError, decode, encode, split};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+const COMMAND: &str = "command";
+
+const LAYOUT: u8 = 2;
+
+const MARKED: u8 = 0;
+const TIMED: u8 = 1;
+const VERSION: u8 = 2;
+const DROP_REQUEST_IDS: u8 = 3;
+const REVISION_JUMP: u8 = 4;
+
+/// No wrapper is longer: layout, kind, an array of four numbers.
+pub(super) const WRAPPER_BYTES_MAX: usize = 2 + 1 + 4 * 9;
+
+/// The fields of a wrapper of this kind, and what it wraps.
+fn unwrap<T: DeserializeOwned>(kind: u8, input: &[u8]) -> Option<(T, &[u8])> {
+    let mut rest = input.strip_prefix(&[LAYOUT, kind])?;
+    let fields = rmp_serde::from_read(&mut rest).ok()?;
+    Some((fields, rest))
+}
+
+/// The command under a mark; without a command, a tick or a leader's first no-op.
+pub fn marked(mark: Mark, command: &[u8]) -> Bytes {
+    let Mark { leadership: Leadership { configuration, ballot }, applied } = mark;
+    let fields = (configuration.0, ballot.number.value(), ballot.incarnation.0, applied.0);
+    let mut out = Vec::with_capacity(WRAPPER_BYTES_MAX + command.len());
+    encode(LAYOUT, MARKED, &fields, &mut out);
+    out.extend_from_slice(command);
+    Bytes::from(out)
+}
+
+/// The mark of what a slot holds, if it has one, and the command under it.
+pub fn split_mark(input: &[u8]) -> (Option<Mark>, &[u8]) {
+    let Some(((configuration, number, incarnation, applied), command)) = unwrap(MARKED, input)
+    else {
+        return (None, input);
+    };
+    let (number, incarnation) = (ProposalNumber::from_raw(number), Incarnation(incarnation));
+    let (configuration, ballot) =
+        (ConfigurationNumber(configuration), Ballot { number, incarnation });
+    (
+        Some(Mark { leadership: Leadership { configuration, ballot }, applied: Slot(applied) }),
+        command,
+    )
+}
+
+/// Begins a command whose client waits for so long; the command follows in `out`.
+pub(super) fn begin_timed(left: Duration, out: &mut Vec<u8>) {
+    encode(LAYOUT, TIMED, &u64::try_from(left.as_micros()).unwrap_or(u64::MAX), out);
+}
+
+/// How long the command's client still waits, if it says so, and the command itself.
+pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
+    match unwrap(TIMED, input) {
+        Some((micros, command)) => (Some(Duration::from_micros(micros)), command),
+        None => (None, input),
+    }
+}
+
+/// The command without its wrapper.
+pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
+    match input.get(1) {
+        Some(&TIMED) => split_time_left(input).1,
+        _ => split_mark(input).1,
+    }
+}
+
+/// The command as one slot's bytes.
+pub fn encode_upkeep(upkeep: Upkeep) -> Bytes {
+    let mut out = Vec::new();
+    match upkeep {
+        Upkeep::Version(version) => encode(LAYOUT, VERSION, &version, &mut out),
+        Upkeep::DropRequestIds => encode(LAYOUT, DROP_REQUEST_IDS, &(), &mut out),
+        Upkeep::RevisionJump(to) => encode(LAYOUT, REVISION_JUMP, &to, &mut out),
+    }
+    Bytes::from(out)
+}
+
+/// Reads a command of no client back, with or without a mark.
+///
+/// # Errors
+/// When the bytes are something else.
+pub fn decode_upkeep(input: &[u8]) -> Result<Upkeep, DecodeError> {
+    match split(COMMAND, LAYOUT, unwrapped(input))? {
+        (VERSION, fields) => decode(COMMAND, fields).map(Upkeep::Version),
+        (DROP_REQUEST_IDS, fields) => decode(COMMAND, fields).map(|()| Upkeep::DropRequestIds),
+        (REVISION_JUMP, fields) => decode(COMMAND, fields).map(Upkeep::RevisionJump),
+        (found, _) => Err(DecodeError::Kind { what: COMMAND, found }),
+    }
+}
+
+/// The command with which a recovered cluster continues at a higher revision.
+pub fn revision_jump(to: u64) -> Bytes {
+    encode_upkeep(Upkeep::RevisionJump(to))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mark(number: u64) -> Mark {
+        let ballot =
+            Ballot { number: ProposalNumber::from_raw(number), incarnation: Incarnation(7) };
+        let leadership = Leadership { configuration: ConfigurationNumber(2), ballot };
+        Mark { leadership, applied: Slot(number) }
+    }
+
+    #[test]
+    fn the_layouts_stay() {
+        assert_eq!(marked(mark(101), b"\x01x")[..], *b"\x02\x00\x94\x02\x65\x07\x65\x01x");
+        assert_eq!(encode_upkeep(Upkeep::Version(4))[..], *b"\x02\x02\x04");
+        assert_eq!(encode_upkeep(Upkeep::DropRequestIds)[..], *b"\x02\x03\xc0");
+        assert_eq!(revision_jump(256)[..], *b"\x02\x04\xcd\x01\x00");
+        let mut timed = Vec::new();
+        begin_timed(Duration::from_micros(99), &mut timed);
+        assert_eq!(timed, b"\x02\x01\x63");
+    }
+
+    #[test]
+    fn wrappers_give_back_what_they_hold() {
+        for command in [&b""[..], b"\x01\x02abc", &revision_jump(9)] {
+            let wrapped = marked(mark(u64::MAX), command);
+            assert!(wrapped.len() <= command.len() + WRAPPER_BYTES_MAX);
+            assert_eq!(split_mark(&wrapped), (Some(mark(u64::MAX)), command));
+            assert_eq!(split_mark(command), (None, command));
+            let mut timed = Vec::new();
+            begin_timed(Duration::from_secs(5), &mut timed);
+            timed.extend_from_slice(command);
+            assert_eq!(split_time_left(&timed), (Some(Duration::from_secs(5)), command));
+            assert_eq!([unwrapped(&wrapped), unwrapped(&timed), unwrapped(command)], [command; 3]);
+        }
+    }
+
+    #[test]
+    fn a_cut_mark_is_none() {
+        let whole = marked(mark(u64::MAX), b"");
+        for end in 0..whole.len() {
+            assert_eq!(split_mark(&whole[..end]).0, None);
+        }
+    }
+}

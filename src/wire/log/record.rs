@@ -1,0 +1,171 @@
+//! Layout of the log's records.
+//!
+//! Length and checksum are the disk's business, which frames each record; here is what lies
+//! between.
+
+use super::configuration::{WireConfiguration, WireGenesis};
+use super::entry::{WireBallot, WireEntry, WireVote};
+use crate::paxos::ballot::{Slot, VoterGeneration};
+use crate::paxos::checkpoint::Checkpoint;
+use crate::paxos::configuration::Configuration;
+use crate::paxos::record::Record;
+use crate::paxos::snapshot::SnapshotPoint;
+use crate::wire::{DecodeError, decode, encode, split};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+const RECORD: &str = "log record";
+
+/// The one layout of records there is so far.
+const RECORD_VERSION: u8 = 1;
+
+const GENESIS: u8 = 0;
+const PROMISED: u8 = 1;
+const ACCEPTED: u8 = 2;
+const LEARNED: u8 = 3;
+const CHOSEN: u8 = 4;
+const TRUNCATION_POINT: u8 = 5;
+const FENCED: u8 = 6;
+/// Only from cluster version [`crate::wire::build::SNAPSHOTS_VERSION`] on, as the next ones.
+const INSTALLED: u8 = 7;
+const CHECKPOINT: u8 = 8;
+const VOTER: u8 = 9;
+
+/// genesis, voter generation.
+#[derive(Serialize, Deserialize)]
+struct WireFirst<'a>(#[serde(borrow)] WireGenesis<'a>, Option<u64>);
+
+/// slot, entry.
+#[derive(Serialize, Deserialize)]
+struct WireLearned<'a>(u64, #[serde(borrow)] WireEntry<'a>);
+
+/// A configuration, and the first slot that it governs.
+#[derive(Serialize, Deserialize)]
+struct WireGoverning<'a>(u64, #[serde(borrow)] WireConfiguration<'a>);
+
+/// The last slot of a snapshot, and the configurations that govern later ones.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct WirePoint<'a>(u64, #[serde(borrow)] Vec<WireGoverning<'a>>);
+
+/// genesis, voter generation, whether it is fenced, promise, truncation point; what is chosen.
+#[derive(Serialize, Deserialize)]
+struct WireCheckpoint<'a>(
+    #[serde(borrow)] WireGenesis<'a>,
+    Option<u64>,
+    bool,
+    WireBallot,
+    u64,
+    #[serde(borrow)] WirePoint<'a>,
+);
+
+impl<'a> WirePoint<'a> {
+    fn new(slot: Slot, configurations: &'a [(Slot, Configuration)]) -> WirePoint<'a> {
+        let governing = configurations.iter();
+        WirePoint(slot.0, governing.map(|(first, c)| WireGoverning(first.0, c.into())).collect())
+    }
+
+    pub(crate) fn check(self) -> Result<SnapshotPoint, DecodeError> {
+        let WirePoint(slot, governing) = self;
+        let governing = governing.into_iter().map(|WireGoverning(first, configuration)| {
+            configuration.check().map(|configuration| (Slot(first), configuration))
+        });
+        let configurations = governing.collect::<Result<Vec<_>, _>>()?;
+        let is_sorted = configurations.is_sorted_by(|(a, _), (b, _)| a < b);
+        let next = slot.checked_add(1);
+        let governs_next = configurations.first().is_some_and(|(first, _)| Some(first.0) <= next);
+        if !is_sorted || !governs_next {
+            return Err(DecodeError::invalid(RECORD, "no configuration governs the next slot"));
+        }
+        Ok(SnapshotPoint { slot: Slot(slot), configurations })
+    }
+}
+
+impl<'a> From<&'a SnapshotPoint> for WirePoint<'a> {
+    fn from(point: &'a SnapshotPoint) -> WirePoint<'a> {
+        WirePoint::new(point.slot, &point.configurations)
+    }
+}
+
+/// Appends the checkpoint to `out`, in the form of a record.
+pub fn encode_checkpoint(checkpoint: &Checkpoint, out: &mut Vec<u8>) {
+    let fields = WireCheckpoint(
+        (&checkpoint.genesis).into(),
+        checkpoint.generation.map(|generation| generation.0),
+        checkpoint.fenced,
+        checkpoint.promised.into(),
+        checkpoint.truncation_point.0,
+        WirePoint::new(checkpoint.chosen, &checkpoint.configurations),
+    );
+    encode(RECORD_VERSION, CHECKPOINT, &fields, out);
+}
+
+/// Reads a checkpoint back.
+///
+/// # Errors
+/// When the bytes are no checkpoint of a known version.
+pub fn decode_checkpoint(input: &Bytes) -> Result<Checkpoint, DecodeError> {
+    let (kind, fields) = split(RECORD, RECORD_VERSION, input)?;
+    if kind != CHECKPOINT {
+        return Err(DecodeError::Kind { what: "checkpoint", found: kind });
+    }
+    let WireCheckpoint(genesis, generation, fenced, promised, truncation_point, point) =
+        decode(RECORD, fields)?;
+    let SnapshotPoint { slot, configurations } = point.check()?;
+    Ok(Checkpoint {
+        genesis: genesis.check()?,
+        generation: generation.map(VoterGeneration),
+        fenced,
+        promised: promised.into(),
+        chosen: slot,
+        truncation_point: Slot(truncation_point),
+        configurations,
+    })
+}
+
+/// Appends the record to `out`.
+pub fn encode_record(record: &Record<Bytes>, out: &mut Vec<u8>) {
+    let version = RECORD_VERSION;
+    match record {
+        Record::Genesis { genesis, generation } => {
+            let fields = WireFirst(genesis.into(), generation.map(|generation| generation.0));
+            encode(version, GENESIS, &fields, out);
+        }
+        Record::Promised(ballot) => encode(version, PROMISED, &WireBallot::from(*ballot), out),
+        Record::Accepted(vote) => encode(version, ACCEPTED, &WireVote::from(vote), out),
+        Record::Learned { slot, entry } => {
+            encode(version, LEARNED, &WireLearned(slot.0, WireEntry::from(&**entry)), out);
+        }
+        Record::Chosen(slot) => encode(version, CHOSEN, &slot.0, out),
+        Record::TruncationPoint(slot) => encode(version, TRUNCATION_POINT, &slot.0, out),
+        Record::Installed(point) => encode(version, INSTALLED, &WirePoint::from(point), out),
+        Record::Voter(generation) => encode(version, VOTER, &generation.0, out),
+        Record::Fenced => encode(version, FENCED, &(), out),
+    }
+}
+
+/// Reads a record back. A value stays a slice of `input`.
+///
+/// # Errors
+/// When the bytes are no record of a known version.
+pub fn decode_record(input: &Bytes) -> Result<Record<Bytes>, DecodeError> {
+    let (kind, fields) = split(RECORD, RECORD_VERSION, input)?;
+    match kind {
+        GENESIS => {
+            let WireFirst(genesis, generation) = decode(RECORD, fields)?;
+            let generation = generation.map(VoterGeneration);
+            Ok(Record::Genesis { genesis: genesis.check()?, generation })
+        }
+        PROMISED => Ok(Record::Promised(decode::<WireBallot>(RECORD, fields)?.into())),
+        ACCEPTED => Ok(Record::Accepted(decode::<WireVote>(RECORD, fields)?.check(input)?)),
+        LEARNED => {
+            let WireLearned(slot, entry) = decode(RECORD, fields)?;
+            Ok(Record::Learned { slot: Slot(slot), entry: entry.check(input)? })
+        }
+        CHOSEN => Ok(Record::Chosen(Slot(decode(RECORD, fields)?))),
+        TRUNCATION_POINT => Ok(Record::TruncationPoint(Slot(decode(RECORD, fields)?))),
+        INSTALLED => Ok(Record::Installed(decode::<WirePoint<'_>>(RECORD, fields)?.check()?)),
+        VOTER => Ok(Record::Voter(VoterGeneration(decode(RECORD, fields)?))),
+        FENCED => decode::<()>(RECORD, fields).map(|()| Record::Fenced),
+        found => Err(DecodeError::Kind { what: RECORD, found }),
+    }
+}

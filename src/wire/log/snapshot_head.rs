@@ -1,0 +1,122 @@
+//! Layout of what a snapshot's file says before the rows.
+
+use super::record::WirePoint;
+use crate::paxos::ballot::{ClusterId, ClusterTime};
+use crate::paxos::snapshot::SnapshotPoint;
+use crate::wire::{DecodeError, decode, encode, split};
+use serde::{Deserialize, Serialize};
+
+const HEAD: &str = "snapshot's head";
+
+/// The one layout there is so far.
+const VERSION: u8 = 1;
+
+/// Of a snapshot that was due, and of a backup.
+const DUE: u8 = 0;
+
+/// Of one that takes the place of a damaged one: the same head, and the bytes counted.
+const EXTRA: u8 = 1;
+
+/// Whose snapshot it is, where it stands, and what follows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileHead {
+    /// Whose it is.
+    pub cluster: ClusterId,
+    /// Replicated time at the last slot that the snapshot includes.
+    pub time: ClusterTime,
+    /// The version that the cluster is at.
+    pub cluster_version: u16,
+    /// Whether the rows of a store follow; if not, only trust bundles do.
+    pub has_store: bool,
+    /// Where it stands in the log.
+    pub point: SnapshotPoint,
+    /// Bytes of entries since the last snapshot that was due.
+    pub counted: u64,
+}
+
+/// cluster id (big-endian), time, cluster version, whether there is a store, point.
+#[derive(Serialize, Deserialize)]
+struct WireHead<'a>(
+    #[serde(with = "serde_bytes")] [u8; 16],
+    u64,
+    u16,
+    bool,
+    #[serde(borrow)] WirePoint<'a>,
+);
+
+/// Appends the head to `out`.
+pub fn encode_head(head: &FileHead, out: &mut Vec<u8>) {
+    let FileHead { cluster, time, cluster_version, has_store, point, counted } = head;
+    let cluster = cluster.0.to_be_bytes();
+    let fields = WireHead(cluster, time.0, *cluster_version, *has_store, point.into());
+    match counted {
+        0 => encode(VERSION, DUE, &fields, out),
+        _ => encode(VERSION, EXTRA, &(fields, counted), out),
+    }
+}
+
+/// Reads a head back.
+///
+/// # Errors
+/// When the bytes are no head of a known version.
+pub fn decode_head(input: &[u8]) -> Result<FileHead, DecodeError> {
+    let (head, counted) = match split(HEAD, VERSION, input)? {
+        (DUE, fields) => (decode(HEAD, fields)?, 0),
+        (EXTRA, fields) => decode(HEAD, fields)?,
+        (found, _) => return Err(DecodeError::Kind { what: HEAD, found }),
+    };
+    let WireHead(cluster, time, cluster_version, has_store, point) = head;
+    Ok(FileHead {
+        cluster: ClusterId(u128::from_be_bytes(cluster)),
+        time: ClusterTime(time),
+        cluster_version,
+        has_store,
+        point: point.check()?,
+        counted,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::{NodeId, ProposerId, Slot, VoterGeneration};
+    use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
+    use crate::paxos::quorum::QuorumSystem;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn a_head_comes_back_and_keeps_its_layout() {
+        let proposer = Some(ProposerId::new(1).unwrap());
+        let roles = Roles { proposer, acceptor: Some(VoterGeneration(2)), learner: true };
+        let member = Member { name: "n".into(), address: "a".into(), roles };
+        let members = BTreeMap::from([(NodeId(3), member)]);
+        let quorums = QuorumSystem::majority(1).unwrap();
+        let configuration = Configuration::new(ConfigurationNumber(4), members, quorums).unwrap();
+        let head = FileHead {
+            cluster: ClusterId(5),
+            time: ClusterTime(6),
+            cluster_version: 3,
+            has_store: true,
+            point: SnapshotPoint { slot: Slot(7), configurations: vec![(Slot(1), configuration)] },
+            counted: 0,
+        };
+        let mut bytes = Vec::new();
+        encode_head(&head, &mut bytes);
+        let cluster = [0_u8; 15].into_iter().chain([5]);
+        let expected: Vec<u8> = [1, 0, 0x95, 0xc4, 16]
+            .into_iter()
+            .chain(cluster)
+            .chain([6, 3, 0xc3, 0x92, 7, 0x91, 0x92, 1])
+            .chain([0x94, 4, 0x91, 0x96, 3, 0xa1, b'n', 0xa1, b'a', 1, 2, 0xc3, 1, 1])
+            .collect();
+        assert_eq!(bytes, expected);
+        assert_eq!(decode_head(&bytes), Ok(head.clone()));
+        let (extra, mut longer) = (FileHead { counted: 9, ..head }, Vec::new());
+        encode_head(&extra, &mut longer);
+        assert_eq!(longer, [&[1, 1, 0x92], &expected[2..], &[9]].concat());
+        assert_eq!(decode_head(&longer), Ok(extra));
+        for cut in 0..bytes.len() {
+            assert!(decode_head(&bytes[..cut]).is_err(), "{cut} bytes");
+        }
+    }
+}

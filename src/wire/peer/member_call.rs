@@ -1,0 +1,392 @@
+//! Layout of what nodes say to each other about the members, beside the protocol.
+//!
+//! None of this decides who votes; the log does. Messages may get lost or come twice. They are sent
+//! only from cluster version 3 on, for older programs do not know them.
+
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::configuration::ConfigurationNumber;
+use crate::paxos::members::change::{MemberChange, RoleSet};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::{DecodeError, decode, encode, split};
+use serde::{Deserialize, Serialize};
+
+const MEMBERS: &str = "message about the members";
+
+/// The one layout there is so far.
+const VERSION: u8 = 1;
+
+// Kinds share their byte with all other messages between nodes.
+const KNOWN: u8 = 64;
+const CHANGE: u8 = 65;
+const PROGRESS: u8 = 66;
+const BECOME_VOTER: u8 = 67;
+// Only for nodes that speak protocol 2: older programs refuse it, and warn each time.
+const SPACE: u8 = 68;
+
+/// Kinds from here to [`LAST_KIND`] are about the members.
+pub(super) const FIRST_KIND: u8 = KNOWN;
+pub(super) const LAST_KIND: u8 = SPACE;
+
+const ADD: u8 = 0;
+const PROMOTE: u8 = 1;
+const DEMOTE: u8 = 2;
+const REMOVE: u8 = 3;
+const REPLACE: u8 = 4;
+const ADDRESS: u8 = 5;
+const QUORUMS: u8 = 6;
+
+const FOLLOWS: u8 = 0;
+const WAITS: u8 = 1;
+const DONE: u8 = 2;
+const REFUSED: u8 = 3;
+
+const LEARNER: u64 = 1;
+const ACCEPTOR: u64 = 2;
+const PROPOSER: u64 = 4;
+
+/// Where a member is reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberAddress {
+    /// Its id.
+    pub id: NodeId,
+    /// Its name.
+    pub name: String,
+    /// `host:port`.
+    pub address: String,
+}
+
+/// What a node knows of the members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KnownMembers {
+    /// The newest configuration.
+    pub configuration: ConfigurationNumber,
+    /// Everything up to here is chosen.
+    pub chosen: Slot,
+    /// Whether the node itself keeps a store.
+    pub keeps_store: bool,
+    /// The members of that configuration that have a role.
+    pub members: Vec<MemberAddress>,
+}
+
+/// What a node has left for more data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemberSpace {
+    /// Memory that its store takes, in bytes; 0 without one.
+    pub store_bytes: u64,
+    /// Memory that its store may take, in bytes; 0 without one.
+    pub store_bytes_max: u64,
+    /// Whether its disk has room for the next file of the log.
+    pub has_disk: bool,
+}
+
+/// A change of the members that is in force.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MembersChanged {
+    /// The configuration that has it.
+    pub configuration: ConfigurationNumber,
+    /// The member that keeps no store before it is restarted, though it is a learner now.
+    pub restart: Option<String>,
+}
+
+impl MembersChanged {
+    /// For people.
+    pub fn to_text(&self) -> String {
+        let restart = self.restart.as_ref();
+        let restart =
+            restart.map(|node| format!("restart {node}: it keeps a store from then on\n"));
+        format!("configuration {}\n{}", self.configuration.0, restart.unwrap_or_default())
+    }
+}
+
+/// How a change stands at the leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ChangeProgress {
+    /// It can be made. It is to be asked for again, to follow this configuration and no other.
+    Follows(ConfigurationNumber),
+    /// It is under way, or cannot be proposed yet.
+    Waits(String),
+    /// It is in force.
+    Done(MembersChanged),
+    /// It is not made.
+    Refused(Failure),
+}
+
+/// See the module's documentation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberMessage {
+    /// What the sender knows.
+    Known(KnownMembers),
+    /// To the leader: change the members.
+    Change {
+        /// Matches the answer to the question.
+        token: u64,
+        /// The configuration that the change follows, once the leader has named it. It is made for
+        /// no other, so that it is made once at most.
+        follows: Option<ConfigurationNumber>,
+        /// Which change.
+        change: MemberChange,
+    },
+    /// The leader's answer.
+    Progress {
+        /// The question's token.
+        token: u64,
+        /// How the change stands.
+        progress: ChangeProgress,
+    },
+    /// The leader wants to make the receiver an acceptor, and its log is the memory of no voter.
+    BecomeVoter,
+    /// The sender has little left for more data, or had a moment ago.
+    Space(MemberSpace),
+}
+
+/// id, name, address.
+#[derive(Serialize, Deserialize)]
+struct WireAddress<'a>(u64, &'a str, &'a str);
+
+/// configuration, chosen, whether there is a store, members.
+#[derive(Serialize, Deserialize)]
+struct WireKnown<'a>(u64, u64, bool, #[serde(borrow)] Vec<WireAddress<'a>>);
+
+/// kind, name, address, and two numbers: id, roles or quorum sizes.
+#[derive(Serialize, Deserialize)]
+struct WireChange<'a>(u8, &'a str, &'a str, u64, u64);
+
+/// token, the configuration that it follows, change.
+#[derive(Serialize, Deserialize)]
+struct WireAsked<'a>(u64, Option<u64>, #[serde(borrow)] WireChange<'a>);
+
+/// token, kind, configuration, and three texts: what it waits for, which member is to be restarted,
+/// or code, message and hint.
+#[derive(Serialize, Deserialize)]
+struct WireProgress<'a>(u64, u8, u64, &'a str, &'a str, &'a str);
+
+fn bits(roles: RoleSet) -> u64 {
+    let bit = |has: bool, bit: u64| if has { bit } else { 0 };
+    bit(roles.learner, LEARNER) | bit(roles.acceptor, ACCEPTOR) | bit(roles.proposer, PROPOSER)
+}
+
+fn roles(bits: u64) -> Result<RoleSet, DecodeError> {
+    let has = |bit: u64| bits & bit != 0;
+    if bits <= LEARNER | ACCEPTOR | PROPOSER {
+        Ok(RoleSet { learner: has(LEARNER), acceptor: has(ACCEPTOR), proposer: has(PROPOSER) })
+    } else {
+        Err(DecodeError::invalid(MEMBERS, "it names a role that does not exist"))
+    }
+}
+
+impl<'a> From<&'a MemberChange> for WireChange<'a> {
+    fn from(change: &'a MemberChange) -> WireChange<'a> {
+        match change {
+            MemberChange::Add { name, id, address } => WireChange(ADD, name, address, id.0, 0),
+            MemberChange::Promote { name, to } => WireChange(PROMOTE, name, "", bits(*to), 0),
+            MemberChange::Demote { name, to } => WireChange(DEMOTE, name, "", bits(*to), 0),
+            MemberChange::Remove { name } => WireChange(REMOVE, name, "", 0, 0),
+            MemberChange::Replace { name } => WireChange(REPLACE, name, "", 0, 0),
+            MemberChange::Address { name, address } => WireChange(ADDRESS, name, address, 0, 0),
+            MemberChange::Quorums { phase1, phase2 } => {
+                WireChange(QUORUMS, "", "", u64::from(*phase1), u64::from(*phase2))
+            }
+        }
+    }
+}
+
+impl WireChange<'_> {
+    fn check(self) -> Result<MemberChange, DecodeError> {
+        let WireChange(kind, name, address, first, second) = self;
+        let (name, address) = (name.to_owned(), address.to_owned());
+        let size = |size| u16::try_from(size).map_err(|error| DecodeError::invalid(MEMBERS, error));
+        Ok(match kind {
+            ADD => MemberChange::Add { name, id: NodeId(first), address },
+            PROMOTE => MemberChange::Promote { name, to: roles(first)? },
+            DEMOTE => MemberChange::Demote { name, to: roles(first)? },
+            REMOVE => MemberChange::Remove { name },
+            REPLACE => MemberChange::Replace { name },
+            ADDRESS => MemberChange::Address { name, address },
+            QUORUMS => MemberChange::Quorums { phase1: size(first)?, phase2: size(second)? },
+            _ => return Err(DecodeError::invalid(MEMBERS, "it asks for an unknown change")),
+        })
+    }
+}
+
+fn wire_progress(token: u64, progress: &ChangeProgress) -> WireProgress<'_> {
+    match progress {
+        ChangeProgress::Follows(number) => WireProgress(token, FOLLOWS, number.0, "", "", ""),
+        ChangeProgress::Waits(why) => WireProgress(token, WAITS, 0, why, "", ""),
+        ChangeProgress::Done(MembersChanged { configuration, restart }) => {
+            let restart = restart.as_deref().unwrap_or_default();
+            WireProgress(token, DONE, configuration.0, restart, "", "")
+        }
+        ChangeProgress::Refused(Failure { code, message, hint, .. }) => {
+            WireProgress(token, REFUSED, 0, code.name(), message, hint)
+        }
+    }
+}
+
+impl WireProgress<'_> {
+    fn check(self) -> Result<MemberMessage, DecodeError> {
+        let WireProgress(token, kind, number, first, message, hint) = self;
+        let (configuration, text) = (ConfigurationNumber(number), first.to_owned());
+        let progress = match kind {
+            FOLLOWS => ChangeProgress::Follows(configuration),
+            WAITS => ChangeProgress::Waits(text),
+            DONE => {
+                let restart = Some(text).filter(|name| !name.is_empty());
+                ChangeProgress::Done(MembersChanged { configuration, restart })
+            }
+            REFUSED if !hint.is_empty() => {
+                // A newer node may know codes that this program does not.
+                let code = Code::from_name(first).unwrap_or(Code::Internal);
+                ChangeProgress::Refused(Failure::new(code, message, hint))
+            }
+            _ => return Err(DecodeError::invalid(MEMBERS, "it tells of an unknown progress")),
+        };
+        Ok(MemberMessage::Progress { token, progress })
+    }
+}
+
+pub(super) fn encode_members(message: &MemberMessage, out: &mut Vec<u8>) {
+    match message {
+        MemberMessage::Known(KnownMembers { configuration, chosen, keeps_store, members }) => {
+            let members = members.iter();
+            let members = members.map(|at| WireAddress(at.id.0, &at.name, &at.address)).collect();
+            let fields = WireKnown(configuration.0, chosen.0, *keeps_store, members);
+            encode(VERSION, KNOWN, &fields, out);
+        }
+        MemberMessage::Change { token, follows, change } => {
+            let follows = follows.map(|number| number.0);
+            encode(VERSION, CHANGE, &WireAsked(*token, follows, change.into()), out);
+        }
+        MemberMessage::Progress { token, progress } => {
+            encode(VERSION, PROGRESS, &wire_progress(*token, progress), out);
+        }
+        MemberMessage::BecomeVoter => encode(VERSION, BECOME_VOTER, &(), out),
+        MemberMessage::Space(MemberSpace { store_bytes, store_bytes_max, has_disk }) => {
+            encode(VERSION, SPACE, &(store_bytes, store_bytes_max, has_disk), out);
+        }
+    }
+}
+
+pub(super) fn decode_members(input: &[u8]) -> Result<MemberMessage, DecodeError> {
+    let (kind, fields) = split(MEMBERS, VERSION, input)?;
+    Ok(match kind {
+        KNOWN => {
+            let WireKnown(configuration, chosen, keeps_store, members) = decode(MEMBERS, fields)?;
+            let member = |WireAddress(id, name, address)| MemberAddress {
+                id: NodeId(id),
+                name: name.to_owned(),
+                address: address.to_owned(),
+            };
+            MemberMessage::Known(KnownMembers {
+                configuration: ConfigurationNumber(configuration),
+                chosen: Slot(chosen),
+                keeps_store,
+                members: members.into_iter().map(member).collect(),
+            })
+        }
+        CHANGE => {
+            let WireAsked(token, follows, change) = decode(MEMBERS, fields)?;
+            let follows = follows.map(ConfigurationNumber);
+            MemberMessage::Change { token, follows, change: change.check()? }
+        }
+        PROGRESS => decode::<WireProgress>(MEMBERS, fields)?.check()?,
+        BECOME_VOTER => {
+            decode::<()>(MEMBERS, fields)?;
+            MemberMessage::BecomeVoter
+        }
+        SPACE => {
+            let (store_bytes, store_bytes_max, has_disk) = decode(MEMBERS, fields)?;
+            MemberMessage::Space(MemberSpace { store_bytes, store_bytes_max, has_disk })
+        }
+        found => return Err(DecodeError::Kind { what: MEMBERS, found }),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encoded(message: &MemberMessage) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        encode_members(message, &mut bytes);
+        bytes
+    }
+
+    #[test]
+    fn the_layout_stays() {
+        let address = |id, name: &str, address: &str| MemberAddress {
+            id: NodeId(id),
+            name: name.to_owned(),
+            address: address.to_owned(),
+        };
+        let known = KnownMembers {
+            configuration: ConfigurationNumber(2),
+            chosen: Slot(7),
+            keeps_store: true,
+            members: vec![address(3, "a", "b")],
+        };
+        let change = MemberChange::Quorums { phase1: 3, phase2: 1 };
+        let change = MemberMessage::Change { token: 9, follows: None, change };
+        let progress = ChangeProgress::Follows(ConfigurationNumber(2));
+        let space = MemberSpace { store_bytes: 9, store_bytes_max: 10, has_disk: true };
+        let layouts: [(MemberMessage, &[u8]); 5] = [
+            (
+                MemberMessage::Known(known),
+                &[1, 64, 0x94, 2, 7, 0xc3, 0x91, 0x93, 3, 0xa1, b'a', 0xa1, b'b'],
+            ),
+            (change, &[1, 65, 0x93, 9, 0xc0, 0x95, 6, 0xa0, 0xa0, 3, 1]),
+            (
+                MemberMessage::Progress { token: 9, progress },
+                &[1, 66, 0x96, 9, 0, 2, 0xa0, 0xa0, 0xa0],
+            ),
+            (MemberMessage::BecomeVoter, &[1, 67, 0xc0]),
+            (MemberMessage::Space(space), &[1, 68, 0x93, 9, 10, 0xc3]),
+        ];
+        for (message, layout) in layouts {
+            assert_eq!(encoded(&message), layout, "{message:?}");
+            assert_eq!(decode_members(layout), Ok(message));
+        }
+    }
+
+    #[test]
+    fn changes_and_their_progress_come_back() {
+        let (name, address) = (|| "node4".to_owned(), || "h:7022".to_owned());
+        let to = RoleSet { learner: true, acceptor: false, proposer: true };
+        let follows = Some(ConfigurationNumber(4));
+        let changes = [
+            MemberChange::Add { name: name(), id: NodeId(4), address: address() },
+            MemberChange::Promote { name: name(), to },
+            MemberChange::Demote { name: name(), to: RoleSet::default() },
+            MemberChange::Remove { name: name() },
+            MemberChange::Replace { name: name() },
+            MemberChange::Address { name: name(), address: address() },
+        ];
+        let changes = changes.map(|change| MemberMessage::Change { token: 1, follows, change });
+        let done = |restart| MembersChanged { configuration: ConfigurationNumber(5), restart };
+        let progress = [
+            ChangeProgress::Waits("for something".to_owned()),
+            ChangeProgress::Done(done(None)),
+            ChangeProgress::Done(done(Some(name()))),
+            ChangeProgress::Refused(Failure::new(Code::Busy, "no", "wait")),
+        ];
+        let progress = progress.map(|progress| MemberMessage::Progress { token: 1, progress });
+        for message in changes.into_iter().chain(progress) {
+            assert_eq!(decode_members(&encoded(&message)), Ok(message));
+        }
+    }
+
+    #[test]
+    fn what_no_node_says_is_refused() {
+        let change = |kind, first| {
+            let mut bytes = Vec::new();
+            let change = WireChange(kind, "n", "", first, 0);
+            encode(VERSION, CHANGE, &WireAsked(1, None, change), &mut bytes);
+            decode_members(&bytes)
+        };
+        for refused in [change(PROMOTE, 8), change(QUORUMS, 1 << 16), change(QUORUMS + 1, 0)] {
+            assert!(matches!(refused, Err(DecodeError::Invalid { .. })), "{refused:?}");
+        }
+        let mut bytes = Vec::new();
+        encode(VERSION, PROGRESS, &WireProgress(1, REFUSED, 0, "busy", "no", ""), &mut bytes);
+        assert!(decode_members(&bytes).is_err(), "a refusal says what to do");
+    }
+}

@@ -1,0 +1,34 @@
+//! Layout of what one node tells another that it saw it pledge.
+
+use crate::paxos::ballot::{Slot, VoterGeneration};
+use crate::paxos::rollback::HighestPledge;
+use crate::wire::log::entry::WireBallot;
+use crate::wire::{DecodeError, decode, encode, split};
+use serde::{Deserialize, Serialize};
+
+const ROLLBACK_CHECK: &str = "rollback check";
+
+/// The one layout there is so far.
+const VERSION: u8 = 1;
+
+/// Shares its byte with the messages of the protocol and all else that peers say.
+pub(super) const KIND: u8 = 48;
+
+/// voter generation, ballot, last slot.
+#[derive(Serialize, Deserialize)]
+struct WireRollbackCheck(u64, WireBallot, u64);
+
+pub(super) fn encode_rollback_check(seen: HighestPledge, out: &mut Vec<u8>) {
+    let HighestPledge { generation, ballot, last } = seen;
+    encode(VERSION, KIND, &WireRollbackCheck(generation.0, ballot.into(), last.0), out);
+}
+
+pub(super) fn decode_rollback_check(input: &[u8]) -> Result<HighestPledge, DecodeError> {
+    let (kind, fields) = split(ROLLBACK_CHECK, VERSION, input)?;
+    if kind != KIND {
+        return Err(DecodeError::Kind { what: ROLLBACK_CHECK, found: kind });
+    }
+    let WireRollbackCheck(generation, ballot, last) = decode(ROLLBACK_CHECK, fields)?;
+    let generation = VoterGeneration(generation);
+    Ok(HighestPledge { generation, ballot: ballot.into(), last: Slot(last) })
+}

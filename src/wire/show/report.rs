@@ -1,0 +1,593 @@
+//! What `paxos status` and `paxos members` say, as types with the JSON field names of the contract.
+//!
+//! The node fills them, the controller and other programs read them; the table for people is made
+//! from the very same values, so that the two never differ. Fields may be added; none changes its
+//! meaning.
+
+use super::escape::{harmless, one_line};
+pub use super::members_table::members_table;
+use super::table::span;
+pub use super::table::{mebibytes, table};
+pub use crate::wire::failure::{health_exit, status_exit};
+use serde::{Deserialize, Serialize};
+
+/// An id as JSON can hold it: text, because many readers keep integers exactly only up to 2⁵³, and
+/// because a field that is a number for some values only breaks programs that compare it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JsonId(pub u64);
+
+impl Serialize for JsonId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for JsonId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<JsonId, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        text.parse().map(JsonId).map_err(serde::de::Error::custom)
+    }
+}
+
+/// The highest ballot that a node knows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BallotReport {
+    /// `counter` × 100 + `proposer`.
+    pub number: JsonId,
+    /// Number of the election.
+    pub counter: u64,
+    /// Id of the proposer.
+    pub proposer: u8,
+}
+
+/// An acceptor that this node cannot reach.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct UnreachableMember {
+    /// Its name.
+    pub name: String,
+    /// Time since its last message; null if there was none.
+    pub since_seconds: Option<f64>,
+    /// The connection error.
+    pub error: Option<String>,
+}
+
+/// Quorum sizes, and the acceptors within reach.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct QuorumReport {
+    /// Promises needed to lead.
+    pub phase1: u64,
+    /// Votes needed to choose a value.
+    pub phase2: u64,
+    /// Number of acceptors.
+    pub acceptors: u64,
+    /// Acceptors that this node reaches, itself included.
+    pub reachable: u64,
+    /// The acceptors out of reach.
+    pub unreachable_members: Vec<UnreachableMember>,
+}
+
+/// What a node without a vote last said of itself. It reaches all nodes by gossip.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GossipReport {
+    /// healthy, degraded or no_quorum; that other nodes are missing does not count.
+    pub health: String,
+    /// `host:port` at which it listens.
+    pub address: String,
+    /// The version of its program.
+    pub version: String,
+    /// Last slot that it had applied; null on a node without a store.
+    pub applied_slot: Option<u64>,
+    /// Time since any node last heard of it.
+    pub last_heard_seconds: f64,
+}
+
+/// One member as the node sees it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MemberReport {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: JsonId,
+    /// Among proposer, acceptor and learner; empty for a client.
+    pub roles: Vec<String>,
+    /// `host:port`.
+    pub address: String,
+    /// up, suspect, down or unknown.
+    pub state: String,
+    /// Smoothed round-trip time.
+    pub rtt_seconds: Option<f64>,
+    /// Last slot up to which it knows the log to be chosen, as last reported.
+    pub chosen_slot: Option<u64>,
+    /// Last slot that it has applied; null for other members than this node.
+    pub applied_slot: Option<u64>,
+    /// Time since its last message.
+    pub last_heard_seconds: Option<f64>,
+    /// What it last said of itself; null for acceptors, and for older versions.
+    #[serde(default)]
+    pub gossip: Option<GossipReport>,
+}
+
+/// A stalled loop of the node's process.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StallReport {
+    /// Its name, as in the metrics.
+    #[serde(rename = "loop")]
+    pub name: String,
+    /// How long it has been stalled.
+    pub for_seconds: f64,
+    /// The step that does not finish.
+    pub what: String,
+}
+
+/// The active trust bundle of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BundleReport {
+    /// Its number.
+    pub epoch: u64,
+    /// Number of revocations in it.
+    pub revocations: u64,
+    /// Why the bundle in the node's keys directory is not active; null if it is.
+    pub problem: Option<String>,
+    /// Number of the newest valid bundle in the cluster's log; null if there is none.
+    #[serde(default)]
+    pub in_log: Option<u64>,
+}
+
+/// A certificate of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateReport {
+    /// Its serial number.
+    pub serial: JsonId,
+    /// Time until it expires; negative afterwards.
+    pub remaining_seconds: i64,
+}
+
+/// The certificates of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificatesReport {
+    /// For incoming connections.
+    pub host: CertificateReport,
+    /// For outgoing connections.
+    pub peer: CertificateReport,
+}
+
+/// Where a node serves its health and its metrics over HTTP.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HttpReport {
+    /// `host:port`.
+    pub address: String,
+    /// Why nothing is served there; null while it is.
+    pub problem: Option<String>,
+}
+
+/// The newest snapshot of a node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SnapshotReport {
+    /// The last slot in it.
+    pub slot: u64,
+    /// Time since that slot was applied; at least that long if the node restarted since.
+    pub age_seconds: f64,
+    /// Size of its file; null if it was written before the process started.
+    pub bytes: Option<u64>,
+}
+
+/// The memory of a node's store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreReport {
+    /// Memory that it takes.
+    pub bytes: u64,
+    /// Memory that it may take: `store_bytes_max` in the node's settings.
+    pub bytes_max: u64,
+}
+
+impl StoreReport {
+    fn to_text(self) -> String {
+        format!("{} of at most {}", mebibytes(self.bytes), mebibytes(self.bytes_max))
+    }
+}
+
+/// A snapshot on its way to a node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SnapshotTransferReport {
+    /// Name of the node that sends it.
+    pub from: String,
+    /// The last slot in it.
+    pub slot: u64,
+    /// Bytes received so far.
+    pub received_bytes: u64,
+    /// Size of its file.
+    pub bytes: u64,
+}
+
+/// What a node's autopilot does.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AutopilotReport {
+    /// on or dry_run.
+    pub mode: String,
+    /// What it does, or would do in a dry run, and why; only the leader's decides.
+    pub decision: String,
+    /// The last replacement that it made while this node led; null if there was none.
+    pub last_change: Option<String>,
+    /// Time since then.
+    pub last_change_seconds: Option<f64>,
+}
+
+/// The answer to `paxos health`; the table shows only the first field.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct HealthReport {
+    /// healthy, degraded or no_quorum.
+    pub health: String,
+    /// Why it is not healthy.
+    pub why: String,
+    /// Stalled loops of the process.
+    pub stalled: Vec<StallReport>,
+}
+
+/// The answer to `paxos status`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StatusReport {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The cluster's identity, 32 hexadecimal digits; none before genesis.
+    pub cluster_id: Option<String>,
+    /// This node's name.
+    pub node: String,
+    /// This node's id.
+    pub id: JsonId,
+    /// Among proposer, acceptor and learner.
+    pub roles: Vec<String>,
+    /// leader, follower, candidate, acceptor, learner or client.
+    pub state: String,
+    /// The leader's name, if one is known.
+    pub leader: Option<String>,
+    /// The highest ballot known.
+    pub ballot: BallotReport,
+    /// Last slot of the chosen prefix of the log.
+    pub chosen_slot: u64,
+    /// Last applied slot.
+    pub applied_slot: u64,
+    /// Last slot of the chosen prefix that is durable in the node's log; 0 from older versions.
+    #[serde(default)]
+    pub durable_slot: u64,
+    /// The store's revision; null on a node without a store.
+    pub revision: Option<u64>,
+    /// Quorum sizes and reachable acceptors.
+    pub quorum: QuorumReport,
+    /// Acceptors that have no vote, because their logs were lost or are outdated.
+    #[serde(default)]
+    pub voteless: Vec<String>,
+    /// Every member.
+    pub members: Vec<MemberReport>,
+    /// healthy, degraded or no_quorum.
+    pub health: String,
+    /// Why it is not healthy.
+    pub why: String,
+    /// What to do about it.
+    pub next: String,
+    /// Stalled loops of the process.
+    #[serde(default)]
+    pub stalled: Vec<StallReport>,
+    /// The active trust bundle; null from older versions.
+    #[serde(default)]
+    pub bundle: Option<BundleReport>,
+    /// The node's certificates; null from older versions.
+    #[serde(default)]
+    pub certificates: Option<CertificatesReport>,
+    /// Where health and metrics are served over HTTP; null if nowhere, and from older versions.
+    #[serde(default)]
+    pub http: Option<HttpReport>,
+    /// The node's newest snapshot; null before there is one, and from older versions.
+    #[serde(default)]
+    pub snapshot: Option<SnapshotReport>,
+    /// The snapshot that this node gets from another one; null if none.
+    #[serde(default)]
+    pub snapshot_transfer: Option<SnapshotTransferReport>,
+    /// The memory of the store; null on a node without a store, and from older versions.
+    #[serde(default)]
+    pub store: Option<StoreReport>,
+    /// First slot that the log holds; 0 from older versions.
+    #[serde(default)]
+    pub log_first_slot: u64,
+    /// Nodes whose store was different at the same slot: data was damaged.
+    #[serde(default)]
+    pub stores_differing: Vec<String>,
+    /// The node's autopilot; null while it is off, and from older versions.
+    #[serde(default)]
+    pub autopilot: Option<AutopilotReport>,
+    /// Age of this information; more than a moment only if the node's thread is stalled.
+    #[serde(default)]
+    pub age_seconds: f64,
+    /// Time since the process started.
+    pub uptime_seconds: f64,
+    /// The program's version.
+    pub version: String,
+    /// The cluster version; null on a node without a store.
+    #[serde(default)]
+    pub cluster_version: Option<u16>,
+    /// The oldest and the newest cluster version that the program supports.
+    #[serde(default)]
+    pub cluster_versions: (u16, u16),
+}
+
+/// A status older than this is shown with its age; the node's thread renews it a hundred times a
+/// second, and more than once where there are thousands of members.
+const OLD_SECONDS: f64 = 1.0;
+
+impl StatusReport {
+    /// For people.
+    pub fn to_table(&self) -> String {
+        let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
+        let q = &self.quorum;
+        let mut rows = vec![
+            ("cluster", format!("{} (id {})", self.cluster, or_dash(&self.cluster_id))),
+            ("node", format!("{} (id {}), {}", self.node, self.id.0, roles(&self.roles))),
+            ("state", self.state.clone()),
+            ("leader", self.leader.clone().unwrap_or_else(|| "none known".to_owned())),
+            (
+                "ballot",
+                format!(
+                    "{} (attempt {} of proposer {})",
+                    self.ballot.number.0, self.ballot.counter, self.ballot.proposer
+                ),
+            ),
+            (
+                "slots",
+                format!(
+                    "chosen {}, applied {}, {}",
+                    self.chosen_slot,
+                    self.applied_slot,
+                    self.revision.map_or("no store here".to_owned(), |r| format!("revision {r}"))
+                ),
+            ),
+            (
+                "quorum",
+                format!(
+                    "{} of {} acceptors reachable; phase 1 needs {}, phase 2 needs {}",
+                    q.reachable, q.acceptors, q.phase1, q.phase2
+                ),
+            ),
+            ("uptime", format!("{}, version {}", span(self.uptime_seconds), self.version)),
+            ("health", self.health.clone()),
+        ];
+        let keyed = self.bundle.as_ref().zip(self.certificates.as_ref());
+        let more = [
+            keyed.map(|(bundle, certificates)| ("keys", keys(bundle, certificates))),
+            self.snapshot.as_ref().map(|snapshot| ("snapshot", self.snapshot_row(snapshot))),
+            self.store.map(|store| ("store", store.to_text())),
+        ];
+        let at = rows.len() - 2;
+        rows.splice(at..at, more.into_iter().flatten());
+        if let Some(HttpReport { address, problem: Some(problem) }) = &self.http {
+            rows.push(("http", format!("not served on {address}: {problem}")));
+        }
+        if !self.why.is_empty() {
+            rows.push(("why", self.why.clone()));
+        }
+        if !self.next.is_empty() {
+            rows.push(("next", self.next.clone()));
+        }
+        for stall in &self.stalled {
+            let StallReport { name, for_seconds, what } = stall;
+            rows.push(("stalled", format!("{name} for {}: {what}", span(*for_seconds))));
+        }
+        rows.extend(self.autopilot.as_ref().map(AutopilotReport::row));
+        rows.extend(self.age_row());
+        let mut text = String::new();
+        for (name, value) in rows {
+            let value = harmless(&value).replace('\n', "\n         ");
+            text.push_str(&format!("{name:<9}{value}\n"));
+        }
+        q.unreachable_members.iter().for_each(|member| text.push_str(&missing(member)));
+        text.push('\n');
+        text.push_str(&members_table(&self.members));
+        text
+    }
+
+    /// How old all this is, if that matters.
+    fn age_row(&self) -> Option<(&'static str, String)> {
+        let age = span(self.age_seconds);
+        let text = format!("{age} ago: the node's thread has reported nothing since");
+        (self.age_seconds >= OLD_SECONDS).then_some(("as of", text))
+    }
+
+    fn snapshot_row(&self, snapshot: &SnapshotReport) -> String {
+        format!("{}; the log begins at slot {}", snapshot.to_text(), self.log_first_slot)
+    }
+}
+
+impl AutopilotReport {
+    fn row(&self) -> (&'static str, String) {
+        let last = self.last_change.iter().zip(self.last_change_seconds);
+        let last: String = last.map(|(what, ago)| format!("\n{} ago: {what}", span(ago))).collect();
+        // The name fills its column.
+        ("autopilot", format!(" {}: {}{last}", self.mode, self.decision))
+    }
+}
+
+fn missing(member: &UnreachableMember) -> String {
+    let since = member
+        .since_seconds
+        .map_or("never reached".to_owned(), |seconds| format!("silent for {}", span(seconds)));
+    let error = member.error.as_ref().map_or(String::new(), |e| format!(": {}", one_line(e)));
+    format!("{:<9}{} {since}{error}\n", "missing", member.name)
+}
+
+fn keys(bundle: &BundleReport, certificates: &CertificatesReport) -> String {
+    let BundleReport { epoch, revocations, .. } = bundle;
+    let revocations = match revocations {
+        0 => "nothing revoked".to_owned(),
+        1 => "1 revocation".to_owned(),
+        many => format!("{many} revocations"),
+    };
+    let left = certificates.host.remaining_seconds.min(certificates.peer.remaining_seconds);
+    let time = span(left.unsigned_abs() as f64);
+    let end = if left > 0 { format!("expire in {time}") } else { format!("expired {time} ago") };
+    format!("trust bundle {epoch}, {revocations}; this node's certificates {end}")
+}
+
+pub(crate) fn roles(roles: &[String]) -> String {
+    if roles.is_empty() { "client".to_owned() } else { roles.join(",") }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn sample() -> StatusReport {
+        let member = |name: &str, id: u64, state: &str| MemberReport {
+            name: name.to_owned(),
+            id: JsonId(id),
+            roles: vec!["proposer".into(), "acceptor".into(), "learner".into()],
+            address: format!("127.0.0.1:710{id}"),
+            state: state.to_owned(),
+            rtt_seconds: (id == 2).then_some(0.000_180),
+            chosen_slot: Some(121),
+            applied_slot: (id == 1).then_some(120),
+            last_heard_seconds: Some(if state == "up" { 0.02 } else { 73.0 }),
+            gossip: None,
+        };
+        StatusReport {
+            cluster: "local".into(),
+            cluster_id: Some("00000000000000000000000000abcdef".into()),
+            node: "node1".into(),
+            id: JsonId(1),
+            roles: vec!["proposer".into(), "acceptor".into(), "learner".into()],
+            state: "leader".into(),
+            leader: Some("node1".into()),
+            ballot: BallotReport { number: JsonId(301), counter: 3, proposer: 1 },
+            chosen_slot: 121,
+            applied_slot: 120,
+            durable_slot: 7,
+            revision: Some(57),
+            quorum: QuorumReport {
+                phase1: 2,
+                phase2: 2,
+                acceptors: 3,
+                reachable: 2,
+                unreachable_members: vec![UnreachableMember {
+                    name: "node3".into(),
+                    since_seconds: Some(73.0),
+                    error: Some("connection refused".into()),
+                }],
+            },
+            voteless: Vec::new(),
+            members: vec![
+                member("node1", 1, "up"),
+                member("node2", 2, "up"),
+                member("node3", 3, "down"),
+            ],
+            health: "degraded".into(),
+            why: "node3 cannot be reached".into(),
+            next: "start node3".into(),
+            stalled: Vec::new(),
+            bundle: None,
+            certificates: None,
+            http: None,
+            snapshot: None,
+            snapshot_transfer: None,
+            store: None,
+            log_first_slot: 1,
+            stores_differing: Vec::new(),
+            autopilot: None,
+            age_seconds: 0.01,
+            uptime_seconds: 3725.0,
+            version: "0.1.0".into(),
+            cluster_version: Some(1),
+            cluster_versions: (1, 1),
+        }
+    }
+
+    #[test]
+    fn the_table_is_readable() {
+        let expected = "\
+cluster  local (id 00000000000000000000000000abcdef)
+node     node1 (id 1), proposer,acceptor,learner
+state    leader
+leader   node1
+ballot   301 (attempt 3 of proposer 1)
+slots    chosen 121, applied 120, revision 57
+quorum   2 of 3 acceptors reachable; phase 1 needs 2, phase 2 needs 2
+uptime   1h02m, version 0.1.0
+health   degraded
+why      node3 cannot be reached
+next     start node3
+missing  node3 silent for 1m13s: connection refused
+
+NAME   ID  ROLES                      ADDRESS         STATE  RTT    CHOSEN  HEARD
+node1  1   proposer,acceptor,learner  127.0.0.1:7101  up     -      121     20.0ms ago
+node2  2   proposer,acceptor,learner  127.0.0.1:7102  up     180us  121     20.0ms ago
+node3  3   proposer,acceptor,learner  127.0.0.1:7103  down   -      121     1m13s ago
+";
+        assert_eq!(sample().to_table(), expected);
+    }
+
+    #[test]
+    fn a_snapshot_is_told_with_its_age_and_size() {
+        let snapshot = Some(SnapshotReport { slot: 90, age_seconds: 300.0, bytes: Some(3 << 19) });
+        let store = Some(StoreReport { bytes: 3 << 19, bytes_max: 160 << 20 });
+        let report = StatusReport { snapshot, log_first_slot: 91, store, ..sample() };
+        let row = "\nsnapshot slot 90, 5m00s old, 1.5 MiB; the log begins at slot 91\n\
+                   store    1.5 MiB of at most 160.0 MiB\nuptime ";
+        assert!(report.to_table().contains(row), "{}", report.to_table());
+    }
+
+    #[test]
+    fn keys_are_told_and_older_nodes_tell_nothing_of_them() {
+        let mut report = sample();
+        let life = |serial, remaining_seconds| CertificateReport {
+            serial: JsonId(serial),
+            remaining_seconds,
+        };
+        report.bundle =
+            Some(BundleReport { epoch: 3, revocations: 1, problem: None, in_log: Some(3) });
+        report.certificates =
+            Some(CertificatesReport { host: life(7, 7_000_000), peer: life(8, 90_000) });
+        let table = report.to_table();
+        let shown = "keys     trust bundle 3, 1 revocation; this node's certificates expire in \
+                     1d01h\nuptime ";
+        assert!(table.contains(shown), "{table}");
+        let json = serde_json::to_value(&report).unwrap();
+        assert_eq!(json["bundle"]["epoch"], 3);
+        assert_eq!(json["certificates"]["peer"]["serial"], "8");
+        let mut older = json;
+        older.as_object_mut().unwrap().retain(|field, _| field != "bundle");
+        assert!(serde_json::from_value::<StatusReport>(older).unwrap().bundle.is_none());
+        report.certificates = Some(CertificatesReport { host: life(7, -60), peer: life(8, 9) });
+        assert!(report.to_table().contains("expired 1m00s ago"), "{}", report.to_table());
+    }
+
+    #[test]
+    fn what_stands_still_is_listed_and_an_old_status_says_so() {
+        let mut report = sample();
+        assert!(serde_json::to_string(&report).unwrap().contains("\"stalled\":[],"));
+        let what = "taking in a peer's message".to_owned();
+        report.stalled.push(StallReport { name: "node".into(), for_seconds: 12.5, what });
+        report.age_seconds = 12.5;
+        let json = serde_json::to_value(&report).unwrap();
+        let told = serde_json::json!([
+            {"loop": "node", "for_seconds": 12.5, "what": "taking in a peer's message"}
+        ]);
+        assert_eq!(json["stalled"], told);
+        let shown = "\
+next     start node3
+stalled  node for 12.5s: taking in a peer's message
+as of    12.5s ago: the node's thread has reported nothing since
+missing  node3 silent for 1m13s: connection refused
+";
+        assert!(report.to_table().contains(shown), "{}", report.to_table());
+        let mut older = json;
+        older.as_object_mut().unwrap().retain(|field, _| field != "stalled");
+        assert!(serde_json::from_value::<StatusReport>(older).unwrap().stalled.is_empty());
+    }
+
+    #[test]
+    fn json_comes_back_and_ids_are_text() {
+        let mut report = sample();
+        report.id = JsonId(u64::MAX);
+        let json = serde_json::to_string(&report).unwrap();
+        assert!(json.contains("\"id\":\"18446744073709551615\""), "{json}");
+        assert!(json.contains("\"id\":\"2\","), "{json}");
+        assert!(json.contains("\"number\":\"301\""), "{json}");
+        assert_eq!(serde_json::from_str::<StatusReport>(&json).unwrap(), report);
+    }
+}

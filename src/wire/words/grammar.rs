@@ -1,0 +1,542 @@
+//! The words of `paxos …`: which verbs there are, what each takes, and how words are sorted into
+//! flags and operands. Help texts are made from this same table (`wire/words/help.rs`), typed
+//! requests in `wire/words/request.rs`.
+//!
+//! It is written by hand and not with clap because it also runs inside a node, on words from
+//! strangers: it must never end the process, never print, and say things that only we know (what
+//! ssh does to quotes). The cost is about as much code as clap's definitions would be.
+
+use super::other_tools;
+use crate::wire::failure::Failure;
+use crate::wire::show::escape::printable;
+
+/// A flag.
+#[derive(Debug, PartialEq, Eq)]
+pub struct FlagSpec {
+    /// With its two dashes.
+    pub long: &'static str,
+    /// With its dash, where there is one.
+    pub short: Option<&'static str>,
+    /// What its value is called in help; none for a switch.
+    pub value: Option<&'static str>,
+    /// What it does, in a line.
+    pub summary: &'static str,
+}
+
+/// A verb.
+#[derive(Debug, PartialEq, Eq)]
+pub struct VerbSpec {
+    /// The word.
+    pub name: &'static str,
+    /// Its operands, one row for each form.
+    pub forms: &'static [&'static str],
+    /// What it does, in a line.
+    pub summary: &'static str,
+    /// Its own flags; [`COMMON_FLAGS`] come on top.
+    pub flags: &'static [FlagSpec],
+    /// The fewest and the most operands.
+    pub operands: (usize, usize),
+    /// A line or more on what is not obvious; may be empty.
+    pub details: &'static str,
+}
+
+const fn switch(long: &'static str, summary: &'static str) -> FlagSpec {
+    FlagSpec { long, short: None, value: None, summary }
+}
+
+const fn option(long: &'static str, value: &'static str, summary: &'static str) -> FlagSpec {
+    FlagSpec { long, short: None, value: Some(value), summary }
+}
+
+const CONSISTENCY: FlagSpec = option(
+    "--consistency",
+    "local|linearizable",
+    "local answers at once from this node, perhaps stale (default: linearizable)",
+);
+const IF_VALUE: FlagSpec = option("--if-value", "V", "only if the key holds exactly V");
+const IF_REVISION: FlagSpec = option(
+    "--if-revision",
+    "N",
+    "only if the key was last changed at revision N (0: if it does not exist)",
+);
+const REQUEST_ID: FlagSpec =
+    option("--request-id", "ID", "makes a retry safe: a request with the same ID is applied once");
+
+/// Flags that every verb takes, before or after it.
+pub const COMMON_FLAGS: &[FlagSpec] = &[
+    FlagSpec {
+        long: "--timeout",
+        short: None,
+        value: Some("DURATION"),
+        summary: "give up after this long, as 5s, 500ms or plain seconds (default: 5s)",
+    },
+    FlagSpec {
+        long: "--output",
+        short: Some("-o"),
+        value: Some("FORMAT"),
+        summary: "table for people (the default) or json for programs",
+    },
+    switch("--json", "the same as -o json"),
+    FlagSpec { long: "--help", short: Some("-h"), value: None, summary: "explain, and do nothing" },
+];
+
+/// Every verb, in the order of help.
+pub const VERBS: &[VerbSpec] = &[
+    VerbSpec {
+        name: "status",
+        forms: &[""],
+        summary: "what this node knows of the cluster, why, and what to do next",
+        flags: &[],
+        operands: (0, 0),
+        details: "Answers from local knowledge, also without a quorum.\n\
+                  Exit status: 0 healthy, 2 degraded, 69 no quorum.",
+    },
+    VerbSpec {
+        name: "health",
+        forms: &[""],
+        summary: "one word: healthy, degraded or no_quorum",
+        flags: &[
+            switch("--live", "whether the process works; if not, a restart may help"),
+            switch("--ready", "whether this node serves requests now"),
+            switch("--startup", "whether this node has read its log"),
+        ],
+        operands: (0, 0),
+        details: "Exit status: 0 while requests are served, also when degraded; 69 without\n\
+                  a quorum. With a flag: a line for each check, and 0 if all pass, else 69.",
+    },
+    VerbSpec {
+        name: "members",
+        forms: &[
+            "",
+            "add NODE --id N --address HOST:PORT",
+            "promote NODE --to ROLE",
+            "demote NODE --to ROLE",
+            "remove NODE",
+            "replace NODE",
+            "address NODE HOST:PORT",
+            "quorums --phase1 N --phase2 N",
+        ],
+        summary: "the registered nodes, their roles and addresses; or change them",
+        flags: &[
+            option("--id", "N", "with add: an id that no node ever had"),
+            option("--address", "HOST:PORT", "with add: where other nodes reach it"),
+            option(
+                "--to",
+                "ROLE",
+                "learner, acceptor, proposer: some with commas; or all; or client for none",
+            ),
+            option("--phase1", "N", "with quorums: acceptors needed to elect a leader"),
+            option("--phase2", "N", "with quorums: acceptors needed for a write"),
+        ],
+        operands: (0, 3),
+        details: "Changes need an admin's key and cluster version 3. One is made at a time; the\n\
+                  answer comes once it is in force, and repeating it does no harm.\n\
+                  promote adds roles, and demote keeps only those named. A new node is a client:\n\
+                  promote it to learner and, when it has caught up, to acceptor and proposer.\n\
+                  replace lets an acceptor vote again that lost its log. A majority follows the\n\
+                  number of acceptors; other quorum sizes stay as they are.",
+    },
+    VerbSpec {
+        name: "put",
+        forms: &["KEY VALUE", "KEY -"],
+        summary: "store a value; with - it is read from standard input, byte for byte",
+        flags: &[
+            switch("--if-absent", "only if the key does not exist"),
+            IF_VALUE,
+            IF_REVISION,
+            REQUEST_ID,
+        ],
+        operands: (2, 2),
+        details: "A key holds 1 to 4096 bytes, a value at most 1 MiB.",
+    },
+    VerbSpec {
+        name: "get",
+        forms: &["KEY"],
+        summary: "print a value and a newline",
+        flags: &[switch("--raw", "without the newline: the exact bytes"), CONSISTENCY],
+        operands: (1, 1),
+        details: "Exit status 3 if there is no such key.",
+    },
+    VerbSpec {
+        name: "delete",
+        forms: &["KEY"],
+        summary: "remove a key",
+        flags: &[IF_VALUE, IF_REVISION, REQUEST_ID],
+        operands: (1, 1),
+        details: "Exit status 3 if there is no such key.",
+    },
+    VerbSpec {
+        name: "list",
+        forms: &["[PREFIX]"],
+        summary: "keys that start with PREFIX, in order, with their values",
+        flags: &[
+            option("--limit", "N", "at most N keys"),
+            option("--after", "KEY", "only keys after KEY: continue a limited list"),
+            switch("--keys-only", "without values"),
+            CONSISTENCY,
+        ],
+        operands: (0, 1),
+        details: "Takes the right to read PREFIX. Table rows are KEY, a tab, VALUE. What does\n\
+                  not show is escaped, as for a shell's printf '%b'. JSON is exact.",
+    },
+    VerbSpec {
+        name: "batch",
+        forms: &["< FILE"],
+        summary: "one request per line of standard input, one JSON object per answer",
+        flags: &[
+            option("--window", "N", "run up to N requests at once (default: 1)"),
+            switch("--raw", "take all lines as bytes, also those of text files"),
+        ],
+        operands: (0, 0),
+        details: "A line holds the words of a verb, after @ID if you like: @7 put k 'two words'.\n\
+                  Blank lines and lines that start with # are skipped. Answers come in the order\n\
+                  of the lines, each with its \"id\" (the ID, or the line's number). Lines that\n\
+                  run at once may take effect in any order. Text in UTF-16 or with a byte-order\n\
+                  mark is understood, and a line that is not in its encoding is refused. Other\n\
+                  input may hold any bytes. Exit status 0 if every line was answered.",
+    },
+    VerbSpec {
+        name: "leader",
+        forms: &["", "transfer [NODE]", "resign"],
+        summary: "name the leader, or hand leadership over",
+        flags: &[],
+        operands: (0, 2),
+        details: "transfer and resign need an admin's key; without NODE the best-placed node\n\
+                  is taken.",
+    },
+    VerbSpec {
+        name: "metrics",
+        forms: &[""],
+        summary: "this node's metrics as text, for Prometheus",
+        flags: &[option(
+            "--format",
+            "openmetrics|prometheus",
+            "prometheus is for files that node_exporter reads (default: openmetrics)",
+        )],
+        operands: (0, 0),
+        details: "",
+    },
+    VerbSpec {
+        name: "logs",
+        forms: &[""],
+        summary: "the last lines of this node's own log, or protocol events",
+        flags: &[
+            option("--lines", "N", "how many (default: 100)"),
+            switch("--protocol", "the protocol's events instead: each message and decision"),
+            option("--grep", "TEXT", "only lines that contain TEXT, ignoring case"),
+            FlagSpec {
+                long: "--follow",
+                short: Some("-f"),
+                value: None,
+                summary: "follow new lines until Ctrl-C",
+            },
+            option("--node", "NAME", "the log of this node"),
+        ],
+        operands: (0, 0),
+        details: "Needs an admin's key. Events of the protocol come from a ring in the node's\n\
+                  memory, the newest 32768 of them, and not from a file; with -o json each is\n\
+                  an object on a line of its own. What a node sent as a promise or an\n\
+                  acceptance is durable there. Times are UTC by the node's own clock.",
+    },
+    VerbSpec {
+        name: "trace",
+        forms: &["SLOT"],
+        summary: "how a slot was chosen: proposer, votes, and when each node learned it",
+        flags: &[],
+        operands: (1, 1),
+        details: "Needs an admin's key. Asks all members for what they recorded and shows it in\n\
+                  order of time, by their clocks. Exit status 3 if no member recorded anything\n\
+                  of the slot, or it is older than what they keep.",
+    },
+    VerbSpec {
+        name: "config",
+        forms: &["show", "explain KEY", "check FILE", "diff", "reload"],
+        summary: "this node's settings: show, explain, check, compare or reload them",
+        flags: &[],
+        operands: (0, 2),
+        details: "show tells the values in force, where each comes from, and what waits for a\n\
+                  restart. diff compares the node's file with them; exit status 2 if it changes\n\
+                  any. reload needs an admin's key and takes up the file, all of it or nothing.\n\
+                  explain and check need no node; check judges a file on this machine. Exit\n\
+                  status 78 for a file with a mistake.",
+    },
+    VerbSpec {
+        name: "snapshot",
+        forms: &["info [FILE]", "save > FILE"],
+        summary: "save all keys to a file, or check such a file",
+        flags: &[CONSISTENCY],
+        operands: (1, 2),
+        details: "save needs an admin's key and a node with a store. It takes as long as the\n\
+                  file needs, whatever --timeout says; writes go on meanwhile. info tells of the\n\
+                  node's newest snapshot. With FILE it checks a file on this machine; exit\n\
+                  status 65 if it is damaged. paxos-ctl restore forms a new cluster from a file.",
+    },
+    VerbSpec {
+        name: "version",
+        forms: &["", "raise N"],
+        summary: "the program's version, or raise the cluster's to the next",
+        flags: &[],
+        operands: (0, 2),
+        details: "raise needs an admin's key and cannot be undone: programs that do not know the\n\
+                  new version end. paxos-ctl upgrade --raise asks all members first whether they\n\
+                  know it.",
+    },
+    VerbSpec {
+        name: "trust",
+        forms: &["", "publish"],
+        summary: "the active trust bundle, or publish it in the cluster's log",
+        flags: &[],
+        operands: (0, 1),
+        details: "The bundle names the CAs that are believed and what is revoked; it is\n\
+                  followed by the root key's signature. publish needs an admin's key: every node\n\
+                  takes up what is newer than its own and rightly signed. paxos-ctl does it after\n\
+                  every change of keys.",
+    },
+    VerbSpec {
+        name: "help",
+        forms: &["[VERB]"],
+        summary: "this text, or the help of one command",
+        flags: &[],
+        operands: (0, 1),
+        details: "",
+    },
+];
+
+/// Verbs that the design names and this version does not have. A user who types one made no
+/// mistake.
+const VERBS_TO_COME: [&str; 6] = ["elect", "lease", "lock", "top", "txn", "watch"];
+
+/// The verb of that name, in small or capital letters. `--version` is what people type to every
+/// program.
+pub fn verb(name: &[u8]) -> Option<&'static VerbSpec> {
+    let name = if is_version_flag(name) { b"version" } else { name };
+    VERBS.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+}
+
+/// The verb that a user asks about.
+///
+/// # Errors
+/// `usage`, with the verb that is meant, as far as that can be told.
+pub fn named(name: &[u8]) -> Result<&'static VerbSpec, Failure> {
+    verb(name).ok_or_else(|| unknown_verb(name))
+}
+
+fn is_version_flag(word: &[u8]) -> bool {
+    matches!(word, b"--version" | b"-V")
+}
+
+/// Words sorted, and nothing yet understood.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Sorted {
+    /// The verb; none if there was no word that is not a flag.
+    pub verb: Option<&'static VerbSpec>,
+    /// Flags in the order given, each at most once, with the value if it takes one.
+    pub flags: Vec<(&'static FlagSpec, Vec<u8>)>,
+    /// What is left: the verb's operands.
+    pub operands: Vec<Vec<u8>>,
+}
+
+impl Sorted {
+    /// Whether the switch or option was given.
+    pub fn has(&self, long: &str) -> bool {
+        self.value(long).is_some()
+    }
+
+    /// The value given with an option; empty for a switch.
+    pub fn value(&self, long: &str) -> Option<&[u8]> {
+        self.flags.iter().find(|(spec, _)| spec.long == long).map(|(_, value)| value.as_slice())
+    }
+}
+
+/// Sorts words (without the leading `paxos`) into verb, flags and operands.
+///
+/// # Errors
+/// `usage` for an unknown verb or flag, a flag given twice, a value missing or not wanted, and for
+/// fewer or more operands than the verb takes.
+pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
+    let mut sorted = Sorted { verb: None, flags: Vec::new(), operands: Vec::new() };
+    let mut words = words.iter();
+    let mut flags_ended = false;
+    while let Some(word) = words.next() {
+        let is_verb = sorted.verb.is_none() && is_version_flag(word);
+        let is_flag = !flags_ended && !is_verb && word.len() > 1 && word[0] == b'-';
+        if is_flag && word == b"--" {
+            flags_ended = true;
+        } else if is_flag {
+            let (spec, glued) = find_flag(sorted.verb, word)?;
+            let value = flag_value(spec, glued, &mut words)?;
+            if sorted.has(spec.long) {
+                return Err(Failure::usage(
+                    format!("{} is given twice", spec.long),
+                    "give it once",
+                ));
+            }
+            sorted.flags.push((spec, value));
+        } else if sorted.verb.is_none() {
+            sorted.verb = Some(named(word)?);
+        } else {
+            sorted.operands.push(word.clone());
+        }
+    }
+    if let Some(spec) = sorted.verb
+        && !sorted.has("--help")
+    {
+        check_operands(spec, &sorted.operands)?;
+    }
+    Ok(sorted)
+}
+
+/// Whether the words ask for JSON, told without understanding them: so that an error about the
+/// words can itself be JSON.
+pub fn asks_for_json(words: &[Vec<u8>]) -> bool {
+    let flags = || words.iter().map(Vec::as_slice).take_while(|word| *word != b"--");
+    let pairs = flags().zip(flags().skip(1));
+    flags().any(|word| matches!(word, b"--json" | b"-ojson" | b"-o=json" | b"--output=json"))
+        || pairs
+            .into_iter()
+            .any(|(flag, value)| matches!(flag, b"-o" | b"--output") && value == b"json")
+}
+
+/// The flag that a word names, and the value glued to it by `=` or, for a short one, by nothing.
+fn find_flag<'w>(
+    verb: Option<&'static VerbSpec>,
+    word: &'w [u8],
+) -> Result<(&'static FlagSpec, Option<&'w [u8]>), Failure> {
+    let known = || verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS);
+    let (name, value) = match word.iter().position(|&byte| byte == b'=') {
+        Some(at) => (&word[..at], Some(&word[at + 1..])),
+        None => (word, None),
+    };
+    for spec in known() {
+        let short = spec.short.map(str::as_bytes);
+        if spec.long.as_bytes() == name || short == Some(name) {
+            return Ok((spec, value));
+        }
+        if let (Some(short), Some(_)) = (short, spec.value)
+            && let Some(rest) = word.strip_prefix(short)
+        {
+            return Ok((spec, Some(rest)));
+        }
+    }
+    let of = verb.map_or(String::new(), |verb| format!(" of {}", verb.name));
+    let name = printable(name);
+    let misplaced = misplaced_flag(verb, &name);
+    let hint = misplaced.or_else(|| other_tools::flag(verb, &name)).unwrap_or_else(|| {
+        let dashes = "a key or value that starts with - goes behind --, as in: put -- KEY -1";
+        match nearest(&name.to_lowercase(), known().map(|spec| spec.long)) {
+            Some(near) => format!("did you mean {near}? If it is no flag: {dashes}"),
+            None => dashes.to_owned(),
+        }
+    });
+    Err(Failure::usage(format!("{name} is no flag{of}"), hint))
+}
+
+/// What to say of a flag that exists, but not here.
+fn misplaced_flag(verb: Option<&'static VerbSpec>, name: &str) -> Option<String> {
+    if name.starts_with("-F") || matches!(name, "--to" | "--socket") {
+        let verb = verb.map_or("VERB", |verb| verb.name);
+        return Some(format!(
+            "-F, --to and --socket are the local program's and go before the verb, as in: \
+             paxos -F SSH_CONFIG --to NODE {verb}"
+        ));
+    }
+    None
+}
+
+fn flag_value<'w>(
+    spec: &'static FlagSpec,
+    glued: Option<&[u8]>,
+    words: &mut impl Iterator<Item = &'w Vec<u8>>,
+) -> Result<Vec<u8>, Failure> {
+    match (spec.value, glued) {
+        (None, None) => Ok(Vec::new()),
+        (None, Some(_)) => Err(Failure::usage(
+            format!("{} takes no value", spec.long),
+            "leave out = and the value",
+        )),
+        (Some(_), Some(value)) => Ok(value.to_vec()),
+        (Some(name), None) => words.next().cloned().ok_or_else(|| {
+            let long = spec.long;
+            Failure::usage(format!("{long} misses its value"), format!("write {long} {name}"))
+        }),
+    }
+}
+
+fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<(), Failure> {
+    let (fewest, most) = spec.operands;
+    let forms = forms(spec).join(" or ");
+    let sign = other_tools::sign(operands.iter().map(Vec::as_slice));
+    if operands.len() < fewest {
+        return Err(Failure::usage(
+            format!(
+                "{} misses {}",
+                spec.name,
+                if fewest == 1 { "its operand" } else { "operands" }
+            ),
+            sign.unwrap_or_else(|| format!("write {forms}")),
+        ));
+    }
+    if operands.len() > most {
+        let message = match &operands[most..] {
+            [extra] => format!("{} got a word too many, \"{}\"", spec.name, printable(extra)),
+            extra => format!(
+                "{} got {} words too many, from \"{}\" on",
+                spec.name,
+                extra.len(),
+                printable(&extra[0])
+            ),
+        };
+        let hint = sign.unwrap_or_else(|| format!("write {forms}. {}", quotes_hint(spec)));
+        return Err(Failure::usage(message, hint));
+    }
+    Ok(())
+}
+
+/// The hint for quotes that got lost: ssh joins its words by blanks, and the far end cuts anew.
+fn quotes_hint(spec: &VerbSpec) -> String {
+    let plain = "Quotes do not survive ssh: \
+                 your own shell takes them off and the far end cuts the line at blanks again. \
+                 Quote twice";
+    match spec.name {
+        "put" => format!("{plain}, as in \"'two words'\", or pipe the value into: put KEY -"),
+        _ => format!("{plain}, as in \"'two words'\""),
+    }
+}
+
+/// The verb's forms, each as a line to type.
+pub fn forms(spec: &VerbSpec) -> Vec<String> {
+    let line = |operands: &&str| format!("paxos {} {operands}", spec.name).trim_end().to_owned();
+    spec.forms.iter().map(line).collect()
+}
+
+fn unknown_verb(word: &[u8]) -> Failure {
+    let name = printable(word);
+    let plain = name.to_ascii_lowercase();
+    if VERBS_TO_COME.contains(&plain.as_str()) {
+        let message = format!("\"{name}\" is not in this version");
+        return Failure::usage(message, "\"paxos help\" lists the verbs that are");
+    }
+    let list = "\"paxos help\" lists the verbs";
+    let known = other_tools::verb(&plain).or_else(|| other_tools::sign([word]));
+    let hint = known.unwrap_or_else(|| match nearest(&plain, VERBS.iter().map(|spec| spec.name)) {
+        Some(near) => format!("did you mean {near}? {list}"),
+        None => list.to_owned(),
+    });
+    Failure::usage(format!("there is no verb \"{name}\""), hint)
+}
+
+/// The candidate most like `word`, if any is like it at all.
+pub fn nearest<'c>(word: &str, candidates: impl Iterator<Item = &'c str>) -> Option<&'c str> {
+    // 0.75 lets one slip pass in a word of four letters and none of the unrelated verbs.
+    const LIKENESS_MIN: f64 = 0.75;
+    // A slip does not make a word much longer; comparing costs the product of the lengths.
+    const WORD_CHARS_MAX: usize = 32;
+    if word.chars().count() > WORD_CHARS_MAX {
+        return None;
+    }
+    candidates
+        .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
+        .filter(|(likeness, _)| *likeness >= LIKENESS_MIN)
+        .max_by(|(a, _), (b, _)| a.total_cmp(b))
+        .map(|(_, candidate)| candidate)
+}

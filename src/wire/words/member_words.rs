@@ -1,0 +1,125 @@
+//! The words of `paxos members …` that change the members, and refusals of such changes.
+
+use super::grammar::{Sorted, VerbSpec};
+use super::request::{not_so, number};
+use super::verb::Verb;
+use crate::paxos::ballot::NodeId;
+use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::show::escape::printable;
+
+/// All flags of the verb, of which each form takes some.
+const FLAGS: [&str; 5] = ["--id", "--address", "--to", "--phase1", "--phase2"];
+
+pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
+    let operands: Vec<&[u8]> = sorted.operands.iter().map(Vec::as_slice).collect();
+    let name = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    let (taken, change): (&[&str], _) = match operands[..] {
+        [] => (&[], None),
+        [b"add", node] => {
+            let id = NodeId(number(needed(sorted, "--id", "N")?, "--id", 1, u64::MAX)?);
+            let address = name(needed(sorted, "--address", "HOST:PORT")?);
+            (&["--id", "--address"], Some(MemberChange::Add { name: name(node), id, address }))
+        }
+        [b"promote", node] => {
+            let to = roles(sorted, &[("all", RoleSet::ALL)])?;
+            (&["--to"], Some(MemberChange::Promote { name: name(node), to }))
+        }
+        [b"demote", node] => {
+            let to = roles(sorted, &[("client", RoleSet::default())])?;
+            (&["--to"], Some(MemberChange::Demote { name: name(node), to }))
+        }
+        [b"remove", node] => (&[], Some(MemberChange::Remove { name: name(node) })),
+        [b"replace", node] => (&[], Some(MemberChange::Replace { name: name(node) })),
+        [b"address", node, address] => {
+            (&[], Some(MemberChange::Address { name: name(node), address: name(address) }))
+        }
+        [b"quorums"] => {
+            let (phase1, phase2) = (size(sorted, "--phase1")?, size(sorted, "--phase2")?);
+            (&["--phase1", "--phase2"], Some(MemberChange::Quorums { phase1, phase2 }))
+        }
+        [word, ..] => return Err(misused(spec, word, operands.len())),
+    };
+    let stray = FLAGS.iter().find(|flag| sorted.has(flag) && !taken.contains(flag));
+    if let Some(flag) = stray {
+        let message = format!("{flag} has no place in this command");
+        return Err(Failure::usage(message, "\"paxos help members\" shows which flags go where"));
+    }
+    let Some(change) = change else { return Ok(Verb::Members) };
+    change.check().map_err(|error| refusal(&error))?;
+    Ok(Verb::ChangeMembers(change))
+}
+
+/// Too few or too many words behind one that is known, or one that is not.
+fn misused(spec: &VerbSpec, word: &[u8], words: usize) -> Failure {
+    let is_form = |form: &&&str| form.split(' ').next().is_some_and(|name| name.as_bytes() == word);
+    let Some(form) = spec.forms.iter().find(is_form) else { return not_so(spec, word) };
+    let name = printable(word);
+    let message = match words {
+        1 => format!("members {name} misses its operands"),
+        _ => format!("members {name} does not take these words"),
+    };
+    Failure::usage(message, format!("write paxos members {form}"))
+}
+
+fn needed<'s>(sorted: &'s Sorted, flag: &str, value: &str) -> Result<&'s [u8], Failure> {
+    sorted
+        .value(flag)
+        .ok_or_else(|| Failure::usage(format!("{flag} is missing"), format!("add {flag} {value}")))
+}
+
+fn size(sorted: &Sorted, flag: &str) -> Result<u16, Failure> {
+    let size = number(needed(sorted, flag, "N")?, flag, 1, u64::from(u16::MAX))?;
+    Ok(u16::try_from(size).unwrap_or(u16::MAX))
+}
+
+/// The roles behind `--to`, with commas between them; `more` is a word for all or none of them.
+fn roles(sorted: &Sorted, more: &[(&str, RoleSet)]) -> Result<RoleSet, Failure> {
+    let none = RoleSet::default();
+    let plain = [
+        ("learner", RoleSet { learner: true, ..none }),
+        ("acceptor", RoleSet { acceptor: true, ..none }),
+        ("proposer", RoleSet { proposer: true, ..none }),
+    ];
+    let known = || plain.iter().chain(more);
+    let names: Vec<&str> = known().map(|(name, _)| *name).collect();
+    let mut roles = none;
+    for word in needed(sorted, "--to", &names.join("|"))?.split(|byte| *byte == b',') {
+        let role = known().find(|(name, _)| name.as_bytes() == word);
+        let (_, role) = role.ok_or_else(|| {
+            let message = format!("\"{}\" is no role for this command", printable(word));
+            Failure::usage(message, format!("use {}, or several with commas", names.join(", ")))
+        })?;
+        roles = roles.with(*role);
+    }
+    Ok(roles)
+}
+
+/// The words behind `paxos members` that mean this change.
+pub(super) fn spell(change: &MemberChange) -> Vec<String> {
+    let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
+    match change {
+        MemberChange::Add { name, id, address } => {
+            words(&["add", name, "--id", &id.0.to_string(), "--address", address])
+        }
+        MemberChange::Promote { name, to } => words(&["promote", name, "--to", &to.to_string()]),
+        MemberChange::Demote { name, to } => words(&["demote", name, "--to", &to.to_string()]),
+        MemberChange::Remove { name } => words(&["remove", name]),
+        MemberChange::Replace { name } => words(&["replace", name]),
+        MemberChange::Address { name, address } => words(&["address", name, address]),
+        MemberChange::Quorums { phase1, phase2 } => {
+            let (phase1, phase2) = (phase1.to_string(), phase2.to_string());
+            words(&["quorums", "--phase1", &phase1, "--phase2", &phase2])
+        }
+    }
+}
+
+/// The error that a client gets for a change of the members that is refused.
+pub fn refusal(error: &ChangeError) -> Failure {
+    let code = match error {
+        ChangeError::BadName(_) | ChangeError::BadAddress(_) => Code::Usage,
+        ChangeError::Unknown(..) => Code::NotFound,
+        _ => Code::ConditionFailed,
+    };
+    Failure::told(code, &error.to_string(), "\"paxos members\" lists the members")
+}

@@ -1,0 +1,130 @@
+//! What other tools call things that are here as well: etcdctl, consul, zkCli, redis-cli, a shell.
+//! And signs that word processors and web pages put in the place of those that were typed.
+
+use super::grammar::VerbSpec;
+
+/// Verbs, in small letters, and what to type instead.
+const VERBS: &[(&[&str], &str)] = &[
+    (&["set", "create", "write", "store", "save", "update", "setnx"], "write paxos put KEY VALUE"),
+    (&["rm", "del", "remove", "unset", "rmr", "deleteall"], "write paxos delete KEY"),
+    (&["cat", "read", "show", "fetch"], "write paxos get KEY"),
+    (
+        &["ls", "ls2", "dir", "scan", "range", "find"],
+        "write paxos list PREFIX; with --keys-only it leaves out the values",
+    ),
+    (&["keys"], "write paxos list --keys-only; SSH keys are for paxos-ctl keys"),
+    (&["kv"], "leave out kv, as in: paxos get KEY, paxos put KEY VALUE, paxos list PREFIX"),
+    (&["stat", "stats"], "write paxos get KEY -o json for a key's revisions, or paxos status"),
+    (&["member", "peers", "nodes"], "write paxos members"),
+    (&["endpoint", "info", "operator", "ping", "ruok"], "write paxos status or paxos health"),
+    (&["move-leader", "transfer-leader"], "write paxos leader transfer NODE"),
+    (&["monitor", "log", "tail"], "write paxos logs --follow"),
+    (&["export", "dump", "backup"], "write paxos list -o json"),
+    (&["import", "load"], "write paxos batch < FILE, where each line is as: put KEY VALUE"),
+    (
+        &["acl", "addauth", "auth", "getacl", "login", "role", "setacl", "user"],
+        "rights come with a key: paxos-ctl keys issue NAME --role ROLE",
+    ),
+    (
+        &["add", "force-leave", "join", "leave", "reconfig", "scale"],
+        "write paxos members add, or remove; \"paxos help members\" shows how",
+    ),
+    (
+        &["compact", "compaction", "defrag", "alarm"],
+        "nothing of that kind is needed; see paxos status",
+    ),
+    (&["sync"], "leave it out: paxos get KEY reads the newest value on every node"),
+    (
+        &["close", "connect", "exit", "history", "quit"],
+        "there is no session; each command is typed by itself, as in: paxos get KEY",
+    ),
+    (&["node"], "\"paxos node\" runs a node and is typed on its own machine"),
+    (
+        &["deploy", "destroy", "init", "kill", "restart", "start", "stop", "upgrade", "verify"],
+        "clusters are operated with paxos-ctl; see paxos-ctl --help",
+    ),
+];
+
+/// What to type in the place of another tool's verb.
+pub(crate) fn verb(name: &str) -> Option<String> {
+    let row = VERBS.iter().find(|(names, _)| names.contains(&name));
+    row.map(|(_, hint)| (*hint).to_owned())
+}
+
+/// What to type in the place of another tool's flag, given with its dashes.
+pub(crate) fn flag(verb: Option<&VerbSpec>, name: &str) -> Option<String> {
+    let verb = verb.map_or("VERB", |verb| verb.name);
+    let hint = match (verb, name.trim_start_matches('-')) {
+        ("list", "prefix") => "the prefix is a plain word, as in: list PREFIX",
+        ("list", "recurse" | "recursive" | "R" | "r") => {
+            "leave it out: a list has everything under its prefix"
+        }
+        (
+            "get",
+            "prefix" | "recurse" | "recursive" | "R" | "r" | "from-key" | "keys" | "keys-only"
+            | "limit",
+        ) => "get reads one key; many are read with: paxos list PREFIX",
+        ("delete", "prefix" | "recurse" | "recursive" | "R" | "r" | "rf" | "from-key") => {
+            "delete removes one key; those under a prefix are named by: \
+             paxos list PREFIX --keys-only"
+        }
+        ("get", "print-value-only") => "leave it out: get prints the value alone",
+        ("put" | "delete", "cas" | "modify-index") => {
+            "write --if-revision N; paxos get KEY -o json has the revision"
+        }
+        (_, "endpoints" | "endpoint" | "http-addr" | "server") => {
+            return Some(format!(
+                "name nodes before the verb: paxos -F SSH_CONFIG --to NODE {verb}"
+            ));
+        }
+        (_, "write-out" | "w") => "write -o json or -o table",
+        (_, "command-timeout" | "dial-timeout") => "write --timeout 5s",
+        (_, "yes" | "y") => "leave it out: paxos asks no questions",
+        (_, "version" | "V") => "write paxos version",
+        _ => return None,
+    };
+    Some(hint.to_owned())
+}
+
+/// Names a sign in one of the words that looks like another one, which has a meaning here.
+pub(crate) fn sign<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Option<String> {
+    let texts = words.into_iter().filter_map(|word| std::str::from_utf8(word).ok());
+    let (sign, plain) = texts.flat_map(str::chars).find_map(|sign| {
+        let plain = match sign {
+            '\u{a0}' | '\u{2002}'..='\u{200a}' | '\u{202f}' | '\u{3000}' => "a plain blank",
+            '\u{201c}'..='\u{201f}' | '\u{ab}' | '\u{bb}' => "\"",
+            '\u{2018}'..='\u{201b}' => "'",
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => "- or --",
+            '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => "nothing",
+            _ => return None,
+        };
+        Some((sign, plain))
+    })?;
+    let code = u32::from(sign);
+    Some(format!("the sign U+{code:04X} stands where {plain} is meant; type it by hand"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::grammar;
+    use super::*;
+
+    #[test]
+    fn no_word_is_in_two_rows_or_a_verb_of_ours() {
+        let mut seen = std::collections::BTreeSet::new();
+        for name in VERBS.iter().flat_map(|(names, _)| names.iter()) {
+            assert!(seen.insert(name), "{name} stands twice");
+            assert!(grammar::verb(name.as_bytes()).is_none(), "{name}");
+            assert_eq!(**name, name.to_lowercase());
+        }
+    }
+
+    #[test]
+    fn signs_of_a_word_processor_are_named() {
+        let sign = |word: &str| sign([word.as_bytes()]).unwrap_or_default();
+        assert!(sign("put\u{a0}k").starts_with("the sign U+00A0 stands where a plain blank"));
+        assert!(sign("“two").contains("U+201C"));
+        assert!(sign("–-limit").contains("- or --"));
+        assert_eq!(sign("Köln"), "");
+    }
+}

@@ -6,11 +6,7 @@
 //! `harness` founds and removes clusters; `workload`, `history` and `linearizable` find out whether
 //! clients were told the truth.
 
-mod addresses;
-mod autopilot;
-mod backup;
 mod bench;
-mod copied_inventory;
 #[allow(dead_code, reason = "tests/library uses more of it")]
 #[path = "../library/disk_fixture.rs"]
 mod disk_fixture;
@@ -21,22 +17,16 @@ mod history;
 mod homes;
 mod hosts;
 mod interrupted;
-mod joining;
+mod keys;
 mod linearizable;
-mod losses;
-mod members;
+mod membership;
 mod pods;
 mod progress;
 #[allow(dead_code, reason = "tests/sim uses more of it")]
 #[path = "../sim/random.rs"]
 mod random;
-mod recover;
+mod recovery;
 mod reload;
-mod removed;
-mod replaced;
-mod revocation;
-mod rotation;
-mod secrets;
 mod sidecar;
 mod slow_readers;
 mod terminal;
@@ -44,7 +34,6 @@ mod threads;
 mod verify;
 mod wall_clock;
 mod workload;
-mod wrong_clock;
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 

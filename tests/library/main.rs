@@ -1,43 +1,27 @@
 //! Tests that call the crate's modules directly, one file or folder for each subject. Tests that
 //! start processes are in `tests/programs/`.
 
-mod admission;
 mod api;
 mod backend;
-mod catching_up;
 mod client;
-mod cluster_keys;
 mod cluster_version_3;
 mod cluster_version_4;
+mod consensus;
 mod controller;
-mod disk;
 mod disk_fixture;
 mod docs;
-mod expired_member;
-mod fenced;
 mod first_release;
 mod fuzz_inputs;
 mod golden;
 mod gossip;
 mod grammar;
 mod inventory;
-mod keyring;
+mod keys;
 mod kubernetes;
-mod log_truncation;
-mod many_clients;
-mod members;
 mod monitoring;
-mod node_snapshots;
-mod overruled;
-mod phases;
-mod protocol;
+mod node;
 mod released_paths;
-mod restored;
-mod roles_apart;
 mod settings;
-mod snapshots;
-mod store_host;
+mod storage;
 mod stored_node;
 mod verdicts;
-mod watchdog;
-mod without_store;

@@ -2,8 +2,8 @@
 //! cut leaves all, nothing, a first part, or some sectors, and of the names a first part of the
 //! changes.
 //!
-//! Less than the simulator's disk (`tests/sim/disk.rs`), which also lies, fails and fills up; here
-//! the draws are proptest's, so that what fails shrinks.
+//! Less than the simulator's disk (`tests/sim/world/disk.rs`), which also lies, fails and fills up;
+//! here the draws are proptest's, so that what fails shrinks.
 
 use paxos_ssh::disk::files::{Handle, Storage};
 use std::collections::BTreeMap;

@@ -17,74 +17,25 @@
     allow(dead_code, reason = "what only the tests of the sound program use")
 )]
 
-mod addresses;
-mod amnesia;
-mod atlas;
-mod bad_hub;
-#[cfg(not(feature = "planted"))]
-mod bounds;
-mod changes;
 mod checks;
-mod clients;
-mod connectivity;
-mod damaged_memory;
-mod disk;
-mod disk_faults;
-#[cfg(not(feature = "planted"))]
-mod expiry;
-#[cfg(not(feature = "planted"))]
-mod far_apart;
-mod faults;
-mod full_votes;
-#[cfg(not(feature = "planted"))]
-mod idle_clients;
-mod joining;
-mod laggard;
-#[cfg(not(feature = "planted"))]
-mod last_quorum;
-mod log_reads;
-mod losses;
-mod lossy_links;
-mod lost_proposal;
-mod network;
-#[cfg(not(feature = "planted"))]
-mod no_room;
-mod node;
-mod old_writes;
-mod operators;
-mod overload;
 #[cfg(feature = "planted")]
 mod planted;
 mod random;
-mod replicated_time;
-mod request_ids;
-mod requests;
 mod runner;
+mod scenarios;
 #[cfg(feature = "planted")]
 mod schedules;
-mod shape;
-mod slow_disk;
-mod slow_links;
-mod snapshot_installs;
-mod snapshots;
 mod stats;
-mod store_limit;
-mod stores;
-#[cfg(not(feature = "planted"))]
-mod storms;
-mod survivors;
-mod tap;
 mod tape;
-mod voters;
 mod world;
 
 use random::Random;
 use runner::{for_each_seed, run, seeds};
-use shape::Shape;
 use stats::{Stats, distribution, percentile};
 use std::time::Instant;
 use tape::Tape;
 use world::World;
+use world::shape::Shape;
 
 /// With the allocator of the C library, an eighth of a history's time goes to it.
 #[global_allocator]

@@ -18,16 +18,16 @@
 //! | `SIM_SEEDS` | 10,000 | histories of a hunt at most; some bugs need a rare coincidence |
 //! | `SIM_HUNTS` | 3 | hunts for each bug |
 
-use crate::amnesia;
-use crate::connectivity;
 use crate::history;
 use crate::random::Random;
 use crate::runner::{for_each_seed, setting};
+use crate::scenarios::elections::connectivity;
+use crate::scenarios::members::amnesia;
 use crate::schedules;
-use crate::shape::Shape;
 use crate::stats::percentile;
 use crate::tape::Tape;
 use crate::world::World;
+use crate::world::shape::Shape;
 use paxos_ssh::planted::{Bug, plant};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,12 +1,14 @@
 //! Schedules that could end a cluster's work for good, or have something executed twice. Each is a
 //! test of its own module, and a place in which planted bugs are hunted.
 
-use crate::tape::Tape;
-use crate::{
-    addresses, bad_hub, changes, full_votes, laggard, log_reads, lossy_links, lost_proposal,
-    old_writes, overload, replicated_time, request_ids, slow_disk, slow_links, snapshot_installs,
-    store_limit, stores, survivors, voters,
+use crate::scenarios::elections::{bad_hub, full_votes, slow_disk};
+use crate::scenarios::links::{laggard, lossy_links, slow_links};
+use crate::scenarios::members::{addresses, changes, survivors, voters};
+use crate::scenarios::requests::{
+    lost_proposal, old_writes, overload, replicated_time, request_ids,
 };
+use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, stores};
+use crate::tape::Tape;
 use paxos_ssh::planted::Bug;
 
 /// Goes through one history, and panics if something is wrong in it.

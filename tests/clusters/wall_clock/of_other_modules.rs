@@ -1,11 +1,15 @@
 //! Tests that measure time, and whose code stands with the other tests of their subject.
 
+use crate::keys::revocation;
+use crate::membership::{autopilot, joining, members};
+use crate::{interrupted, reload, sidecar};
+
 macro_rules! run_alone {
     ($($module:ident::$test:ident,)*) => {$(
         #[test]
         fn $test() {
             let _alone = crate::alone();
-            crate::$module::$test();
+            $module::$test();
         }
     )*};
 }

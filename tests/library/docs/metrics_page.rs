@@ -1,6 +1,6 @@
 //! `docs/metrics.md` and the metrics of a node, in one form that can be compared.
 
-use crate::keyring::Scene;
+use crate::keys::keyring::Scene;
 use paxos_ssh::api::health_http;
 use paxos_ssh::telemetry::metrics::{Metrics, to_prometheus};
 use paxos_ssh::transport::counters::Counters;

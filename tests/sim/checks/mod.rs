@@ -67,7 +67,7 @@ pub mod snapshots;
 pub mod time;
 pub mod validity;
 
-use crate::shape::Shape;
+use crate::world::shape::Shape;
 use bytes::Bytes;
 use paxos_ssh::node::driver::StoreView;
 use paxos_ssh::paxos::ballot::{Ballot, NodeId};

@@ -1,0 +1,7 @@
+//! Keys and certificates: revocation, rotation, secrecy and wrong clocks.
+
+pub mod copied_inventory;
+pub mod revocation;
+pub mod rotation;
+pub mod secrets;
+pub mod wrong_clock;

@@ -1,0 +1,7 @@
+//! One node by itself: admission, snapshots, requests passed on, and the watchdog.
+
+pub mod admission;
+pub mod node_snapshots;
+pub mod store_host;
+pub mod watchdog;
+pub mod without_store;

@@ -1,0 +1,66 @@
+//! The only node that reaches all others leads, and its disk is full or hangs.
+//!
+//! The others' disks are a quorum, so it serves on; and no other node could be elected, for each
+//! reaches only the one with the bad disk. To hand over would cost a pause each time, for nothing.
+
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::shape::Shape;
+use paxos_ssh::paxos::ballot::NodeId;
+use std::time::Duration;
+
+/// What is acknowledged in this time while all disks work is the measure.
+const WELL: Duration = Duration::from_secs(4);
+
+/// How long the disk does not work.
+const BAD: Duration = Duration::from_secs(20);
+
+/// Of the measure, in percent, at least so much goes on.
+const GOES_ON_PERCENT: u64 = 75;
+
+const FOREVER_MICROS: u64 = 3_600_000_000;
+
+fn writes(world: &World) -> u64 {
+    (1..=3).map(|id| world.clients.done(id)).sum()
+}
+
+/// One history of this kind; panics if something is wrong in it.
+pub fn schedule(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, Shape::calm(3), tape);
+    world.run_until_stable_leader();
+    let (hub, _) = world.common_leader().expect("it is stable");
+    let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != hub).collect();
+    world.cut_for((others[0], others[1]), FOREVER_MICROS);
+    world.cut_for((others[1], others[0]), FOREVER_MICROS);
+    for id in 1..=3 {
+        world.add_client_of(id, NodeId(id));
+    }
+    let settled = world.now() + Duration::from_millis(500);
+    world.run(settled, |_| false);
+    let before = writes(&world);
+    let until = world.now() + WELL;
+    world.run(until, |_| false);
+    let well = writes(&world) - before;
+    if world.random.per_mille(500) {
+        world.note(&format!("the disk of {hub} is full"));
+        world.nodes[&hub].disk.set_full(true);
+    } else {
+        world.note(&format!("the disk of {hub} hangs"));
+        let until = world.micros() + FOREVER_MICROS;
+        world.stalls.insert(hub, until);
+    }
+    let before = writes(&world);
+    let until = world.now() + BAD;
+    world.run(until, |_| false);
+    let bad = writes(&world) - before;
+    let due = well * BAD.as_millis() as u64 / WELL.as_millis() as u64 * GOES_ON_PERCENT / 100;
+    assert!(bad >= due, "[liveness] {bad} writes beside a bad disk, and {due} were due");
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn a_hub_with_a_bad_disk_serves_on() {
+    use crate::runner::{for_each_seed, seeds};
+    const SEEDS: u64 = 6;
+    for_each_seed("a_hub_with_a_bad_disk", seeds(SEEDS), schedule);
+}

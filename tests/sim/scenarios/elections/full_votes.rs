@@ -1,0 +1,83 @@
+//! An acceptor that came back far behind and holds all the votes that it may, when the leader that
+//! it voted for is lost.
+//!
+//! A new leader proposes the same slots again, and needs this acceptor's votes for them. They cost
+//! it no room, for it voted there before; were they refused, nothing would ever be chosen again,
+//! and a restart would load the same votes.
+
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::shape::Shape;
+use paxos_ssh::paxos::ballot::NodeId;
+use std::time::Duration;
+
+/// Small, so that a laggard's room is soon taken.
+const WINDOW: u32 = 4;
+
+/// As named by the core.
+const OPEN_VOTES: &str = "open votes";
+
+/// How long the others go on without the laggard.
+const AHEAD: Duration = Duration::from_secs(1);
+
+/// Until the room is taken, at most.
+const TAKEN_MAX: Duration = Duration::from_secs(20);
+
+/// Until writes are acknowledged again.
+const SERVED_MAX: Duration = Duration::from_secs(10);
+
+const FOREVER_MICROS: u64 = 3_600_000_000;
+
+/// Whether an acceptor holds as many votes as it may while it knows nothing chosen around them:
+/// three of four windows.
+fn is_full(world: &World, machine: NodeId) -> bool {
+    let driver = world.nodes[&machine].driver.as_ref();
+    let depths = driver.map_or_else(Vec::new, |driver| driver.depths());
+    depths.iter().any(|depth| depth.queue == OPEN_VOTES && depth.length * 4 >= depth.limit * 3)
+}
+
+/// One history of this kind; panics if something is wrong in it.
+pub fn schedule(seed: u64, tape: &Tape) {
+    let mut shape = Shape::calm(3);
+    shape.window = WINDOW;
+    let mut world = World::new(seed, shape, tape);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("it is stable");
+    let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
+    let (laggard, witness) = (others[0], others[1]);
+    for id in 1..=8 {
+        world.add_client_of(id, leader);
+    }
+    assert!(world.crash_for(laggard, FOREVER_MICROS), "it ran");
+    let ahead = world.now() + AHEAD;
+    world.run(ahead, |_| false);
+    // Now every vote of the laggard is needed, and it can learn nothing of what came before.
+    assert!(world.crash_for(witness, FOREVER_MICROS), "it ran");
+    world.start(laggard);
+    world.network.withholds_log_from = Some(laggard);
+    let taken = world.now() + TAKEN_MAX;
+    let is_taken = world.run(taken, |world| is_full(world, laggard));
+    assert!(is_taken, "the laggard's room is never taken: {:?}", world.statuses());
+    // Until the leader gets nothing more chosen.
+    let stuck = world.now() + Duration::from_millis(100);
+    world.run(stuck, |_| false);
+    assert!(world.crash_for(leader, FOREVER_MICROS), "it led");
+    world.network.withholds_log_from = None;
+    world.start(witness);
+    world.clients.leave();
+    for id in [laggard, witness] {
+        world.add_client_of(10 + id.0, id);
+    }
+    let bound = world.now() + SERVED_MAX;
+    let served = world
+        .run(bound, |world| [laggard, witness].iter().all(|id| world.clients.done(10 + id.0) >= 3));
+    assert!(served, "[liveness] a majority that can talk stands still: {:?}", world.statuses());
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn an_acceptor_full_of_votes_votes_for_them_again() {
+    use crate::runner::{for_each_seed, seeds};
+    const SEEDS: u64 = 20;
+    for_each_seed("an_acceptor_full_of_votes", seeds(SEEDS), schedule);
+}

@@ -1,0 +1,49 @@
+//! Members without a role get few heartbeats. While nothing goes wrong they may never miss their
+//! leader, and the leader may never take one of them for silent.
+
+use crate::runner::for_each_seed;
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::shape::{Mix, Shape};
+use paxos_ssh::node::observe::report::Identity;
+use paxos_ssh::node::observe::status::{Health, PeerState};
+use paxos_ssh::paxos::ballot::NodeId;
+use std::time::Duration;
+
+const SEEDS: u64 = 4;
+
+const CLIENTS: usize = 6;
+
+/// Many times as long as a client waits for a heartbeat.
+const WATCHED: Duration = Duration::from_secs(12);
+
+/// A glance catches each state that lasts longer.
+const GLANCE_EVERY: Duration = Duration::from_millis(70);
+
+fn watch(seed: u64, tape: &Tape) {
+    let mut shape = Shape::calm(3);
+    shape.roles.extend([Mix::CLIENT; CLIENTS]);
+    let mut world = World::new(seed, shape, tape);
+    world.run_until_stable_leader();
+    // One of them has work.
+    world.add_client_of(1, NodeId(4));
+    let end = world.now() + WATCHED;
+    while world.now() < end {
+        let glance = world.now() + GLANCE_EVERY;
+        world.run(glance, |_| false);
+        for node in world.nodes.values() {
+            let (cluster, name) = ("sim".to_owned(), format!("node{}", node.id.0));
+            let identity = Identity { cluster, cluster_id: None, node: name, id: node.id };
+            let status = node.driver.as_ref().expect("it runs").status(&identity);
+            assert_eq!(status.health, Health::Healthy, "{}: {}", status.node, status.why);
+            let silent = status.members.iter().find(|member| member.state != PeerState::Up);
+            assert!(silent.is_none(), "{} sees {silent:?}", status.node);
+        }
+    }
+    assert!(world.clients.done(1) > 0, "nothing was written through a node without a role");
+}
+
+#[test]
+fn a_quiet_leader_and_quiet_clients_are_not_lost() {
+    for_each_seed("a_quiet_leader_and_quiet_clients", 0..SEEDS, watch);
+}

@@ -1,0 +1,123 @@
+//! Elections while one disk is steadily slow, and every vote is needed.
+//!
+//! Of three nodes one is lost, and another takes up to seconds for a sync. A candidate must wait
+//! for that disk's promise, and nobody may outbid it meanwhile; then a write takes as long as the
+//! syncs that it needs, and no longer.
+
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::shape::Shape;
+use paxos_ssh::paxos::ballot::NodeId;
+use std::time::Duration;
+
+/// How long the slow disk is in use before the leader is lost: its node has measured it then.
+const MEASURED: Duration = Duration::from_secs(6);
+
+/// From the loss of the leader to the first write that was asked after it, so many syncs of the
+/// slow disk: one that has just begun, one for the promise, one for the write.
+const SYNCS_MAX: u32 = 4;
+
+/// ... and this, for noticing the loss and asking around.
+const ELECTED_MAX: Duration = Duration::from_secs(1);
+
+const SEGMENT_BYTES: u64 = 16 << 20;
+
+const FOREVER_MICROS: u64 = 3_600_000_000;
+
+/// For the session, for a request for it that crosses the answer, and for the write.
+const FIRST_WRITE_SLOTS_MAX: u64 = 3;
+
+/// The client whose first write counts.
+const LATECOMER: u64 = 10;
+
+/// The time until a write is acknowledged that is asked after the leader is lost.
+pub fn lose_the_leader(seed: u64, sync: Duration, tape: &Tape) -> Duration {
+    let mut shape = Shape::calm(3);
+    // As real ones, or the log would need a sync for a new segment every few writes.
+    shape.segment_bytes = SEGMENT_BYTES;
+    let mut world = World::new(seed, shape, tape);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("it is stable");
+    let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
+    let slow = others[world.random.below(2) as usize];
+    world.shape.slow_disks.insert(slow.0, sync.as_micros() as u64);
+    for id in &others {
+        world.add_client_of(id.0, *id);
+    }
+    let measured = world.now() + MEASURED;
+    world.run(measured, |_| false);
+    if world.random.per_mille(500) {
+        assert!(world.crash_for(leader, FOREVER_MICROS), "it led");
+    } else {
+        world.isolate(leader, FOREVER_MICROS);
+    }
+    let at = world.now();
+    let asked = others[world.random.below(2) as usize];
+    world.add_client_of(LATECOMER, asked);
+    let bound = at + Duration::from_secs(120);
+    let served = world.run(bound, |world| world.clients.done(LATECOMER) > 0);
+    assert!(served, "[liveness] a slow disk prevents a leader: {:?}", world.statuses());
+    world.now() - at
+}
+
+/// A node asks for its session again and again while the disks of a quorum hang. If each request
+/// took a slot, they would come faster than a slow cluster chooses slots, and no write would end.
+pub fn a_session_is_opened_once(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, Shape::calm(3), tape);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("it is stable");
+    let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
+    world.shape.slow_disks.extend(others.iter().map(|id| (id.0, 2_000_000)));
+    let before = world.applied(leader).expect("it runs");
+    world.add_client_of(LATECOMER, others[0]);
+    let bound = world.now() + Duration::from_secs(60);
+    assert!(world.run(bound, |world| world.clients.done(LATECOMER) > 0), "[liveness] no write");
+    let slots = world.applied(leader).expect("it runs").0 - before.0;
+    assert!(slots <= FIRST_WRITE_SLOTS_MAX, "[liveness] the first write took {slots} slots");
+}
+
+/// One history of this kind; panics if something is wrong in it.
+#[cfg(feature = "planted")]
+pub fn schedule(seed: u64, tape: &Tape) {
+    check(seed, Duration::from_millis([250, 400, 1_000, 2_000][seed as usize % 4]), tape);
+}
+
+/// Loses a leader, and demands that the time is what the disk needs.
+fn check(seed: u64, sync: Duration, tape: &Tape) -> u64 {
+    let took = lose_the_leader(seed, sync, tape);
+    let most = sync * SYNCS_MAX + ELECTED_MAX;
+    assert!(took <= most, "[liveness] {took:?} until a write, with syncs of {sync:?}");
+    took.as_millis() as u64
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn a_slow_disk_delays_a_leader_and_prevents_none() {
+    check_seeds("a_slow_disk_delays", &[10, 100, 250, 400, 2_000]);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn syncs_of_a_second_delay_a_write_by_five_at_most() {
+    check_seeds("syncs_of_a_second", &[1_000]);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn requests_for_a_session_do_not_fill_a_slow_log() {
+    use crate::runner::{for_each_seed, seeds};
+    for_each_seed("requests_for_a_session", seeds(12), a_session_is_opened_once);
+}
+
+#[cfg(not(feature = "planted"))]
+fn check_seeds(name: &str, sync_millis: &[u64]) {
+    use crate::runner::{for_each_seed, seeds};
+    use crate::stats::distribution;
+    /// For each speed.
+    const SEEDS: u64 = 12;
+    for &millis in sync_millis {
+        let sync = Duration::from_millis(millis);
+        let took = for_each_seed(name, seeds(SEEDS), |seed, tape| check(seed, sync, tape));
+        println!("syncs of {sync:?}, milliseconds until a write: {}", distribution(&took));
+    }
+}

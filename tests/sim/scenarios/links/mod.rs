@@ -1,0 +1,5 @@
+//! Replication over links that are slow, full or lossy.
+
+pub mod laggard;
+pub mod lossy_links;
+pub mod slow_links;

@@ -1,0 +1,74 @@
+//! Operators change the addresses of members, and make typing errors.
+//!
+//! A node listens at its name, with any port. Messages arrive whatever the log says, as links fall
+//! back to the addresses in the settings; a cluster must not come to depend on that.
+
+use crate::scenarios::members::voters::{name, shape};
+use crate::tape::Tape;
+use crate::world::World;
+use paxos_ssh::paxos::members::change::MemberChange;
+use std::time::Duration;
+
+/// Changes in a schedule: enough that two of three members are given wrong addresses.
+const CHANGES: usize = 10;
+
+/// A change is made or refused well within this, and a node that is down is missed.
+const SETTLES: Duration = Duration::from_secs(1);
+
+/// So many addresses in a thousand are wrong.
+const WRONG_PER_MILLE: u64 = 600;
+
+/// Whether the node of this name listens at this address.
+pub fn is_right(name: &str, address: &str) -> bool {
+    address.split(':').next() == Some(name)
+}
+
+impl World {
+    /// Another address for a member, at which it may not listen.
+    pub fn draw_address(&mut self, name: String) -> MemberChange {
+        let host = if self.random.per_mille(WRONG_PER_MILLE) { "nowhere" } else { &name };
+        let address = format!("{host}:{}", self.random.between(1, 9));
+        MemberChange::Address { name, address }
+    }
+
+    fn settle_change(&mut self) {
+        let until = self.now() + SETTLES;
+        self.run(until, |_| false);
+    }
+}
+
+/// Whatever is asked, the acceptors that run at their addresses stay a quorum.
+pub fn schedule(seed: u64, tape: &Tape) {
+    let mut shape = shape(&[]);
+    shape.clients = 1;
+    let mut world = World::new(seed, shape, tape);
+    world.run_until_raised();
+    if world.random.per_mille(500) {
+        let lost = world.any_machine();
+        world.kill(lost);
+        world.settle_change();
+    }
+    for _ in 0..CHANGES {
+        let name = format!("node{}", world.random.between(1, 3));
+        let change = world.draw_address(name);
+        let leader = world.newest_leader().expect("[liveness] a quorum runs, and has no leader");
+        world.ask_for(leader, change);
+        world.settle_change();
+        let newest = world.checks.members.newest().1;
+        let members = newest.members().iter();
+        let found = members.filter(|(id, m)| world.is_up(**id) && is_right(&m.name, &m.address));
+        let is_quorum = found.count() >= newest.quorums().campaign();
+        assert!(is_quorum, "[addresses] no quorum runs at the addresses of {newest:?}");
+    }
+    let leader = world.newest_leader().expect("[liveness] a quorum runs, and has no leader");
+    let (name, address) = (name(leader), format!("{}:10", name(leader)));
+    world.change_and_wait(leader, MemberChange::Address { name, address });
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn no_change_of_an_address_takes_the_quorum_away() {
+    use crate::runner::{for_each_seed, seeds};
+    const SEEDS: u64 = 5;
+    for_each_seed("no_change_of_an_address", seeds(SEEDS), schedule);
+}

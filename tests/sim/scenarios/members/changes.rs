@@ -1,0 +1,141 @@
+//! Changes of the members that meet another change, a new leader, or a read. Random faults hardly
+//! ever fall into the few round trips that a change takes.
+
+use crate::scenarios::members::voters::{name, shape};
+use crate::scenarios::requests::lost_proposal::{
+    FOREVER_MICROS, MOMENT, Reader, read, rest, write,
+};
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::shape::{Mix, Shape};
+use bytes::Bytes;
+use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh::paxos::replica::Replica;
+use std::time::Duration;
+
+/// Enough for an election and a change.
+const SETTLED: Duration = Duration::from_secs(5);
+
+fn replica(world: &World, id: NodeId) -> &Replica<Bytes> {
+    world.nodes[&id].driver.as_ref().and_then(|driver| driver.replica()).expect("it runs")
+}
+
+fn wait(world: &mut World, what: &str, is_done: impl FnMut(&mut World) -> bool) {
+    let until = world.now() + SETTLED;
+    assert!(world.run(until, is_done), "[liveness] {what}: {:?}", world.statuses());
+}
+
+fn others(world: &World, of: NodeId) -> Vec<NodeId> {
+    world.nodes.keys().copied().filter(|id| *id != of).collect()
+}
+
+fn proposes_no_more(id: NodeId) -> MemberChange {
+    MemberChange::Demote { name: name(id), to: RoleSet { proposer: false, ..RoleSet::ALL } }
+}
+
+/// Returns at the moment at which another node begins to lead.
+fn successor(world: &mut World, of: NodeId) -> NodeId {
+    wait(world, "no other leader", |world| world.newest_leader().is_some_and(|id| id != of));
+    world.newest_leader().expect("it leads")
+}
+
+/// Returns at the moment at which the leader learns that the change is chosen.
+fn begin_change(world: &mut World, leader: NodeId, change: MemberChange) {
+    world.ask_for(leader, change);
+    wait(world, "no change", |world| replica(world, leader).configurations().newest().number.0 > 1);
+}
+
+/// Two leaders are lost, each with a successor of the same configuration. The third finds both.
+fn an_overtaken_change_has_no_effect(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, shape(&[]), tape);
+    let first = world.run_until_raised();
+    write(&mut world, first, 0);
+    rest(&mut world, MOMENT);
+    world.isolate(first, FOREVER_MICROS);
+    // These put its change behind the next leader's no-op and change.
+    (1..=2).for_each(|number| write(&mut world, first, number));
+    rest(&mut world, MOMENT);
+    world.ask_for(first, MemberChange::Quorums { phase1: 3, phase2: 1 });
+
+    let second = successor(&mut world, first);
+    rest(&mut world, MOMENT);
+    others(&world, second).into_iter().for_each(|other| world.network.cut((other, second)));
+    world.ask_for(second, proposes_no_more(first));
+    rest(&mut world, MOMENT);
+    world.crash_for(second, FOREVER_MICROS);
+    world.network.heal();
+    rest(&mut world, SETTLED);
+
+    for id in others(&world, second) {
+        for when in ["as it runs", "by its log"] {
+            let newest = replica(&world, id).configurations().newest();
+            let found = (newest.number.0, newest.quorums().phase1());
+            assert!(found == (2, 2), "[members] {id}, {when}, has {newest:?}");
+            world.crash(id);
+            world.start(id);
+        }
+    }
+}
+
+fn a_second_change_waits_for_the_first(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, shape(&[]), tape);
+    let leader = world.run_until_raised();
+    let followers = others(&world, leader);
+    begin_change(&mut world, leader, proposes_no_more(followers[0]));
+    world.ask_for(leader, proposes_no_more(followers[1]));
+    rest(&mut world, SETTLED);
+    assert_eq!(world.checks.members.newest().1.number.0, 2, "[members] the second one is refused");
+}
+
+/// Until then it does not know whether a change is under way.
+fn a_change_waits_for_the_first_noop(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, shape(&[]), tape);
+    let lost = world.run_until_raised();
+    world.crash_for(lost, FOREVER_MICROS);
+    let leader = successor(&mut world, lost);
+    world.ask_for(leader, proposes_no_more(lost));
+    assert!(!replica(&world, leader).is_changing(), "[members] a change before the first no-op");
+    wait(&mut world, "no change", |world| world.checks.members.newest().1.number.0 == 2);
+}
+
+/// Under the old quorums the leader alone confirms a read; under the new ones the others elect a
+/// leader without it. A learner counts the votes that end the change, and tells them.
+fn a_read_waits_for_the_next_ballot(seed: u64, tape: &Tape) {
+    let shape = Shape { phase1: 3, phase2: 1, batch_max_micros: 0, ..shape(&[Mix::LEARNER]) };
+    let mut world = World::new(seed, shape, tape);
+    let leader = world.run_until_raised();
+    rest(&mut world, MOMENT);
+    world.stalls.insert(leader, (world.now() + SETTLED).as_micros() as u64);
+    begin_change(&mut world, leader, MemberChange::Quorums { phase1: 2, phase2: 2 });
+    world.isolate(leader, FOREVER_MICROS);
+    let next = successor(&mut world, leader);
+    let revision =
+        |world: &World| world.nodes[&next].driver.as_ref()?.store().map(|s| s.revision());
+    write(&mut world, next, 0);
+    wait(&mut world, "nothing is written", |world| revision(world) > Some(0));
+
+    // Its disk is about to work again, and then it applies all that it proposed.
+    let left = Duration::from_micros(world.stalls[&leader]).saturating_sub(world.now() + MOMENT);
+    rest(&mut world, left);
+    let answer = read(&mut world, leader, Reader::Own);
+    rest(&mut world, SETTLED);
+    let told = answer.lock().unwrap().take();
+    assert!(told != Some(Ok(())), "[acknowledged] {leader} serves a read without the last write");
+}
+
+/// One history of each kind; panics if something is wrong in one.
+pub fn schedule(seed: u64, tape: &Tape) {
+    an_overtaken_change_has_no_effect(seed, tape);
+    a_second_change_waits_for_the_first(seed, tape);
+    a_change_waits_for_the_first_noop(seed, tape);
+    a_read_waits_for_the_next_ballot(seed, tape);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn changes_of_members_meet_other_changes_leaders_and_reads() {
+    use crate::runner::{for_each_seed, seeds};
+    const SEEDS: u64 = 10;
+    for_each_seed("changes_of_members_meet", seeds(SEEDS), schedule);
+}

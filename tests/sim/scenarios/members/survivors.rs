@@ -1,0 +1,273 @@
+//! A quorum is lost for ever, and the cluster goes on from what the logs of the survivors hold.
+//!
+//! The logs are written by simulated nodes, through crashes and power cuts. What is made of them is
+//! the work of the functions that `paxos-ctl recover` and a starting node call, on a copy of the
+//! disks. Two things must hold:
+//!
+//! * What any survivor's log knows to be chosen stays chosen. That is more than its chosen prefix:
+//!   a node that catches up writes the entries first, and then that its prefix covers them.
+//! * Where the controller says that nothing is lost, each acknowledged write is there.
+//!
+//! And no revision that a client was told is given out again.
+
+use crate::checks::violated;
+use crate::random::Random;
+use crate::runner::{for_each_seed, seeds};
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::disk::SimDisk;
+use crate::world::node::SimNode;
+use crate::world::shape::Shape;
+use bytes::Bytes;
+use paxos_ssh::controller::inventory::Inventory;
+use paxos_ssh::controller::inventory::groups::Sources;
+use paxos_ssh::controller::recover::remains::Remains;
+use paxos_ssh::controller::recover::survivors::{decide, ranking};
+use paxos_ssh::controller::state::ClusterState;
+use paxos_ssh::disk::log::writer::{Step, Writer};
+use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
+use paxos_ssh::disk::{Log, LogOwner, watched};
+use paxos_ssh::paxos::ballot::{ClusterId, NodeId, Slot, VoterGeneration};
+use paxos_ssh::paxos::members::unsafe_recovery::{known_chosen, recovery_records};
+use paxos_ssh::paxos::message::{Entry, Payload};
+use paxos_ssh::paxos::record::{Record, Recovered};
+use paxos_ssh::telemetry::metrics::LogMetrics;
+use paxos_ssh::telemetry::watchdog::Watchdog;
+use paxos_ssh::wire::log::marks::revision_jump;
+use paxos_ssh::wire::log::recovery_file::{decode_recovery, encode_recovery};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Seeds for each case.
+const SEEDS: u64 = 20;
+
+/// The survivors' configuration governs so many slots later, each of which is an entry to write.
+const WINDOW: u32 = 64;
+
+/// So small that what a node fetches takes several writes, and it can be cut off between them.
+const SEGMENT_BYTES: u64 = 8 * 1024;
+
+/// How long the cluster works before and after each loss.
+const WORK: Duration = Duration::from_millis(200);
+
+/// Events within which a node that fetched everything has written it.
+const WRITING_MAX: usize = 5_000;
+
+/// Where the controller has revisions continue: the microseconds of about a year.
+const REVISION: u64 = 31_000_000_000_000;
+
+const FOREVER_MICROS: u64 = 3_600_000_000;
+
+/// A survivor's log, on a disk of its own.
+struct Survivor {
+    id: NodeId,
+    disk: SimDisk,
+    log: DiskLog,
+    writer: Writer,
+    holds: Recovered<Bytes>,
+}
+
+impl Survivor {
+    /// What a power cut would leave of a machine's log now.
+    fn of(world: &World, id: NodeId) -> Survivor {
+        let disk = world.nodes[&id].disk.backup();
+        let owner = LogOwner { cluster_name: "sim".to_owned(), node: id };
+        let settings = LogSettings { segment_bytes: SEGMENT_BYTES };
+        let (storage, beat) = (Arc::new(disk.clone()), Watchdog::default().watch(watched()));
+        let metrics = LogMetrics::default();
+        let opened = open_stepped(Path::new("/log"), owner, settings, storage, metrics, beat);
+        let (log, writer, holds) = opened.expect("nothing was done to this disk");
+        Survivor { id, disk, log, writer, holds }
+    }
+
+    fn name(&self) -> String {
+        name(self.id)
+    }
+
+    /// The last slot of which it knows the chosen entry.
+    fn knows(&self) -> Slot {
+        self.holds.learned.keys().next_back().copied().unwrap_or_default().max(self.holds.chosen)
+    }
+
+    fn append(&mut self, records: Vec<Record<Bytes>>) {
+        self.log.append(records);
+        while self.writer.step().expect("nothing is done to this disk") != Step::Idle {}
+    }
+
+    /// The entries of its chosen prefix.
+    fn prefix(&mut self, chosen: Slot) -> Vec<Arc<Entry<Bytes>>> {
+        let mut entries = Vec::new();
+        while (entries.len() as u64) < chosen.0 {
+            let next = Slot(entries.len() as u64 + 1);
+            let read = self.log.read(next, chosen, usize::MAX);
+            entries.extend(read.expect("what is chosen can be read"));
+        }
+        entries
+    }
+
+    /// Every entry that it knows to be chosen.
+    fn chosen(&mut self) -> BTreeMap<Slot, Arc<Entry<Bytes>>> {
+        let mut chosen = self.holds.learned.clone();
+        chosen.extend((1..).map(Slot).zip(self.prefix(self.holds.chosen)));
+        chosen
+    }
+}
+
+fn name(id: NodeId) -> String {
+    format!("n{}", id.0)
+}
+
+/// What the controller knows of the cluster.
+fn state(world: &World) -> ClusterState {
+    let mut text =
+        "all:\n  vars: {paxos_cluster: sim, ansible_connection: local}\n  hosts:\n".to_owned();
+    for id in world.nodes.keys() {
+        text += &format!("    {}: {{paxos_id: {}, paxos_port: {}}}\n", name(*id), id.0, id.0);
+    }
+    let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
+    let inventory = Inventory::from_sources(&sources, Path::new("/state")).expect("it is right");
+    let mut voters = world.nodes.values().filter_map(|node| node.generation);
+    let cluster = world.genesis.as_ref().map_or(ClusterId(0), |genesis| genesis.cluster);
+    ClusterState::form(&inventory, cluster, || {
+        voters.next().map_or(0, |VoterGeneration(life)| life)
+    })
+}
+
+/// The others never come back. Answers how many slots the survivors know to be chosen beyond the
+/// prefix of the log that the cluster goes on from, and whether nothing is lost.
+fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
+    let state = state(world);
+    let mut survivors: Vec<Survivor> = ids.iter().map(|id| Survivor::of(world, *id)).collect();
+    let held: BTreeMap<String, Remains> =
+        survivors.iter().map(|one| (one.name(), Remains::of(&one.holds))).collect();
+    let lost = world.nodes.keys().filter(|id| !ids.contains(id)).map(|id| name(*id));
+    let from = ranking(&state, &held).swap_remove(0);
+    let decision = decide(&state, &held, &from, &lost.collect::<Vec<_>>());
+    let mut decision = decision.unwrap_or_else(|why| violated("survivors", &why));
+    let jump = Entry { payload: Payload::Command(revision_jump(REVISION)), ..Entry::noop() };
+    decision.recovery.last = decision.recovery.last.next();
+    decision.recovery.votes.push(known_chosen(decision.recovery.last, Arc::new(jump)));
+    let text = encode_recovery(&decision.recovery).expect("it was decided");
+    let recovery = decode_recovery(&text).expect("it was encoded");
+
+    let known: Vec<_> = survivors.iter_mut().map(Survivor::chosen).collect();
+    let base = survivors.iter_mut().find(|one| one.name() == from).expect("it is one of them");
+    let records = recovery_records(&base.holds, base.id, &recovery);
+    let records = records.unwrap_or_else(|why| violated("survivors", &why.to_string()));
+    base.append(records);
+    let end = Slot(recovery.last.0 + 1 + u64::from(WINDOW));
+    let entries = base.prefix(end);
+    let mut beyond = 0;
+    for (id, known) in ids.iter().zip(known) {
+        for (slot, entry) in known {
+            if entries[slot.0 as usize - 1] != entry {
+                let what = format!("{id} knew slot {slot} to be chosen, and it is something else");
+                violated("survivors", &what);
+            }
+            beyond += usize::from(slot > base.holds.chosen);
+        }
+    }
+    let (life, disk) = (base.holds.generation, base.disk.clone());
+    let mut node = SimNode::new(base.id, life, disk, &world.shape);
+    node.start(&mut Random::new(world.seed)).expect("it goes on from this log");
+    let view = node.driver.as_ref().and_then(|driver| driver.views().load_full());
+    let view = view.expect("it keeps a store");
+    if view.revision() < world.checks.acknowledged.revision() {
+        violated("survivors", &format!("revisions above {} are given again", view.revision()));
+    }
+    if decision.loses_nothing {
+        world.checks.acknowledged.complete(&view);
+    }
+    (beyond, decision.loses_nothing)
+}
+
+/// A cluster at work, its leader first.
+fn at_work(seed: u64, count: u64, tape: &Tape) -> (World, Vec<NodeId>) {
+    let shape = Shape { window: WINDOW, segment_bytes: SEGMENT_BYTES, ..Shape::calm(count) };
+    let mut world = World::new(seed, shape, tape);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("it is stable");
+    let mut ids: Vec<NodeId> = (1..=count).map(NodeId).collect();
+    ids.swap(0, leader.0 as usize - 1);
+    (world, ids)
+}
+
+fn work(world: &mut World, time: Duration) {
+    let until = world.now() + time;
+    world.run(until, |_| false);
+}
+
+/// Three of five are lost while a fourth catches up with what they chose without the other two.
+/// Answers how many slots only its log knows to be chosen.
+fn lose_while_catching_up(seed: u64, tape: &Tape) -> usize {
+    let (mut world, ids) = at_work(seed, 5, tape);
+    let [laggard, ahead] = [ids[3], ids[4]];
+    for id in &ids[..3] {
+        world.add_client_of(id.0, *id);
+    }
+    work(&mut world, WORK);
+    world.crash_for(laggard, FOREVER_MICROS);
+    work(&mut world, WORK);
+    world.crash_for(ahead, FOREVER_MICROS);
+    let chosen = Survivor::of(&world, ahead).knows();
+    work(&mut world, 2 * WORK);
+    world.clients.leave();
+    assert!(world.start(laggard), "its disk is sound");
+    let bound = world.now() + Duration::from_secs(20);
+    let has_fetched = world.run(bound, |world| {
+        let driver = world.nodes[&laggard].driver.as_ref();
+        driver.is_some_and(|driver| driver.applied() > chosen)
+    });
+    assert!(has_fetched, "[liveness] {laggard} does not catch up: {:?}", world.statuses());
+    // What it fetched is on its way to the disk.
+    for _ in 0..WRITING_MAX {
+        if Survivor::of(&world, laggard).knows() > chosen {
+            break;
+        }
+        world.run(bound, |_| true);
+    }
+    let (beyond, loses_nothing) = recover(&world, &[laggard, ahead]);
+    assert!(!loses_nothing, "three of five can choose what the others never heard of");
+    beyond
+}
+
+/// Two of four are lost, which could choose nothing alone; one of the others may have been away.
+fn lose_too_few_to_choose(seed: u64, tape: &Tape) {
+    let (mut world, mut ids) = at_work(seed, 4, tape);
+    for id in &ids {
+        world.add_client_of(id.0, *id);
+    }
+    work(&mut world, WORK);
+    let away = Duration::from_micros(world.random.below(WORK.as_micros() as u64));
+    world.crash_for(ids[3], away.as_micros() as u64);
+    let rest = Duration::from_micros(world.random.below(2 * WORK.as_micros() as u64));
+    work(&mut world, rest);
+    // The leader may be among the lost, or not.
+    let first = world.random.below(3) as usize;
+    ids.swap(0, first);
+    let (_, loses_nothing) = recover(&world, &ids[2..]);
+    assert!(loses_nothing, "two of four are no quorum");
+}
+
+/// One history of this kind; panics if something is wrong in it.
+#[cfg(feature = "planted")]
+pub fn schedule(seed: u64, tape: &Tape) {
+    lose_while_catching_up(seed, tape);
+    lose_too_few_to_choose(seed, tape);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn what_a_survivor_knows_to_be_chosen_stays_chosen() {
+    let beyond = for_each_seed("what_a_survivor_knows", seeds(SEEDS), lose_while_catching_up);
+    let lagged = beyond.iter().filter(|slots| **slots > 0).count();
+    let most = beyond.iter().max().copied().unwrap_or_default();
+    println!("{lagged} of {} survivors knew up to {most} slots more", beyond.len());
+    assert!(beyond.len() < 10 || lagged * 2 > beyond.len(), "hardly any log knows more");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn survivors_of_too_few_losses_hold_every_acknowledged_write() {
+    for_each_seed("survivors_of_too_few", seeds(SEEDS), lose_too_few_to_choose);
+}

@@ -1,0 +1,7 @@
+//! Scenarios: situations that are set up on purpose, because random faults rarely produce them.
+
+pub mod elections;
+pub mod links;
+pub mod members;
+pub mod requests;
+pub mod storage;

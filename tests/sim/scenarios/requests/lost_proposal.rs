@@ -1,0 +1,212 @@
+//! What waits while the leader is lost.
+//!
+//! A read may wait for a slot which nobody will propose: the leader proposes a few writes and
+//! nobody hears of them. A read is confirmed with the last of their slots as its index, and the
+//! leader dies. Its successor begins below that slot, and in a cluster in which nobody writes the
+//! log never gets there.
+//!
+//! Writes wait, too, and are handed to the successor. Those with a request id may not wait for
+//! long, for the store does not remember their ids for ever.
+
+#[cfg(not(feature = "planted"))]
+use crate::runner::{for_each_seed, seeds};
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::shape::{Mix, Shape};
+use bytes::Bytes;
+use paxos_ssh::node::state::event::{Event, Lookup, Read, RequestError, Write};
+use paxos_ssh::paxos::ballot::NodeId;
+#[cfg(not(feature = "planted"))]
+use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::command::{Condition, Operation};
+use paxos_ssh::wire::peer::store_call::Query;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+#[cfg(not(feature = "planted"))]
+const SEEDS: u64 = 30;
+
+/// Writes that get lost: more than the slot that the next leader fills by itself.
+const LOST: u64 = 4;
+
+/// Long enough for a message and its answer, and too short for a leader to repeat itself.
+pub const MOMENT: Duration = Duration::from_millis(15);
+
+/// How long a read may take that finds no leader: an election, and the usual wait before a request
+/// is repeated.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+
+pub const FOREVER_MICROS: u64 = 3_600_000_000;
+
+/// Who reads, and how.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reader {
+    /// A client of a node with a store.
+    Own,
+    /// A client of a node without one, which another node serves.
+    Get,
+    /// The same, for a list.
+    List,
+}
+
+/// What became of a read.
+type Answer = Arc<Mutex<Option<Result<(), RequestError>>>>;
+
+pub fn rest(world: &mut World, length: Duration) {
+    let end = world.now() + length;
+    world.run(end, |_| false);
+}
+
+pub fn write(world: &mut World, at: NodeId, number: u64) {
+    let key = Bytes::from(format!("lost{number}"));
+    let value = Bytes::from_static(b"value");
+    let operation = Operation::Put { key, value, condition: Condition::Always };
+    world.checks.validity.asked(&operation);
+    let deadline = world.deadline(at);
+    let (principal, reply) = ("client".to_owned(), Box::new(|_| ()));
+    let write = Write { principal, operation, request_id: None, deadline, reply };
+    world.event(at, Event::Write(write));
+}
+
+pub fn read(world: &mut World, at: NodeId, reader: Reader) -> Answer {
+    let answer = Answer::default();
+    let slot = Arc::clone(&answer);
+    let deadline = world.deadline(at) + ANSWERED_WITHIN;
+    let query = match reader {
+        Reader::Own => {
+            let reply = Box::new(move |told| *slot.lock().unwrap() = Some(told));
+            world.event(at, Event::Read(Read { deadline, reply }));
+            return answer;
+        }
+        Reader::Get => Query::Get { key: Bytes::from_static(b"lost1") },
+        Reader::List => {
+            let prefix = Bytes::from_static(b"lost");
+            Query::List { prefix, after: None, keys_only: false, limit: 9 }
+        }
+    };
+    let reply = Box::new(move |told: Result<_, _>| {
+        *slot.lock().unwrap() = Some(told.map(|_found| ()));
+    });
+    let (token, page, linearizable) = (1, 0, true);
+    world.event(at, Event::Lookup(Lookup { token, page, linearizable, query, deadline, reply }));
+    answer
+}
+
+fn lose(seed: u64, reader: Reader, tape: &Tape) {
+    let mut shape = Shape::calm(3);
+    shape.roles.push(Mix::CLIENT);
+    let mut world = World::new(seed, shape, tape);
+    let client = NodeId(4);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("it is stable");
+    // So that there is a session, and the client's node has found somebody to serve it.
+    for machine in [leader, client] {
+        world.add_client_of(machine.0, machine);
+    }
+    rest(&mut world, Duration::from_millis(300));
+    world.clients.leave();
+    rest(&mut world, Duration::from_millis(300));
+    let others = || (1..=4).map(NodeId).filter(move |id| *id != leader);
+    others().for_each(|other| world.network.cut((leader, other)));
+    (1..=LOST).for_each(|number| write(&mut world, leader, number));
+    rest(&mut world, MOMENT);
+    others().for_each(|other| world.network.mend((leader, other)));
+    let at = match reader {
+        Reader::Own => others().next().expect("there are three"),
+        Reader::Get | Reader::List => client,
+    };
+    let answer = read(&mut world, at, reader);
+    rest(&mut world, MOMENT);
+    world.crash_for(leader, FOREVER_MICROS);
+    let bound = world.now() + ANSWERED_WITHIN;
+    world.run(bound, |_| answer.lock().unwrap().is_some());
+    let told = answer.lock().unwrap().take();
+    assert_eq!(told, Some(Ok(())), "[liveness] {reader:?}: {:?}", world.statuses());
+}
+
+/// One history of this kind; panics if something is wrong in it.
+pub fn schedule(seed: u64, tape: &Tape) {
+    for reader in [Reader::Own, Reader::Get, Reader::List] {
+        lose(seed, reader, tape);
+    }
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn a_read_does_not_wait_for_a_slot_that_was_lost() {
+    for_each_seed("a_read_does_not_wait", seeds(SEEDS), schedule);
+}
+
+/// How long the waiting writes would like to wait.
+#[cfg(not(feature = "planted"))]
+const PATIENCE: Duration = Duration::from_secs(150);
+
+/// After so long no write with a request id is proposed any more.
+#[cfg(not(feature = "planted"))]
+const TOO_OLD: Duration = Duration::from_secs(61);
+
+/// What became of a write.
+#[cfg(not(feature = "planted"))]
+type Written = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
+
+/// A node that reaches nobody, or is not heard by anybody, for longer than a request id is good
+/// for. It is given two writes, one of them with a request id.
+#[cfg(not(feature = "planted"))]
+fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
+    let mut world = World::new(seed, Shape::calm(3), tape);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("it is stable");
+    let alone = (1..=3).map(NodeId).find(|id| *id != leader).expect("there are three");
+    // So that it has a session.
+    world.add_client_of(alone.0, alone);
+    rest(&mut world, Duration::from_millis(300));
+    world.clients.leave();
+    let others = || (1..=3).map(NodeId).filter(move |id| *id != alone);
+    others().for_each(|other| world.network.cut((alone, other)));
+    if !hears {
+        others().for_each(|other| world.network.cut((other, alone)));
+    }
+    rest(&mut world, Duration::from_secs(2));
+    let write = |world: &mut World, name: &str, request_id: Option<String>| {
+        let answer = Written::default();
+        let slot = Arc::clone(&answer);
+        let (key, value) = (Bytes::from(name.to_owned()), Bytes::from_static(b"value"));
+        let operation = Operation::Put { key, value, condition: Condition::Always };
+        world.checks.validity.asked(&operation);
+        let deadline = world.nodes[&alone].driver.as_ref().expect("it runs").now() + PATIENCE;
+        let reply = Box::new(move |told| *slot.lock().unwrap() = Some(told));
+        let principal = "client".to_owned();
+        let write = Write { principal, operation, request_id, deadline, reply };
+        world.event(alone, Event::Write(write));
+        answer
+    };
+    let named = write(&mut world, "named", Some("id".to_owned()));
+    let plain = write(&mut world, "plain", None);
+    rest(&mut world, TOO_OLD);
+    let early = named.lock().unwrap().take();
+    if hears {
+        assert_eq!(early, None, "it was on its way, and may have been applied");
+    } else {
+        assert!(matches!(early, Some(Err(RequestError::NoQuorum(_)))), "{early:?}");
+    }
+    world.network.heal();
+    // A few times as long as a write waits before it is sent again.
+    rest(&mut world, Duration::from_secs(6));
+    assert!(matches!(plain.lock().unwrap().take(), Some(Ok(_))), "[liveness] it waits still");
+    rest(&mut world, PATIENCE);
+    let late = named.lock().unwrap().take();
+    if hears {
+        assert!(matches!(late, Some(Err(RequestError::UnknownOutcome(_)))), "{late:?}");
+    }
+    let view = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.views().load_full());
+    assert!(view.expect("it is a learner").get(b"named").is_none(), "[sessions] it came too late");
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn a_write_with_a_request_id_is_not_proposed_late() {
+    for_each_seed("a_write_with_a_request_id", 0..3, |seed, tape| {
+        wait_too_long(seed, true, tape);
+        wait_too_long(seed, false, tape);
+    });
+}

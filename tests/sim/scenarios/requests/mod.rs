@@ -1,0 +1,11 @@
+//! Client requests: overload, retries, sessions and replicated time.
+
+#[cfg(not(feature = "planted"))]
+pub mod bounds;
+#[cfg(not(feature = "planted"))]
+pub mod expiry;
+pub mod lost_proposal;
+pub mod old_writes;
+pub mod overload;
+pub mod replicated_time;
+pub mod request_ids;

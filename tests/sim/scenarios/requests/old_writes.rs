@@ -1,0 +1,52 @@
+//! Writes time out at a leader that then dies with its votes. The others write a newer value, in
+//! fewer slots. When the old leader leads again, phase 1 finds its votes, and they are chosen.
+
+use crate::checks::violated;
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::requests::put;
+use crate::world::shape::Shape;
+use paxos_ssh::node::state::event::RequestError;
+use paxos_ssh::paxos::ballot::NodeId;
+use std::time::Duration;
+
+/// More than the next leader will use.
+const SLOTS_BEFORE: u64 = 12;
+
+const CUT_OFF: Duration = Duration::from_secs(1);
+
+const FOREVER_MICROS: u64 = 3_600_000_000;
+
+/// One history of this kind; panics if something is wrong in it.
+pub fn schedule(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, Shape { batch_max_micros: 5_000, ..Shape::calm(3) }, tape);
+    let old = world.run_until_raised();
+    let other = (1..=3).map(NodeId).find(|id| *id != old).expect("two others");
+    world.write_at(old, put("k", "first")).expect("the cluster is calm");
+    world.isolate(old, CUT_OFF.as_micros() as u64);
+    for number in 0..SLOTS_BEFORE {
+        world.send_write(old, put("other", number.to_string()), None, CUT_OFF / 2);
+    }
+    let abandoned = world.send_write(old, put("k", "abandoned"), None, CUT_OFF / 2);
+    let answer = abandoned.wait(&mut world);
+    assert!(matches!(answer, Err(RequestError::UnknownOutcome(_))), "{answer:?}");
+    world.crash_for(old, FOREVER_MICROS);
+    world.write_at(other, put("k", "acknowledged")).expect("two of three run");
+    world.start(old);
+    world.rest(CUT_OFF);
+    world.make_leader(old);
+    world.read_at(other).expect("the cluster is calm");
+    let store = world.nodes[&other].driver.as_ref().and_then(|driver| driver.store());
+    let found = store.and_then(|store| store.view().get(b"k")).map(|found| found.value);
+    if found.as_deref() != Some(b"acknowledged") {
+        violated("acknowledged", &format!("an old leader's write came back: {found:?}"));
+    }
+    assert!(world.checks.time.void > 0, "phase 1 found no old vote");
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn a_write_of_an_old_leader_does_not_replace_a_newer_one() {
+    use crate::runner::{for_each_seed, seeds};
+    for_each_seed("a_write_of_an_old_leader", seeds(10), schedule);
+}

@@ -1,0 +1,182 @@
+//! Replicated time beside real time: under load, in silence, across a change of leader, and
+//! across restarts.
+//!
+//! Sessions and request ids end by replicated time, so a cluster in which it runs slow keeps them
+//! for too long, and one in which it jumps drops them too early.
+
+use crate::checks::Machine;
+#[cfg(not(feature = "planted"))]
+use crate::runner::for_each_seed;
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::requests::{TIMEOUT, put};
+use crate::world::shape::{Mix, Shape};
+use std::time::Duration;
+
+/// Each has more than two simulated minutes, ten seconds of them under load.
+#[cfg(not(feature = "planted"))]
+const SEEDS: u64 = 4;
+
+/// How long clients write without a pause.
+const LOADED: Duration = Duration::from_secs(10);
+
+/// How long nobody asks for anything.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// How long clients write so that there is a new stamp.
+const STAMPED: Duration = Duration::from_millis(200);
+
+/// Replicated time may be off by one part in so many.
+const TOLERANCE: u128 = 100;
+
+/// How long two nodes may take to replace the third.
+const ELECTED_MAX: Duration = Duration::from_secs(10);
+
+/// A rolling restart may lose so much time: what passed since the last tick, and the starts.
+const LOST_MAX: Duration = Duration::from_secs(6);
+
+/// From a write to shortly before the next tick.
+const BEFORE_THE_TICK: Duration = Duration::from_secs(3);
+
+/// Of disks that leave time to kill a leader between two of its batches.
+const SYNC: Duration = Duration::from_millis(40);
+
+const FOREVER_MICROS: u64 = 3_600_000_000;
+
+/// Both times at one moment.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    real: Duration,
+    replicated: Duration,
+}
+
+impl Reading {
+    /// What the newest store shows, right after a write.
+    fn take(world: &World) -> Reading {
+        let stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+        let time = stores.map(|store| store.time()).max().expect("a learner runs");
+        Reading { real: world.now(), replicated: Duration::from_nanos(time.0) }
+    }
+
+    /// Fails unless as much of both passed since `self`. Answers the newer reading.
+    fn compare(self, world: &World, during: &str) -> Reading {
+        let now = Reading::take(world);
+        let real = (now.real - self.real).as_nanos();
+        let replicated = now.replicated.saturating_sub(self.replicated).as_nanos();
+        assert!(
+            real.abs_diff(replicated) * TOLERANCE <= real,
+            "[time] {during}: {replicated} ns of replicated time in {real} ns"
+        );
+        now
+    }
+}
+
+/// Lets one client of each node write for so long.
+fn load(world: &mut World, length: Duration) {
+    let machines: Vec<_> = world.nodes.keys().copied().filter(|id| world.is_up(*id)).collect();
+    for machine in machines {
+        world.add_client_of(machine.0, machine);
+    }
+    world.rest(length);
+    world.clients.leave();
+}
+
+/// One history of this kind; panics if something is wrong in it.
+pub fn schedule(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, Shape::calm(3), tape);
+    world.run_until_stable_leader();
+    load(&mut world, STAMPED);
+    let begun = Reading::take(&world);
+    load(&mut world, LOADED);
+    let loaded = begun.compare(&world, "under load");
+    world.rest(IDLE);
+    load(&mut world, STAMPED);
+    let idle = loaded.compare(&world, "in silence");
+    world.rest(IDLE);
+    let leader = world.newest_leader().expect("it had no reason to go");
+    world.crash_for(leader, FOREVER_MICROS);
+    let bound = world.now() + ELECTED_MAX;
+    let led = world.run(bound, |world| world.newest_leader().is_some());
+    assert!(led, "[liveness] nobody follows the lost leader: {:?}", world.statuses());
+    load(&mut world, STAMPED);
+    idle.compare(&world, "across a change of leader");
+}
+
+/// After a quiet time each proposer restarts, leads and writes, and hands over to one whose clock
+/// ran on. The check of time sees a jump. With odd seeds no proposer has a store.
+pub fn restarts(seed: u64, tape: &Tape) {
+    let mut shape = Shape::calm(3);
+    if seed % 2 == 1 {
+        shape.roles = vec![Mix { learns: false, ..Mix::ALL }; 3];
+        shape.roles.push(Mix::LEARNER);
+    }
+    let mut world = World::new(seed, shape, tape);
+    world.run_until_raised();
+    let proposers: Vec<Machine> = world.nodes.keys().copied().take(3).collect();
+    let stamp = |world: &mut World, leader: Machine| {
+        world.make_leader(leader);
+        world.write_at(leader, put("k", "v")).expect("[liveness] the cluster is calm");
+        Reading::take(world)
+    };
+    let restart = |world: &mut World, machine: Machine| {
+        world.crash(machine);
+        world.start(machine);
+        world.rest(STAMPED);
+    };
+    stamp(&mut world, proposers[1]);
+    world.rest(IDLE / 2);
+    restart(&mut world, proposers[0]);
+    stamp(&mut world, proposers[0]);
+    let before = stamp(&mut world, proposers[1]);
+    world.rest(IDLE / 2);
+    proposers.iter().for_each(|machine| restart(&mut world, *machine));
+    let after = stamp(&mut world, proposers[2]);
+    let lost = (after.real - before.real).saturating_sub(after.replicated - before.replicated);
+    assert!(lost <= LOST_MAX, "[time] a rolling restart loses {lost:?}");
+}
+
+/// A leader that lost time in a restart dies while its first stamp is being voted on. The next one
+/// finds that stamp in phase 1, has writes waiting, and a clock that ran on.
+pub fn found_stamp(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, Shape::calm(3), tape);
+    let leader = world.run_until_raised();
+    let restarted = world.nodes.keys().copied().find(|id| *id != leader).expect("two others");
+    world.write_at(leader, put("k", "v")).expect("[liveness] the cluster is calm");
+    world.rest(BEFORE_THE_TICK);
+    world.crash(restarted);
+    world.start(restarted);
+    world.rest(STAMPED);
+    world.shape.slow_disks.extend((1..=3).map(|id| (id, SYNC.as_micros() as u64)));
+    world.make_leader(restarted);
+    let has_stamped = world.run(world.now() + ELECTED_MAX, |world| {
+        let replica = world.nodes[&restarted].driver.as_ref().and_then(|driver| driver.replica());
+        replica
+            .is_some_and(|replica| replica.leads_in().is_some() && replica.status().in_flight > 0)
+    });
+    assert!(has_stamped, "[time] a new leader proposes no tick");
+    world.rest(SYNC / 4);
+    world.crash_for(restarted, FOREVER_MICROS);
+    let others: Vec<Machine> = world.nodes.keys().copied().filter(|id| *id != restarted).collect();
+    let send = |at: &Machine| world.send_write(*at, put("k", "w"), None, TIMEOUT);
+    for pending in others.iter().map(send).collect::<Vec<_>>() {
+        pending.wait(&mut world).expect("[liveness] two of three run");
+    }
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn a_new_leader_continues_from_the_stamps_that_phase_1_finds() {
+    for_each_seed("a_new_leader_continues", 0..SEEDS, found_stamp);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn restarts_neither_lose_replicated_time_nor_make_it_jump() {
+    for_each_seed("restarts_neither_lose", 0..SEEDS, restarts);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn replicated_time_keeps_up_with_real_time() {
+    for_each_seed("replicated_time_keeps_up", 0..SEEDS, schedule);
+}

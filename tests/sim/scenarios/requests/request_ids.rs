@@ -1,0 +1,141 @@
+//! A write whose answer is lost, and which is repeated under its request id after many other ids.
+//!
+//! The node that took the write in dies once the write is applied elsewhere, and before it answers.
+//! Then clients use more other ids than the store keeps for good, which takes them seconds, and the
+//! first client repeats its write. It must get the first outcome, and not a second execution.
+//!
+//! With odd seeds the cluster version is raised after the first write, so that its id was stored by
+//! the rule of version 1.
+
+use crate::checks::{Machine, violated};
+use crate::runner::{for_each_seed, seeds};
+use crate::stats::distribution;
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::shape::Shape;
+use bytes::Bytes;
+use paxos_ssh::node::state::event::{Event, RequestError, Write};
+use paxos_ssh::store::KeyValue;
+use paxos_ssh::store::command::{Condition, Operation, Outcome};
+use paxos_ssh::store::sessions::{REQUEST_ID_PROPOSED_MAX, REQUEST_IDS_MAX, TIMED_IDS_VERSION};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Seeds: few, for each has more than 65,536 writes.
+const SEEDS: u64 = 4;
+
+/// Writes that are sent together; a node lets 4,096 wait.
+const BURST: u64 = 4_000;
+
+/// Much longer than a calm cluster takes for a burst.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// How long the node is down that took the first write in.
+const DOWN_MICROS: u64 = 500_000;
+
+const KEY: &[u8] = b"once";
+
+/// What a node answers, once it does.
+type Answer = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
+
+fn put(key: &'static [u8]) -> Operation {
+    let (key, value) = (Bytes::from_static(key), Bytes::from_static(b"v"));
+    Operation::Put { key, value, condition: Condition::Always }
+}
+
+/// Sends a write to a node.
+fn send(world: &mut World, to: Machine, id: Option<String>, operation: Operation) -> Answer {
+    world.checks.validity.asked(&operation);
+    let answer = Answer::default();
+    let told = Arc::clone(&answer);
+    let driver = world.nodes[&to].driver.as_ref().expect("the node runs");
+    let write = Write {
+        principal: "client".to_owned(),
+        operation,
+        request_id: id,
+        deadline: driver.now() + PATIENCE,
+        reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
+    };
+    world.event(to, Event::Write(write));
+    answer
+}
+
+/// Runs until all of these writes are answered.
+fn outcomes(world: &mut World, answers: &[Answer]) -> Vec<Outcome> {
+    let until = world.now() + PATIENCE;
+    // The last one is usually the last to be answered.
+    let is_done = |_: &mut World| answers.iter().rev().all(|told| told.lock().unwrap().is_some());
+    assert!(world.run(until, is_done), "[liveness] writes wait: {:?}", world.statuses());
+    let outcome = |answer: &Answer| match answer.lock().unwrap().take() {
+        Some(Ok(outcome)) => outcome,
+        other => panic!("[liveness] a calm cluster answers a write with {other:?}"),
+    };
+    answers.iter().map(outcome).collect()
+}
+
+fn raise_version(world: &mut World, leader: Machine) {
+    let answer = send(world, leader, None, Operation::RaiseVersion { to: TIMED_IDS_VERSION });
+    assert_eq!(outcomes(world, &[answer]), [Outcome::ClusterVersion(TIMED_IDS_VERSION)]);
+}
+
+/// What a node's store holds under the key.
+fn found(world: &World, at: Machine) -> Option<KeyValue> {
+    world.nodes[&at].driver.as_ref()?.store()?.view().get(KEY)
+}
+
+/// Answers the simulated time between the write and its repetition.
+fn repeat_late(seed: u64, tape: &Tape) -> Duration {
+    let mut world = World::new(seed, Shape { version: 1, ..Shape::calm(3) }, tape);
+    world.run_until_stable_leader();
+    let (leader, _) = world.common_leader().expect("it is stable");
+    let mut followers = world.nodes.keys().copied().filter(|id| *id != leader);
+    let (dies, stays) = (followers.next().expect("three nodes"), followers.next());
+    drop(followers);
+    let is_old_id = seed % 2 == 1;
+    if !is_old_id {
+        raise_version(&mut world, leader);
+    }
+    let id = Some("deploy-7".to_owned());
+    let lost = send(&mut world, dies, id.clone(), put(KEY));
+    let (sent, until) = (world.now(), world.now() + PATIENCE);
+    world.run(until, |world| found(world, leader).is_some());
+    let first = found(&world, leader).expect("a calm cluster applies a write");
+    assert!(lost.lock().unwrap().is_none(), "the leader applies it first, and nobody was told");
+    world.crash_for(dies, DOWN_MICROS);
+    if is_old_id {
+        raise_version(&mut world, leader);
+    }
+
+    let others = REQUEST_IDS_MAX + 1 + world.random.below(BURST);
+    for from in (0..others).step_by(BURST as usize) {
+        let burst = from..others.min(from + BURST);
+        let other =
+            |number| send(&mut world, leader, Some(format!("other-{number}")), put(b"other"));
+        let answers: Vec<Answer> = burst.map(other).collect();
+        outcomes(&mut world, &answers);
+    }
+    let late = world.now() - sent;
+    assert!(late < Duration::from_nanos(REQUEST_ID_PROPOSED_MAX), "the retry is in time: {late:?}");
+
+    let again = send(&mut world, stays.expect("three nodes"), id, put(KEY));
+    let again = outcomes(&mut world, &[again]).remove(0);
+    let known = Outcome::Put { revision: first.mod_revision };
+    world.checks.sessions.told(&Bytes::from_static(KEY), &known, &again);
+    if found(&world, leader) != Some(first) {
+        violated("sessions", "a write was executed again under its request id");
+    }
+    late
+}
+
+/// One history of this kind; panics if something is wrong in it.
+#[cfg(feature = "planted")]
+pub fn schedule(seed: u64, tape: &Tape) {
+    repeat_late(seed, tape);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_retry_after_many_other_ids_is_not_executed_again() {
+    let late = for_each_seed("a_retry_after_many_other_ids", seeds(SEEDS), repeat_late);
+    let late: Vec<u64> = late.iter().map(|late| late.as_millis() as u64).collect();
+    println!("simulated milliseconds until the retry: {}", distribution(&late));
+}

@@ -1,0 +1,78 @@
+//! A client writes one key again and again, each time with a new request id.
+//!
+//! The store must stay within its limit and an eighth, take data all the while, and take new ids
+//! again once the old ones are two minutes old.
+
+use crate::checks::{Machine, violated};
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::requests::{TIMEOUT, put};
+#[cfg(not(feature = "planted"))]
+use crate::world::shape::Mix;
+use crate::world::shape::Shape;
+use paxos_ssh::node::state::event::RequestError;
+use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::sessions::REQUEST_ID_KEPT_MIN;
+use std::time::Duration;
+
+const LIMIT: u64 = 256 << 10;
+
+/// Twice as many as the limit holds.
+const IDS: u64 = 1_600;
+
+fn write(world: &mut World, at: Machine, id: u64) -> Result<Outcome, RequestError> {
+    world.send_write(at, put("counter", "v"), Some(format!("id-{id}")), TIMEOUT).wait(world)
+}
+
+fn check_memory(world: &World) {
+    for store in world.nodes.values().filter_map(|node| node.driver.as_ref()?.store()) {
+        if store.memory() > LIMIT + LIMIT / 8 {
+            violated("space", &format!("a store takes {} bytes of {LIMIT}", store.memory()));
+        }
+    }
+}
+
+/// One history of this kind; panics if something is wrong in it.
+pub fn schedule(seed: u64, tape: &Tape) {
+    let mut world = World::new(seed, Shape { store_limit: Some(LIMIT), ..Shape::calm(3) }, tape);
+    world.run_until_raised();
+    let at = world.any_machine();
+    let first = write(&mut world, at, 0);
+    let refused = (1..IDS).filter(|id| write(&mut world, at, *id).is_err()).count();
+    check_memory(&world);
+    assert!(refused > 0, "the ids never reached their budget");
+    assert!(matches!(write(&mut world, at, IDS), Err(RequestError::Busy(_))));
+    assert_eq!(write(&mut world, at, 0), first, "[sessions] a repetition needs no room");
+    let fill = |world: &mut World, from: u64| {
+        let is_taken = |key: &u64| world.write_at(at, put(key.to_string(), vec![0; 4096])).is_ok();
+        (from..).take_while(is_taken).count() as u64
+    };
+    let keys = fill(&mut world, 0);
+    check_memory(&world);
+    assert!(keys * 4096 > LIMIT / 3, "[space] the ids leave room for {keys} keys");
+    world.rest(Duration::from_nanos(REQUEST_ID_KEPT_MIN) + 2 * TIMEOUT);
+    assert!(write(&mut world, at, IDS).is_ok(), "[space] old ids stay");
+    let keys = keys + fill(&mut world, keys);
+    check_memory(&world);
+    assert!(keys * 4096 > LIMIT * 7 / 8, "[space] the data gets {keys} keys of its limit");
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
+    let roles = vec![Mix::ALL, Mix::CLIENT];
+    let shape = Shape { roles, store_limit: Some(LIMIT), ..Shape::calm(1) };
+    let mut world = World::new(0, shape, &Tape::off());
+    let leader = world.run_until_raised();
+    let client = *world.nodes.keys().last().expect("there are two");
+    let taken = (0..IDS).take_while(|id| write(&mut world, client, *id).is_ok()).count();
+    check_memory(&world);
+    assert!(taken > 0 && world.write_at(leader, put("key", "value")).is_ok());
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+fn request_ids_stay_within_their_budget_and_keep_no_data_out() {
+    use crate::runner::{for_each_seed, seeds};
+    for_each_seed("request_ids_stay_within", seeds(2), schedule);
+}

@@ -1,0 +1,374 @@
+//! Single faults and ordinary commands that must cost no data: a store that is down while a witness
+//! would drop entries, a learner that leaves, memory that changes a value, and files that are
+//! damaged at rest.
+
+use crate::scenarios::storage::damaged_memory::{DAMAGED, NO_MAJORITY, SOUND};
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::node::{LOG, SNAPSHOTS};
+use crate::world::shape::{Mix, Shape};
+use paxos_ssh::paxos::ballot::{NodeId, Slot};
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh::wire::build::CLUSTER_VERSIONS;
+use std::path::Path;
+use std::time::Duration;
+
+const A: NodeId = NodeId(1);
+const B: NodeId = NodeId(2);
+const C: NodeId = NodeId(3);
+
+const VOTER: Mix = Mix { learns: false, ..Mix::ALL };
+
+/// Long enough for requests under way to be answered.
+const MOMENT: Duration = Duration::from_millis(300);
+
+/// Records for which no message waits are durable within this.
+const LOGGED_WITHIN: Duration = Duration::from_millis(1_500);
+
+/// Nodes tell each other what they hold, and a dispute stops writes, within this.
+const TOLD_WITHIN: Duration = Duration::from_secs(12);
+
+/// A snapshot is transferred or a node catches up well within this.
+const DONE_WITHIN: Duration = Duration::from_secs(20);
+
+/// Small files at rest are checked and replaced within this.
+const SCRUBBED_WITHIN: Duration = Duration::from_secs(90);
+
+/// So many bytes of entries are never reached.
+const NEVER: u64 = 1 << 40;
+
+/// Node 1 leads, and all stores have the balance.
+fn cluster(seed: u64, roles: &[Mix], snapshot_after: u64, tape: &Tape) -> World {
+    let majority = roles.iter().filter(|mix| mix.accepts).count() as u16 / 2 + 1;
+    let shape = Shape {
+        roles: roles.to_vec(),
+        phase1: majority,
+        phase2: majority,
+        version: CLUSTER_VERSIONS.1,
+        snapshot_after,
+        // Half of one takes the writes of a second.
+        segment_bytes: 512 * 1024,
+        ..Shape::calm(3)
+    };
+    let mut world = World::new(seed, shape, tape);
+    world.run_until_raised();
+    world.make_leader(A);
+    world.write_balance(A);
+    world.rest(MOMENT);
+    world
+}
+
+fn with_snapshots(seed: u64, roles: &[Mix], tape: &Tape) -> World {
+    cluster(seed, roles, 8 * 1024, tape)
+}
+
+impl World {
+    /// Looks a few times a second.
+    #[track_caller]
+    fn wait_until(&mut self, what: &str, limit: Duration, done: impl Fn(&World) -> bool) {
+        let bound = self.now() + limit;
+        while !done(self) {
+            let why: Vec<_> = self.nodes.keys().map(|id| self.why_of(*id)).collect();
+            assert!(self.now() < bound, "[liveness] not {what}: {why:?}, {:?}", self.statuses());
+            self.rest(MOMENT / 10);
+        }
+    }
+
+    fn why_of(&self, node: NodeId) -> String {
+        self.status_at(node).map(|status| status.why).unwrap_or_default()
+    }
+
+    fn log_begins_at(&self, node: NodeId) -> Slot {
+        self.status_at(node).expect("it runs").snapshots.log_first
+    }
+
+    fn has_balance(&self, node: NodeId, value: &[u8]) -> bool {
+        self.balance(node).is_some_and(|found| found == value)
+    }
+
+    fn write_until(&mut self, what: &str, done: impl Fn(&World) -> bool) {
+        self.add_client_of(1, A);
+        self.wait_until(what, DONE_WITHIN, done);
+        self.clients.leave();
+        self.rest(MOMENT);
+    }
+
+    /// Clients write until this store has a snapshot of slots that are yet to come.
+    fn write_until_snapshot(&mut self, store: NodeId) {
+        let before = self.applied(store).expect("it runs").next();
+        self.write_until("truncated", |world| world.log_begins_at(store) > before);
+    }
+
+    fn restart(&mut self, node: NodeId) {
+        self.crash(node);
+        assert!(self.start(node), "[durability] {node} does not start");
+    }
+
+    fn wait_until_level(&mut self, node: NodeId, with: NodeId) {
+        let slot = self.applied(with);
+        self.wait_until("level", DONE_WITHIN, |world| world.applied(node) >= slot);
+    }
+
+    /// Changes the balance in the files of this directory.
+    fn damage_files(&mut self, node: NodeId, directory: &str) {
+        self.atlas.damage(node);
+        assert!(self.nodes[&node].disk.flip_bit_in(Path::new(directory), SOUND), "no file has it");
+    }
+
+    fn cut_off(&mut self, node: NodeId, from: &[NodeId]) {
+        for other in from {
+            [(node, *other), (*other, node)].into_iter().for_each(|link| self.network.cut(link));
+        }
+    }
+
+    fn reconnect(&mut self, node: NodeId, with: &[NodeId]) {
+        for other in with {
+            [(node, *other), (*other, node)].into_iter().for_each(|link| self.network.mend(link));
+        }
+    }
+}
+
+/// One store is down over a snapshot, and the disk of the other is lost.
+pub fn a_witness_keeps_the_second_copy(seed: u64, tape: &Tape) {
+    let mut world = with_snapshots(seed, &[Mix::ALL, Mix::ALL, Mix::ACCEPTOR], tape);
+    world.crash(B);
+    world.write_until_snapshot(A);
+    world.rest(TOLD_WITHIN);
+    let last = world.applied(C);
+    world.kill(A);
+    world.restart(B);
+    world.wait_until("caught up", DONE_WITHIN, |world| world.applied(B) >= last);
+    assert_eq!(world.log_begins_at(C), Slot(1));
+    world.restart(A);
+    world.write_until("dropped by the witness", |world| world.log_begins_at(C) > Slot(1));
+}
+
+/// The witness has never dropped anything, and there is no room for another segment.
+fn a_full_witness_goes_on_with_one_copy(seed: u64, tape: &Tape) {
+    let mut world = with_snapshots(seed, &[Mix::ALL, Mix::ALL, Mix::ACCEPTOR], tape);
+    world.crash(B);
+    let segment = world.shape.segment_bytes;
+    world.nodes[&C].disk.set_room(Some((segment + segment / 4) as usize));
+    world.checks.copies.was_disk_full = true;
+    world.write_until("an alarm", |world| world.why_of(A).contains("too few stores"));
+    assert_eq!(world.nodes[&A].metrics.snapshots.single_store.get(), 1);
+    // More than the disk of the witness holds.
+    let end = Slot(world.applied(A).expect("it runs").0 * 3 / 2);
+    world.write_until("written on", |world| world.applied(C) > Some(end));
+    world.restart(B);
+    world.wait_until("without alarm", DONE_WITHIN, |w| !w.why_of(A).contains("too few stores"));
+}
+
+/// Of the two learners that are to stay, one still waits for its snapshot.
+pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
+    let roles = [VOTER, VOTER, VOTER, Mix::LEARNER, Mix::LEARNER, Mix::LEARNER];
+    let mut world = with_snapshots(seed, &roles, tape);
+    let (leaving, laggard) = (NodeId(4), NodeId(6));
+    world.crash(laggard);
+    world.write_until_snapshot(leaving);
+    let is_dropped = |world: &World| [A, B, C].iter().all(|id| world.log_begins_at(*id) > Slot(1));
+    world.wait_until("dropped", TOLD_WITHIN, is_dropped);
+    world.restart(laggard);
+    world.stalls.insert(laggard, (world.now() + TOLD_WITHIN).as_micros() as u64);
+    world.rest(LOGGED_WITHIN);
+    let name = || "node4".to_owned();
+    let changes = [
+        MemberChange::Remove { name: name() },
+        MemberChange::Demote { name: name(), to: RoleSet::default() },
+    ];
+    for change in changes {
+        world.ask_for(B, change);
+        world.rest(LOGGED_WITHIN);
+        assert!(world.checks.members.newest().1.keeps_store(leaving), "[copies] it left");
+    }
+    world.wait_until_level(laggard, A);
+    world.rest(TOLD_WITHIN);
+    world.change_and_wait(B, MemberChange::Remove { name: name() });
+}
+
+/// The third store is down while the other two differ, and comes back to their dispute.
+pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, tape: &Tape) {
+    let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
+    world.write_until_snapshot(A);
+    world.crash(C);
+    world.damage_memory_of(A);
+    world.make_leader(A);
+    world.write_until_snapshot(A);
+    // The sound store is silent, and so only the damaged one could send a snapshot.
+    world.crash(B);
+    world.restart(C);
+    for _ in 0..2 {
+        world.rest(4 * TOLD_WITHIN);
+        assert!(world.has_balance(C, SOUND), "[digests] the damage was copied");
+        assert!(world.why_of(A).contains(NO_MAJORITY), "[digests] {}", world.why_of(A));
+        world.restart(A);
+    }
+    world.restart(B);
+    world.rest(TOLD_WITHIN);
+    let next = world.status_at(B).expect("it runs").next;
+    assert!(next.contains("`paxos members demote node1 --to acceptor,proposer`"), "{next}");
+    let (name, to) = (|| "node1".to_owned(), RoleSet { learner: false, ..RoleSet::ALL });
+    world.change_and_wait(B, MemberChange::Demote { name: name(), to });
+    world.wait_until("discarded", DONE_WITHIN, |world| world.balance(A).is_none());
+    world.rest(MOMENT);
+    world.restart(A);
+    world.change_and_wait(B, MemberChange::Promote { name: name(), to: RoleSet::ALL });
+    world.wait_until("sound", 3 * DONE_WITHIN, |world| {
+        [A, B, C].iter().all(|id| world.has_balance(*id, SOUND) && world.why_of(*id).is_empty())
+    });
+    world.write_until_snapshot(C);
+}
+
+/// The damaged store is copied before the sound one has a snapshot to compare it with.
+pub fn a_copy_outvotes_no_store(seed: u64, tape: &Tape) {
+    let witnesses = [NodeId(4), NodeId(5)];
+    let roles = [Mix::ALL, Mix::ALL, Mix::ALL, Mix::ACCEPTOR, Mix::ACCEPTOR];
+    let mut world = with_snapshots(seed, &roles, tape);
+    world.write_until_snapshot(A);
+    world.crash(B);
+    world.crash(C);
+    world.damage_memory_of(A);
+    world.make_leader(A);
+    world.write_until_snapshot(A);
+    world.cut_off(C, &witnesses);
+    world.restart(C);
+    world.wait_until("copied", DONE_WITHIN, |world| world.has_balance(C, DAMAGED));
+    world.rest(LOGGED_WITHIN);
+    world.restart(C);
+    world.reconnect(C, &witnesses);
+    world.cut_off(B, &[A, C]);
+    world.restart(B);
+    world.wait_until_level(B, A);
+    world.rest(MOMENT);
+    world.reconnect(B, &[A, C]);
+    world.rest(2 * TOLD_WITHIN);
+    world.check_discarded();
+    assert!(world.why_of(B).contains(NO_MAJORITY), "[digests] {}", world.why_of(B));
+}
+
+/// No client writes.
+#[cfg(not(feature = "planted"))]
+fn a_quiet_cluster_compares_its_stores(seed: u64, tape: &Tape) {
+    let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
+    world.write_until_snapshot(B);
+    world.damage_memory_of(B);
+    assert!(world.has_balance(B, DAMAGED));
+    world.rest(Duration::from_secs(3_600));
+    assert!(world.has_balance(B, SOUND), "[digests] the damage is not found within an hour");
+    world.check_discarded();
+}
+
+/// One node is lost, and the other lacks an entry that the leader cannot read.
+pub fn an_unreadable_entry_is_replaced(seed: u64, tape: &Tape) {
+    let mut world = cluster(seed, &[Mix::ALL; 3], NEVER, tape);
+    // It begins anew, and so lacks all entries.
+    world.wipe(B, LOGGED_WITHIN.as_micros() as u64, true);
+    world.cut_off(B, &[A, C]);
+    // It has none of them in memory then.
+    world.rest(LOGGED_WITHIN);
+    world.restart(A);
+    world.make_leader(A);
+    world.damage_files(A, LOG);
+    world.crash(C);
+    world.reconnect(B, &[A]);
+    world.wait_until("caught up", DONE_WITHIN, |world| world.has_balance(B, SOUND));
+    world.wait_until("repaired", DONE_WITHIN, |w| !w.why_of(A).contains("log is damaged"));
+    world.restart(A);
+    assert!(world.has_balance(A, SOUND));
+}
+
+/// No peer asks for them, and no client writes.
+fn files_at_rest_are_replaced(seed: u64, tape: &Tape) {
+    let roles = [Mix::ALL, Mix::ALL, Mix::ACCEPTOR];
+    for (node, directory) in [(A, LOG), (B, LOG), (C, LOG), (B, SNAPSHOTS)] {
+        let after = if directory == LOG { NEVER } else { 8 * 1024 };
+        let mut world = cluster(seed, &roles, after, tape);
+        if directory == SNAPSHOTS {
+            world.write_until_snapshot(node);
+        }
+        world.rest(LOGGED_WITHIN);
+        world.damage_files(node, directory);
+        world.rest(SCRUBBED_WITHIN);
+        assert_eq!(world.why_of(node), "", "{node}, {directory}");
+        world.restart(node);
+        assert!(node == C || world.has_balance(node, SOUND), "{node} starts without its store");
+        // Its vote is needed.
+        world.crash(if node == B { C } else { B });
+        let end = world.applied(A).map(|slot| Slot(slot.0 + 10));
+        world.write_until("written on", |world| world.applied(A) > end);
+    }
+}
+
+/// The node is down when its snapshot is damaged, and its vote is needed afterwards.
+fn a_node_starts_over_a_damaged_snapshot(seed: u64, tape: &Tape) {
+    let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
+    world.write_until_snapshot(B);
+    world.rest(LOGGED_WITHIN);
+    world.crash(B);
+    world.crash(C);
+    world.damage_files(B, SNAPSHOTS);
+    world.restart(B);
+    world.wait_until("rebuilt", DONE_WITHIN, |world| world.has_balance(B, SOUND));
+    world.write_until_snapshot(B);
+}
+
+#[cfg(not(feature = "planted"))]
+mod tests {
+    use super::*;
+    use crate::runner::{for_each_seed, seeds};
+
+    const SEEDS: u64 = 5;
+
+    #[test]
+    fn a_witness_drops_entries_only_when_two_stores_hold_them() {
+        for_each_seed("a_witness_drops_entries", seeds(SEEDS), a_witness_keeps_the_second_copy);
+    }
+
+    #[test]
+    fn a_witness_without_room_drops_entries_and_raises_an_alarm() {
+        for_each_seed("a_witness_without_room", seeds(SEEDS), a_full_witness_goes_on_with_one_copy);
+    }
+
+    #[test]
+    fn a_learner_leaves_only_when_enough_others_hold_its_data() {
+        for_each_seed("a_learner_leaves", seeds(SEEDS), a_learner_stays_until_others_hold_its_data);
+    }
+
+    #[test]
+    fn a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute() {
+        for_each_seed(
+            "a_disputed_snapshot",
+            seeds(SEEDS),
+            a_dispute_lasts_until_an_operator_ends_it,
+        );
+    }
+
+    #[test]
+    fn a_copied_store_is_no_second_opinion() {
+        for_each_seed("a_copied_store", seeds(SEEDS), a_copy_outvotes_no_store);
+    }
+
+    #[test]
+    fn damaged_stores_are_found_within_an_hour() {
+        for_each_seed("found_within_an_hour", 0..1, a_quiet_cluster_compares_its_stores);
+    }
+
+    #[test]
+    fn a_snapshot_takes_the_place_of_an_unreadable_entry() {
+        for_each_seed("an_unreadable_entry", seeds(SEEDS), an_unreadable_entry_is_replaced);
+    }
+
+    #[test]
+    fn damaged_files_are_found_and_replaced_before_the_next_start() {
+        for_each_seed("damaged_files_are_found", seeds(SEEDS), files_at_rest_are_replaced);
+    }
+
+    #[test]
+    fn a_node_with_a_damaged_snapshot_starts_and_votes() {
+        for_each_seed(
+            "with_a_damaged_snapshot",
+            seeds(SEEDS),
+            a_node_starts_over_a_damaged_snapshot,
+        );
+    }
+}

@@ -1,0 +1,404 @@
+//! How logs are written and read in the simulation, step by step, and what goes wrong with their
+//! disks.
+//!
+//! A step of the log's writer or reader is an entry of the world's queue, so a crash may come
+//! between any two. What is lost for good, [`crate::world::atlas`] allows or forbids.
+
+use crate::checks::{Machine, violated};
+use crate::world::faults::Kind;
+use crate::world::node::StartError;
+use crate::world::{Action, World};
+use paxos_ssh::disk::log::writer::Step;
+use paxos_ssh::disk::{LAZY_SYNC, LogError, LogEvent};
+use paxos_ssh::node::state::event::Event;
+use paxos_ssh::paxos::ballot::VoterGeneration;
+use paxos_ssh::paxos::record::Record;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// What the writer's thread needs to take up what waits, or a write to reach the kernel.
+const STEP_MICROS: (u64, u64) = (10, 60);
+
+/// As the writer's thread does.
+const NO_ROOM_RETRY_MICROS: u64 = 500_000;
+
+/// The power goes within so many operations of the disk.
+const OPERATIONS_MAX: u64 = 30;
+
+/// A machine that starts again at once.
+const SOON_MICROS: u64 = 1_000;
+
+/// The log is checked by a clock that runs so many times as fast, or no history would see a check.
+const SCRUB_SPEED: u32 = 10;
+
+/// A disk that lies does so for a time between these.
+const LIE_MICROS: (u64, u64) = (1_000, 400_000);
+
+impl World {
+    /// Has the log written and read if somebody waits for it.
+    pub fn write_soon(&mut self, machine: Machine) {
+        self.stand_still(machine);
+        self.read_soon(machine);
+        self.snapshot_soon(machine);
+        let node = &self.nodes[&machine];
+        let Some(writer) = node.writer.as_ref().filter(|_| !node.writing && !node.paused) else {
+            return;
+        };
+        if writer.is_wanted() || !writer.is_at_rest() {
+            let micros = self.random.between(STEP_MICROS.0, STEP_MICROS.1);
+            self.write_after(machine, micros);
+        }
+    }
+
+    /// A process whose driver waited for the disk did nothing else meanwhile.
+    fn stand_still(&mut self, machine: Machine) {
+        let hangs = self.hangs_for(machine);
+        let node = self.nodes.get_mut(&machine).unwrap();
+        let waited = node.waited.swap(false, Ordering::Relaxed);
+        if waited && hangs > 0 && !std::mem::replace(&mut node.paused, true) {
+            self.note(&format!("{machine} waits for its disk"));
+            self.after(hangs, Action::Resume(machine));
+        }
+    }
+
+    /// Micros until the disk of a machine answers again.
+    fn hangs_for(&self, machine: Machine) -> u64 {
+        self.stalls.get(&machine).map_or(0, |until| until.saturating_sub(self.micros()))
+    }
+
+    fn read_soon(&mut self, machine: Machine) {
+        let node = &self.nodes[&machine];
+        let waits = !node.reading && !node.paused;
+        if waits && node.reader.as_ref().is_some_and(|reader| reader.is_wanted()) {
+            let micros = self.random.between(STEP_MICROS.0, STEP_MICROS.1);
+            let micros = micros.max(self.hangs_for(machine));
+            let node = self.nodes.get_mut(&machine).unwrap();
+            node.reading = true;
+            let life = node.life;
+            self.after(micros, Action::Read { machine, life });
+        }
+    }
+
+    /// The log's reader takes a step.
+    pub fn read_step(&mut self, machine: Machine, life: u64) {
+        let Some(node) = self.nodes.get_mut(&machine) else { return };
+        let Some(reader) = node.reader.as_mut().filter(|_| node.life == life) else { return };
+        node.reading = false;
+        if node.paused {
+            return;
+        }
+        if let Some(read) = reader.step() {
+            self.log_event(machine, LogEvent::ReadBack(read));
+        }
+        self.read_soon(machine);
+    }
+
+    /// A tick passed: has written what nobody waits for, in time, and files checked.
+    pub fn write_lazily(&mut self, machine: Machine) {
+        let now = self.now();
+        if let Some(reader) = &mut self.nodes.get_mut(&machine).unwrap().reader {
+            reader.scrub(now * SCRUB_SPEED);
+        }
+        self.wake_snapshots(machine);
+        self.remove_segments(machine);
+        let node = &self.nodes[&machine];
+        let since = self.micros() - node.wrote_at;
+        if node.writer.is_some() && !node.writing && since >= LAZY_SYNC.as_micros() as u64 {
+            self.write_after(machine, STEP_MICROS.0);
+        }
+    }
+
+    fn write_after(&mut self, machine: Machine, micros: u64) {
+        let node = self.nodes.get_mut(&machine).unwrap();
+        node.writing = true;
+        let life = node.life;
+        self.after(micros, Action::Write { machine, life });
+    }
+
+    /// The log's writer takes a step.
+    pub fn write_step(&mut self, machine: Machine, life: u64) {
+        let now = self.micros();
+        let Some(node) = self.nodes.get_mut(&machine) else { return };
+        let Some(writer) = node.writer.as_mut().filter(|_| node.life == life) else { return };
+        node.writing = false;
+        if node.paused {
+            return;
+        }
+        let took = now - std::mem::replace(&mut node.wrote_at, now);
+        let step = match writer.step() {
+            Ok(step) => step,
+            Err(failure) => {
+                let (action, error) = (failure.action, failure.error);
+                self.note(&format!("{machine} could not {action} its log: {error}; it ends"));
+                return self.end_by_itself(machine);
+            }
+        };
+        let mut events = Vec::new();
+        let took = Duration::from_micros(took);
+        writer.report(step, took, &mut |event| events.push(event));
+        let is_time = matches!(step, Step::Durable(_)) && self.random.per_mille(500);
+        // Without room it is tried again, also when nothing is written.
+        if is_time || !writer.has_room() {
+            // If it fails, then at the next step, too, or there is room by then.
+            if let Some(Ok(spare)) = writer.preparation().map(|make| make()) {
+                writer.provide(spare);
+            }
+        }
+        node.removals.extend(writer.removal());
+        self.remove_segments(machine);
+        let wait = match step {
+            Step::Idle => None,
+            Step::Written => Some(self.sync_micros(machine)),
+            Step::NoRoom => Some(NO_ROOM_RETRY_MICROS),
+            Step::Durable(_) | Step::SegmentFull | Step::Rotated => None,
+        };
+        if let Some(micros) = wait {
+            self.write_after(machine, micros);
+        }
+        for event in events {
+            self.log_event(machine, event);
+        }
+        self.write_soon(machine);
+    }
+
+    /// Deletes some of the segments that may go: the process may end before all are gone.
+    pub fn remove_segments(&mut self, machine: Machine) {
+        let removals = &mut self.nodes.get_mut(&machine).unwrap().removals;
+        while let Some(removal) = removals.first_mut() {
+            if !removal.step().unwrap_or(false) {
+                removals.remove(0);
+            } else if self.random.per_mille(100) {
+                return;
+            }
+        }
+    }
+
+    fn log_event(&mut self, machine: Machine, event: LogEvent) {
+        match event {
+            LogEvent::Durable { position, took } => {
+                if self.tape.wants_steps() {
+                    self.note(&format!("{machine} durable up to {}", position.0));
+                }
+                self.checks.durable(machine, position);
+                self.event(machine, Event::Persisted(position, took));
+            }
+            LogEvent::Full => self.event(machine, Event::DiskFull(true)),
+            LogEvent::Room => self.event(machine, Event::DiskFull(false)),
+            LogEvent::ReadBack(read) => self.event(machine, Event::ReadBack(read)),
+        }
+    }
+
+    pub fn sync_micros(&mut self, machine: Machine) -> u64 {
+        let steady = self.shape.slow_disks.get(&self.nodes[&machine].id.0).copied();
+        let drawn = self.random.between(50, self.shape.sync_max_micros);
+        drawn.max(steady.unwrap_or(0)).max(self.hangs_for(machine))
+    }
+
+    /// A process that ends because its disk failed; somebody starts it again.
+    pub fn end_by_itself(&mut self, machine: Machine) {
+        self.kill(machine);
+        self.nodes[&machine].disk.kill();
+        let micros = self.random.between(20_000, 400_000);
+        self.after(micros, Action::Restart(machine));
+    }
+
+    /// What passes, and costs nothing that was durable.
+    pub fn disk_fault(&mut self, kind: Kind, length: u64) {
+        let machine = self.any_machine();
+        let disk = self.nodes[&machine].disk.clone();
+        match kind {
+            Kind::PowerCut => {
+                let operations = self.random.between(1, OPERATIONS_MAX);
+                self.note(&format!("the power of {machine} will go at operation {operations}"));
+                disk.cut_after(operations);
+            }
+            Kind::SyncFails => {
+                self.note(&format!("the next sync of {machine} fails"));
+                disk.fail_next_sync();
+            }
+            Kind::DiskFull => {
+                self.note(&format!("the disk of {machine} is full"));
+                disk.set_full(true);
+                self.checks.copies.was_disk_full = true;
+                self.after(length, Action::Room(machine));
+            }
+            _ => {
+                self.note(&format!("the disk of {machine} hangs"));
+                self.stalls.insert(machine, self.micros() + length);
+            }
+        }
+    }
+
+    pub fn make_room(&mut self, machine: Machine) {
+        if let Some(node) = self.nodes.get(&machine) {
+            node.disk.set_full(false);
+        }
+    }
+
+    pub fn heal_disks(&mut self) {
+        self.stalls.clear();
+        for node in self.nodes.values() {
+            node.disk.heal();
+        }
+    }
+
+    /// Bits flip, a write lands elsewhere, or a directory is emptied. The next start, which follows
+    /// soon, must notice or find everything that was durable.
+    pub fn damage(&mut self, length: u64) -> bool {
+        let machine = self.any_machine();
+        if self.atlas.is_lost(machine) || self.atlas.has_lost_its_log(machine) {
+            return false;
+        }
+        if !self.atlas.may_damage(machine) {
+            return false;
+        }
+        let disk = self.nodes[&machine].disk.clone();
+        let what = match self.random.below(3) {
+            0 => disk.flip_bit(),
+            1 => disk.misdirect(),
+            _ if self.random.per_mille(500) => {
+                let behind = self.any_machine();
+                self.atlas.damage(machine);
+                self.isolate(behind, length);
+                self.after(length, Action::Wipe { machine, behind, length });
+                return true;
+            }
+            _ => {
+                let returns = self.random.per_mille(700);
+                self.wipe(machine, length, returns);
+                return true;
+            }
+        };
+        let Some(what) = what else { return false };
+        self.atlas.damage(machine);
+        self.note(&format!("the disk of {machine}: {what}"));
+        if self.random.per_mille(500) {
+            self.crash_for(machine, length);
+        } else {
+            // Meanwhile a process that runs may read what is damaged.
+            self.after(length, Action::Crash { machine, length });
+        }
+        true
+    }
+
+    /// The directory is emptied, and perhaps founded anew; the machine starts again in a while.
+    pub fn wipe(&mut self, machine: Machine, length: u64, is_founded: bool) {
+        self.kill(machine);
+        self.nodes[&machine].disk.wipe();
+        self.atlas.damage(machine);
+        self.atlas.wipe(machine);
+        self.note(&format!("the directory of {machine} is emptied"));
+        if is_founded {
+            self.found_anew(machine);
+        }
+        self.after(length, Action::Restart(machine));
+    }
+
+    /// The hardest time for a machine to lose its directory: whoever could tell what it knew is
+    /// away, and back is one who was `behind` all the while.
+    pub fn wipe_among_laggards(&mut self, machine: Machine, behind: Machine, length: u64) {
+        if !self.faulty || self.atlas.is_lost(machine) || self.atlas.has_lost_its_log(machine) {
+            return;
+        }
+        let returns = self.random.per_mille(700);
+        self.wipe(machine, SOON_MICROS, returns);
+        let others = self.nodes.keys().filter(|at| **at != machine && **at != behind);
+        for other in others.copied().collect::<Vec<_>>() {
+            if self.random.per_mille(600) {
+                self.crash_for(other, length);
+            }
+        }
+    }
+
+    /// Somebody gives the machine with the empty directory the genesis again. Nothing that it says
+    /// as an acceptor may count: it has another voter generation than the configuration names.
+    fn found_anew(&mut self, machine: Machine) {
+        let node = self.nodes.get_mut(&machine).unwrap();
+        let drawn = self.random.next() | 1 << 63;
+        let generation = node.generation.map(|_| VoterGeneration(drawn));
+        let record = Record::Genesis { genesis: self.genesis.clone().unwrap(), generation };
+        node.disk.heal();
+        node.found(record.clone());
+        self.note(&format!("{machine} is given the genesis again, as another voter"));
+        self.atlas.found_anew(machine);
+        self.checks.founded_anew(machine, record);
+    }
+
+    /// Syncs lie until the power goes, or an old copy of the directory is put back.
+    pub fn make_forget(&mut self, length: u64) -> bool {
+        let machine = self.any_machine();
+        let lost = self.atlas.is_lost(machine) || self.atlas.has_lost_its_log(machine);
+        if lost || !self.is_up(machine) {
+            return false;
+        }
+        let disk = self.nodes[&machine].disk.clone();
+        let draw = self.random.below(3);
+        if draw == 1 {
+            self.note(&format!("somebody copies the directory of {machine}"));
+            let records = self.checks.durability.copy(machine);
+            self.backups.entry(machine).or_insert_with(|| (disk.backup(), records));
+            return true;
+        }
+        if !self.atlas.forget(machine) {
+            return false;
+        }
+        let backup = if draw == 0 { self.backups.remove(&machine) } else { None };
+        match backup {
+            Some((backup, records)) => {
+                self.note(&format!("{machine} is given an old copy of its directory"));
+                self.kill(machine);
+                disk.swap(&backup);
+                self.checks.durability.put_back(machine, records);
+                self.after(length, Action::Restart(machine));
+            }
+            None => {
+                self.note(&format!("the disk of {machine} lies until its power goes"));
+                disk.lie();
+                let micros = self.random.between(LIE_MICROS.0, LIE_MICROS.1);
+                self.after(micros, Action::Dark { machine, length });
+            }
+        }
+        true
+    }
+
+    /// The power goes at a machine whose disk lied.
+    pub fn go_dark(&mut self, machine: Machine, length: u64) {
+        if !self.nodes.contains_key(&machine) {
+            return;
+        }
+        self.kill(machine);
+        self.note(&format!("power cut at {machine}"));
+        self.nodes[&machine].disk.cut();
+        self.after(length, Action::Restart(machine));
+    }
+
+    /// Two machines are given each other's directories: both must refuse, and change nothing.
+    pub fn swap(&mut self, length: u64) -> bool {
+        let (one, other) = (self.any_machine(), self.any_machine());
+        let is_apt = |machine: Machine| !self.atlas.is_damaged(machine);
+        let same = self.nodes[&one].id == self.nodes[&other].id;
+        if same || !is_apt(one) || !is_apt(other) {
+            return false;
+        }
+        self.crash(one);
+        self.crash(other);
+        self.note(&format!("{one} and {other} are given each other's directories"));
+        self.nodes[&one].disk.swap(&self.nodes[&other].disk);
+        for machine in [one, other] {
+            let started = self.nodes.get_mut(&machine).unwrap().start(&mut self.random);
+            match started {
+                Err(StartError::Log(LogError::Foreign { .. })) => {}
+                // The power went meanwhile.
+                Err(StartError::Log(LogError::Io { .. })) => {}
+                Err(error) => violated("durability", &format!("{machine} says: {error}")),
+                Ok(_) => violated("durability", &format!("{machine} runs over another's log")),
+            }
+        }
+        self.nodes[&one].disk.swap(&self.nodes[&other].disk);
+        for machine in [one, other] {
+            self.nodes[&machine].disk.kill();
+            self.after(length, Action::Restart(machine));
+        }
+        true
+    }
+}

@@ -1,0 +1,319 @@
+//! One simulated node: a driver, its log and its snapshots while it runs, a disk that outlives
+//! them.
+
+use bytes::Bytes;
+use paxos_ssh::disk::log::reader::Reader;
+use paxos_ssh::disk::log::writer::{Removal, Step, Writer};
+use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
+use paxos_ssh::disk::snapshots::reader::SnapshotError;
+use paxos_ssh::disk::snapshots::thread;
+use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
+use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots};
+use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
+use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
+use paxos_ssh::node::state::settings::TimeoutBounds;
+use paxos_ssh::node::state::world::{Peers, World};
+use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
+use paxos_ssh::paxos::record::{Record, Recovered};
+use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
+use paxos_ssh::telemetry::watchdog::Watchdog;
+use paxos_ssh::transport::peers::PeerAddress;
+use paxos_ssh::transport::peers::routes::Reach;
+use paxos_ssh::wire::peer::PeerMessage;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::random::Random;
+use crate::scenarios::members::addresses::is_right;
+use crate::world::disk::SimDisk;
+use crate::world::shape::Shape;
+use crate::world::tap::{Appended, Tap, Waited};
+
+pub type SimDriver = Driver<Tap<DiskLog>, SimPeers, SimClock>;
+pub type Outbox = Arc<Mutex<Vec<(Vec<NodeId>, PeerMessage)>>>;
+
+/// Keeps what the driver sends until the world takes it.
+pub struct SimPeers(Outbox, Arc<Clocks>);
+
+impl Peers for SimPeers {
+    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
+        self.0.lock().unwrap().push((to.to_vec(), message));
+    }
+
+    fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
+        Some(if is_right(&peer.name, &peer.address) { Reach::Reached } else { Reach::Unreached })
+    }
+
+    fn backlogged(&self) -> BTreeSet<NodeId> {
+        let now = self.1.true_micros.load(Ordering::Relaxed);
+        let queues = self.1.queues.lock().unwrap();
+        queues.iter().filter(|(_, until)| **until > now).map(|(peer, _)| *peer).collect()
+    }
+}
+
+/// The clocks of a machine, as the world sets them before each event: one runs at the machine's own
+/// rate, the other shows the time of day and may jump.
+#[derive(Default)]
+pub struct Clocks {
+    pub monotonic_micros: AtomicU64,
+    pub wall_micros: AtomicU64,
+    /// The world's own time.
+    pub true_micros: AtomicU64,
+    /// Until when messages to each peer wait to be sent, in the world's time.
+    queues: Mutex<BTreeMap<NodeId, u64>>,
+}
+
+impl Clocks {
+    pub fn queued_until(&self, peer: NodeId, micros: u64) {
+        if micros > 0 {
+            self.queues.lock().unwrap().insert(peer, micros);
+        }
+    }
+}
+
+/// The machine's clock, counted from the node's start.
+pub struct SimClock {
+    clocks: Arc<Clocks>,
+    started_micros: u64,
+    random: Random,
+}
+
+impl World for SimClock {
+    fn now(&self) -> Duration {
+        let now = self.clocks.monotonic_micros.load(Ordering::Relaxed);
+        Duration::from_micros(now - self.started_micros)
+    }
+
+    fn wall(&self) -> Duration {
+        Duration::from_micros(self.clocks.wall_micros.load(Ordering::Relaxed))
+    }
+
+    fn random(&mut self) -> u64 {
+        self.random.next()
+    }
+}
+
+/// The cluster's name.
+const CLUSTER: &str = "sim";
+
+/// Where the log is.
+pub const LOG: &str = "/log";
+
+/// Where snapshots are.
+pub const SNAPSHOTS: &str = "/store";
+
+/// Why a process cannot start.
+#[derive(Debug)]
+pub enum StartError {
+    Log(LogError),
+    Snapshots(SnapshotError),
+    Store(RebuildError),
+}
+
+impl StartError {
+    /// Whether the same disk may do next time.
+    pub fn may_pass(&self) -> bool {
+        match self {
+            StartError::Log(error) => matches!(error, LogError::Io { .. }),
+            StartError::Snapshots(error) => matches!(error, SnapshotError::Io { .. }),
+            StartError::Store(error) => matches!(error, RebuildError::Unread { .. }),
+        }
+    }
+}
+
+impl std::fmt::Display for StartError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            StartError::Log(error) => write!(f, "{error}"),
+            StartError::Snapshots(error) => write!(f, "{error}"),
+            StartError::Store(error) => write!(f, "{error}"),
+        }
+    }
+}
+
+pub struct SimNode {
+    pub id: NodeId,
+    pub disk: SimDisk,
+    settings: LogSettings,
+    /// See [`Shape`].
+    snapshot_after: u64,
+    part_bytes: usize,
+    large_stores: bool,
+    /// As the configuration names it.
+    pub generation: Option<VoterGeneration>,
+    pub driver: Option<SimDriver>,
+    /// Writes the log, step by step, when the world says so.
+    pub writer: Option<Writer>,
+    /// Whether the next step is on the clock.
+    pub writing: bool,
+    /// Segments that this life has yet to delete.
+    pub removals: Vec<Removal>,
+    /// Reads the log for peers, step by step, when the world says so.
+    pub reader: Option<Reader>,
+    /// Whether its next step is on the clock.
+    pub reading: bool,
+    /// Writes and reads snapshots, step by step, when the world says so.
+    pub snapshots: Option<SnapshotWorker>,
+    /// Whether its next step is on the clock.
+    pub snapshotting: bool,
+    /// Whether the driver itself waited for the disk.
+    pub waited: Waited,
+    /// Whether the end of a batch of events is on the clock.
+    pub gathers: bool,
+    /// When the last step was taken, in micros of true time.
+    pub wrote_at: u64,
+    pub outbox: Outbox,
+    pub clocks: Arc<Clocks>,
+    /// What this life appended.
+    pub appended: Appended,
+    /// Counts starts; what was scheduled for an earlier life does not reach a later one.
+    pub life: u64,
+    pub paused: bool,
+    /// Look-ups of this life; they are named by their number.
+    pub lookups: u64,
+    /// Of all its lives together.
+    pub metrics: ConsensusMetrics,
+    /// Its next start changes a value of the snapshot that it loads.
+    pub damages_memory: bool,
+}
+
+/// The two ends of a log, and what it held.
+type OpenLog = (DiskLog, Writer, Recovered<Bytes>);
+
+/// The two ends of a node's snapshots, and the newest one that the log goes on from.
+type OpenSnapshots = (Box<dyn Snapshots>, Option<SnapshotWorker>, Option<Loaded>);
+
+impl SimNode {
+    pub fn new(
+        id: NodeId,
+        generation: Option<VoterGeneration>,
+        disk: SimDisk,
+        shape: &Shape,
+    ) -> SimNode {
+        SimNode {
+            id,
+            disk,
+            settings: LogSettings { segment_bytes: shape.segment_bytes },
+            snapshot_after: shape.snapshot_after,
+            part_bytes: shape.part_bytes,
+            large_stores: shape.large_stores,
+            generation,
+            driver: None,
+            writer: None,
+            writing: false,
+            removals: Vec::new(),
+            reader: None,
+            reading: false,
+            snapshots: None,
+            snapshotting: false,
+            waited: Waited::default(),
+            gathers: false,
+            wrote_at: 0,
+            outbox: Outbox::default(),
+            clocks: Arc::default(),
+            appended: Appended::default(),
+            life: 0,
+            paused: false,
+            lookups: 0,
+            metrics: ConsensusMetrics::default(),
+            damages_memory: false,
+        }
+    }
+
+    /// Reads the disk as a process does when it starts, with all that is repaired on the way.
+    fn open(&self) -> Result<OpenLog, LogError> {
+        let owner = LogOwner { cluster_name: CLUSTER.to_owned(), node: self.id };
+        let beat = Watchdog::default().watch(watched());
+        let storage = Arc::new(self.disk.clone());
+        let metrics = LogMetrics::default();
+        open_stepped(Path::new(LOG), owner, self.settings, storage, metrics, beat)
+    }
+
+    /// Opens the snapshots of a log that held this, as a process does when it starts.
+    fn open_snapshots(&self, recovered: &Recovered<Bytes>) -> Result<OpenSnapshots, StartError> {
+        let Some(genesis) = &recovered.genesis else {
+            return Ok((Box::new(NoSnapshots), None, None));
+        };
+        let members = recovered.members();
+        let keeps_store = members.is_some_and(|members| members.keeps_store(self.id));
+        let (directory, storage) = (Path::new(SNAPSHOTS), Arc::new(self.disk.clone()));
+        let opened = thread::open_stepped(directory, genesis.cluster, keeps_store, storage);
+        let (snapshots, worker) = opened.map_err(StartError::Snapshots)?;
+        snapshots.remove_after(recovered.chosen).map_err(StartError::Snapshots)?;
+        let loaded = match snapshots.load_newest(recovered.chosen) {
+            // All of it is in the log still.
+            Err(_) if recovered.truncation_point <= Slot(1) => None,
+            loaded => loaded.map_err(StartError::Snapshots)?,
+        };
+        Ok((Box::new(snapshots), Some(worker.with_parts_of(self.part_bytes)), loaded))
+    }
+
+    /// Gives an empty disk its first record, for good.
+    pub fn found(&mut self, genesis: Record<Bytes>) {
+        let (mut log, mut writer, _) = self.open().expect("a new disk is in order");
+        log.append(vec![genesis]);
+        while writer.step().expect("a new disk is in order") != Step::Idle {}
+    }
+
+    /// Starts the process over whatever the disk holds.
+    pub fn start(&mut self, random: &mut Random) -> Result<Recovered<Bytes>, StartError> {
+        assert!(self.driver.is_none(), "{} runs already", self.id);
+        self.life += 1;
+        let (log, writer, recovered) = self.open().map_err(StartError::Log)?;
+        let (snapshots, worker, mut loaded) = self.open_snapshots(&recovered)?;
+        if std::mem::take(&mut self.damages_memory) {
+            loaded.iter_mut().for_each(crate::scenarios::storage::damaged_memory::damage);
+        }
+        self.paused = false;
+        self.lookups = 0;
+        self.writing = false;
+        self.reading = false;
+        self.snapshotting = false;
+        self.gathers = false;
+        self.outbox = Outbox::default();
+        self.appended = Appended::default();
+        let found = recovered.clone();
+        let reader = log.reader();
+        let parts = Parts {
+            id: self.id,
+            cluster: CLUSTER.to_owned(),
+            log: Tap::new(log, Arc::clone(&self.appended), Arc::clone(&self.waited)),
+            recovered,
+            peers: SimPeers(Arc::clone(&self.outbox), Arc::clone(&self.clocks)),
+            world: SimClock {
+                clocks: Arc::clone(&self.clocks),
+                started_micros: self.clocks.monotonic_micros.load(Ordering::Relaxed),
+                random: Random::new(random.next()),
+            },
+            metrics: self.metrics.clone(),
+            bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(2) },
+            judge: Box::new(|_, _| None),
+            snapshots,
+            loaded,
+            snapshot_after: self.snapshot_after,
+        };
+        let driver = self.driver.insert(Driver::new(parts).map_err(StartError::Store)?);
+        if self.large_stores {
+            driver.set_large_store(0);
+        }
+        self.writer = Some(writer);
+        self.reader = Some(reader);
+        self.snapshots = worker;
+        // A start reads its log, and nobody waits for it.
+        self.waited.store(false, Ordering::Relaxed);
+        Ok(found)
+    }
+
+    /// Ends the process. What becomes of its disk, the caller says.
+    pub fn kill(&mut self) {
+        self.driver = None;
+        self.writer = None;
+        self.removals.clear();
+        self.reader = None;
+        self.snapshots = None;
+        self.life += 1;
+    }
+}

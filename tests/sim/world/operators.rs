@@ -1,0 +1,198 @@
+//! The operators: they raise the version of the cluster and change its members, through any node
+//! that is up, and replace a voter whose disk was lost.
+
+use crate::checks::Machine;
+use crate::world::shape::Changes;
+use crate::world::{Action, World};
+use paxos_ssh::node::state::event::{ChangeMembers, Event};
+use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh::store::Store;
+use paxos_ssh::store::command::Operation;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// From one look at the cluster to the next, in microseconds.
+const LOOK_MICROS: (u64, u64) = (20_000, 200_000);
+
+/// The first cluster version at which members change.
+const MEMBERS_VERSION: u16 = 3;
+
+/// At so many looks in a thousand the members are to change.
+const CHANGE_PER_MILLE: u64 = 300;
+
+/// At so many looks in a thousand a disk is lost, once in a history.
+const LOSS_PER_MILLE: u64 = 60;
+
+/// How long its machine is away.
+const AWAY_MICROS: (u64, u64) = (20_000, 1_000_000);
+
+/// In a calm cluster the version is raised and the members are changed well within this.
+const DONE_WITHIN: Duration = Duration::from_secs(10);
+
+impl World {
+    /// An operator looks at the cluster, and does what is next.
+    pub fn operate(&mut self) {
+        let has_damaged_stores = self.tend_stores();
+        let stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+        let version = stores.map(Store::cluster_version).max();
+        let is_raised = version.is_some_and(|version| version >= self.shape.version);
+        if self.faulty || has_damaged_stores || !is_raised {
+            let wait = self.random.between(LOOK_MICROS.0, LOOK_MICROS.1);
+            self.after(wait, Action::Operate);
+        }
+        let Some(version) = version else { return };
+        if !is_raised {
+            return self.raise_version(version + 1);
+        }
+        if !self.faulty {
+            return;
+        }
+        match self.shape.changes {
+            Some(_) if version < MEMBERS_VERSION => {}
+            Some(Changes::Any) if self.random.per_mille(CHANGE_PER_MILLE) => {
+                let change = self.draw_change();
+                self.change_members(change);
+            }
+            Some(Changes::Replacement) => self.replace_what_is_lost(),
+            Some(Changes::Learners) if self.random.per_mille(CHANGE_PER_MILLE) => {
+                self.change_learners()
+            }
+            Some(Changes::Any | Changes::Learners) | None => {}
+        }
+    }
+
+    fn raise_version(&mut self, to: u16) {
+        let machine = self.any_machine();
+        // After the repair an operator waits for the answer, as `paxos-ctl` does.
+        let waits = !self.faulty && self.raise.as_ref().is_some_and(|raise| !raise.is_over());
+        if self.is_up(machine) && !waits {
+            let (operation, timeout) = (Operation::RaiseVersion { to }, self.answers_within());
+            self.raise = Some(self.send_write(machine, operation, None, timeout));
+        }
+    }
+
+    /// A member becomes a learner, or ceases to be one.
+    fn change_learners(&mut self) {
+        let machine = self.any_machine();
+        let member = self.checks.members.newest().1.member(machine).expect("none is removed");
+        let (name, has) = (member.name.clone(), RoleSet::of(member.roles));
+        let to = RoleSet { learner: !has.learner, ..has };
+        let change = if has.learner {
+            MemberChange::Demote { name, to }
+        } else {
+            MemberChange::Promote { name, to }
+        };
+        self.change_members(change);
+    }
+
+    /// Any change with which each member keeps its store.
+    fn draw_change(&mut self) -> MemberChange {
+        let (_, newest) = self.checks.members.newest();
+        let (members, acceptors) = (newest.members().clone(), newest.quorums().acceptors() as u64);
+        let at = self.random.below(members.len() as u64) as usize;
+        let member = members.into_values().nth(at).expect("there are that many");
+        let (name, has) = (member.name, RoleSet::of(member.roles));
+        let mut coin = || self.random.per_mille(500);
+        let (proposer, acceptor) = (coin(), coin());
+        match self.random.below(100) {
+            0..40 => {
+                MemberChange::Promote { name, to: RoleSet { proposer, acceptor, learner: false } }
+            }
+            40..65 => {
+                let (proposer, acceptor) = (has.proposer && proposer, has.acceptor && acceptor);
+                let to = RoleSet { proposer, acceptor, learner: has.learner };
+                MemberChange::Demote { name, to }
+            }
+            65..72 => MemberChange::Remove { name },
+            72..80 => MemberChange::Replace { name },
+            80..86 => self.draw_address(name),
+            _ => {
+                let majority = acceptors / 2 + 1;
+                let phase1 = if proposer { majority } else { self.random.between(1, acceptors) };
+                let phase2 = (acceptors + 1 - phase1).max(if proposer { majority } else { 1 });
+                MemberChange::Quorums { phase1: phase1 as u16, phase2: phase2 as u16 }
+            }
+        }
+    }
+
+    fn change_members(&mut self, change: MemberChange) {
+        let machine = self.any_machine();
+        if self.is_up(machine) {
+            self.ask_for(machine, change);
+        }
+    }
+
+    /// Asks this node for a change, and does not wait for it.
+    pub fn ask_for(&mut self, machine: Machine, change: MemberChange) {
+        self.note(&format!("an operator asks {machine}: {change:?}"));
+        let deadline = self.deadline(machine);
+        let asked = ChangeMembers { change, deadline, reply: Box::new(|_| ()) };
+        self.event(machine, Event::ChangeMembers(asked));
+    }
+
+    /// Has the members of a calm cluster changed by way of this node, and waits for it.
+    pub fn change_and_wait(&mut self, machine: Machine, change: MemberChange) {
+        let answer = Arc::new(Mutex::new(None));
+        let told = Arc::clone(&answer);
+        let driver = self.nodes[&machine].driver.as_ref().expect("the node runs");
+        let asked = ChangeMembers {
+            change,
+            deadline: driver.now() + DONE_WITHIN,
+            reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
+        };
+        self.event(machine, Event::ChangeMembers(asked));
+        let until = self.now() + 2 * DONE_WITHIN;
+        self.run(until, |_| answer.lock().unwrap().is_some());
+        let outcome = answer.lock().unwrap().take();
+        assert!(matches!(outcome, Some(Ok(Ok(_)))), "[liveness] members: {outcome:?}");
+    }
+
+    /// Runs a calm cluster until one node leads and all stores have the version of the shape.
+    /// Answers the leader.
+    pub fn run_until_raised(&mut self) -> NodeId {
+        self.run_until_stable_leader();
+        let until = self.now() + DONE_WITHIN;
+        let is_raised = self.run(until, |world| {
+            let mut stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+            stores.all(|store| store.cluster_version() == world.shape.version)
+        });
+        assert!(is_raised, "[liveness] the version stays: {:?}", self.statuses());
+        self.common_leader().expect("it is stable").0
+    }
+
+    /// A disk is lost for good. Its node comes back with the genesis and as another voter, which
+    /// the operators have take the place of the one that was lost.
+    fn replace_what_is_lost(&mut self) {
+        let (_, newest) = self.checks.members.newest();
+        let lost = newest.voters().find(|(id, life)| {
+            self.atlas.has_lost_its_log(*id)
+                && self.checks.members.voter(*id).is_none_or(|voter| voter != (*id, *life))
+        });
+        if let Some((id, _)) = lost {
+            let name = newest.member(id).expect("it votes").name.clone();
+            if self.random.per_mille(CHANGE_PER_MILLE) {
+                self.change_members(MemberChange::Replace { name });
+            }
+        } else if self.atlas.lost() == 0 && self.random.per_mille(LOSS_PER_MILLE) {
+            self.lose_disk();
+        }
+    }
+
+    /// Empties a directory, if the others can do without.
+    fn lose_disk(&mut self) {
+        let quorums = self.checks.members.newest().1.quorums();
+        let voters: Vec<NodeId> = self.checks.members.newest().1.acceptors().collect();
+        if voters.len() <= quorums.phase1().max(quorums.phase2()) {
+            return;
+        }
+        let at = self.random.below(voters.len() as u64) as usize;
+        let length = self.random.between(AWAY_MICROS.0, AWAY_MICROS.1);
+        self.wipe(voters[at], length, true);
+    }
+
+    /// Whether the node of this machine is a member, by the newest configuration.
+    pub fn is_member(&self, machine: Machine) -> bool {
+        self.checks.members.newest().1.member(self.nodes[&machine].id).is_some()
+    }
+}

@@ -1,0 +1,235 @@
+//! How snapshots are written, read and sent in the simulation, and what is wrong with their order.
+//!
+//! A step of the snapshots' worker is an entry of the world's queue, like those of the log's writer
+//! and reader, so a crash may come between any two.
+
+use crate::checks::snapshots::SLOT_BYTES;
+use crate::checks::{Machine, violated};
+use crate::scenarios::storage::damaged_memory::{DAMAGED, is_damaged};
+use crate::world::node::{LOG, SNAPSHOTS};
+use crate::world::{Action, World};
+use bytes::Bytes;
+use paxos_ssh::disk::snapshots::SnapshotEvent;
+use paxos_ssh::disk::snapshots::reader::lacks_rows;
+use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
+use paxos_ssh::node::state::event::Event;
+use paxos_ssh::node::state::world::TICK;
+use paxos_ssh::paxos::ballot::Slot;
+use paxos_ssh::paxos::record::Record;
+use paxos_ssh::wire::build::SNAPSHOTS_VERSION;
+use paxos_ssh::wire::peer::PeerMessage;
+use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// A node sends so many pieces of snapshots in a second, however small the simulation makes them.
+const PIECES_PER_SECOND: u64 = 32;
+
+/// While transfers are cut, so many pieces in a thousand break their connection.
+const CUT_PER_MILLE: u64 = 300;
+
+/// ... for a time between these.
+const CUT_MICROS: (u64, u64) = (1_000, 50_000);
+
+/// A log takes so many hundredths of its store, four segments and the entries between two snapshots
+/// at most: twice what the largest of a thousand histories takes.
+const LOG_PERCENT_MAX: u64 = 1_000;
+
+/// A small snapshot is written and the log cut within this time and so many syncs.
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3);
+const SNAPSHOT_SYNCS: u32 = 20;
+
+/// How often a worker without requests takes a step, as its thread does.
+const LOOK_MICROS: u64 = 10_000_000;
+
+/// The last slot that a snapshot includes, by the name of its file.
+fn slot_of(file: &Path) -> Option<Slot> {
+    let is_snapshot = file.extension().is_some_and(|extension| extension == "snapshot");
+    let number = file.file_stem().filter(|_| is_snapshot)?.to_str()?.parse();
+    number.ok().map(Slot)
+}
+
+fn path_of(slot: Slot) -> PathBuf {
+    Path::new(SNAPSHOTS).join(format!("{:020}.snapshot", slot.0))
+}
+
+impl World {
+    /// Has the next step taken if there is something to do.
+    pub fn snapshot_soon(&mut self, machine: Machine) {
+        let node = &self.nodes[&machine];
+        let is_wanted = node.snapshots.as_ref().is_some_and(SnapshotWorker::is_wanted);
+        if is_wanted {
+            self.schedule_snapshot_step(machine);
+        }
+    }
+
+    /// A tick passed: the worker looks by itself for what is due, from time to time.
+    pub fn wake_snapshots(&mut self, machine: Machine) {
+        if self.micros() % LOOK_MICROS < TICK.as_micros() as u64 {
+            self.schedule_snapshot_step(machine);
+        }
+    }
+
+    fn schedule_snapshot_step(&mut self, machine: Machine) {
+        let node = &self.nodes[&machine];
+        if node.snapshotting || node.paused {
+            return;
+        }
+        let micros = self.sync_micros(machine);
+        let node = self.nodes.get_mut(&machine).unwrap();
+        node.snapshotting = true;
+        let life = node.life;
+        self.after(micros, Action::Snapshot { machine, life });
+    }
+
+    /// The snapshots' worker takes a step.
+    pub fn snapshot_step(&mut self, machine: Machine, life: u64) {
+        let now = self.now();
+        let Some(node) = self.nodes.get_mut(&machine) else { return };
+        let Some(worker) = node.snapshots.as_mut().filter(|_| node.life == life) else { return };
+        node.snapshotting = false;
+        if node.paused {
+            return;
+        }
+        if let Some(event) = worker.step(now) {
+            if let SnapshotEvent::Taken { slot, .. } = event {
+                self.taken(machine, slot);
+            }
+            if let SnapshotEvent::Loaded(loaded) = &event
+                && let Some(store) = &loaded.store
+            {
+                self.checks.copies.snapshot(machine, store.applied());
+                // It may have given up a sound store for this one.
+                self.check_discarded();
+                self.memory.tainted.extend(is_damaged(&store.view()).then_some(machine));
+            }
+            if let SnapshotEvent::Piece(to, piece) = &event
+                && !self.faulty
+            {
+                let pieces = self.transfers.entry(*to).or_default();
+                let whole = piece.file_bytes.div_ceil(self.shape.part_bytes as u64);
+                *pieces += u64::from(!piece.bytes.is_empty() && *pieces < whole);
+            }
+            self.tell_snapshot(machine, &event);
+            self.event(machine, Event::Snapshot(event));
+        }
+        self.snapshot_soon(machine);
+    }
+
+    /// How long one peer needs for the pieces that were sent since the repair.
+    pub fn time_for_transfers(&self) -> Duration {
+        Duration::from_millis(self.transfers.values().sum::<u64>() * 1_000 / PIECES_PER_SECOND)
+    }
+
+    fn tell_snapshot(&self, machine: Machine, event: &SnapshotEvent) {
+        let what = match event {
+            SnapshotEvent::Loaded(loaded) => format!("loaded {}", loaded.head.point.slot),
+            SnapshotEvent::Piece(to, piece) => {
+                let (slot, from, bytes) = (piece.slot, piece.offset, piece.bytes.len());
+                format!("reads {bytes} bytes from {from} on of {slot} for {to}")
+            }
+            other => format!("{other:?}"),
+        };
+        self.note(&format!("{machine} snapshot: {what}"));
+    }
+
+    fn taken(&mut self, machine: Machine, slot: Slot) {
+        self.stats.snapshots += 1;
+        let node = &self.nodes[&machine];
+        let has_store = node.driver.as_ref().is_some_and(|driver| driver.store().is_some());
+        let Some(file) = node.disk.contents(&path_of(slot)).filter(|file| !lacks_rows(file)) else {
+            return;
+        };
+        self.checks.copies.snapshot(machine, slot);
+        let is_tainted = self.memory.tainted.contains(&machine)
+            && file.windows(DAMAGED.len()).any(|bytes| bytes == DAMAGED);
+        if has_store && !self.atlas.is_damaged(machine) && !is_tainted {
+            self.checks.snapshots.taken(machine, slot, &file);
+        }
+    }
+
+    /// A process starts: a crash may have come between a snapshot and the news of it.
+    pub fn find_snapshots(&mut self, machine: Machine) {
+        let driver = self.nodes[&machine].driver.as_ref();
+        let status =
+            self.status_at(machine).filter(|_| driver.is_some_and(|d| d.store().is_some()));
+        if let Some(slot) = status.and_then(|status| status.snapshots.slot) {
+            self.checks.copies.snapshot(machine, slot);
+        }
+    }
+
+    /// Looks at what a machine appends to its log: before this goes on from a snapshot, the
+    /// snapshot must be durable.
+    pub fn check_truncation(&mut self, machine: Machine, records: &[Record<Bytes>]) {
+        let covers = records.iter().filter_map(|record| match record {
+            Record::TruncationPoint(first) => Some(first.previous()),
+            Record::Installed(point) => Some(point.slot),
+            _ => None,
+        });
+        let Some(covered) = covers.max() else { return };
+        let installs = |record: &&Record<Bytes>| matches!(record, Record::Installed(_));
+        self.stats.installed += records.iter().filter(installs).count() as u64;
+        let disk = &self.nodes[&machine].disk;
+        if disk.is_lying() || self.atlas.is_damaged(machine) {
+            return;
+        }
+        let durable = disk.durable_files(Path::new(SNAPSHOTS));
+        if !durable.iter().filter_map(|file| slot_of(file)).any(|slot| slot >= covered) {
+            let what = format!("{machine} drops entries up to {covered}; durable is {durable:?}");
+            violated("snapshots", &what);
+        }
+    }
+
+    /// All snapshots of a machine are damaged, while its node runs.
+    pub fn damage_snapshots(&mut self, machine: Machine) {
+        self.atlas.damage(machine);
+        let disk = &self.nodes[&machine].disk;
+        let files = disk.durable_files(Path::new(SNAPSHOTS));
+        files.iter().filter(|file| slot_of(file).is_some()).for_each(|f| disk.flip_last_bit_of(f));
+    }
+
+    /// A piece of a snapshot leaves while transfers are cut: perhaps its connection breaks.
+    pub fn cut_transfer(&mut self, link: (Machine, Machine), message: &PeerMessage) {
+        let is_piece = matches!(message, PeerMessage::Snapshot(SnapshotMessage::Piece { .. }));
+        if is_piece && self.micros() < self.cuts_transfers && self.random.per_mille(CUT_PER_MILLE) {
+            let length = self.random.between(CUT_MICROS.0, CUT_MICROS.1);
+            self.after(0, Action::Sever { link, length });
+        }
+    }
+
+    /// The size of each log whose entries go into snapshots, in hundredths of its data.
+    fn log_percents(&self) -> impl Iterator<Item = u64> {
+        // The no-ops of a change come at once, so they may all lie between two snapshots.
+        let has_changed = self.checks.members.newest().1.number.0 > 1;
+        let burst = if has_changed { u64::from(self.shape.window) * SLOT_BYTES } else { 0 };
+        let spared = 4 * self.shape.segment_bytes + self.shape.snapshot_after.max(burst);
+        self.nodes.values().filter_map(move |node| {
+            let store = node.driver.as_ref()?.store()?;
+            let log = node.disk.used_bytes(Path::new(LOG));
+            let percent = log * 100 / (store.bytes() + spared);
+            (store.cluster_version() >= SNAPSHOTS_VERSION).then_some(percent)
+        })
+    }
+
+    /// Checks and notes how much room the logs take. A change of the members may have filled a
+    /// whole window a moment ago, so the snapshot that is being written is waited for.
+    pub fn measure_logs(&mut self) {
+        let machines: Vec<Machine> = self.nodes.keys().copied().collect();
+        let are_short = |world: &mut World| {
+            // A real node has a thread for this, which does not wait for the next write.
+            for machine in &machines {
+                if world.is_up(*machine) {
+                    world.remove_segments(*machine);
+                }
+            }
+            world.log_percents().all(|of| of <= LOG_PERCENT_MAX)
+        };
+        let bound = self.now() + SNAPSHOT_WITHIN + self.slowest_sync() * SNAPSHOT_SYNCS;
+        let is_done = are_short(self) || self.run(bound, are_short);
+        let percents: Vec<u64> = self.log_percents().collect();
+        if !is_done {
+            violated("snapshots", &format!("the logs have {percents:?} % of their data"));
+        }
+        self.stats.log_percent.extend(percents);
+    }
+}

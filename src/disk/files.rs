@@ -1,9 +1,9 @@
-//! What the log asks of a file system, as a trait, so that tests can let it fail and a simulator
-//! can forget what was not synced.
+//! The log's file system operations as a trait, so that tests can inject failures and a simulator
+//! can drop unsynced data.
 //!
-//! All that the log does with its files goes through here, and in order: the log never writes to
-//! one file from two threads. Making the directory and locking it are no part of this: they happen
-//! once, before there is a log.
+//! All file access of the log goes through here, in order: the log never writes to one file from
+//! two threads. Making the directory and locking it are not included: they happen once, before
+//! there is a log.
 //!
 //! The cost is one indirect call beside each system call.
 
@@ -20,36 +20,36 @@ use std::path::Path;
 /// Only the node's user may read the log.
 const FILE_MODE: u32 = 0o600;
 
-/// Directories of files.
+/// A file system: directories of files.
 pub trait Storage: Send + Sync + 'static {
-    /// The names of all that is in the directory, in any order.
+    /// The names of all entries in the directory, in any order.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Any I/O error.
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>>;
 
-    /// Opens a file that is there, for reading and writing.
+    /// Opens an existing file for reading and writing.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Any I/O error.
     fn open(&self, path: &Path) -> io::Result<Box<dyn Handle>>;
 
-    /// Opens an empty file for reading and writing; one that is there loses all it holds.
+    /// Creates an empty file for reading and writing; an existing file is truncated.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Any I/O error.
     fn create(&self, path: &Path) -> io::Result<Box<dyn Handle>>;
 
-    /// Gives a file another name. Only [`Storage::sync_directory`] makes that durable.
+    /// Renames a file. Only [`Storage::sync_directory`] makes that durable.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Gives a file a second name.
+    /// Creates a hard link.
     ///
     /// # Errors
-    /// The kernel's; not every file system can.
+    /// Any I/O error; not every file system has hard links.
     fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -57,13 +57,13 @@ pub trait Storage: Send + Sync + 'static {
     /// Removes a file. Only [`Storage::sync_directory`] makes that durable.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Any I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Returns once the names in the directory would survive a power cut.
     ///
     /// # Errors
-    /// The kernel's; as with [`Handle::sync`], nothing is known then.
+    /// Any I/O error; as with [`Handle::sync`], the state on disk is then unknown.
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 
     /// A random number from which a segment's pattern is made. Clients cannot know it, so no client
@@ -76,7 +76,7 @@ pub trait Handle: Send + Sync {
     /// How long the file is, in bytes.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Any I/O error.
     fn length(&self) -> io::Result<u64>;
 
     /// Reserves room for the first `bytes` of the file, and makes it that long.
@@ -88,26 +88,26 @@ pub trait Handle: Send + Sync {
     /// Fills the buffer from `offset` on.
     ///
     /// # Errors
-    /// The kernel's, and when the file ends before the buffer is full.
+    /// Any I/O error, and when the file ends before the buffer is full.
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
     /// Writes all of `bytes` at `offset`.
     ///
     /// # Errors
-    /// The kernel's; how much was written is then unknown.
+    /// Any I/O error; how much was written is then unknown.
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Returns once all that was written to the file would survive a power cut.
     ///
     /// # Errors
-    /// The kernel's; the data may be lost even if a later call succeeds.
+    /// Any I/O error; the data may be lost even if a later call succeeds.
     fn sync(&self) -> io::Result<()>;
 
-    /// Has the next reads come from the disk, and not from the kernel's cache, where possible.
+    /// Makes the next reads come from the disk instead of the page cache, where possible.
     fn drop_cache(&self) {}
 }
 
-/// The real thing.
+/// The real file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Kernel;
 
@@ -157,8 +157,8 @@ impl Handle for File {
         let cannot = |errno| matches!(errno, Some(Errno::OPNOTSUPP | Errno::NOSYS));
         large_files::make_room_for(bytes);
         match with_all_room(|| Ok(rustix::io::retry_on_intr(reserve)?)) {
-            // Some file systems cannot; the log writes every byte of a new segment anyway, and then
-            // learns whether there was room.
+            // Some file systems cannot preallocate; the log writes every byte of a new segment
+            // anyway, and then learns whether there was room.
             Err(error) if cannot(Errno::from_io_error(&error)) => Ok(()),
             other => other,
         }
@@ -181,7 +181,7 @@ impl Handle for File {
     }
 }
 
-/// Tries once more if room was lacking that removed files still took.
+/// Retries once if the disk was full while removed files still took room.
 fn with_all_room(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
     match action() {
         Err(error) if is_no_room(&error) && large_files::free_all() => action(),
@@ -189,7 +189,7 @@ fn with_all_room(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Whether an error means that there is no room, which passes, unlike other failures.
+/// Whether an error means a full disk, which is transient, unlike other failures.
 pub(super) fn is_no_room(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

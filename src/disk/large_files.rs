@@ -1,10 +1,10 @@
 //! Removes large files without holding up the disk.
 //!
 //! The kernel frees the pages and blocks of a removed file all at once. For a snapshot of some
-//! hundred megabytes, syncs of the log wait tens of milliseconds for that. So such a file loses its
-//! name first, and then its contents piece by piece. What is left of it goes at once when the next
-//! large file needs room, so that it does not add to what the node takes of the disk.
-//! Another process that still reads a removed file finds it cut short.
+//! hundred megabytes, syncs of the log wait tens of milliseconds for that. So such a file is
+//! unlinked first, and then truncated piece by piece. The rest is freed at once when the next large
+//! file needs room, so that it does not add to the node's disk usage. Another process that still
+//! reads a removed file finds it cut short.
 
 use std::fs::File;
 use std::io;
@@ -13,10 +13,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-/// A smaller file is freed at once. No segment of the log is as large unless that is set.
+/// A smaller file is freed at once. No segment of the log is this large by default.
 const LARGE_FILE_BYTES: u64 = 128 << 20;
 
-/// So much is freed at once, and then nothing for [`PAUSE`]: 50 MiB a second at most.
+/// This much is freed at a time, followed by [`PAUSE`]: 50 MiB a second at most.
 const PIECE_BYTES: u64 = 512 << 10;
 
 const PAUSE: Duration = Duration::from_millis(10);
@@ -36,7 +36,7 @@ pub(super) fn make_room_for(bytes: u64) {
     }
 }
 
-/// Frees what is left of removed files; answers whether there were any.
+/// Frees the rest of all removed files. Returns whether there were any.
 pub(super) fn free_all() -> bool {
     let files = std::mem::take(&mut *shrinking());
     files.iter().filter_map(Weak::upgrade).filter(|file| file.set_len(0).is_ok()).count() > 0
@@ -78,7 +78,7 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     #[test]
-    fn a_file_without_a_name_is_emptied_and_at_once_when_its_room_is_needed() {
+    fn an_unlinked_file_is_emptied_gradually_or_at_once_when_room_is_needed() {
         let directory = tempfile::tempdir().unwrap();
         let [first, second] = ["first", "second"].map(|name| directory.path().join(name));
         let file = File::create(&first).unwrap();
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(file.metadata().unwrap().len(), LARGE_FILE_BYTES, "it has another name");
         remove(&second).unwrap();
         make_room_for(LARGE_FILE_BYTES);
-        // Its thread may have made it long again, but empty.
+        // The thread may have extended the file again, but without blocks.
         assert!(file.metadata().unwrap().blocks() * 512 < PIECE_BYTES);
         assert_eq!(remove(&second).unwrap_err().kind(), io::ErrorKind::NotFound);
     }

@@ -1,15 +1,19 @@
-//! What survives a crash: the acceptor's log, and snapshots of the store.
+//! Durable state: the acceptor's log, and snapshots of the store.
 //!
 //! The log is asynchronous. [`Log::append`] hands records over and returns; a thread of the log
-//! writes them in order, makes them durable, and says so with [`LogEvent::Durable`]. All that was
-//! appended during one write shares the next, so the more there is to do, the fewer syncs each
+//! writes them in order, makes them durable, and reports that with [`LogEvent::Durable`]. All
+//! records appended during one write share the next, so the higher the load, the fewer syncs each
 //! record costs. The core keeps its pledges until their records are durable; nothing here knows
 //! what a pledge is.
 //!
-//! What the log must never do: report as durable what a power cut could take, lose a record that it
+//! What the log must never do: report as durable what a power cut could lose, lose a record that it
 //! reported as durable, or go on after a sync failed (the kernel may then have forgotten the dirty
 //! pages, and a second sync would report success for data that is not there). It deletes old
-//! records once snapshots hold what they say: see `retention` for the order in which that is safe.
+//! records once snapshots cover them: see `log::retention` for the order in which that is safe.
+//!
+//! * `log` and `snapshots` own their files; `engine` holds the store in memory.
+//! * `files` is the file system as a trait, and `large_files` removes large files gradually.
+//! * `scrub` checks files at rest, and `read_ahead` speeds up the start.
 
 pub mod engine;
 pub mod files;
@@ -38,11 +42,11 @@ use std::time::Duration;
 /// node some questions to its peers.
 pub const LAZY_SYNC: Duration = Duration::from_secs(1);
 
-/// The longest time that the log's writer may take for one step. No disk in order takes this long
-/// for a sync, and the writer looks around at least each [`LAZY_SYNC`] when there is nothing to do.
+/// The longest time that the log's writer may take for one step. No healthy disk takes this long
+/// for a sync, and the writer wakes at least once per [`LAZY_SYNC`] when idle.
 const WRITER_TURN_MAX: Duration = Duration::from_secs(2);
 
-/// What the log's writer is called where loops are named.
+/// The name of the log's writer in the watchdog.
 pub const LOG_WRITER_LOOP: &str = "log-writer";
 
 /// How the log's writer is watched.
@@ -71,8 +75,8 @@ pub fn watched_reader() -> Watched {
 
 /// The log as the node's driver sees it.
 pub trait Log: Send {
-    /// Hands records over and returns at once. They are written in order; durability is reported
-    /// later. Nothing is refused here, for the core already counts on them: see [`Log::is_full`].
+    /// Queues records and returns at once. They are written in order; durability is reported later.
+    /// Nothing is refused here, because the core already counts on them: see [`Log::is_full`].
     fn append(&mut self, records: Vec<Record<Bytes>>);
 
     /// Makes everything appended so far durable soon, because a message waits for it. Other records
@@ -90,8 +94,8 @@ pub trait Log: Send {
     }
 
     /// Chosen entries of `first..=last`, without gaps: as many as fit in `bytes_max`, but at least
-    /// one. Waits for the disk, unless the entries were not yet written, so it is for a node that
-    /// starts: one that runs uses [`Log::read_for_peer`].
+    /// one. Waits for the disk, unless the entries were not yet written, so it is for a starting
+    /// node; a running node uses [`Log::read_for_peer`].
     ///
     /// # Errors
     /// When the log holds no chosen value of `first`, as for each slot below the truncation point,
@@ -103,16 +107,16 @@ pub trait Log: Send {
         bytes_max: usize,
     ) -> Result<Vec<Arc<Entry<Bytes>>>, LogError>;
 
-    /// Has entries read for a peer that lags, and returns at once. They come back as
+    /// Queues a read for a lagging peer, and returns at once. They come back as
     /// [`LogEvent::ReadBack`], or not at all, as if the network had lost them: the peer asks again,
-    /// or asks another node. A log that has nothing to read with does the latter.
+    /// or asks another node. A log without a reader never answers.
     fn read_for_peer(&mut self, _read: LogRead) {}
 
-    /// The cluster is at a version at which logs end. New segments begin with a checkpoint from now
-    /// on, so that older ones can go without room for another.
+    /// Notes that the cluster version allows log truncation. New segments begin with a checkpoint
+    /// from now on, so that older ones can be deleted without room for another segment.
     fn expect_truncation(&mut self) {}
 
-    /// What the log found damaged and still needs.
+    /// Damage in a segment that the log still needs.
     fn damage(&self) -> Option<LogDamage> {
         None
     }
@@ -121,14 +125,14 @@ pub trait Log: Send {
 /// A segment of the log cannot be read back. It is deleted once a snapshot holds its entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogDamage {
-    /// The highest slot that a peer asked for in vain; 0 if none did.
+    /// The highest slot that a peer asked for and could not get; 0 if there is none.
     pub(crate) unreadable: Slot,
     /// The slot that a snapshot must include for the segment to go; none until a later segment
     /// begins with a checkpoint.
     pub(crate) last: Option<Slot>,
 }
 
-/// Whose log it is. A directory that was begun for one owner is refused to any other.
+/// The owner of a log. A directory that was created for one owner is refused to any other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogOwner {
     /// The cluster's name.
@@ -142,9 +146,9 @@ pub struct LogOwner {
 pub struct ReadBack {
     /// The peer that asked.
     pub to: NodeId,
-    /// The slot of the first.
+    /// The slot of the first entry.
     pub first: Slot,
-    /// One for each slot from there on.
+    /// One entry per slot from `first` on.
     pub entries: Vec<Arc<Entry<Bytes>>>,
     /// The end of the chosen prefix when the peer asked.
     pub chosen: Slot,
@@ -152,7 +156,7 @@ pub struct ReadBack {
     pub more: bool,
 }
 
-/// What the log tells its node.
+/// Events that the log sends to its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogEvent {
     /// Every record before `position` will survive a crash.
@@ -174,17 +178,17 @@ pub enum LogEvent {
 /// Why a log cannot be opened or read.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The operating system said no.
+    /// An I/O error.
     #[error(
         "could not {action} {}: {source}; check the disk and the directory's owner",
         path.display()
     )]
     Io {
-        /// What was tried, as a verb.
+        /// The operation that failed, as a verb.
         action: &'static str,
-        /// On what.
+        /// The path that it failed on.
         path: PathBuf,
-        /// What it said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// Another process has the directory open.
@@ -195,7 +199,7 @@ pub enum LogError {
     InUse {
         /// The directory.
         path: PathBuf,
-        /// The process id that it left behind.
+        /// The process id in the lock file.
         holder: Option<String>,
     },
     /// The directory holds the log of another node or cluster.
@@ -205,11 +209,11 @@ pub enum LogError {
         path.display(), found.node.0, found.cluster_name, wanted.node.0, wanted.cluster_name
     )]
     Foreign {
-        /// The file that says so.
+        /// The file that names the owner.
         path: PathBuf,
-        /// Whose it is.
+        /// The actual owner.
         found: LogOwner,
-        /// The node that was to use it.
+        /// The expected owner.
         wanted: LogOwner,
     },
     /// Others could write to the log.
@@ -226,9 +230,9 @@ pub enum LogError {
     /// The cluster's name does not fit in a segment's header.
     #[error("the cluster's name has {bytes} bytes; use at most {bytes_max}")]
     NameTooLong {
-        /// How many bytes it has.
+        /// The name's length in bytes.
         bytes: usize,
-        /// How many it may have.
+        /// The longest name allowed, in bytes.
         bytes_max: usize,
     },
     /// Bytes that were durable are gone or changed.
@@ -241,7 +245,7 @@ pub enum LogError {
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte offset in the file.
         offset: u64,
         /// What is wrong.
         why: String,
@@ -254,17 +258,17 @@ pub enum LogError {
     Version {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The file's layout version.
         found: u32,
-        /// The version known.
+        /// The version that this program supports.
         known: u32,
     },
-    /// An intact record that cannot be understood.
+    /// An intact record that cannot be decoded.
     #[error("{} holds at byte {offset} what this program cannot read: {error}", path.display())]
     Record {
         /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte offset in the file.
         offset: u64,
         /// What is wrong.
         error: DecodeError,
@@ -285,7 +289,7 @@ pub enum LogError {
     },
 }
 
-/// What an entry adds to the size of an answer; small change beside its command is not counted.
+/// The bytes that an entry adds to an answer; only its command is counted.
 fn command_bytes(entry: &Entry<Bytes>) -> usize {
     match &entry.payload {
         Payload::Command(command) => command.len(),

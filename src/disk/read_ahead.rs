@@ -1,15 +1,15 @@
-//! Reads on one thread what is used on another, so that a node starts sooner.
+//! Reads on one thread while another thread uses the data, so that a node starts sooner.
 
 use std::sync::mpsc::sync_channel;
 
 /// Parts that may be read before they are used; each has about a mebibyte.
 const PARTS_AHEAD: usize = 2;
 
-/// Calls `take` with each part that `read` answers, until there is none or either of them fails.
-/// If `is_large`, another thread reads meanwhile.
+/// Calls `take` with each part that `read` returns, until there is none or either of them fails. If
+/// `is_large`, another thread reads meanwhile.
 ///
 /// # Errors
-/// The first of either, in the order of the parts.
+/// The first error of either function, in the order of the parts.
 pub fn read_ahead<T: Send, E: Send>(
     is_large: bool,
     mut read: impl FnMut() -> Result<Option<T>, E> + Send,

@@ -1,7 +1,7 @@
 //! Checks files at rest, so that damage is found while memory can still replace them.
 //!
-//! [`ScrubPace`] says when: the log and the snapshots each have one. [`LogScrub`] reads the
-//! segments with the code that a start uses; `snapshot_sender` checks the snapshots.
+//! [`ScrubPace`] schedules the passes: the log and the snapshots each have one. [`LogScrub`] reads
+//! the segments with the code that a start uses; `snapshots::sender` checks the snapshots.
 
 use super::files::Storage;
 use super::log::queue::Shared;
@@ -15,10 +15,11 @@ use std::time::Duration;
 /// The shortest pause between two passes. Files that a busy node replaces sooner are never read.
 const PASS_PAUSE_MIN: Duration = Duration::from_secs(30);
 
-/// The pause after a pass is a second for so many bytes that it read: a hundredth of a slow disk.
+/// The pause after a pass is one second per this many bytes read: a hundredth of a slow disk's
+/// speed.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// A step reads about so many bytes.
+/// A step reads about this many bytes.
 const STEP_BYTES: u64 = 1 << 20;
 
 /// The pause between two steps of a pass: 16 MiB a second at most.
@@ -27,7 +28,7 @@ pub(super) const STEP_PAUSE: Duration = Duration::from_millis(64);
 /// When the next pass over some files begins.
 #[derive(Debug, Default)]
 pub(super) struct ScrubPace {
-    /// None before the first look at the clock.
+    /// None until the clock is first read.
     next: Option<Duration>,
 }
 
@@ -36,7 +37,7 @@ impl ScrubPace {
         now >= *self.next.get_or_insert(now + PASS_PAUSE_MIN)
     }
 
-    /// A pass over so many bytes ends.
+    /// Records the end of a pass over this many bytes.
     pub(super) fn passed(&mut self, bytes: u64, now: Duration) {
         let pause = Duration::from_secs(bytes / BYTES_PER_SECOND);
         self.next = Some(now + pause.max(PASS_PAUSE_MIN));
@@ -63,7 +64,7 @@ pub(crate) struct LogScrub {
 }
 
 struct Pass {
-    /// As it was when the pass began; the first segment is the one that is being read.
+    /// The extent when the pass began, less the segments that are done; the first is being read.
     left: Extent,
     reader: Option<SegmentReader>,
     bytes: u64,
@@ -79,13 +80,13 @@ impl LogScrub {
         LogScrub { shared, directory, owner, storage, pace: ScrubPace::default(), pass: None }
     }
 
-    /// Checks the same log, for another thread.
+    /// Another scrubber of the same log, for another thread.
     pub(super) fn again(&self) -> LogScrub {
         let (shared, storage) = (Arc::clone(&self.shared), Arc::clone(&self.storage));
         LogScrub::new(shared, self.directory.clone(), self.owner.clone(), storage)
     }
 
-    /// Checks the next piece, if it is time for that. Answers whether a pass is under way.
+    /// Checks the next piece, if it is time for that. Returns whether a pass is under way.
     pub(super) fn step(&mut self, now: Duration) -> bool {
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
@@ -110,7 +111,7 @@ impl LogScrub {
         true
     }
 
-    /// Reads on in the first segment that is left. Answers whether it has more.
+    /// Continues in the first remaining segment. Returns whether it has more.
     fn read(&self, pass: &mut Pass) -> Result<bool, LogError> {
         let Extent { first_segment: number, last_segment, end } = pass.left;
         let mut reader = match pass.reader.take() {
@@ -133,7 +134,7 @@ impl LogScrub {
     }
 
     fn open(&self, number: u64) -> Result<SegmentReader, LogError> {
-        // If it cannot be opened, the next line says why.
+        // If the file cannot be opened, the next statement reports why.
         if let Ok(file) = self.storage.open(&segment_path(&self.directory, number)) {
             file.drop_cache();
         }

@@ -1,17 +1,19 @@
-//! Text as people, editors and Windows save it, turned into UTF-8.
+//! Converts text files, as editors and Windows save them, to UTF-8.
 //!
-//! A byte-order mark says UTF-8 or UTF-16 and is dropped. UTF-16 without a mark is known by the
-//! zero byte beside its first character, which no file of ours begins with. Any other encoding is
-//! refused with the line that shows it: nothing in a file says which code page it was saved in.
+//! A byte-order mark selects UTF-8 or UTF-16 and is dropped. UTF-16 without a mark is recognised by
+//! the zero byte beside its first character, which no file of ours begins with. Any other encoding
+//! is refused with the number of the first bad line: nothing in a file says which code page it was
+//! saved in.
 
 use std::io;
 use std::path::Path;
 use thiserror::Error;
 
-/// What broken UTF-16 becomes: a byte that UTF-8 never has, so that the line is refused.
+/// The replacement for broken UTF-16: a byte that is never valid in UTF-8, so that the line is
+/// refused.
 const BROKEN: u8 = 0xFF;
 
-/// What a byte-order mark looks like, and what follows it.
+/// Each byte-order mark, and the encoding that it announces.
 const MARKS: [(&[u8], Form); 3] = [
     (b"\xEF\xBB\xBF", Form::Utf8),
     (b"\xFF\xFE", Form::Utf16 { big_endian: false }),
@@ -20,7 +22,7 @@ const MARKS: [(&[u8], Form); 3] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// Too little was read to tell.
+    /// Too few bytes were read to decide.
     Unknown,
     Utf8,
     Utf16 {
@@ -28,26 +30,26 @@ enum Form {
     },
 }
 
-/// A byte that UTF-8 does not have in this place.
+/// A byte that is not valid UTF-8 at its position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("line {line} is not UTF-8: byte {column} of the line is 0x{byte:02X}")]
 pub struct NotUtf8 {
-    /// From 1.
+    /// The line, from 1.
     pub line: u64,
-    /// From 1, in bytes.
+    /// The column in bytes, from 1.
     pub column: usize,
-    /// Which one.
+    /// The invalid byte.
     pub byte: u8,
 }
 
-/// Turns a stream of text into UTF-8, piece by piece. What is neither UTF-8 nor UTF-16 passes as it
-/// is; [`check`] finds it.
+/// Turns a stream of text into UTF-8, piece by piece. Other encodings pass unchanged; [`check`]
+/// finds them.
 #[derive(Debug)]
 pub struct Decoder {
     /// Whether a mark, or UTF-16, shows that this is text.
     is_text: bool,
     form: Form,
-    /// Bytes that make no character yet.
+    /// Bytes of an incomplete character.
     held: Vec<u8>,
 }
 
@@ -58,7 +60,7 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// Changes nothing.
+    /// A decoder that passes all bytes unchanged.
     pub fn of_bytes() -> Decoder {
         Decoder { is_text: false, form: Form::Utf8, held: Vec::new() }
     }
@@ -68,7 +70,7 @@ impl Decoder {
         self.is_text
     }
 
-    /// Takes the next piece, and appends what it completes.
+    /// Takes the next piece, and appends the characters that it completes.
     pub fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) {
         if self.form == Form::Utf8 {
             return out.extend_from_slice(piece);
@@ -99,7 +101,8 @@ impl Decoder {
     }
 }
 
-/// The form of a text that begins so, and the length of its mark; none if more bytes are needed.
+/// The encoding of a text that begins with `head`, and the length of its mark; none if more bytes
+/// are needed.
 fn recognise(head: &[u8], ended: bool) -> Option<(Form, usize)> {
     if let Some((mark, form)) = MARKS.iter().find(|(mark, _)| head.starts_with(mark)) {
         return Some((*form, mark.len()));
@@ -116,7 +119,7 @@ fn recognise(head: &[u8], ended: bool) -> Option<(Form, usize)> {
     Some((form, 0))
 }
 
-/// Appends the characters of UTF-16, and says how many bytes they took.
+/// Appends the UTF-16 characters, and returns how many bytes they took.
 fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) -> usize {
     let unit = |pair: &[u8]| {
         if big_endian {
@@ -126,7 +129,7 @@ fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) ->
         }
     };
     let mut units: Vec<u16> = bytes.chunks_exact(2).map(unit).collect();
-    // The first half of a character waits for the other.
+    // A high surrogate waits for its low surrogate.
     if !ended && units.last().is_some_and(|last| (0xD800..0xDC00).contains(last)) {
         units.pop();
     }
@@ -145,7 +148,7 @@ fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) ->
     units.len() * 2
 }
 
-/// The text, whose first line has this number.
+/// Checks that the text is UTF-8. Its first line has the number `first_line`.
 ///
 /// # Errors
 /// The first byte that is not UTF-8.
@@ -161,8 +164,8 @@ pub fn check(text: &[u8], first_line: u64) -> Result<&str, NotUtf8> {
     })
 }
 
-/// The text of a whole file, in which each piece in another encoding is U+FFFD: for a reader that
-/// refuses that letter in what it uses, while in a comment it does no harm.
+/// Decodes a whole file, with U+FFFD for each invalid sequence. For a reader that refuses that
+/// character in values and ignores it in comments.
 pub fn decode_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&to_utf8(bytes)).into_owned()
 }
@@ -175,7 +178,7 @@ fn to_utf8(bytes: &[u8]) -> Vec<u8> {
     text
 }
 
-/// The text of a whole file.
+/// Decodes a whole file.
 ///
 /// # Errors
 /// The first byte that is in another encoding.
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_save_a_text_gives_the_same() {
+    fn every_supported_encoding_decodes_to_the_same_text() {
         let marked = format!("\u{feff}{TEXT}");
         let files = [
             TEXT.as_bytes().to_vec(),
@@ -220,7 +223,7 @@ mod tests {
         for file in files {
             assert_eq!(decode(&file).as_deref(), Ok(TEXT), "{file:02X?}");
             assert_eq!(decode_lossy(&file), TEXT, "{file:02X?}");
-            // Whatever the pieces are in which it comes.
+            // The result does not depend on how the input is split.
             for size in 1..5 {
                 let (mut decoder, mut text) = (Decoder::default(), Vec::new());
                 file.chunks(size).for_each(|piece| decoder.push(piece, &mut text));
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_page_is_refused_with_its_place() {
+    fn a_code_page_is_refused_with_its_position() {
         let error = decode(b"put a 1\nput stadt K\xF6ln\n").unwrap_err();
         assert_eq!(error, NotUtf8 { line: 2, column: 12, byte: 0xF6 });
         let shown = "line 2 is not UTF-8: byte 12 of the line is 0xF6";

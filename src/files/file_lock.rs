@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_ends_with_its_holder_though_a_new_process_has_the_file() {
+    fn dropping_a_lock_releases_it_although_a_forked_process_has_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("LOCK");
         let take = || FileLock::try_new(File::create(&path).unwrap()).unwrap();

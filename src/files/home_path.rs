@@ -4,7 +4,7 @@
 use serde::{Deserialize, Deserializer};
 use std::path::{Path, PathBuf};
 
-/// The path with the home directory for `~/`.
+/// The path with `~/` replaced by the home directory.
 pub fn resolved(path: &str) -> PathBuf {
     match (path.strip_prefix("~/"), std::env::var_os("HOME")) {
         (Some(rest), Some(home)) => Path::new(&home).join(rest),
@@ -15,7 +15,7 @@ pub fn resolved(path: &str) -> PathBuf {
 /// Reads a path and resolves it, for `#[serde(deserialize_with)]`.
 ///
 /// # Errors
-/// When it is no path.
+/// When it is not a path.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<PathBuf, D::Error> {
     let path = PathBuf::deserialize(from)?;
     Ok(path.to_str().map_or_else(|| path.clone(), resolved))

@@ -1,5 +1,8 @@
 //! Files that people write: text encodings, YAML with line numbers, `~/` in paths, and file locks.
 //! Imports no other folder.
+//!
+//! `encoding` converts text to UTF-8, `yaml` parses it, and `yaml_slips` explains common editing
+//! mistakes. `home_path` resolves `
 
 pub mod encoding;
 pub mod file_lock;

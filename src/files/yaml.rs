@@ -16,8 +16,8 @@ pub const FILE_BYTES_MAX: u64 = 8 << 20;
 /// with fifty variables each; a few lines of aliases to aliases would fill the memory.
 pub const NODES_MAX: usize = 1_000_000;
 
-/// The deepest nesting. A group in a group takes two levels, so this is thirty groups deep; what
-/// walks the tree takes a part of the stack for each level.
+/// The deepest nesting. A group in a group takes two levels, so this is thirty groups deep; code
+/// that walks the tree uses stack for each level.
 pub const DEPTH_MAX: usize = 64;
 
 /// A value and where it starts.
@@ -32,7 +32,7 @@ pub struct Node {
 /// One entry of a mapping.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
-    /// Its name as it is written; empty for a list or a mapping.
+    /// The key as it is written; empty if the key is a list or a mapping.
     pub key: String,
     /// The key's line, from 1.
     pub line: u64,
@@ -49,14 +49,14 @@ pub enum Value {
     Scalar(Scalar),
     /// A list.
     List(Vec<Node>),
-    /// A mapping, in the order of the file. A key that stands there twice is in it twice.
+    /// A mapping, in the order of the file. Duplicate keys are kept.
     Map(Vec<Entry>),
 }
 
 /// A single value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scalar {
-    /// As it is written, without quotes.
+    /// The text as it is written, without quotes.
     pub text: String,
     /// How it is written.
     pub form: Form,
@@ -74,7 +74,7 @@ pub enum Form {
 }
 
 impl Value {
-    /// What it is, for messages.
+    /// The kind of value, for messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Value::Null => "nothing",
@@ -97,7 +97,7 @@ pub struct ParseError {
 /// Why a text cannot be read as YAML.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum YamlFault {
-    /// The text is no YAML.
+    /// The text is not valid YAML.
     #[error("this is not YAML: {0}; mend the line")]
     Syntax(String),
     /// A limit of size or nesting.
@@ -111,7 +111,7 @@ pub enum YamlFault {
     /// A merge key without a mapping.
     #[error("the value of << is {found}, but must be a mapping or a list of mappings; mend it")]
     Merge {
-        /// What stands there.
+        /// The kind of value found instead.
         found: &'static str,
     },
 }
@@ -137,7 +137,7 @@ pub fn parse(text: &str) -> Result<Node, ParseError> {
     Ok(composer.root.unwrap_or(Node { line: 1, value: Value::Null }))
 }
 
-/// A list or a mapping whose end is still to come.
+/// A list or a mapping that is not yet closed.
 struct Open {
     line: u64,
     anchor: usize,
@@ -234,7 +234,7 @@ impl Composer {
         self.add(Node { line, value }, false, anchor, self.nodes - nodes_before)
     }
 
-    /// Puts a complete value where it belongs.
+    /// Adds a complete value to its parent.
     fn add(
         &mut self,
         node: Node,
@@ -285,8 +285,8 @@ fn name(key: Value) -> String {
     }
 }
 
-/// The entries of a mapping with those of its merge key, which are weaker; of several mappings the
-/// first is the strongest.
+/// The entries of a mapping and those of its merge key. Its own entries win; among merged mappings
+/// the first wins.
 fn merge(own: Vec<Entry>, merged: Node) -> Result<Vec<Entry>, YamlFault> {
     let mappings = match merged.value {
         Value::List(items) => items.into_iter().map(|item| item.value).collect(),

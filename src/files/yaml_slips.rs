@@ -1,8 +1,8 @@
-//! What editors and web pages do to YAML, and what no parser names: tabs, special blanks, the fence
-//! of a code block.
+//! Finds mistakes that editors and web pages put into YAML and that parsers do not explain: tabs,
+//! special blanks, the fence of a code block.
 
-/// The slip near the line where a parser stopped, or in the indentation of one before it, with its
-/// line.
+/// A mistake near the line where the parser stopped, or in the indentation of an earlier line, with
+/// its line number.
 pub fn find(text: &str, line: u64) -> Option<(u64, String)> {
     let first = line.saturating_sub(1).max(1);
     let lines = || text.split('\n').map(without_comment).zip(1..);
@@ -16,7 +16,7 @@ pub fn find(text: &str, line: u64) -> Option<(u64, String)> {
     })
 }
 
-/// Any blank may stand in a comment.
+/// Strips the comment, in which any blank is allowed.
 fn without_comment(line: &str) -> &str {
     if line.trim_start().starts_with('#') {
         ""

@@ -1,4 +1,5 @@
-//! A node's part in gossip: publishes its own record, and compares what it knows with others.
+//! A node's part in gossip: publishes its own record, and compares its table with those of other
+//! nodes.
 
 use super::ROUND_SECONDS;
 use super::message::{
@@ -12,25 +13,25 @@ use crate::paxos::timing::Jitter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What this node's clock reads at its start, so that ages of what was before have a place on it.
+/// The initial value of this node's clock, high enough to represent times before its start.
 const START: u64 = 1 << 40;
 
-/// Seconds that a node's health must last before it is news: while a leader is elected, every node
-/// is without a quorum for a moment.
+/// Seconds that a node's health must last before it is published: while a leader is elected, every
+/// node is without a quorum for a moment.
 const SETTLES: u64 = 10;
 
-/// Seconds between two reports of nothing but progress, in a small cluster.
+/// Seconds between two reports in which only the applied slot changed, in a small cluster.
 const PROGRESS_EVERY: u64 = 30;
 
-/// In a large one, all nodes together report progress once in so many seconds.
+/// In a large cluster, all nodes together report progress once in this many seconds.
 const PROGRESS_OF_ALL_EVERY: u64 = 4;
 
-/// A node without a vote as this one knows it.
+/// This node's view of a node without a vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
     /// Its newest record.
     pub record: Arc<Record>,
-    /// Whether it is still there.
+    /// Whether the node is up.
     pub state: State,
     /// Seconds since it was last alive, as far as any node knows.
     pub age: u64,
@@ -40,13 +41,13 @@ pub struct Seen {
 #[derive(Debug, Clone)]
 pub struct Gossip {
     id: NodeId,
-    /// Of its newest record.
+    /// The stamp of this node's newest record.
     stamp: Stamp,
-    /// In seconds.
+    /// This node's clock, in seconds.
     now: u64,
-    /// When it published that record.
+    /// When the newest record was published.
     published: u64,
-    /// What it will publish if it lasts, and since when it has lasted.
+    /// A changed report that will be published if it lasts, and when it first appeared.
     next: Option<(Report, u64)>,
     /// All members, and whether they vote.
     members: BTreeMap<NodeId, bool>,
@@ -72,7 +73,7 @@ impl Gossip {
         }
     }
 
-    /// All members of the cluster, and whether they vote. Records of others are dropped.
+    /// All members of the cluster, and whether they vote. Records of other nodes are dropped.
     pub fn set_members(&mut self, members: BTreeMap<NodeId, bool>) {
         if members == self.members {
             return;
@@ -82,8 +83,8 @@ impl Gossip {
         self.members = members;
     }
 
-    /// This node has a link to that one, whose program takes part in gossip or does not. Answers
-    /// whether that is of use: a node that is no member yet has to be named again.
+    /// Records a link to a node, and whether that node supports gossip. Returns whether the call
+    /// had an effect: it must be repeated for a node that is not yet a member.
     pub fn linked(&mut self, id: NodeId, is_able: bool) -> bool {
         let is_member = self.members.contains_key(&id);
         if is_member {
@@ -92,7 +93,7 @@ impl Gossip {
         is_member
     }
 
-    /// How this node is now. It is published if it is news.
+    /// Sets this node's current state, which is published if it changed.
     pub fn report(&mut self, report: Report) {
         // The state of a voter is known from its links.
         if !self.keeps(self.id) {
@@ -107,7 +108,7 @@ impl Gossip {
             }
             return;
         }
-        // Nothing is known of a node that has just started, so it need not wait with good news.
+        // A node that has just started has no record yet, so it publishes a healthy state at once.
         let is_first = last.is_none() && report.health == Health::Healthy;
         let since = match &self.next {
             Some((next, since)) if !report.is_news(next) => *since,
@@ -121,10 +122,10 @@ impl Gossip {
         }
     }
 
-    /// One round passed: [`ROUND_SECONDS`]. Answers what to send, and to which node.
+    /// Advances one round of [`ROUND_SECONDS`]. Returns the message to send and its receiver.
     pub fn tick(&mut self) -> Option<(NodeId, GossipMessage)> {
         self.now += ROUND_SECONDS;
-        // A cluster in which every node votes has nothing to tell.
+        // A cluster in which every node votes needs no gossip.
         if self.members.values().all(|votes| *votes) {
             return None;
         }
@@ -133,7 +134,7 @@ impl Gossip {
         Some((partner, GossipMessage::Digest(self.table.digest())))
     }
 
-    /// Another node, known by its certificate, says something. Answers what to reply.
+    /// Handles a message from another node, identified by its certificate. Returns the reply.
     pub fn step(&mut self, from: NodeId, message: GossipMessage) -> Option<GossipMessage> {
         if from == self.id || !self.members.contains_key(&from) {
             return None;
@@ -157,7 +158,7 @@ impl Gossip {
         }
     }
 
-    /// What is known of the nodes without a vote, this one included.
+    /// The known state of all nodes without a vote, this one included.
     pub fn seen(&self) -> impl Iterator<Item = Seen> {
         let patience = self.patience();
         self.table.all().map(move |known| {
@@ -166,7 +167,7 @@ impl Gossip {
         })
     }
 
-    /// Whether records of this node are kept.
+    /// Whether records of the given node are kept.
     fn keeps(&self, id: NodeId) -> bool {
         self.members.get(&id) == Some(&false)
     }
@@ -196,9 +197,9 @@ impl Gossip {
         AgedRecord { record: Arc::clone(&known.record), age: self.age(known) }
     }
 
-    /// When a node was alive whose age came in a message that was on its way for up to `waited`
-    /// seconds. Clocks here advance once in a round. Without both, a node that is gone would look a
-    /// little younger after each exchange, for ever.
+    /// Converts a received age to the time at which the node was alive. It allows for up to
+    /// `waited` seconds in transit, and for clocks that advance once per round. Without both, a
+    /// dead node would look a little younger after each exchange, for ever.
     fn alive(&self, age: u32, waited: u64) -> u64 {
         self.now - u64::from(age) - waited - ROUND_SECONDS
     }
@@ -206,7 +207,7 @@ impl Gossip {
     /// The answer to a digest.
     fn compare(&mut self, theirs: &Digest) -> GossipMessage {
         let ours = self.table.digest();
-        // Each bucket comes first at times, or what does not fit would never be told.
+        // Vary the first bucket, or buckets that do not fit would never be sent.
         let first = self.jitter.up_to(BUCKETS as u32 - 1) as usize;
         let differs = |bucket: usize| ours.0[bucket] != theirs.0[bucket];
         let buckets = self.table.some(first, VERSIONS_MAX, differs);
@@ -242,7 +243,8 @@ impl Gossip {
         }
     }
 
-    /// A partner told which records it holds in some buckets: finds out which node lacks what.
+    /// Compares the versions that a partner holds in some buckets, and finds the records that each
+    /// side lacks.
     fn reconcile(
         &mut self,
         buckets: Buckets,
@@ -282,14 +284,14 @@ impl Gossip {
             self.surpass(record.stamp);
         } else if self.keeps(record.id) {
             self.partners.add(record.id);
-            // It is sent once, so the way does not add up.
+            // This age is sent only once, so transit times do not add up.
             let then = self.alive(age, 0);
             self.table.learn(record, then);
         }
     }
 
-    /// Others hold this record of this node. If it is newer than those of this process, an earlier
-    /// process had a clock that was ahead, and its record must not stay.
+    /// Handles a record of this node that other nodes hold. If it is newer than this process's
+    /// records, an earlier process had a clock that was ahead, and its record must be superseded.
     fn surpass(&mut self, theirs: Stamp) {
         if theirs <= self.stamp {
             return;
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn news_must_last_and_progress_is_told_rarely() {
+    fn changes_must_last_and_progress_is_published_rarely() {
         let mut node = node(4, 10);
         let mut at = |seconds: u64, health, applied| {
             node.now = START + seconds;

@@ -1,4 +1,4 @@
-//! What two nodes say in an exchange.
+//! The messages of a gossip exchange.
 
 use super::record::{Record, Stamp};
 use super::table::BUCKETS;
@@ -38,11 +38,11 @@ impl Buckets {
     }
 }
 
-/// Ages of the records in buckets that both nodes hold alike: in the order of the buckets, and
+/// Ages of the records in buckets that are equal on both nodes: in the order of the buckets, and
 /// within one by id. So an age takes one byte, and no id is sent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ages {
-    /// Which buckets.
+    /// The buckets that the ages cover.
     pub buckets: Buckets,
     /// Seconds in one unit of an age.
     pub unit: u32,
@@ -50,21 +50,21 @@ pub struct Ages {
     pub ages: Vec<u8>,
 }
 
-/// Which record of a node another one holds.
+/// Identifies the record of a node that the sender holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
     /// The node.
     pub id: NodeId,
-    /// The record.
+    /// The record's stamp.
     pub stamp: Stamp,
     /// Seconds since the node was last alive.
     pub age: u32,
 }
 
-/// A record on its way.
+/// A record in a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgedRecord {
-    /// As its node published it.
+    /// The record as its node published it.
     pub record: Arc<Record>,
     /// Seconds since the node was last alive.
     pub age: u32,
@@ -79,14 +79,14 @@ pub enum GossipMessage {
     Versions {
         /// Buckets that differ. `versions` has all records that the sender holds in them.
         buckets: Buckets,
-        /// Which records those are.
+        /// The versions of those records.
         versions: Vec<Version>,
-        /// Of records in buckets that do not differ.
+        /// Ages of records in buckets that do not differ.
         ages: Ages,
     },
-    /// What the receiver lacks, and what the sender lacks.
+    /// Records that the receiver lacks, and a request for those that the sender lacks.
     Records {
-        /// Newer than those of the receiver.
+        /// Records that are newer than the receiver's.
         records: Vec<AgedRecord>,
         /// Nodes of which the receiver has a newer record.
         wanted: Vec<NodeId>,

@@ -5,8 +5,8 @@
 //! applied slots are for people and for metrics. Nothing here is input to safety, to elections or
 //! to data, and a node that is given no gossip works as well as any other.
 //!
-//! * [`record`]: what a node says of itself. A record never changes: a node that has news publishes
-//!   another one with a higher version, so what was prepared is what is sent.
+//! * [`record`]: a node's report about itself. A record never changes: a node whose state changes
+//!   publishes another with a higher version, so what was prepared is what is sent.
 //! * `table`: the newest record of each node, and when that node was last alive.
 //! * `partners`: the few nodes that this node compares its table with.
 //! * [`message`]: the three messages of an exchange.
@@ -16,12 +16,13 @@
 //! **An exchange** takes place in each [round](ROUND_SECONDS), with one partner. The node sends a
 //! digest: one number for each of 32 buckets of its table. The partner answers with the versions in
 //! those buckets that differ, and with the ages of some records in those that do not. Each then
-//! sends the other what it lacks. So nodes that know the same send the same few bytes, however many
-//! nodes there are.
+//! sends the other the records that it lacks. So nodes with equal tables send the same few bytes,
+//! however many nodes there are.
 //!
-//! **Who is gone.** Every record has an age: how long ago the node was last alive, as far as anyone
-//! knows. Ages travel with the records, and the lower one wins, so all nodes judge by nearly the
-//! same number and the same [limits](record::Patience). No node claims that another one is dead.
+//! **Failure detection.** Every record has an age: how long ago the node was last alive, as far as
+//! any node knows. Ages travel with the records, and the lower one wins, so all nodes judge by
+//! nearly the same number and the same [limits](record::Patience). No node claims that another one
+//! is dead.
 //!
 //! **Bounds.** A node keeps records of members only, and a record has at most a few hundred bytes.
 //! Messages, partners and rounds are bounded by constants, each with its reason.

@@ -1,8 +1,8 @@
-//! The few nodes that this node has exchanges with, one after the other.
+//! The few nodes that this node exchanges gossip with, in turn.
 //!
 //! They are drawn at random and stay for minutes, so that a connection serves many exchanges. Each
-//! node draws a few, and is drawn by as many on average: no node is asked more than others, be it a
-//! leader.
+//! node draws a few, and is drawn by as many on average: no node, not even the leader, is asked
+//! more than others.
 
 use crate::paxos::ballot::NodeId;
 use crate::paxos::timing::Jitter;
@@ -12,22 +12,22 @@ use std::collections::{BTreeMap, VecDeque};
 /// one it would not leave a pair for minutes.
 pub(super) const PARTNERS_MAX: usize = 3;
 
-/// Seconds that a partner stays, and at most so many more: a login costs as much as a hundred
-/// exchanges.
+/// Seconds that a partner stays, and the most random extra seconds: a login costs as much as a
+/// hundred exchanges.
 const STAYS: (u64, u32) = (300, 100);
 
 /// Seconds that an answer may take. It includes a new connection, over a slow line.
 pub(super) const ANSWER_MAX: u64 = 6;
 
-/// After so many nodes in a row that did not answer, one is drawn to which this node has a link for
-/// consensus: its network may let it reach no others.
+/// After this many nodes in a row fail to answer, the next partner is a node with a consensus link:
+/// the network may allow no other connections.
 const FAILURES_MAX: u32 = 8;
 
 #[derive(Debug, Clone)]
 struct Partner {
     id: NodeId,
     until: u64,
-    /// When it was asked what it has not answered yet.
+    /// When the unanswered digest was sent.
     asked: Option<u64>,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Partners {
     /// Nodes whose program takes part in gossip, as far as this node knows, and whether it has a
     /// link to them.
     able: BTreeMap<NodeId, bool>,
-    /// The next one first.
+    /// The current partners, the next to ask first.
     chosen: VecDeque<Partner>,
     failures: u32,
 }
@@ -49,12 +49,12 @@ impl Partners {
         Partners { jitter: Jitter::new(seed), able, chosen, failures: 0 }
     }
 
-    /// That node's program takes part in gossip.
+    /// Records that a node supports gossip.
     pub(super) fn add(&mut self, id: NodeId) {
         self.able.entry(id).or_insert(false);
     }
 
-    /// This node has a link to that one, whose program takes part in gossip or does not.
+    /// Records a link to a node, and whether that node supports gossip.
     pub(super) fn linked(&mut self, id: NodeId, is_able: bool) {
         if is_able {
             self.able.insert(id, true);
@@ -89,7 +89,7 @@ impl Partners {
         Some(id)
     }
 
-    /// A partner answered. Says when it was asked; none if it was not.
+    /// Records a partner's answer. Returns when it was asked; none if it was not.
     pub(super) fn answered(&mut self, id: NodeId) -> Option<u64> {
         let partner = self.chosen.iter_mut().find(|partner| partner.id == id)?;
         let asked = partner.asked.take()?;
@@ -97,7 +97,7 @@ impl Partners {
         Some(asked)
     }
 
-    /// One more partner.
+    /// Draws one more partner.
     fn draw(&mut self) -> Option<NodeId> {
         let is_free = |id: &NodeId| self.chosen.iter().all(|partner| partner.id != *id);
         let others = |linked_only: bool| {

@@ -1,4 +1,4 @@
-//! What a node says of itself, and how its silence is judged.
+//! A node's report about itself, and the limits on its silence.
 
 use super::ROUND_SECONDS;
 use crate::paxos::ballot::{NodeId, Slot};
@@ -9,21 +9,21 @@ pub const ADDRESS_BYTES_MAX: usize = 259;
 /// Most bytes of a program's version. Ours have a dozen.
 pub const PROGRAM_BYTES_MAX: usize = 64;
 
-/// In one word.
+/// A node's health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
     /// All is well.
     Healthy,
     /// It serves, but a member is missing or something needs attention.
     Degraded,
-    /// It cannot serve writes.
+    /// The node cannot serve writes.
     NoQuorum,
 }
 
-/// How a node is.
+/// A node's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// Of the node itself; that others are missing does not count.
+    /// The health of the node itself; missing peers do not count.
     pub health: Health,
     /// `host:port` at which it listens.
     pub address: String,
@@ -56,24 +56,24 @@ pub struct Stamp {
 pub struct Record {
     /// The node.
     pub id: NodeId,
-    /// Which of its reports.
+    /// Orders this record among those of its node.
     pub stamp: Stamp,
-    /// How the node was then.
+    /// The node's state at that time.
     pub report: Report,
 }
 
-/// What a node thinks of another one.
+/// The liveness of another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     /// Alive lately.
     Up,
     /// No node has heard of it for longer than usual.
     Suspect,
-    /// For so long that its record says nothing of how it is now.
+    /// Silent for so long that its record is stale.
     Unknown,
 }
 
-/// How old the last sign of life may be, in seconds. The same on all nodes of a cluster, for it
+/// How old the last sign of life may be, in seconds. The same on all nodes of a cluster, because it
 /// follows from the number of records alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
@@ -84,19 +84,19 @@ pub struct Patience {
 /// Rounds that a sign of life may take in a small cluster: three times what it takes without loss.
 const ROUNDS: u64 = 30;
 
-/// One more round for so many records: each exchange carries the ages of a part of them only, so
+/// One more round per this many records: each exchange carries the ages of a part of them only, so
 /// that messages do not grow with the cluster.
 const RECORDS_PER_ROUND: u64 = 4;
 
 impl Patience {
-    /// For a cluster with so many records.
+    /// The limits for a cluster with this many records.
     pub fn with(records: usize) -> Patience {
         let rounds = ROUNDS + records as u64 / RECORDS_PER_ROUND;
         let suspect = rounds * ROUND_SECONDS;
         Patience { suspect, unknown: 2 * suspect }
     }
 
-    /// What an age means.
+    /// The state of a node with this age.
     pub fn judge(self, age: u64) -> State {
         match age {
             age if age <= self.suspect => State::Up,

@@ -15,7 +15,7 @@ pub const BUCKETS: usize = 32;
 #[derive(Debug, Clone)]
 pub(super) struct Known {
     pub(super) record: Arc<Record>,
-    /// On this node's clock.
+    /// When the node was last alive, on this node's clock.
     pub(super) alive: u64,
 }
 
@@ -77,7 +77,7 @@ impl Table {
         }
     }
 
-    /// The node was alive then.
+    /// Records that the node was alive at that time.
     pub(super) fn alive(&mut self, id: NodeId, then: u64) {
         if let Some(known) = self.buckets[bucket_of(id)].records.get_mut(&id) {
             known.alive = known.alive.max(then);
@@ -126,7 +126,7 @@ impl Table {
         buckets.iter().flat_map(|bucket| self.buckets[bucket].records.values())
     }
 
-    /// All of them.
+    /// All records.
     pub(super) fn all(&self) -> impl Iterator<Item = &Known> {
         self.within(Buckets(u32::MAX))
     }
@@ -143,15 +143,15 @@ mod tests {
         Arc::new(Record { id: NodeId(id), stamp: Stamp { incarnation: 1, version }, report })
     }
 
-    /// Nodes of two releases compare their tables.
+    /// Nodes of different releases compare their tables.
     #[test]
-    fn buckets_and_digests_stay() {
+    fn buckets_and_digests_are_stable() {
         assert_eq!([1, 2, 105, u64::MAX].map(|id| bucket_of(NodeId(id))), [0, 13, 24, 22]);
         assert_eq!(fingerprint(&record(7, 3)), 2_008_295_375);
     }
 
     #[test]
-    fn tables_with_the_same_records_have_one_digest_whatever_came_before() {
+    fn equal_tables_have_equal_digests_whatever_their_history() {
         let (mut one, mut two) = (Table::default(), Table::default());
         for id in 1..200 {
             one.learn(record(id, 1), 5);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn some_buckets_fit_and_one_always_comes() {
+    fn bucket_selection_respects_the_limit_and_returns_at_least_one() {
         let mut table = Table::default();
         (0..1000).for_each(|id| table.learn(record(id, 1), 0));
         for first in 0..BUCKETS {

@@ -1,4 +1,4 @@
-//! Settings of the autopilot, which has a learner take the place of a dead acceptor.
+//! Settings of the autopilot, which replaces a dead acceptor with a learner.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 /// Whether a leader replaces dead acceptors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AutopilotMode {
-    /// It does not.
+    /// The autopilot is off.
     #[default]
     Off,
-    /// It reports what it would do, and changes nothing.
+    /// The leader reports what it would do, and changes nothing.
     DryRun,
-    /// It does.
+    /// The leader replaces dead acceptors.
     On,
 }
 
 impl AutopilotMode {
     const ALL: [AutopilotMode; 3] = [AutopilotMode::Off, AutopilotMode::DryRun, AutopilotMode::On];
 
-    /// As it is written.
+    /// The mode's name in settings.
     pub fn name(self) -> &'static str {
         match self {
             AutopilotMode::Off => "off",
@@ -27,10 +27,10 @@ impl AutopilotMode {
         }
     }
 
-    /// Reads what is written.
+    /// Parses a mode's name.
     pub(super) fn read(text: &str) -> Option<AutopilotMode> {
         match text.to_ascii_lowercase().as_str() {
-            // What YAML's older rules and Helm make of "off" and "on".
+            // YAML 1.1 and Helm turn "off" and "on" into booleans.
             "no" | "false" => Some(AutopilotMode::Off),
             "yes" | "true" => Some(AutopilotMode::On),
             text => AutopilotMode::ALL.into_iter().find(|mode| mode.name() == text),

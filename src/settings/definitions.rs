@@ -1,43 +1,44 @@
 //! The one list of all settings.
 //!
-//! What is no setting, and why: a value on which nodes must agree (the window of slots, the life of
-//! sessions and request ids); one whose wrong value loses data or only costs speed (when records
-//! are synced, sizes of frames, windows and batches); and what follows from measured delays.
+//! These are deliberately not settings: values on which nodes must agree (the window of slots, the
+//! life of sessions and request ids); values that, set wrongly, lose data or only cost speed (when
+//! records are synced, sizes of frames, windows and batches); and values that follow from measured
+//! delays.
 
 use super::kind::{Bounds, Kind};
 use std::time::Duration;
 
-/// What holds where a setting is not given.
+/// The default of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Otherwise {
     /// This value, as it would be written.
     Is(&'static str),
-    /// What follows from other settings, in words.
+    /// A value derived from other settings, described in words.
     Follows(&'static str),
-    /// Nothing: it must be given.
+    /// No default: the setting is required.
     Needed,
 }
 
 /// One setting.
 #[derive(Debug, Clone, Copy)]
 pub struct Definition {
-    /// Its name, behind that of its section: `ssh.dial_timeout`.
+    /// Its name, prefixed with its section: `ssh.dial_timeout`.
     pub key: &'static str,
     /// Its type, its bounds, and where its value goes.
     pub kind: Kind,
     /// The default.
     pub otherwise: Otherwise,
-    /// Whether a running node takes a new value up; if not, its next start does.
+    /// Whether a running node applies a new value; if not, its next start does.
     pub reloads: bool,
     /// What it is for, in a sentence.
     pub meaning: &'static str,
 }
 
-/// What the names of variables in the environment begin with.
+/// The prefix of environment variables.
 pub const VARIABLE_PREFIX: &str = "PAXOS_CFG__";
 
 impl Definition {
-    /// The variable in the environment that overrules the file.
+    /// The environment variable that overrides the file.
     pub fn variable(&self) -> String {
         format!("{VARIABLE_PREFIX}{}", self.key.replace('.', "__").to_uppercase())
     }
@@ -469,7 +470,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_default_is_a_value_that_is_read_and_shown_as_it_is_written() {
+    fn every_default_parses_and_is_shown_as_written() {
         let mut settings = Settings::default();
         for definition in DEFINITIONS {
             if let Otherwise::Is(text) = definition.otherwise {
@@ -479,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_plain_and_different() {
+    fn keys_are_plain_and_unique() {
         let keys: BTreeSet<&str> = DEFINITIONS.iter().map(|definition| definition.key).collect();
         assert_eq!(keys.len(), DEFINITIONS.len());
         for definition in DEFINITIONS {

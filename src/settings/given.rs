@@ -1,4 +1,4 @@
-//! The values that a file and the environment give, each with its place.
+//! The values that a file and the environment give, each with its location.
 
 use super::definitions::{DEFINITIONS, Definition, VARIABLE_PREFIX, named};
 use super::memory;
@@ -7,7 +7,7 @@ use crate::wire::words::grammar::nearest;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Where a value comes from. The environment is stronger than the file.
+/// Where a value comes from. The environment overrides the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     /// It is not given.
@@ -19,7 +19,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// In one word.
+    /// The source's name.
     pub fn name(self) -> &'static str {
         match self {
             Source::Default => "default",
@@ -43,9 +43,9 @@ pub enum Place {
 /// One mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Where.
+    /// Where the mistake is.
     pub place: Place,
-    /// What, and what to do about it.
+    /// What is wrong, and what to do about it.
     pub what: String,
 }
 
@@ -54,7 +54,7 @@ impl Problem {
         Problem { place, what: what.into() }
     }
 
-    /// With its place, in the file of that path.
+    /// The message with its location, in the file at that path.
     pub fn within(&self, path: &Path) -> String {
         let (path, what) = (path.display(), &self.what);
         match &self.place {
@@ -70,21 +70,21 @@ impl Problem {
 pub struct Environment {
     /// Its variables whose names begin with `PAXOS_CFG__`.
     pub variables: Vec<(String, String)>,
-    /// The host's name; none to judge a file without being one of its nodes.
+    /// The host's name; none to check a file without being one of its nodes.
     pub host: Option<String>,
     /// How much memory it may have, in bytes; none if that is not known.
     pub memory: Option<u64>,
 }
 
 impl Environment {
-    /// That of this process.
+    /// The environment of this process.
     pub fn of_process() -> Environment {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let memory = memory::of_process();
         Environment { host: Some(host), memory, ..Environment::of_no_host() }
     }
 
-    /// The variables of this process, on any host.
+    /// The variables of this process, without a host name.
     pub fn of_no_host() -> Environment {
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let ours = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
@@ -109,10 +109,10 @@ pub(super) struct Finder {
 }
 
 impl Finder {
-    /// Takes in the text of a file.
+    /// Adds the settings in the text of a file.
     ///
     /// # Errors
-    /// When it holds no settings at all, so that nothing else is worth saying.
+    /// When it holds no settings at all, so that nothing else is worth reporting.
     pub(super) fn file(&mut self, text: &str) -> Result<(), Problem> {
         let root = yaml::parse(text)
             .map_err(|error| Problem::new(Place::Line(error.line), error.fault.to_string()))?;
@@ -137,7 +137,7 @@ impl Finder {
         Ok(())
     }
 
-    /// Takes in what stands in a section; the outermost has no name.
+    /// Adds the entries of a section; the outermost has no name.
     pub(super) fn entries(&mut self, section: &str, entries: &[Entry]) {
         for entry in entries {
             let key = format!("{section}{}", entry.key);
@@ -175,7 +175,7 @@ impl Finder {
         self.given.insert(key, given);
     }
 
-    /// Takes in variables, which overrule the file. An empty one counts as not set.
+    /// Adds variables, which override the file. An empty variable counts as not set.
     pub(super) fn environment(&mut self, environment: &Environment) {
         for (name, value) in environment.variables.iter().filter(|(_, value)| !value.is_empty()) {
             let place = Place::Variable(name.clone());
@@ -222,7 +222,7 @@ fn parts(section: &str) -> Vec<&'static str> {
     DEFINITIONS.iter().filter_map(|definition| part(&definition)).collect()
 }
 
-/// What to say of a key that no setting has.
+/// The message for an unknown key.
 fn unknown(key: &str, shown: impl Fn(&Definition) -> String) -> String {
     let name = key.escape_debug();
     match meant(key) {
@@ -233,8 +233,8 @@ fn unknown(key: &str, shown: impl Fn(&Definition) -> String) -> String {
     }
 }
 
-/// The setting that another name may be meant for: one of that name in another section, or the most
-/// similar one.
+/// The setting that an unknown name may mean: the same name in another section, or the most similar
+/// name.
 pub fn meant(key: &str) -> Option<&'static Definition> {
     let folded = key.to_lowercase().replace('-', "_");
     let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! What a setting can be: how a value is read from a file, refused, and shown again.
+//! The types of settings: how a value is parsed, validated and shown.
 
 use super::autopilot::AutopilotMode;
 use super::{PeerHint, Settings};
@@ -10,21 +10,21 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where a value is among the settings.
+/// Selects a setting's field.
 pub type Field<T> = fn(&mut Settings) -> &mut T;
 
-/// The least and the most that a value can be.
+/// The minimum and the maximum of a value.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds<T> {
-    /// No less.
+    /// The minimum.
     pub least: T,
-    /// No more.
+    /// The maximum.
     pub most: T,
-    /// Why.
+    /// The reason for the bounds.
     pub why: &'static str,
 }
 
-/// What a value is, and where it goes.
+/// A setting's type, and the field that holds its value.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     /// A name without blanks.
@@ -53,17 +53,17 @@ pub enum Kind {
     Zones(Field<BTreeMap<String, String>>),
 }
 
-/// What a letter becomes that the file's encoding does not have.
+/// Replaces a character that is invalid in the file's encoding.
 const LOST_LETTER: char = '\u{fffd}';
 
-/// What word processors make of quotes. No value begins or ends with one.
+/// Quotes as word processors write them. No value begins or ends with one.
 const TYPOGRAPHIC_QUOTES: [char; 7] = ['“', '”', '„', '‘', '’', '«', '»'];
 
 /// How the variables of shells and the expressions of templates begin.
 const TEMPLATE_MARKS: [&str; 4] = ["${", "$(", "{{", "{%"];
 
 impl Kind {
-    /// What can be written, for people.
+    /// Describes the accepted values.
     pub fn wanted(&self) -> &'static str {
         match self {
             Kind::Name(_) => NAME,
@@ -83,7 +83,7 @@ impl Kind {
         }
     }
 
-    /// The least, the most and why; none where anything of the kind will do.
+    /// The minimum, the maximum and their reason; none if the kind has no bounds.
     pub fn bounds(&self) -> Option<(String, String, &'static str)> {
         match self {
             Kind::Time(_, b) => Some((time_text(b.least), time_text(b.most), b.why)),
@@ -98,7 +98,7 @@ impl Kind {
         matches!(self, Kind::Addresses(_) | Kind::Nodes(_) | Kind::Zones(_))
     }
 
-    /// Reads a value into its place.
+    /// Parses a value into its field.
     ///
     /// # Errors
     /// What is wrong with it, as the end of a sentence that begins with the setting's name.
@@ -137,7 +137,7 @@ impl Kind {
             }
             Kind::Http(field) => {
                 *field(settings) = match text.to_ascii_lowercase().as_str() {
-                    // What YAML's older rules and Helm make of "off".
+                    // YAML 1.1 and Helm turn "off" into a boolean.
                     "off" | "no" | "false" => None,
                     _ => Some(text.parse().map_err(|_| None)?),
                 };
@@ -154,7 +154,7 @@ impl Kind {
         Ok(())
     }
 
-    /// The value as it can be written, but for lists of nodes, which are shown in short.
+    /// The value as it can be written, except for lists of nodes, which are shown in short.
     pub fn show(&self, settings: &mut Settings) -> String {
         match self {
             Kind::Name(field) | Kind::LogLevel(field) => field(settings).clone(),
@@ -179,7 +179,7 @@ impl Kind {
         }
     }
 
-    /// Takes the value of other settings.
+    /// Copies the value from other settings.
     pub(super) fn copy(&self, from: &mut Settings, to: &mut Settings) {
         match self {
             Kind::Name(field) | Kind::LogLevel(field) => field(to).clone_from(field(from)),
@@ -223,7 +223,7 @@ fn single<'n>(node: &'n Node, misfit: &dyn Fn(&str) -> String) -> Result<&'n str
     Ok(text)
 }
 
-/// A list of single values; one that stands alone is a list as well.
+/// A list of single values; a lone value counts as a list.
 fn items(node: &Node) -> Vec<&Node> {
     match &node.value {
         Value::List(items) => items.iter().collect(),
@@ -325,7 +325,7 @@ fn zones(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<BTreeMap<String
     Ok(found)
 }
 
-/// What a name looks like that can be part of a certificate's principal.
+/// Describes the names that can be part of a certificate's principal.
 const NAME: &str = "a name of lower-case letters, digits, \"-\", \"_\" and \".\"";
 
 fn name(text: &str) -> Option<String> {
@@ -338,8 +338,8 @@ fn id(text: &str) -> Option<u64> {
     number(text).filter(|id| *id > 0)
 }
 
-/// A whole number. `1e+06` and `2048.0` are what Helm and JSON make of large ones. With a zero in
-/// front, programs differ over the value, and with a point or a comma inside, people do.
+/// Parses a whole number. Helm and JSON write large ones as `1e+06` and `2048.0`. A leading zero is
+/// ambiguous to programs, and an inner point or comma to people.
 fn number(text: &str) -> Option<u64> {
     if text.len() > 1 && text.starts_with('0') {
         return None;
@@ -355,7 +355,8 @@ fn number(text: &str) -> Option<u64> {
     (number.fract() == 0.0 && number < 9e15).then_some(number as u64)
 }
 
-/// The longest text of a time. `humantime` panics on sums above 2⁶⁴ seconds, which take more.
+/// The longest text of a duration. `humantime` panics on sums above 2⁶⁴ seconds, which need a
+/// longer text.
 const TIME_CHARS_MAX: usize = 20;
 
 fn time(text: &str) -> Result<Duration, Option<String>> {

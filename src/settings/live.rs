@@ -1,10 +1,10 @@
-//! Settings while the node runs: read anew on demand and when the file changes, and taken up whole
+//! Settings of a running node: reloaded on demand and when the file changes, and applied completely
 //! or not at all.
 //!
-//! The thread that looks at the file is the only one that waits for the disk unasked. It reads the
-//! file and compares bytes, so it sees a new `..data` of a ConfigMap as it sees an editor's work.
-//! A file that has changed is taken up once two looks found the same, also on demand: then it was
-//! written to its end.
+//! Only the watcher thread waits for the disk without a request. It polls the file and compares
+//! bytes, so it sees a new `..data` of a ConfigMap just as it sees an editor's write. A changed
+//! file is applied once two reads return the same bytes, also on demand: then it is completely
+//! written.
 
 use super::definitions::{DEFINITIONS, Definition};
 use super::{Environment, Loaded, Settings, SettingsError, Source, read_file};
@@ -16,14 +16,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tracing::{error, info, warn};
 
-/// How often the file is looked at. A kubelet takes up to a minute to bring a new one.
+/// How often the file is polled. A kubelet takes up to a minute to deliver a new one.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Between two looks of a reload on demand. Programs write a settings file in much less.
+/// The pause between two reads of a reload on demand. Programs write a settings file in much less
+/// time.
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 
-/// Looks of a reload on demand at a file that is never the same twice. They take three seconds,
-/// less than the usual timeout of a request.
+/// The most reads that a reload on demand makes of a file that keeps changing. They take three
+/// seconds, less than the usual timeout of a request.
 const RELOAD_LOOKS_MAX: u32 = 7;
 
 #[expect(clippy::disallowed_methods, reason = "the pause between two looks at the file")]
@@ -34,15 +35,15 @@ fn pause(length: Duration) {
 /// A setting whose value differs between two readings.
 #[derive(Debug, Clone)]
 pub struct Change {
-    /// Which.
+    /// The setting.
     pub definition: &'static Definition,
     /// The value in force.
     pub before: String,
-    /// The other one.
+    /// The new value.
     pub after: String,
 }
 
-/// What is in force, and what is not.
+/// The values in force, and the file's values that are not.
 #[derive(Debug, Clone)]
 pub struct Standing {
     /// The values in force.
@@ -53,23 +54,23 @@ pub struct Standing {
     pub refused: Option<String>,
 }
 
-/// What learns of new settings.
+/// The receiver of new settings.
 struct Node {
-    /// Has them take effect in the parts of the node.
+    /// Applies settings to the parts of the node.
     apply: Box<dyn Fn(&Settings) + Send>,
     metrics: ConfigMetrics,
 }
 
-/// What was read of the file, or why nothing was.
+/// The file's bytes, or the read error.
 type Content = Result<Vec<u8>, String>;
 
-/// Held while the file is taken up, one reading after the other.
+/// Locked during a reload, so that reloads run one at a time.
 struct Turn {
-    /// None until it is put together.
+    /// None until the node is assembled.
     node: Option<Node>,
-    /// What was taken up or refused last.
+    /// The content that was last applied or refused.
     judged: Content,
-    /// What stood there at the last look, if that is something else.
+    /// The content at the last poll, if it differs from `judged`.
     unsettled: Option<Content>,
 }
 
@@ -109,13 +110,13 @@ impl LiveSettings {
         &self.path
     }
 
-    /// What is in force, and what is not. Waits for nothing.
+    /// The values in force, and those that are not. Never blocks.
     pub fn standing(&self) -> Arc<Standing> {
         self.standing.load_full()
     }
 
-    /// Has the parts of the node take up the values in force, now and after each change, and counts
-    /// reloads there.
+    /// Applies the values in force to the parts of the node, now and after each change, and counts
+    /// reloads in the node's metrics.
     pub fn connect(&self, metrics: ConfigMetrics, apply: impl Fn(&Settings) + Send + 'static) {
         let mut turn = self.turn();
         apply(&self.standing.load().loaded.settings);
@@ -126,20 +127,20 @@ impl LiveSettings {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the file and takes it up; answers what changed. Waits for the disk, and for the end of
-    /// a file that is being written.
+    /// Reloads the file and returns what changed. Waits for the disk, and until the file is
+    /// completely written.
     ///
     /// # Errors
-    /// When the file has a mistake, or is not written to its end in time; then everything stays as
+    /// When the file has a mistake, or is not completely written in time; then everything stays as
     /// it was.
     pub fn reload(&self) -> Result<Vec<Change>, SettingsError> {
         self.reload_after(|| pause(RELOAD_PAUSE))
     }
 
-    /// As [`LiveSettings::reload`], with this pause between two looks.
+    /// As [`LiveSettings::reload`], with this pause between two reads.
     fn reload_after(&self, mut pause: impl FnMut()) -> Result<Vec<Change>, SettingsError> {
         let mut turn = self.turn();
-        // The watching thread may have looked a moment ago.
+        // The watcher thread may have read the file a moment ago.
         turn.unsettled = None;
         for _ in 0..RELOAD_LOOKS_MAX {
             if let Some(read) = self.read_settled(&mut turn) {
@@ -152,7 +153,7 @@ impl LiveSettings {
         Err(error)
     }
 
-    /// In what the file differs from the values in force. Waits for the disk.
+    /// How the file differs from the values in force. Waits for the disk.
     ///
     /// # Errors
     /// When the file has a mistake.
@@ -161,10 +162,10 @@ impl LiveSettings {
         Ok(changes(&self.standing.load().loaded, &new))
     }
 
-    /// Looks at the file from now on, in a thread of its own, until the settings are dropped.
+    /// Polls the file in a thread of its own until the settings are dropped.
     ///
     /// # Errors
-    /// When there is no thread to be had.
+    /// When the thread cannot be started.
     pub fn watch(self: &Arc<LiveSettings>) -> io::Result<()> {
         let settings: Weak<LiveSettings> = Arc::downgrade(self);
         let look = move || {
@@ -177,18 +178,18 @@ impl LiveSettings {
         std::thread::Builder::new().name("settings".to_owned()).spawn(look).map(|_| ())
     }
 
-    /// Takes up a file that has changed, and is not being written any more.
+    /// Applies a changed file once it is completely written.
     fn look(&self) {
         let mut turn = self.turn();
         match self.read_settled(&mut turn) {
             Some(read) if content(&read) == turn.judged => turn.unsettled = None,
-            // What comes of it is in the log, the status and the metrics.
+            // The result appears in the log, the status and the metrics.
             Some(read) => _ = self.take_up(&mut turn, read),
             None => {}
         }
     }
 
-    /// Reads the file. None if it differs from the last look: then it may be half-written.
+    /// Reads the file. None if it differs from the last read: then it may be half-written.
     fn read_settled(&self, turn: &mut Turn) -> Option<io::Result<Vec<u8>>> {
         let read = read_file(&self.path);
         let content = content(&read);
@@ -252,7 +253,7 @@ fn content(read: &io::Result<Vec<u8>>) -> Content {
     }
 }
 
-/// The settings with other values. What only follows from others is not named.
+/// The settings whose values differ. Derived values are not listed.
 fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
     let (mut before, mut after) = (old.settings.clone(), new.settings.clone());
     let change = |definition: &'static Definition| {
@@ -263,7 +264,7 @@ fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
     DEFINITIONS.iter().filter_map(change).collect()
 }
 
-/// The new values of what reloads, and the old ones of everything else.
+/// The new values of reloadable settings, and the old values of all others.
 fn merge(old: &Loaded, mut new: Loaded) -> Loaded {
     let mut merged = old.clone();
     for definition in DEFINITIONS.iter().filter(|definition| definition.reloads) {
@@ -287,7 +288,7 @@ mod tests {
 
     const NEEDED: &str = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:1']\ndata_dir: /d\n";
 
-    /// Settings over a file with this text, and how often parts were told of values.
+    /// Settings from a file with this text, and a count of how often they were applied.
     fn open(path: &Path, more: &str) -> (LiveSettings, Arc<AtomicUsize>) {
         fs::write(path, format!("{NEEDED}{more}")).unwrap();
         let live = LiveSettings::open(path, Environment::default()).unwrap();
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_taken_up_whole_or_not_at_all() {
+    fn a_file_is_applied_completely_or_not_at_all() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
         let (live, told) = open(&path, "");
@@ -336,12 +337,12 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_file_is_taken_up_once_it_is_written_to_its_end() {
+    fn a_changed_file_is_applied_once_it_is_completely_written() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
         let (live, told) = open(&path, "log_level: info\n");
         live.look();
-        // Cut off in its middle it would be in order as well, with defaults for the rest.
+        // A truncated file would be valid too, with defaults for the rest.
         fs::write(&path, NEEDED).unwrap();
         live.look();
         fs::write(&path, format!("{NEEDED}log_level: warn\n")).unwrap();
@@ -360,12 +361,13 @@ mod tests {
     }
 
     #[test]
-    fn a_reload_waits_until_the_file_is_written_to_its_end() {
+    fn a_reload_waits_until_the_file_is_completely_written() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
         let (live, told) = open(&path, "log_level: info\n");
         fs::write(&path, NEEDED).unwrap();
-        // The same as the first look of the reload, and no proof that the file is complete.
+        // This poll sees the same as the reload's first read, which does not prove the file
+        // complete.
         live.look();
         let whole = format!("{NEEDED}log_level: warn\n");
         let changes = live.reload_after(|| fs::write(&path, &whole).unwrap()).unwrap();
@@ -414,7 +416,7 @@ mod tests {
         swap("..2", "warn");
         fs::remove_dir_all(at("..1")).unwrap();
         live.look();
-        // A second one before the first was taken up.
+        // A second swap before the first was applied.
         swap("..3", "error");
         (0..2).for_each(|_| live.look());
         assert_eq!(level(&live), "error");

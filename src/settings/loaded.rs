@@ -1,4 +1,4 @@
-//! From the values that are given to settings that fit each other.
+//! Turns the given values into consistent settings.
 
 use super::definitions::{DEFINITIONS, Definition, Otherwise};
 use super::given::{Environment, Finder, Place, Problem, Source};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-/// The most that a heartbeat may take of the shortest election timeout: of three, two may be late.
+/// The fewest heartbeats in the shortest election timeout: of three, two may be late.
 const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 
 /// Settings, and where each of them comes from.
@@ -19,12 +19,12 @@ const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 pub struct Loaded {
     /// The values.
     pub settings: Settings,
-    /// Of the settings that are given.
+    /// The source of each setting that is given.
     pub(super) sources: BTreeMap<&'static str, Source>,
 }
 
 impl Loaded {
-    /// Reads a file and what overrules it.
+    /// Reads a file and the environment that overrides it.
     ///
     /// # Errors
     /// Names everything that is wrong, and where.
@@ -66,7 +66,7 @@ impl Loaded {
         }
     }
 
-    /// The defaults; what has none is empty.
+    /// The defaults; settings without one are empty.
     pub(super) fn defaults() -> Settings {
         let mut reader = Reader { finder: Finder::default(), settings: Settings::blank() };
         let _all_that_is_needed = reader.values();
@@ -74,8 +74,8 @@ impl Loaded {
         reader.settings
     }
 
-    /// The values that a running node keeps until its next start, as text that is the same where
-    /// all of them are.
+    /// The values that a running node keeps until its next start, as a text that is equal if all of
+    /// them are.
     pub fn fixed_values(&self) -> String {
         let mut settings = self.settings.clone();
         let fixed = DEFINITIONS.iter().filter(|definition| !definition.reloads);
@@ -91,8 +91,8 @@ impl Loaded {
     }
 }
 
-/// Judges settings that another file gives, as far as they can be judged without the rest of a
-/// node's. Answers them by key, with their values as a settings file has them.
+/// Validates settings that another file gives, as far as possible without the node's other
+/// settings. Returns them by key, with their values as a settings file has them.
 ///
 /// # Errors
 /// Everything that is wrong, with the lines of the entries.
@@ -111,7 +111,7 @@ pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Ve
     for definition in DEFINITIONS {
         let Some(given) = finder.given.get(definition.key) else { continue };
         let text = match (&given.node.value, definition.kind) {
-            // What is shown of a time can be too long to be read again.
+            // A formatted duration can be too long to parse again.
             (Value::Scalar(scalar), kind) if !matches!(kind, Kind::Count(..)) => {
                 scalar.text.trim().to_owned()
             }
@@ -123,11 +123,11 @@ pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Ve
     Ok(texts)
 }
 
-/// Where HTTP is served if the settings do not say.
+/// The default HTTP port.
 const HTTP_PORT: u16 = 7023;
 
 /// Nodes that listen on this machine only are several on one machine, with SSH ports next to each
-/// other. Each serves HTTP on the port so far above that of its SSH server, or so far below if
+/// other. Each serves HTTP on the port this far above that of its SSH server, or this far below if
 /// there is none above.
 const HTTP_PORT_ABOVE: u16 = 1000;
 
@@ -182,7 +182,7 @@ impl Reader {
         self.finder.problems.push(Problem::new(place, what));
     }
 
-    /// Reads every value, or its default. Answers the settings that are needed and not given.
+    /// Reads every value, or its default. Returns the required settings that are missing.
     fn values(&mut self) -> Vec<&'static Definition> {
         let mut missing = Vec::new();
         for definition in DEFINITIONS {
@@ -206,7 +206,7 @@ impl Reader {
         missing
     }
 
-    /// Fills in what follows from other settings, and from the memory that the node may have.
+    /// Fills in the values that follow from other settings and from the node's memory limit.
     fn follow(&mut self, memory: Option<u64>) {
         let follows = Timeouts::from(self.settings.election_timeout);
         if !self.is_given("heartbeat_interval") {
@@ -241,7 +241,7 @@ impl Reader {
         }
         let members = self.settings.members.clone();
         let Some(first) = members.first() else {
-            // Not read: that is reported already, unless the list is empty.
+            // The list did not parse, which is already reported, or it is empty.
             if self.finder.problems.is_empty() {
                 self.problem(&["members"], "members is empty; list all nodes".to_owned());
             }
@@ -249,7 +249,7 @@ impl Reader {
         };
         let called = |name: &str| members.iter().find(|member| member.name == name);
         let (me, name) = match (self.is_given("node"), host) {
-            // Not read, which is reported already.
+            // The name did not parse, which is already reported.
             (true, _) if self.settings.node.is_empty() => return,
             (true, _) => {
                 let name = self.settings.node.clone();
@@ -280,7 +280,7 @@ impl Reader {
         if !self.is_given("id") {
             self.settings.id = me.id;
         } else if ![0, me.id].contains(&self.settings.id) {
-            // 0 is one that was not read, which is reported already.
+            // An id of 0 did not parse, which is already reported.
             let (id, name) = (self.settings.id, &me.name);
             let what = format!(
                 "id is {id}, but members has {name} with id {}; remove the line with id",

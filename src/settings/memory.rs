@@ -1,4 +1,4 @@
-//! How much memory a node may have, and how much of it its store may take unless the settings say.
+//! How much memory a node may have, and how much of it its store may take by default.
 //!
 //! A limit of a control group is the node's own: that of a pod, or of a unit with `MemoryMax`.
 //! Otherwise the machine has other programs as well, and perhaps other nodes.
@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-/// Of the machine's memory, one part in so many is left to the kernel and to other programs.
+/// Of the machine's memory, one part in this many is left to the kernel and to other programs.
 const OTHERS_PART: u64 = 4;
 
 /// What a node takes beside its store while it is flooded: 64 MiB of records that wait for the
@@ -19,10 +19,10 @@ const BUFFERS_BYTES: u64 = 192 << 20;
 const STORES: u64 = 2;
 
 /// The share of the store in a node with little memory, whose buffers are seldom full: one part in
-/// so many.
+/// this many.
 const SMALL_NODE_PART: u64 = 4;
 
-/// Where the system does not say how much memory there is.
+/// Assumed if the system does not report its memory.
 const UNKNOWN_BYTES: u64 = 2 << 30;
 
 /// Whole mebibytes are easier to read.
@@ -63,13 +63,13 @@ fn group_limit(root: &Path, line: &str) -> Option<u64> {
     let path = Path::new(path.trim_start_matches('/'));
     let limit = |group: &Path, file: &&str| {
         let text = fs::read_to_string(root.join(top).join(group).join(file)).ok()?;
-        // "max" is none.
+        // "max" means no limit.
         text.trim().parse::<u64>().ok()
     };
     path.ancestors().flat_map(|group| files.iter().filter_map(move |file| limit(group, file))).min()
 }
 
-/// What the store of one of so many nodes may take if they have this much memory together.
+/// The store's limit for each of several nodes that share this much memory.
 pub(super) fn store_bytes_max(memory: Option<u64>, nodes: u64) -> u64 {
     let memory = memory.unwrap_or(UNKNOWN_BYTES) / nodes.max(1);
     let beside_buffers = memory.saturating_sub(BUFFERS_BYTES) / STORES;

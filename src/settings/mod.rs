@@ -1,10 +1,10 @@
-//! The settings of a node: what there is to set, and where each value comes from.
+//! The settings of a node: their definitions, and where each value comes from.
 //!
 //! [`definitions`] is the one list of all settings. The reader of the file and of the environment,
-//! `paxos config`, and the page `docs/settings.md` are made from it. `kind` says what a value can
-//! be, `given` finds the values in a file and in the environment, `loaded` makes settings of them,
-//! `memory` says how much a store may take by default, [`live`] replaces values while the node
-//! runs, and [`report`] tells of them.
+//! `paxos config`, and the page `docs/settings.md` are made from it. `kind` has the types of
+//! values, `given` finds the values in a file and in the environment, `loaded` makes settings of
+//! them, `memory` computes the store's default limit, `autopilot` has the autopilot's settings,
+//! [`live`] replaces values while the node runs, and [`report`] shows them.
 
 pub mod autopilot;
 pub mod definitions;
@@ -45,9 +45,9 @@ pub struct PeerHint {
 /// Bounds between which an adaptive timeout moves. Equal bounds fix it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeoutBounds {
-    /// Never less.
+    /// The lower bound.
     pub min: Duration,
-    /// Never more.
+    /// The upper bound.
     pub max: Duration,
 }
 
@@ -56,20 +56,20 @@ impl TimeoutBounds {
 }
 
 impl Default for TimeoutBounds {
-    /// Those of the election timeout.
+    /// The default bounds of the election timeout.
     fn default() -> TimeoutBounds {
         Settings::default().election_timeout
     }
 }
 
-/// The waits of the protocol.
+/// The protocol's timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeouts {
     /// The silence after which a leader is given up.
     pub election: TimeoutBounds,
-    /// A leader speaks at least this often.
+    /// A leader sends a heartbeat at least this often.
     pub heartbeat: Duration,
-    /// How long a phase 1 may take, and the pace of repetitions.
+    /// How long a phase 1 may take, and the interval of retries.
     pub request: TimeoutBounds,
 }
 
@@ -78,7 +78,7 @@ pub struct Timeouts {
 const HEARTBEATS_PER_ELECTION: u32 = 5;
 
 impl From<TimeoutBounds> for Timeouts {
-    /// The other waits follow from the election timeout.
+    /// Derives the other timeouts from the election timeout.
     fn from(election: TimeoutBounds) -> Timeouts {
         Timeouts {
             election,
@@ -109,31 +109,31 @@ pub struct QuorumSizes {
 /// The SSH server, and the links to peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SshSettings {
-    /// For a login.
+    /// The time limit of a login.
     pub login_timeout: Duration,
-    /// Logins at once.
+    /// The most concurrent logins.
     pub logins_max: usize,
-    /// Logins at once from one address.
+    /// The most concurrent logins from one address.
     pub logins_per_source_max: usize,
     /// Keys that may be tried in a login.
     pub keys_per_login_max: usize,
-    /// Before a key is refused.
+    /// The delay before a key is refused.
     pub refusal_delay: Duration,
-    /// Sessions at once on a connection.
+    /// The most concurrent sessions on a connection.
     pub sessions_max: usize,
-    /// Between two probes of a silent client.
+    /// The interval between probes of a silent client.
     pub client_keepalive: Duration,
-    /// Until a client that answers nothing counts as gone.
+    /// The time after which a client that does not answer counts as gone.
     pub client_timeout: Duration,
-    /// Between two probes of a silent peer.
+    /// The interval between probes of a silent peer.
     pub peer_keepalive: Duration,
     /// Probes that a peer may leave unanswered.
     pub peer_keepalives_max: usize,
-    /// For reaching a peer.
+    /// The time limit for connecting to a peer.
     pub dial_timeout: Duration,
-    /// Between two dials of a lost peer.
+    /// The pause between two dials of a lost peer.
     pub redial_pause: TimeoutBounds,
-    /// For a peer to take what is sent.
+    /// The time limit for a peer to accept sent data.
     pub send_timeout: Duration,
     /// Bytes of messages that may wait for a peer.
     pub send_queue: usize,
@@ -164,21 +164,21 @@ pub struct Settings {
     pub quorum: QuorumSizes,
     /// What is logged, in the syntax of `PAXOS_LOG`.
     pub log_level: String,
-    /// How long a silent leader is borne.
+    /// How long a leader may be silent before an election.
     pub election_timeout: TimeoutBounds,
-    /// How often a leader speaks.
+    /// How often a leader sends heartbeats.
     pub heartbeat_interval: Duration,
     /// How long a phase 1 may take.
     pub request_timeout: TimeoutBounds,
     /// SSH connections at a time; a client beyond them is refused with that reason.
     pub connections_max: usize,
-    /// Programs at a time on the node's own socket.
+    /// The most concurrent connections to the node's local socket.
     pub local_connections_max: usize,
     /// Bytes of a file of the log.
     pub log_segment: usize,
     /// Memory that the store may take, in bytes.
     pub store_bytes_max: usize,
-    /// Whether an operator set that.
+    /// Whether an operator set `store_bytes_max`.
     pub is_store_limit_given: bool,
     /// Replacing dead acceptors.
     pub autopilot: AutopilotSettings,
@@ -187,7 +187,7 @@ pub struct Settings {
 }
 
 impl Default for Settings {
-    /// The defaults. What has none is empty.
+    /// The defaults. Settings without one are empty.
     fn default() -> Settings {
         Loaded::defaults()
     }
@@ -217,7 +217,7 @@ impl Settings {
         NodeId(self.id)
     }
 
-    /// The waits of the protocol.
+    /// The protocol's timeouts.
     pub fn timeouts(&self) -> Timeouts {
         Timeouts {
             election: self.election_timeout,
@@ -226,7 +226,7 @@ impl Settings {
         }
     }
 
-    /// No value at all, to be filled in.
+    /// Empty settings, to be filled in.
     fn blank() -> Settings {
         Settings {
             cluster: String::new(),
@@ -274,21 +274,21 @@ impl Settings {
 pub enum SettingsError {
     /// The file cannot be read.
     Read {
-        /// Which file.
+        /// The settings file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
     /// The file or the environment has mistakes.
     Mistakes {
-        /// Which file.
+        /// The settings file.
         path: PathBuf,
-        /// All of them, at least one.
+        /// All mistakes; at least one.
         problems: Vec<Problem>,
     },
     /// The file changes all the time.
     Unfinished {
-        /// Which file.
+        /// The settings file.
         path: PathBuf,
     },
 }

@@ -1,4 +1,4 @@
-//! Settings as `paxos config` tells of them.
+//! Builds the reports of `paxos config`.
 
 use super::definitions::{DEFINITIONS, Definition, Otherwise, named};
 use super::given::meant;
@@ -10,7 +10,7 @@ use crate::wire::show::settings_report::{
 };
 use std::path::Path;
 
-/// The values in force, and what the file has beside them.
+/// The values in force, and differing values in the file.
 pub fn show(live: &LiveSettings) -> SettingsReport {
     let standing = live.standing();
     let mut settings = standing.loaded.settings.clone();
@@ -30,7 +30,7 @@ pub fn show(live: &LiveSettings) -> SettingsReport {
     }
 }
 
-/// What the file changes, or has changed if it was taken up.
+/// The changes that the file would make, or made if it was applied.
 pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
     let change = |change: &Change| ChangeReport {
         key: change.definition.key.to_owned(),
@@ -82,7 +82,8 @@ pub fn explain(key: &str) -> Result<SettingHelp, Failure> {
     })
 }
 
-/// Judges a file without a node, with the variables of this process. Answers for which nodes it is.
+/// Validates a file without a node, with the variables of this process. Returns which nodes it is
+/// for.
 ///
 /// # Errors
 /// Names everything that is wrong, and where.

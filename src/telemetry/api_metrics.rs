@@ -1,4 +1,4 @@
-//! Requests of clients, by verb and by what came of them.
+//! Metrics of client requests, by verb and result.
 
 use super::histogram::Histogram;
 use super::metrics::register;
@@ -18,7 +18,7 @@ pub struct ApiMetrics {
     seconds: Family<VerbLabels, Histogram>,
 }
 
-/// One verb; keep it where the same verb is asked for again and again.
+/// The metrics of one verb. Keep the handle where the same verb is served repeatedly.
 #[derive(Debug, Clone)]
 pub struct VerbMetrics {
     verb: &'static str,
@@ -52,7 +52,7 @@ impl ApiMetrics {
         codes: impl IntoIterator<Item = &'static str>,
     ) -> VerbMetrics {
         for code in codes {
-            // On the page from now on, as 0.
+            // Creates the series, so that it is shown as 0 from now on.
             self.requests.get_or_create_owned(&RequestLabels { verb, code });
         }
         VerbMetrics {

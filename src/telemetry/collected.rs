@@ -1,4 +1,4 @@
-//! Numbers that other parts keep in a form of their own, asked for each time the page is made.
+//! Metrics that other modules keep in their own form, collected at each scrape.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -10,7 +10,7 @@ use std::fmt;
 /// Name (without prefix), help text and value of counters that other modules keep.
 pub type Totals = Vec<(&'static str, &'static str, u64)>;
 
-/// Asked for its numbers each time the page is made.
+/// Called for its values at each scrape.
 pub(super) struct TotalsSource {
     pub(super) prefix: &'static str,
     pub(super) totals: Box<dyn Fn() -> Totals + Send + Sync>,
@@ -34,10 +34,10 @@ impl Collector for TotalsSource {
     }
 }
 
-/// The same of numbers that rise and fall.
+/// The same for gauges.
 pub type Levels = Vec<(&'static str, &'static str, i64)>;
 
-/// Asked for its numbers each time the page is made.
+/// Called for its values at each scrape.
 pub(super) struct LevelsSource {
     pub(super) prefix: &'static str,
     pub(super) levels: Box<dyn Fn() -> Levels + Send + Sync>,

@@ -1,4 +1,4 @@
-//! Numbers about the settings: whether the file as it is now is in force.
+//! Metrics of the settings: whether the current file is in force.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -24,7 +24,7 @@ struct ResultLabels {
 const RESULTS: [&str; 2] = ["failure", "success"];
 
 impl ConfigMetrics {
-    /// The process starts with settings that are in order.
+    /// The initial state: the process starts with valid settings.
     pub(super) fn loaded() -> ConfigMetrics {
         let metrics = ConfigMetrics::default();
         metrics.successful.set(1);

@@ -1,4 +1,4 @@
-//! What a node counts of consensus: leadership, slots, requests inside the node.
+//! Consensus metrics: leadership, slots, requests inside the node.
 
 use super::histogram::Histogram;
 use super::labelled::Seconds;
@@ -21,15 +21,15 @@ pub struct ConsensusMetrics {
     pub has_leader: Gauge,
     /// 1 while this node reaches enough acceptors, itself included, to elect a leader and to write.
     pub has_quorum: Gauge,
-    /// How many acceptors it reaches beyond those; negative if so many are missing.
+    /// Reachable acceptors beyond that quorum; negative if some are missing.
     pub quorum_margin: Gauge,
     /// Members of the newest configuration.
     pub members: Gauge,
-    /// Those of them that this node reaches, itself included.
+    /// Members that this node reaches, itself included.
     pub members_up: Gauge,
     /// 1 while this node leads.
     pub is_leader: Gauge,
-    /// Times that another leader than before was seen.
+    /// Times that the known leader changed.
     pub leader_changes: Counter,
     /// Phase 1 begun by this node.
     pub elections_started: Counter,
@@ -41,7 +41,7 @@ pub struct ConsensusMetrics {
     pub ballot_number: Gauge,
     /// The end of the chosen prefix.
     pub chosen_slot: Gauge,
-    /// The end of what is applied.
+    /// The last applied slot.
     pub applied_slot: Gauge,
     /// Slots that some member knows chosen and that are not applied here.
     pub applied_lag: Gauge,
@@ -67,7 +67,7 @@ pub struct ConsensusMetrics {
     pub reads_confirmed: Counter,
     /// Messages of peers that were refused.
     pub messages_refused: Counter,
-    /// From proposing a run of slots to knowing all of it chosen.
+    /// From proposing a batch of slots to knowing all of it chosen.
     pub commit_seconds: Histogram,
     /// Applying one batch of slots.
     pub apply_seconds: Histogram,
@@ -99,9 +99,9 @@ pub struct TimeoutMetrics {
 /// the same numbers.
 #[derive(Debug, Clone, Default)]
 pub struct AutopilotMetrics {
-    /// Replaced.
+    /// Acceptors replaced.
     pub replacements: Counter,
-    /// Not replaced, because it was a dry run.
+    /// Replacements skipped in a dry run.
     pub dry_runs: Counter,
 }
 

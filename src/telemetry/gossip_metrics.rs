@@ -1,4 +1,4 @@
-//! What a node counts of gossip.
+//! Gossip metrics.
 
 use super::labelled::Labelled;
 use super::metrics::register;
@@ -9,21 +9,21 @@ use prometheus_client::registry::Registry;
 /// See the module's documentation. Cloning gives other handles to the same numbers.
 #[derive(Debug, Clone)]
 pub struct GossipMetrics {
-    /// Nodes without a vote of which there is a record, by what this node thinks of them.
+    /// Nodes without a vote that have a record, by state.
     pub nodes: Labelled<Gauge>,
     /// Messages sent.
     pub sent: Counter,
-    /// Their size.
+    /// Bytes sent.
     pub sent_bytes: Counter,
-    /// Messages taken in.
+    /// Messages received.
     pub received: Counter,
-    /// Their size.
+    /// Bytes received.
     pub received_bytes: Counter,
     /// Messages for which there was no room.
     pub dropped: Counter,
 }
 
-/// What this node may think of another one, as `paxos members` shows it.
+/// The states of another node, as `paxos members` shows them.
 pub const STATES: [&str; 3] = ["up", "suspect", "unknown"];
 
 impl Default for GossipMetrics {

@@ -1,10 +1,10 @@
 //! A histogram without a lock.
 //!
-//! The one of prometheus-client keeps its buckets behind a mutex; here an observation is three
-//! relaxed atomic additions, so that the thread that owns the node's state and the thread that
-//! writes the log can measure every batch. The cost: a reader may see the count of an observation
-//! before its sum, which is one observation's worth of error on a page that is read every few
-//! seconds.
+//! The histogram of prometheus-client keeps its buckets behind a mutex; here an observation is
+//! three relaxed atomic additions, so that the thread that owns the node's state and the thread
+//! that writes the log can measure every batch. The cost: a reader may see the count of an
+//! observation before its sum, which is one observation's worth of error on a page that is read
+//! every few seconds.
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};

@@ -15,8 +15,8 @@ pub type Seconds = Gauge<f64, AtomicU64>;
 
 /// One metric for each value of a label. Cloning gives another handle to the same metrics.
 ///
-/// The values are named before anything is counted, so each is on the page from the start, as 0;
-/// what is named no longer leaves the page. A part that counts keeps the handle that it gets from
+/// The values are named before anything is counted, so each is on the page from the start, as 0; a
+/// value that is no longer named is removed. A part that counts keeps the handle that it gets from
 /// [`Labelled::of`], and then counting costs the same as without a label. No lock is taken to make
 /// the page.
 #[derive(Debug, Clone)]
@@ -66,7 +66,7 @@ mod tests {
     use prometheus_client::registry::Registry;
 
     #[test]
-    fn values_are_shown_from_the_start_and_leave_when_they_are_named_no_longer() {
+    fn values_are_shown_from_the_start_and_removed_when_no_longer_named() {
         let bytes: Labelled = Labelled::new("peer", ["node2", "node3"]);
         let mut registry = Registry::default();
         registry.register("bytes", "sent", bytes.clone());

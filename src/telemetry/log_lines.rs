@@ -1,4 +1,4 @@
-//! Log lines on their way to standard error, which a thread of its own writes.
+//! A queue of log lines, which a dedicated thread writes to standard error.
 //!
 //! Standard error is often a file in the node's data directory. When that disk hangs, so does each
 //! write to it, and no other thread may wait for that: the protocol goes on without the disk. Lines
@@ -15,7 +15,7 @@ const LINES_MAX: usize = 4096;
 
 enum Item {
     Line(Vec<u8>),
-    /// Everything before this was written; says so.
+    /// A flush marker: answered once all earlier lines are written.
     Mark(SyncSender<()>),
 }
 
@@ -30,10 +30,10 @@ pub(super) struct LogLines {
 static LINES: OnceLock<LogLines> = OnceLock::new();
 
 impl LogLines {
-    /// Those of this process, which go to standard error.
+    /// The queue of this process, which goes to standard error.
     ///
     /// # Errors
-    /// When there can be no more threads.
+    /// When the thread cannot be started.
     pub(super) fn of_process() -> io::Result<LogLines> {
         if let Some(lines) = LINES.get() {
             return Ok(lines.clone());
@@ -55,7 +55,7 @@ impl LogLines {
     /// Waits until all lines before this call are written, but no longer than this.
     fn flush(&self, limit: Duration) {
         let (written, done) = sync_channel(1);
-        // In a full queue there is no room for the mark, and what it waits for takes too long.
+        // A full queue has no room for the marker, and would take too long to drain.
         if self.queue.try_send(Item::Mark(written)).is_ok() {
             let _too_slow = done.recv_timeout(limit);
         }

@@ -1,4 +1,4 @@
-//! What the log's threads count.
+//! Metrics of the log's threads.
 
 use super::histogram::Histogram;
 use super::metrics::register;
@@ -9,13 +9,13 @@ use prometheus_client::registry::Registry;
 /// The acceptor's log. Cloning gives other handles to the same numbers.
 #[derive(Debug, Clone, Default)]
 pub struct LogMetrics {
-    /// Making one block durable.
+    /// The time to make one block durable.
     pub sync_seconds: Histogram,
     /// Bytes of blocks that are durable.
     pub written_bytes: Counter,
     /// Records in those blocks.
     pub records: Counter,
-    /// Bytes of records that were handed over and are not durable yet.
+    /// Bytes of records that were appended and are not durable yet.
     pub queued_bytes: Gauge,
     /// Segment files.
     pub segments: Gauge,

@@ -1,4 +1,5 @@
-//! Log lines: to standard error, in text or JSON, as loud as `PAXOS_LOG` says or else the settings.
+//! Sets up logging to standard error, in text or JSON, at the level of `PAXOS_LOG` or else the
+//! settings.
 
 use super::log_lines::LogLines;
 use std::fmt;
@@ -31,12 +32,12 @@ pub enum LoggingError {
         "{FILTER_VARIABLE}=\"{filter}\" is no log filter ({reason}); try {FILTER_VARIABLE}=info"
     )]
     Filter {
-        /// As given.
+        /// The filter as given.
         filter: String,
-        /// What the parser said.
+        /// The parser's error.
         reason: String,
     },
-    /// There can be no thread that writes the lines.
+    /// The thread that writes the lines cannot be started.
     #[error("cannot start the thread that writes the log: {0}; check the limit of threads")]
     Thread(std::io::Error),
     /// Logging was set up before.
@@ -44,7 +45,7 @@ pub enum LoggingError {
     Twice,
 }
 
-/// What is logged, to be changed while the program runs.
+/// The log filter, which can be changed while the program runs.
 #[derive(Clone)]
 pub struct LogFilter(Arc<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>);
 
@@ -70,7 +71,7 @@ impl LogFilter {
     }
 }
 
-/// What `PAXOS_LOG` says. An empty variable counts as not set, as those of the settings do.
+/// The value of `PAXOS_LOG`. An empty variable counts as not set, as those of the settings do.
 fn filter_of_process() -> Option<String> {
     std::env::var(FILTER_VARIABLE).ok().filter(|filter| !filter.trim().is_empty())
 }
@@ -102,8 +103,8 @@ pub fn init(format: LogFormat, default_filter: &str) -> Result<LogFilter, Loggin
     Ok(filter)
 }
 
-/// Judges a filter before it is used. Unlike the parser it refuses a single word that is no level:
-/// `inof` would name a target, and everything else would go unlogged.
+/// Validates a filter before it is used. Unlike the parser it refuses a single word that is not a
+/// level: `inof` would name a target, and everything else would go unlogged.
 ///
 /// # Errors
 /// What is wrong with it.
@@ -118,7 +119,7 @@ pub fn check(filter: &str) -> Result<(), String> {
     EnvFilter::try_new(closed_up(filter)).map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// The filter without the blanks that people put behind commas.
+/// The filter without blanks after commas.
 fn closed_up(filter: &str) -> String {
     filter.split(',').map(str::trim).collect::<Vec<_>>().join(",")
 }
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_level_is_no_target() {
+    fn a_misspelt_level_is_not_taken_for_a_target() {
         for filter in ["info", "WARN", "off", "warn,paxos_ssh::node=debug", "info, russh=off"] {
             assert_eq!(check(filter), Ok(()), "{filter}");
         }

@@ -1,4 +1,4 @@
-//! What the watchdog counts.
+//! The watchdog's metrics.
 
 use super::metrics::register;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -7,10 +7,10 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Loops that stand still. Cloning gives other handles to the same numbers.
+/// Metrics of stalled loops. Cloning gives other handles to the same numbers.
 #[derive(Debug, Clone, Default)]
 pub struct LoopMetrics {
-    /// Loops that stand still now.
+    /// Loops that are stalled now.
     pub stalled: Gauge,
     stalls: Family<LoopLabels, Counter>,
 }
@@ -31,7 +31,7 @@ impl LoopMetrics {
         self.stalls(name);
     }
 
-    /// Times that this loop stood still.
+    /// Times that this loop stalled.
     pub fn stalls(&self, name: &str) -> Counter {
         self.stalls.get_or_create_owned(&LoopLabels { r#loop: name.to_owned() })
     }

@@ -1,10 +1,10 @@
-//! The node's numbers: plain handles to atomics, grouped by the part that counts, and one page of
+//! The node's metrics: plain handles to atomics, grouped by the part that counts, and one page of
 //! text that shows all.
 //!
 //! A part of the node gets its group and increments fields; nothing has to be looked up, locked or
 //! formatted until the page is requested. Names start with `paxos_`, units are seconds and bytes,
-//! what only grows ends in `_total` (the text encoder appends it), and moments are exported as
-//! timestamps, not as ages.
+//! counters end in `_total` (the text encoder appends it), and moments are exported as timestamps,
+//! not as ages.
 //!
 //! The page is made from what was counted by then. It waits for no other thread, no disk and no
 //! peer, so it answers while any of them hangs. `docs/metrics.md` describes every metric, and a
@@ -26,7 +26,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry};
 use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 
-/// Every number of a node.
+/// All metrics of a node.
 #[derive(Debug)]
 pub struct Metrics {
     /// Counted by the node's loop.
@@ -37,13 +37,13 @@ pub struct Metrics {
     pub gossip: GossipMetrics,
     /// Counted by the log's writer.
     pub log: LogMetrics,
-    /// Counted by what clients reach.
+    /// Counted by the client API.
     pub api: ApiMetrics,
     /// Counted by the watchdog.
     pub loops: LoopMetrics,
-    /// Counted by whatever loads the settings anew.
+    /// Counted when settings are reloaded.
     pub config: ConfigMetrics,
-    /// Written to only while a part of the node is put together.
+    /// Locked for writing only while the node is assembled.
     registry: RwLock<Registry>,
 }
 
@@ -95,8 +95,8 @@ impl Metrics {
         self.registry().register(name, help, metric);
     }
 
-    /// Adds numbers that another part keeps in a form of its own; they are shown as
-    /// `paxos_PREFIX_NAME_total`. To read them must not wait for anything.
+    /// Adds counters that another module keeps; they are shown as `paxos_PREFIX_NAME_total`.
+    /// Reading them must not block.
     pub fn add_totals(
         &self,
         prefix: &'static str,
@@ -106,8 +106,8 @@ impl Metrics {
         self.registry().register_collector(Box::new(source));
     }
 
-    /// Adds numbers that another part keeps and that rise and fall; they are shown as
-    /// `paxos_PREFIX_NAME`. To read them must not wait for anything.
+    /// Adds gauges that another module keeps; they are shown as `paxos_PREFIX_NAME`. Reading them
+    /// must not block.
     pub fn add_levels(
         &self,
         prefix: &'static str,

@@ -1,7 +1,13 @@
-//! What a node tells about itself while it runs: log lines, numbers, and which of its loops turn.
+//! Logging, metrics and the watchdog.
 //!
-//! Nothing here decides anything, and nothing here may make the work that it watches wait: numbers
-//! are atomics, log lines go to standard error (which the controller or the service manager keeps).
+//! Nothing here decides anything, and nothing here may block the work that it observes: metrics are
+//! atomics, and log lines go to standard error (which the controller or the service manager keeps).
+//!
+//! * `logging` sets up the subscriber, and `log_lines` writes its output on a thread.
+//! * `metrics` is the registry. Each `*_metrics` file is one group in it; `process` and `collected`
+//!   are read at each scrape.
+//! * `histogram` and `labelled` are metric types, and `text_format` is the older Prometheus format.
+//! * `watchdog` finds stalled loops.
 
 mod api_metrics;
 mod collected;

@@ -13,7 +13,7 @@ pub struct PeerMetrics {
     round_trip: Labelled<Seconds>,
 }
 
-/// One of them.
+/// The metrics of one peer.
 #[derive(Debug, Clone)]
 pub struct OnePeer {
     /// 1 while this node reaches it.
@@ -51,7 +51,7 @@ impl PeerMetrics {
         );
     }
 
-    /// Shows these members and no others, and gives the numbers of each.
+    /// Shows these members and no others, and returns the metrics of each.
     pub fn show(&self, names: &[&str]) -> Vec<OnePeer> {
         self.up.show(names.iter().copied());
         self.suspected.show(names.iter().copied());

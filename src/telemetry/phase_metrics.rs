@@ -15,7 +15,7 @@ pub enum CampaignCause {
     LeaderSilent,
     /// The connection to the leader broke, and the next one was refused.
     LeaderDown,
-    /// The leader handed leadership over to it.
+    /// The leader transferred leadership to this node.
     Transfer,
     /// It led, and an acceptor promised a higher ballot.
     Preempted,
@@ -33,7 +33,7 @@ impl CampaignCause {
         CampaignCause::Retry,
     ];
 
-    /// As the page has it.
+    /// The label value.
     fn name(self) -> &'static str {
         match self {
             CampaignCause::Start => "start",

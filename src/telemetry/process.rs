@@ -1,4 +1,4 @@
-//! What the operating system knows of this process, asked for each time the page is made.
+//! Process metrics from the operating system, read at each scrape.
 //!
 //! Read from `/proc`; where there is none, the series are missing rather than zero.
 
@@ -13,14 +13,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// See the module's documentation.
 #[derive(Debug)]
 pub(super) struct Process {
-    /// Since the beginning of 1970, on the machine's clock.
+    /// The start time since 1970, on the machine's clock.
     started: Duration,
 }
 
 impl Process {
-    /// Of a process that starts now.
+    /// The metrics of a process that starts now.
     pub(super) fn starts() -> Process {
-        // A clock that is set before 1970 shows as just that.
+        // A clock before 1970 shows as 0.
         Process { started: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() }
     }
 }
@@ -59,7 +59,7 @@ fn resident_bytes() -> Option<i64> {
 
 fn open_descriptors() -> Option<i64> {
     let count = i64::try_from(fs::read_dir("/proc/self/fd").ok()?.count()).ok()?;
-    // One of them is the directory that is being read.
+    // One descriptor is the directory that is being read.
     Some(count - 1)
 }
 

@@ -1,4 +1,4 @@
-//! What a node counts of its snapshots.
+//! Snapshot metrics.
 
 use super::histogram::Histogram;
 use super::labelled::Seconds;
@@ -10,21 +10,21 @@ use prometheus_client::registry::Registry;
 /// See the module's documentation. Cloning gives other handles to the same numbers.
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotMetrics {
-    /// The last slot that the newest one includes; 0 before there is one.
+    /// The last slot that the newest snapshot includes; 0 before there is one.
     pub slot: Gauge,
-    /// When that slot was applied, by the calendar.
+    /// When that slot was applied, by the wall clock.
     pub taken: Seconds,
     /// Size of its file.
     pub bytes: Gauge,
-    /// From its begin to the end of the last sync.
+    /// The time to write a snapshot, up to the end of its last sync.
     pub write_seconds: Histogram,
-    /// Those that could not be written, read back, or taken over from a peer.
+    /// Snapshots that could not be written, read back, or received from a peer.
     pub failures: Counter,
-    /// Those of peers that this node went on from.
+    /// Snapshots of peers that this node installed.
     pub installed: Counter,
-    /// Parts of snapshots that went to peers.
+    /// Bytes of snapshots sent to peers.
     pub sent_bytes: Counter,
-    /// Parts of snapshots that came from peers.
+    /// Bytes of snapshots received from peers.
     pub received_bytes: Counter,
     /// The first slot that the log holds.
     pub log_first_slot: Gauge,

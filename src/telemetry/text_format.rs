@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// The page in the older text format, which node_exporter reads from files: it knows neither `info`
 /// nor `unknown`, and a family has the name of its samples.
 pub fn to_prometheus(page: &str) -> String {
-    // What follows a family's name in its samples.
+    // The suffix that a family's samples add to its name.
     let suffixes: BTreeMap<&str, &str> = page
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
@@ -28,7 +28,7 @@ pub fn to_prometheus(page: &str) -> String {
                 };
                 text.push_str(&format!("# {about} {name}{suffix} {rest}\n"));
             }
-            // Units and the end, which the format does not have.
+            // Units and the end marker, which the older format does not have.
             (Some("#"), ..) => {}
             _ => {
                 text.push_str(line);
@@ -45,9 +45,10 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// Each family of the older format is of a kind that it has, and its samples have its name.
+    /// Each family has a type that the older format supports, and its samples have the family's
+    /// name.
     #[test]
-    fn files_for_node_exporter_hold_what_it_knows() {
+    fn the_older_format_has_only_types_that_node_exporter_knows() {
         let metrics = Metrics::new("a \"b\"\\\n", "node1");
         metrics.api.verb("put", []).answered(Ok(()), Duration::from_millis(1));
         let page = metrics.render();

@@ -1,17 +1,17 @@
-//! Which loops of this process turn, and which stand still.
+//! Detects stalled loops in this process.
 //!
-//! Every loop that must not stop registers under a name and says with [`Beat::busy`] that it begins
-//! a turn, and what it does in it. A loop that waits without a limit, for work that may never come,
-//! says [`Beat::idle`] first, and is never called stalled there; one that took work and does not
-//! come back is. A beat is one reading of the clock and one atomic store, so that even the node's
+//! Every loop that must not stop registers under a name, and calls [`Beat::busy`] with its work
+//! when it begins a turn. A loop that waits without a limit, for work that may never come, calls
+//! [`Beat::idle`] first and never counts as stalled there; a loop that took work and does not
+//! return does. A beat is one reading of the clock and one atomic store, so that even the node's
 //! thread can afford it for each batch.
 //!
-//! A thread of its own looks at all loops every [`LOOK_EVERY`]: neither a blocked runtime nor a
-//! blocked node silences it. What it finds is published first ([`Watchdog::stalls`]) and logged
-//! after, because a blocked standard error may be the cause of the stalls. It reports, and that is
-//! all. A stalled loop may come back (a disk that hung for a minute often does), and to end the
-//! process would turn a slow node into a missing one; a supervisor sees the same in the node's
-//! health and may decide otherwise.
+//! A dedicated thread checks all loops every [`LOOK_EVERY`], so neither a blocked runtime nor a
+//! blocked node silences it. Stalls are published first ([`Watchdog::stalls`]) and logged
+//! afterwards, because a blocked standard error may be their cause. The watchdog only reports. A
+//! stalled loop may recover (a disk that hung for a minute often does), and ending the process
+//! would turn a slow node into a missing one; a supervisor sees the stall in the node's health and
+//! may decide otherwise.
 
 use super::metrics::LoopMetrics;
 use std::fmt;
@@ -22,16 +22,16 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tracing::{error, warn};
 
-/// Time between two looks: a quarter of a second more or less tells an operator nothing, and four
-/// looks a second at a dozen loops cost nothing.
+/// Time between two checks: a quarter of a second more or less tells an operator nothing, and four
+/// checks a second of a dozen loops cost nothing.
 pub const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// A look that comes this much late says that the whole process got no time: it was stopped,
-/// suspended, or the machine is overloaded. No loop is to blame for that.
+/// A check that is this late means that the whole process was paused: stopped, suspended, or on an
+/// overloaded machine. No loop is to blame for that.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// A loop that stands for so long is reported again, as an error, and each time that as much has
-/// passed. What took a minute is no hiccup, and is not lost among older lines.
+/// A loop that is stalled this long is reported again, as an error, and again after each such
+/// interval, so that a long stall is not lost among older lines.
 pub const STUCK_LONG: Duration = Duration::from_secs(60);
 
 /// Bits of a turn that hold the work; the others hold microseconds, enough for two thousand years.
@@ -44,15 +44,15 @@ pub enum Work {
     Idle,
     /// Waits, for a limited time, for whatever comes next.
     Waiting,
-    /// Takes in what the node's own disk and clock, and its links, say.
+    /// Handles events from the node's disk, clock and links.
     News,
-    /// Takes in a peer's message.
+    /// Handles a peer's message.
     Message,
-    /// Takes in a client's request.
+    /// Handles a client's request.
     Request,
-    /// Lets the clock of the protocol tick.
+    /// Runs a tick of the protocol.
     Ticking,
-    /// Sends and answers what a batch brought about.
+    /// Sends the messages and answers of a batch.
     Answering,
     /// Publishes its status and its log lines.
     Publishing,
@@ -72,13 +72,13 @@ pub enum Work {
     Dialling,
     /// Sends frames to a peer.
     Sending,
-    /// Lets a connection in.
+    /// Accepts a connection.
     Admitting,
     /// Accepts no connection, because as many as allowed are open.
     Crowded,
     /// Pauses after accepting failed.
     Pausing,
-    /// Panicked. It does not turn again.
+    /// Panicked. The loop does not run again.
     Panicked,
 }
 
@@ -106,7 +106,7 @@ impl Work {
         Work::Panicked,
     ];
 
-    /// For people, to be read behind "the loop stands still while".
+    /// The text that follows "the loop stands still while".
     pub fn describe(self) -> &'static str {
         match self {
             Work::Idle => "waiting for work",
@@ -142,11 +142,11 @@ pub struct Watched {
     pub name: String,
     /// The longest time that one turn may take.
     pub limit: Duration,
-    /// What an operator should do when it stands still.
+    /// What an operator should do when the loop stalls.
     pub next: &'static str,
 }
 
-/// A loop that stands still.
+/// A stalled loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stall {
     /// The loop's name.
@@ -180,26 +180,26 @@ impl Loop {
     }
 }
 
-/// A loop that the last look found standing still.
+/// A loop that was stalled at the last check.
 struct Standing {
     looped: Arc<Loop>,
     /// When its turn began.
     since: Duration,
     work: Work,
-    /// How long it had stood when that was last logged.
+    /// The length of the stall when it was last logged.
     said: Duration,
 }
 
-/// What a look found.
+/// A finding of one check.
 #[derive(Debug, PartialEq, Eq)]
 enum Change {
-    /// The whole process stood for so long.
+    /// The whole process was paused this long.
     Paused(Duration),
-    /// A loop stands still.
+    /// A loop has stalled.
     Stalled(Stall),
-    /// It still does, after [`STUCK_LONG`] or a multiple.
+    /// A loop is still stalled after [`STUCK_LONG`] or a multiple.
     Stuck(Stall),
-    /// It turns again, or ended.
+    /// A loop has recovered or ended.
     Turns { name: String, stood: Duration },
 }
 
@@ -208,7 +208,7 @@ struct WatchdogState {
     loops: Vec<Arc<Loop>>,
     standing: Vec<Standing>,
     looked: Option<Duration>,
-    /// No turn counts from before; see [`PAUSE_MIN`].
+    /// Time before this does not count towards a stall; see [`PAUSE_MIN`].
     awake_since: Duration,
 }
 
@@ -238,13 +238,13 @@ impl Default for Watchdog {
 }
 
 impl Watchdog {
-    /// By the machine's monotonic clock.
+    /// A watchdog that uses the machine's monotonic clock.
     pub fn new(metrics: LoopMetrics) -> Watchdog {
         let started = Instant::now();
         Watchdog::with_clock(metrics, move || started.elapsed())
     }
 
-    /// By a clock of the caller's, which must not go backwards.
+    /// A watchdog that uses the caller's clock, which must not go backwards.
     pub fn with_clock(
         metrics: LoopMetrics,
         clock: impl Fn() -> Duration + Send + Sync + 'static,
@@ -262,16 +262,16 @@ impl Watchdog {
         Beat { looped, watchdog: self.clone() }
     }
 
-    /// The loops that stood still at the last look, the longest-standing first.
+    /// The loops that were stalled at the last check, the longest stall first.
     pub fn stalls(&self) -> Vec<Stall> {
         let now = self.now();
         self.state().standing.iter().map(|standing| standing.stall(now)).collect()
     }
 
-    /// Has a thread of its own look, until what is returned is dropped.
+    /// Starts the thread that checks the loops, until the result is dropped.
     ///
     /// # Errors
-    /// When there can be no more threads.
+    /// When the thread cannot be started.
     pub fn start(&self) -> io::Result<Watcher> {
         self.begin();
         let stop = Arc::new((Mutex::new(false), Condvar::new()));
@@ -285,7 +285,7 @@ impl Watchdog {
         Ok(Watcher { stop, thread: Some(thread) })
     }
 
-    /// A pause before the first look counts as well.
+    /// Starts timing, so that a pause before the first check counts too.
     fn begin(&self) {
         let now = self.now();
         self.state().looked = Some(now);
@@ -300,7 +300,7 @@ impl Watchdog {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks once at every loop, publishes, counts, and only then logs.
+    /// Checks every loop once, publishes, counts, and only then logs.
     fn look(&self) {
         for change in self.changes() {
             log(&change);
@@ -387,7 +387,7 @@ fn log(change: &Change) {
     }
 }
 
-/// Waits for the next look; says whether there is to be none.
+/// Waits for the next check. Returns whether the thread must stop.
 fn is_told(stop: &(Mutex<bool>, Condvar)) -> bool {
     let (told, changed) = stop;
     let told = told.lock().unwrap_or_else(PoisonError::into_inner);
@@ -395,7 +395,7 @@ fn is_told(stop: &(Mutex<bool>, Condvar)) -> bool {
     *waited.unwrap_or_else(PoisonError::into_inner).0
 }
 
-/// The thread that looks. Dropping it ends the thread.
+/// The watchdog's thread. Dropping this ends it.
 #[derive(Debug)]
 pub struct Watcher {
     stop: Arc<(Mutex<bool>, Condvar)>,
@@ -407,14 +407,15 @@ impl Drop for Watcher {
         *self.stop.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.stop.1.notify_all();
         if let Some(thread) = self.thread.take() {
-            // At worst it is about to write a line. A panic of it has been reported.
+            // At worst the thread is about to write a line. Its panic, if any, was already
+            // reported.
             let _ended = thread.join();
         }
     }
 }
 
-/// Marks the end of a loop. Dropping it ends the watch, unless the loop panicked: a loop that
-/// panicked is reported for as long as the process lives, because its work is no longer done.
+/// A loop's handle to the watchdog. Dropping it ends the watch, unless the loop panicked: a loop
+/// that panicked is reported for as long as the process lives, because its work is no longer done.
 #[derive(Debug)]
 pub struct Beat {
     looped: Arc<Loop>,
@@ -427,8 +428,8 @@ impl Beat {
         self.looped.set(self.watchdog.now(), work);
     }
 
-    /// The turn goes on with other work. Cheaper than [`Beat::busy`]: it does not look at the
-    /// clock. Only for the loop itself.
+    /// Changes the work within a turn. Cheaper than [`Beat::busy`]: it does not read the clock.
+    /// Only the loop itself may call it.
     pub fn goes_on(&self, work: Work) {
         let (since, _) = self.looped.turn();
         self.looped.set(since, work);
@@ -486,7 +487,7 @@ mod tests {
     }
 
     impl Fixture {
-        /// Looks as often as the thread would until then; answers what was found.
+        /// Runs the checks that the thread would until then, and returns their findings.
         fn run(&self, to_millis: u64) -> Vec<Change> {
             let mut changes = Vec::new();
             let mut now = self.clock.load(Ordering::SeqCst);
@@ -509,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_that_takes_too_long_is_named_once_and_its_end_once() {
+    fn a_stall_and_its_end_are_each_reported_once() {
         let f = fixture();
         f.beat.busy(Work::Syncing);
         assert_eq!(f.run(2_000), [], "the limit is not over yet");
@@ -527,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_that_turns_or_waits_for_work_is_well() {
+    fn a_running_or_idle_loop_is_not_stalled() {
         let f = fixture();
         for second in 1..20 {
             f.beat.busy(Work::Writing);
@@ -543,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn other_work_in_the_same_turn_is_shown_and_is_no_new_turn() {
+    fn other_work_is_shown_and_does_not_start_a_new_turn() {
         let f = fixture();
         f.beat.busy(Work::Message);
         f.run(1_500);
@@ -555,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_for_long_is_said_again_and_the_longest_comes_first() {
+    fn long_stalls_are_reported_again_and_the_longest_comes_first() {
         let f = fixture();
         let other = f.watchdog.watch(watched("other"));
         f.run(1_000);
@@ -612,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    fn every_work_comes_back_as_it_was_stored() {
+    fn every_kind_of_work_round_trips() {
         let f = fixture();
         for work in Work::ALL {
             f.beat.busy(work);
@@ -621,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn its_thread_looks_and_ends() {
+    fn the_thread_checks_loops_and_stops() {
         let watchdog = Watchdog::default();
         let limit = Duration::ZERO;
         let beat = watchdog.watch(Watched { limit, ..watched("disk") });

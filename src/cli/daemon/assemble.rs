@@ -1,4 +1,4 @@
-//! Puts a node together from what was read: links, driver, clients' requests, and the SSH server.
+//! Assembles a node from its keys and log: links, driver, client API and SSH server.
 
 use super::instruments::Instruments;
 use super::internal;
@@ -32,7 +32,7 @@ use tracing::{error, info};
 
 type DiskDriver = Driver<DiskLog, Departures, SystemWorld>;
 
-/// A node that listens, with all its parts, about to run.
+/// A node that is listening and ready to run.
 pub(crate) struct Assembled {
     pub(crate) handle: NodeHandle,
     pub(super) api: Arc<dyn Sessions>,
@@ -42,7 +42,7 @@ pub(crate) struct Assembled {
     pub(super) contacts: watch::Receiver<Contacts>,
 }
 
-/// The peers to dial while the log names no member: those that the settings name.
+/// The peers from the settings, dialled while the log names no member.
 pub(crate) fn hints(settings: &Settings) -> Vec<PeerAddress> {
     let address = |hint: &PeerHint| PeerAddress {
         id: NodeId(hint.id),
@@ -52,8 +52,8 @@ pub(crate) fn hints(settings: &Settings) -> Vec<PeerAddress> {
     settings.peers.iter().map(address).collect()
 }
 
-/// Keeps links to the members, until the node's thread has ended; where the log names none, to the
-/// peers in `hints`. The keyring learns their names.
+/// Keeps links to the members until the node's thread ends, or to the peers in `hints` while the
+/// log names none. Passes their names to the keyring.
 pub(super) fn follow_members(
     mut contacts: watch::Receiver<Contacts>,
     hints: Vec<PeerAddress>,
@@ -67,7 +67,7 @@ pub(super) fn follow_members(
             let Contacts { links: peers, members } = contacts.borrow_and_update().clone();
             links.set_members(peers);
             let keyring = Arc::clone(&keyring);
-            // It waits while the keyring reads files.
+            // This call blocks while the keyring reads files.
             let known = tokio::task::spawn_blocking(move || keyring.set_members(members));
             if let Err(error) = known.await {
                 error!(%error, "the keyring does not know the new members");
@@ -82,7 +82,7 @@ fn judge(keyring: &Keyring) -> Judge {
     Box::new(move |epoch, signed| succession.judge(epoch, signed))
 }
 
-/// The driver, with its store as the log has it.
+/// Builds the driver and rebuilds its store from the log.
 fn rebuild(
     parts: Parts<DiskLog, Departures, SystemWorld>,
     progress: &LogProgress,
@@ -114,7 +114,7 @@ fn start_links(settings: &Settings, options: PeersOptions, arrivals: &Arc<Arriva
     links
 }
 
-/// Listens, in the runtime that is to poll the listeners.
+/// Binds the listeners, in the runtime that will poll them.
 async fn bind(
     settings: &Settings,
     options: ServerOptions,
@@ -123,7 +123,7 @@ async fn bind(
     let listen = settings.listen.clone();
     let bound = runtime.spawn(async move { Server::bind(&listen, options).await }).await;
     bound.map_err(|error| internal("cannot start the SSH server", &error))?.map_err(|error| {
-        // The port may be let go, and an address come up later: its watcher tries again.
+        // The port may be released, or the address may come up later: the supervisor tries again.
         let hint = "give the node an address of this machine that is free";
         Failure::told(Code::Busy, &error.to_string(), hint)
     })
@@ -199,8 +199,8 @@ pub(super) async fn assemble(
     Ok(Assembled { contacts: runner.driver.contacts(), handle, api, server, links, runner })
 }
 
-/// Takes up the trust bundle that the log held, before a connection is accepted by an older one,
-/// and those that it brings until the node's thread has ended.
+/// Activates the trust bundle from the log before an older bundle can admit a connection, then
+/// follows new bundles until the node's thread ends.
 fn follow_published(mut bundles: watch::Receiver<Option<Published>>, keyring: &Arc<Keyring>) {
     if let Some(newest) = bundles.borrow_and_update().clone() {
         keyring.take_published(newest);
@@ -210,7 +210,7 @@ fn follow_published(mut bundles: watch::Receiver<Option<Published>>, keyring: &A
         while bundles.changed().await.is_ok() {
             let Some(newest) = bundles.borrow_and_update().clone() else { continue };
             let keyring = Arc::clone(&keyring);
-            // It writes a file, and connections go on meanwhile.
+            // This writes a file, which must not block connections.
             let taken_up = tokio::task::spawn_blocking(move || keyring.take_published(newest));
             if let Err(error) = taken_up.await {
                 error!(%error, "the trust bundle in the log was not activated");

@@ -1,5 +1,4 @@
-//! What shows how a node is, from the start of its process on: its metrics, its health, and the
-//! listener that serves both over HTTP.
+//! A node's metrics and health, and the HTTP listener that serves both from process start.
 
 use crate::api;
 use crate::api::health::{Health, Stage};
@@ -16,15 +15,15 @@ use tracing::warn;
 #[derive(Clone)]
 pub(crate) struct Instruments {
     pub(crate) metrics: Arc<Metrics>,
-    /// What the transport counts.
+    /// The transport's counters.
     pub(super) counters: Arc<Counters>,
     pub(crate) health: Arc<Health>,
-    /// None where the settings say that nothing is served.
+    /// None if the settings turn HTTP off.
     pub(super) http: Arc<ArcSwapOption<HttpStatus>>,
 }
 
 impl Instruments {
-    /// Of a node in this stage; served over HTTP from now on, as the settings say.
+    /// Creates the instruments of a node in this stage, and serves them over HTTP as configured.
     pub(crate) fn start(settings: &Settings, stage: Stage) -> Instruments {
         let metrics = Metrics::new(&settings.cluster, &settings.node);
         let counters = Arc::new(Counters::default());
@@ -32,7 +31,7 @@ impl Instruments {
         counters.show_in(&metrics);
         health_http::show_in(&metrics, &http);
         api::show_in(&metrics);
-        // Until the log is read and names the members.
+        // Used until the log is read and names the members.
         let peers: Vec<&str> = settings.peers.iter().map(|peer| peer.name.as_str()).collect();
         counters.show_peers(peers.iter().copied());
         metrics.peers.show(&peers);

@@ -1,4 +1,4 @@
-//! Has changed settings take effect in a node that runs.
+//! Applies changed settings to a running node.
 
 use crate::api::connections::Connections;
 use crate::disk::log::DiskLog;
@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tracing::warn;
 
-/// The settings of this process, and what is logged by them.
+/// The settings of this process, and the log filter that they control.
 #[derive(Clone)]
 pub(crate) struct Live {
     file: Arc<LiveSettings>,
@@ -25,7 +25,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Reads the settings with which the node starts, and logs as they say from now on.
+    /// Reads the initial settings and applies their log level.
     pub(crate) fn open(config: &Path, log: LogFilter) -> Result<Live, SettingsError> {
         let file = Arc::new(LiveSettings::open(config, Environment::of_process())?);
         set_log_level(&log, &file.standing().loaded.settings);
@@ -37,8 +37,8 @@ impl Live {
         self.file.standing().loaded.settings.clone()
     }
 
-    /// Hands the values in force to the parts of the node that take them up while they run, now and
-    /// after each change, and looks for changes of the file from now on.
+    /// Passes the current values to the reloadable parts of the node, now and after each change,
+    /// and starts watching the file.
     pub(crate) fn connect(
         &self,
         handle: &NodeHandle,
@@ -65,7 +65,7 @@ impl Live {
         }
     }
 
-    /// Reads the file again. Waits for the disk; what comes of it is in the log, the status and the
+    /// Reloads the file. Blocks on the disk; the result appears in the log, the status and the
     /// metrics.
     pub(super) fn reload(&self) {
         let _told = self.file.reload();

@@ -1,10 +1,15 @@
 //! `paxos node --config FILE`: puts a node together and runs it until a signal stops it.
 //!
 //! Order matters. Health and metrics are served before anything else, so that a long start can be
-//! followed. Then the log is opened, because its lock says that no other process is this node; the
-//! genesis is consumed before the node sends anything; the SSH server listens before links are
-//! dialled; and the local socket appears last, because a program that finds it there takes the node
-//! for ready.
+//! followed. Then the log is opened, because its lock proves that no other process is this node;
+//! the genesis is consumed before the node sends anything; the SSH server listens before links are
+//! dialled; and the local socket appears last, because a program that finds it there assumes that
+//! the node is ready.
+//!
+//! * `open` reads the keys and the log, and `assemble` builds the node from them.
+//! * `threads` assigns tasks to threads, and `instruments` serves health and metrics.
+//! * `live_settings` applies changed settings, and `stop` shuts the node down.
+//! * `sd_notify` reports to a supervisor; `supervise` is a supervisor for hosts without one.
 
 mod assemble;
 mod instruments;
@@ -43,20 +48,20 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-/// How often the runtime shows that it turns.
+/// How often the runtime sends a beat to the watchdog.
 const RUNTIME_TURN: Duration = Duration::from_millis(100);
 
-/// The longest time that the runtime may not come to a task that is due. Handshakes and large
-/// answers take milliseconds.
+/// The longest time that the runtime may delay a task that is due. Handshakes and large answers
+/// take milliseconds.
 const RUNTIME_TURN_MAX: Duration = Duration::from_secs(2);
 
-/// Runs a node in the foreground. Answers the exit status. With `waits_for_keys`, a node without
-/// keys or genesis waits for them, and without it that is an error.
+/// Runs a node in the foreground and returns the exit status. With `waits_for_keys`, a node without
+/// keys or genesis waits for them; otherwise that is an error.
 pub fn run(config: &Path, waits_for_keys: bool) -> u8 {
     run_on(config, waits_for_keys, Arc::new(Kernel))
 }
 
-/// As [`run`], with the log's files behind `disk`: so a test sees a node whose disk fails.
+/// As [`run`], with the log's files behind `disk`, so that a test can make the disk fail.
 pub fn run_on(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
     let exit = run_node(config, waits_for_keys, disk);
     log_lines::flush(LOG_LINES_MAX);
@@ -89,12 +94,12 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
 
 fn complain(failure: &Failure) -> u8 {
     error!("{}", failure.message);
-    // What follows goes to standard error directly.
+    // Later output goes directly to standard error.
     log_lines::flush(LOG_LINES_MAX);
     output::failure(failure, Format::Table)
 }
 
-/// Why the settings cannot be used: for good, unless the disk may return them later.
+/// The failure for unusable settings. It is final, unless the disk error may be transient.
 fn no_settings(error: &SettingsError) -> Failure {
     match error {
         SettingsError::Read { path, source } if may_pass(source) => {
@@ -122,7 +127,7 @@ async fn begin(
         let progress = Arc::clone(progress);
         Stage::ReadsLog(Box::new(move || progress.describe()))
     };
-    // Before the first look at the disk, which may hang.
+    // Before the first disk access, which may hang.
     let instruments = Instruments::start(settings, reads_log());
     if waits_for_keys {
         let tell = |missing: &str| {
@@ -172,7 +177,7 @@ async fn serve(
     threads.workers().spawn(take_up_files(hangup, Arc::clone(&keyring), live));
     let node = spawn_vital(async move {
         let driver = runner.run().await;
-        // Dropping it writes what the log holds.
+        // Dropping the log flushes it.
         tokio::task::spawn_blocking(move || drop(driver)).await
     });
     follow_members(contacts, hints(&settings), links, keyring);
@@ -180,7 +185,7 @@ async fn serve(
     let server = threads.server().spawn(server.run(stop.clone()));
     let socket = threads.workers().spawn(socket.serve(api, watchdog.watch(local::watched())));
     let version = &Build::own().version;
-    // A supervisor that knows the node to be ready may stop it right away.
+    // A supervisor may stop the node as soon as it reports ready.
     let told_to_stop = stop_signals.node_runs();
     health.enter(Stage::Runs(handle.clone()));
     info!(node = %settings.node, addresses = ?listening, version, "ready");
@@ -211,7 +216,7 @@ fn watched_runtime() -> Watched {
     }
 }
 
-/// Turns as long as the runtime does.
+/// Sends beats to the watchdog as long as the runtime makes progress.
 async fn turn_with_the_runtime(beat: Beat) {
     let mut turn = tokio::time::interval(RUNTIME_TURN);
     loop {
@@ -224,12 +229,12 @@ pub(super) fn listen_for(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| internal("cannot listen for signals", &error))
 }
 
-/// Loads keys and settings anew at each SIGHUP, which follows a delivery of files. What comes of it
-/// is in the log, the status and the metrics.
+/// Reloads keys and settings on each SIGHUP, which follows a delivery of files. The result appears
+/// in the log, the status and the metrics.
 async fn take_up_files(mut hangup: Signal, keyring: Arc<Keyring>, live: Live) {
     while hangup.recv().await.is_some() {
         let (keyring, live) = (Arc::clone(&keyring), live.clone());
-        // It reads and writes files, and connections go on meanwhile.
+        // This reads and writes files, which must not block connections.
         let taken_up =
             tokio::task::spawn_blocking(move || (keyring.reload().is_ok(), live.reload()));
         if let Err(error) = taken_up.await {
@@ -244,7 +249,7 @@ mod tests {
     use std::io;
 
     #[test]
-    fn settings_that_the_disk_may_return_later_do_not_keep_the_node_down() {
+    fn a_transient_error_in_reading_settings_allows_a_restart() {
         let unread = |kind: io::ErrorKind| {
             let (path, source) = ("config.yaml".into(), kind.into());
             no_settings(&SettingsError::Read { path, source }).code

@@ -1,7 +1,7 @@
-//! What is read before the node exists: its keys and its log.
+//! Reads a node's keys and log before the node is assembled.
 //!
-//! The log's lock says that no other process is this node, so the log is opened before anything is
-//! sent; and the genesis is consumed before that as well.
+//! The log's lock proves that no other process is this node, so the log is opened, and the genesis
+//! consumed, before anything is sent.
 
 use super::instruments::Instruments;
 use super::sd_notify::{LogProgress, ObservedDisk};
@@ -33,9 +33,10 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use tracing::warn;
 
-/// Why the log cannot be opened. [`Code::Corrupt`] and [`Code::BadSettings`] are final: the node is
-/// not started again until a person did something. So they are no answer to what may pass by
-/// itself, as a full disk, or a predecessor that has the log open while its last write hangs.
+/// The failure for a log that cannot be opened. [`Code::Corrupt`] and [`Code::BadSettings`] are
+/// final: the node is not restarted until an operator acts. So they are not used for transient
+/// errors, such as a full disk, or a previous process that holds the log while its last write
+/// hangs.
 fn no_log(error: &LogError) -> Failure {
     let code = match error {
         LogError::Corrupt { .. } | LogError::Record { .. } => Code::Corrupt,
@@ -47,32 +48,31 @@ fn no_log(error: &LogError) -> Failure {
     Failure::told(code, &error.to_string(), hint)
 }
 
-/// What the log may say while its first record becomes durable: that it is, or that the disk is
-/// full and then that it is not.
+/// Room for the log's events while its first record is synced: durable, or disk full and then room
+/// again.
 const FOUNDING_EVENTS_MAX: usize = 8;
 
-/// What is read before the node exists.
+/// The data that is read before the node is assembled.
 pub(crate) struct Ground {
     pub(super) keyring: Arc<Keyring>,
     pub(crate) log: DiskLog,
     pub(crate) recovered: Recovered<Bytes>,
     pub(crate) snapshots: Box<dyn Snapshots>,
-    /// The newest snapshot that the log goes on from.
+    /// The newest snapshot that the log continues from.
     pub(super) loaded: Option<Loaded>,
     pub(super) inbox: Arc<Inbox>,
     pub(super) watchdog: Watchdog,
     pub(crate) progress: Arc<LogProgress>,
 }
 
-/// How long a predecessor that was killed may hold the log: a write that a busy disk takes its time
-/// over. If it takes longer, this process ends, reports which process has the log, and is started
-/// again.
+/// How long a killed previous process may hold the log, while a busy disk finishes its last write.
+/// After that this process reports which process has the log, exits, and is restarted.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How often it is looked at.
+/// How often the log's lock is polled.
 const LOG_LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Waits until no process has the log open, but not for long.
+/// Waits, for a limited time, until no process has the log open.
 pub(super) async fn wait_for_log(directory: &Path) {
     let until = Instant::now() + LOG_WAIT_MAX;
     while log::is_in_use(directory) && Instant::now() < until {
@@ -80,14 +80,14 @@ pub(super) async fn wait_for_log(directory: &Path) {
     }
 }
 
-/// What a node cannot do without in its keys directory.
+/// The files that a node requires in its keys directory.
 const KEYS_NEEDED: [&str; 5] = [NODE_KEY, ROOT, BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE];
 
-/// How often a node that waits for its keys looks again: soon enough for a person who deploys.
+/// How often a waiting node polls for its keys: soon enough for a person who deploys.
 const KEYS_LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Waits until everything is there that `paxos-ctl deploy` hands over, as long as that takes; tells
-/// what is missing each time that it is something else.
+/// Waits without a limit for all files that `paxos-ctl deploy` delivers. Reports the missing file
+/// whenever that changes.
 pub(super) async fn wait_for_keys(settings: &Settings, tell: impl Fn(&str)) {
     let mut told = None;
     while let Some(missing) = missing(settings) {
@@ -99,9 +99,9 @@ pub(super) async fn wait_for_keys(settings: &Settings, tell: impl Fn(&str)) {
     }
 }
 
-/// The first file that is missing, in words. A genesis is consumed when the log begins.
+/// Describes the first missing file. A genesis is consumed when the log begins.
 fn missing(settings: &Settings) -> Option<String> {
-    // What cannot be looked at is an error that reading it reports better.
+    // If a file cannot be examined, reading it gives the better error.
     let is_absent = |path: &PathBuf| !path.try_exists().unwrap_or(true);
     let mut needed = KEYS_NEEDED.map(|name| settings.keys_dir.join(name)).to_vec();
     if !log::exists(&settings.data_dir.join("log")) {
@@ -124,7 +124,7 @@ pub(crate) fn prepare(
     };
     let keyring = Keyring::open(&settings.keys_dir, &settings.data_dir);
     let keyring = keyring.map_err(|error| match &error {
-        // A disk that does not answer just now wants another try, and no person yet.
+        // A transient disk error needs a restart, not an operator.
         TrustError::Read { source, .. } if source.kind() != std::io::ErrorKind::NotFound => {
             Failure::told(Code::Internal, &error.to_string(), "see whether its disk is well")
         }
@@ -159,7 +159,7 @@ pub(crate) fn prepare(
         Failure::told(error.code(), &error.to_string(), hint)
     })?;
     progress.loads();
-    // Before an unsafe recovery, which may give other values to slots that the log does not know.
+    // Before an unsafe recovery, which may assign other values to slots that the log does not know.
     let (snapshots, loaded) = open_snapshots(settings, &recovered, disk, &watchdog, &inbox)?;
     unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &founding_events)
         .map_err(|error| {
@@ -173,7 +173,7 @@ pub(crate) fn prepare(
     Ok(Ground { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress })
 }
 
-/// Hands what the log says to the node; and to `founded`, for as long as there is a reader.
+/// Forwards the log's events to the node, and to `founded` while that has a reader.
 fn log_events(
     inbox: Arc<Inbox>,
     founded: mpsc::SyncSender<LogEvent>,
@@ -191,8 +191,8 @@ fn log_events(
     }
 }
 
-/// The node's snapshots, and the newest one that its log goes on from. The log's lock stands for
-/// both directories.
+/// Opens the node's snapshots and loads the newest one that its log continues from. The log's lock
+/// covers both directories.
 fn open_snapshots(
     settings: &Settings,
     recovered: &Recovered<Bytes>,
@@ -200,7 +200,7 @@ fn open_snapshots(
     watchdog: &Watchdog,
     inbox: &Arc<Inbox>,
 ) -> Result<(Box<dyn Snapshots>, Option<Loaded>), Failure> {
-    // A node without a genesis belongs to no cluster whose snapshots it could have.
+    // A node without a genesis has no cluster, and so no snapshots.
     let Some(genesis) = &recovered.genesis else { return Ok((Box::new(NoSnapshots), None)) };
     let members = recovered.members();
     let keeps_store = members.is_some_and(|members| members.keeps_store(settings.node_id()))
@@ -217,7 +217,7 @@ fn open_snapshots(
     let snapshots = snapshots.map_err(|error| no_snapshots(&error))?;
     snapshots.remove_after(recovered.chosen).map_err(|error| no_snapshots(&error))?;
     let loaded = match snapshots.load_newest(recovered.chosen) {
-        // All of it may be in the log still. If not, the driver says which snapshot would do.
+        // The log may still hold all entries. If not, the driver reports which snapshot is needed.
         Err(error @ SnapshotError::Corrupt { .. }) => {
             warn!(%error, "no snapshot can be used");
             None
@@ -253,7 +253,7 @@ mod tests {
     use std::io;
 
     #[test]
-    fn a_log_that_may_open_later_does_not_keep_the_node_down() {
+    fn a_transient_error_in_opening_the_log_allows_a_restart() {
         let path = || PathBuf::from("log");
         let io = |kind: io::ErrorKind| {
             no_log(&LogError::Io { action: "open", path: path(), source: kind.into() }).code

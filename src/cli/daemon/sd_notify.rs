@@ -1,10 +1,10 @@
-//! What a node tells the supervisor that started it, in the protocol of sd_notify(3): one datagram
-//! for each change, to the socket that `NOTIFY_SOCKET` names.
+//! Reports a node's state to its supervisor, in the protocol of sd_notify(3): one datagram for each
+//! change, to the socket that `NOTIFY_SOCKET` names.
 //!
 //! A node reports that it is ready when it listens, and not when it has a quorum: a restart of one
 //! node after another would otherwise wait for ever for the first of a cluster that is down.
-//! Without the variable nothing is sent, and a supervisor that does not read keeps no node from its
-//! work: that is a warning, and a wait with an end.
+//! Without the variable nothing is sent, and a supervisor that does not read does not block the
+//! node: it causes a warning and a bounded wait.
 //!
 //! **While it reads its log** the node extends its start ([`LogProgress`]): that may take longer
 //! than the unit's `TimeoutStartSec=`. `EXTEND_TIMEOUT_USEC=` moves the timeout to that many
@@ -13,8 +13,8 @@
 //! over (sd_notify(3), systemd.service(5); systemd 236 or later). A message is sent only when the
 //! disk has returned data since the last one, so a disk that hangs still ends the start.
 //!
-//! The variable stays where it is. The node starts no other program that could inherit it, and
-//! systemd accepts messages from the node's own process alone (`NotifyAccess=main`).
+//! The variable stays in the environment. The node starts no other program that could inherit it,
+//! and systemd accepts messages from the node's own process alone (`NotifyAccess=main`).
 
 use crate::controller::host::unit::START_TIMEOUT;
 use crate::disk::files::{Handle, Storage};
@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
-/// Names the socket.
+/// The environment variable that names the socket.
 const VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// How long a supervisor whose socket is full may take to read from it.
@@ -52,7 +52,7 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
-    /// Of the supervisor that the environment names, if it does.
+    /// A notifier for the socket that the environment names, if any.
     pub(super) fn from_environment() -> Notifier {
         let Some(address) = std::env::var_os(VARIABLE) else { return Notifier::default() };
         Notifier::new(&address).unwrap_or_else(|error| {
@@ -61,7 +61,7 @@ impl Notifier {
         })
     }
 
-    /// A path, or a name of the kernel's own after an `@`; an empty text is no socket.
+    /// `address` is a path, or an abstract socket name after an `@`; an empty text means no socket.
     fn new(address: &OsStr) -> io::Result<Notifier> {
         let to = match address.as_bytes() {
             [] => return Ok(Notifier::default()),
@@ -74,23 +74,23 @@ impl Notifier {
         Ok(Notifier { to: Some((socket, to)) })
     }
 
-    /// What the node does now, for people.
+    /// Reports what the node is doing, as text for people.
     pub(crate) fn status(&self, text: &str) {
         self.send(&format!("STATUS={}", flat(text)));
     }
 
-    /// It starts, made progress, and needs more time.
+    /// Reports that the start made progress and needs more time.
     fn progress(&self, text: &str) {
         let micros = START_TIMEOUT.as_micros();
         self.send(&format!("EXTEND_TIMEOUT_USEC={micros}\nSTATUS={}", flat(text)));
     }
 
-    /// It listens.
+    /// Reports that the node is listening.
     pub(crate) fn ready(&self, text: &str) {
         self.send(&format!("READY=1\nSTATUS={}", flat(text)));
     }
 
-    /// It ends, because it was told to.
+    /// Reports that the node is stopping on request.
     pub(crate) fn stopping(&self) {
         self.send("STOPPING=1\nSTATUS=stopping");
     }
@@ -103,29 +103,29 @@ impl Notifier {
     }
 }
 
-/// One line; a second one would be another word of the protocol.
+/// Makes the text one line: a second line would be parsed as another protocol field.
 fn flat(text: &str) -> String {
     text.replace(['\n', '\r'], " ")
 }
 
-/// What a node that starts does with its disk, one after the other.
+/// The steps in which a starting node reads its disk, in order.
 const STEPS: [&str; 3] = ["reading the log", "reading the snapshot", "applying the log"];
 
-/// How far a node that starts has come. It reads the log twice: first all records, then the chosen
-/// entries that the snapshot does not include, to apply them.
+/// The progress of a starting node. The node reads the log twice: first all records, then the
+/// chosen entries that the snapshot does not include, to apply them.
 pub(crate) struct LogProgress {
     notifier: Arc<Notifier>,
     every: Duration,
     has_ended: AtomicBool,
-    /// Which of [`STEPS`] this is, and how much of it is done: apart from `pass`, whose lock is
-    /// held while a report is made.
+    /// The index into [`STEPS`], and the progress of that step. Kept outside `pass`, whose lock is
+    /// held during a report.
     step: AtomicUsize,
     percent: AtomicU64,
     pass: Mutex<Pass>,
 }
 
 struct Pass {
-    /// Where each segment begins, with the log as one file.
+    /// The offset of each segment, with the log seen as one file.
     begins: BTreeMap<OsString, u64>,
     bytes: u64,
     /// When the first data came, and when a report was last made.
@@ -156,12 +156,12 @@ impl LogProgress {
         self.step.store(step, Ordering::Relaxed);
     }
 
-    /// The log was read; what the node reads from now on is no progress of its start.
+    /// The start is over; later reads do not count as progress.
     pub(crate) fn end(&self) {
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
-    /// How far it is, in words. Never waits.
+    /// Describes the progress. Never blocks.
     pub(crate) fn describe(&self) -> String {
         let step = STEPS[self.step.load(Ordering::Relaxed)];
         format!("{step}, {} %", self.percent.load(Ordering::Relaxed))
@@ -175,7 +175,7 @@ impl LogProgress {
         self.pass.lock().expect("no holder of this lock panics")
     }
 
-    /// The disk returned data up to this one of so many bytes.
+    /// Records that the disk returned data up to this offset, of the given total.
     fn came_to(&self, byte: u64, bytes: u64) {
         if self.has_ended() {
             return;
@@ -199,7 +199,7 @@ impl LogProgress {
     }
 }
 
-/// Between a report that was made so long after the first data, and the next.
+/// The pause after a report that was made `since` after the first data.
 fn pause(since: Duration) -> Duration {
     since.max(FIRST_REPORT)
 }
@@ -219,14 +219,14 @@ impl Storage for ObservedDisk {
             if segments.is_empty() {
                 return Ok(names);
             }
-            // Their names sort as their numbers do.
+            // Segment names sort in numeric order.
             segments.sort_unstable();
             let mut pass = self.progress.pass();
             (pass.begins, pass.bytes) = (BTreeMap::new(), 0);
             for name in segments {
                 let begins = pass.bytes;
                 pass.begins.insert(name.clone(), begins);
-                // One that cannot be opened is an error of the log's, which opens it next.
+                // If a segment cannot be opened, the log reports that when it opens it next.
                 let length = self.disk.open(&directory.join(name)).and_then(|file| file.length());
                 pass.bytes += length.unwrap_or(0);
             }
@@ -244,7 +244,7 @@ impl Storage for ObservedDisk {
             let begins = path.file_name().and_then(|name| pass.begins.get(name).copied());
             begins.map_or((0, None), |begins| (begins, Some(pass.bytes)))
         };
-        // A file that is no segment is read alone.
+        // A file that is not a segment counts by itself.
         let bytes = all.map_or_else(|| file.length(), Ok)?;
         Ok(Box::new(ObservedFile { file, begins, bytes, progress: Arc::clone(&self.progress) }))
     }
@@ -276,7 +276,7 @@ impl Storage for ObservedDisk {
 
 struct ObservedFile {
     file: Box<dyn Handle>,
-    /// Where it begins in what is read in one go, and how long that is.
+    /// The file's offset within the current pass, and the length of that pass.
     begins: u64,
     bytes: u64,
     progress: Arc<LogProgress>,
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_after_an_at_sign_is_no_path() {
+    fn an_at_sign_names_an_abstract_socket() {
         let name = format!("paxos-notify-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         let socket = UnixDatagram::bind_addr(&address).unwrap();
@@ -364,7 +364,7 @@ mod tests {
             Scene { folder, socket, disk }
         }
 
-        /// Reads so many bytes at an offset, if they are there.
+        /// Reads this many bytes at an offset, if the file has them.
         fn read(&self, name: &str, bytes: usize, offset: u64) -> bool {
             let file = self.disk.open(&self.folder.path().join(name)).unwrap();
             file.read(&mut vec![0; bytes], offset).is_ok()
@@ -409,7 +409,7 @@ mod tests {
         assert!(scene.read("1.log", 40, 0) && scene.read("1.log", 60, 40));
         assert!(scene.heard().is_some());
         assert_eq!(scene.heard(), None);
-        // Many reports fit into the time that each of them gives.
+        // Many reports fit into the extension that each of them grants.
         assert!(10 * REPORT_EVERY <= START_TIMEOUT);
     }
 
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_nothing_and_a_deaf_supervisor_is_no_failure() {
+    fn a_missing_or_blocked_supervisor_is_not_an_error() {
         Notifier::new(OsStr::new("")).unwrap().ready("listens");
         Notifier::new(OsStr::new("/nowhere/notify")).unwrap().ready("listens");
         for odd in ["vsock:2:1234", "notify"] {

@@ -1,4 +1,4 @@
-//! Stops a node: leadership is handed over first, and everything has a limit.
+//! Stops a node: transfers leadership first, and gives every step a timeout.
 
 use super::{internal, listen_for};
 use crate::controller::agent::lifecycle::STOP_LIMIT;
@@ -18,8 +18,8 @@ use tracing::{error, info, warn};
 /// How long the last lines of the log may take to be written.
 pub(crate) const LOG_LINES_MAX: Duration = Duration::from_secs(1);
 
-/// How long a stopping leader waits for another node to take over. Longer than a transfer takes by
-/// far, and shorter than any supervisor's patience.
+/// How long a stopping leader waits for another node to take over. Far longer than a transfer
+/// takes, and shorter than any supervisor's timeout.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
 
 /// How long the node's thread may take to end, and the log to write what it holds. A disk that
@@ -27,19 +27,20 @@ const TRANSFER_MAX: Duration = Duration::from_secs(2);
 /// acknowledged.
 const NODE_STOP_MAX: Duration = Duration::from_secs(10);
 
-/// How long the asynchronous side may take to end: its connections first, and whatever of it is
-/// left when all else is done.
+/// How long the asynchronous side may take to end: once for its connections, and once for the tasks
+/// that remain at the end.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(2);
 
-/// All of a stop. The node's thread keeps the limits above, unless it is blocked itself.
+/// The limit of the whole stop. The node's thread enforces the limits above, unless it is blocked
+/// itself.
 const STOP_MAX: Duration = Duration::from_secs(
     TRANSFER_MAX.as_secs() + NODE_STOP_MAX.as_secs() + 2 * STOP_GRACE.as_secs(),
 );
 
-// `paxos-ctl` waits this long for a node that it stops, and must not take it for hung before.
+// `paxos-ctl` waits this long for a stopping node, and must not consider it hung earlier.
 const _: () = assert!(STOP_MAX.as_secs() + LOG_LINES_MAX.as_secs() < STOP_LIMIT.as_secs());
 
-/// A node that runs, as far as its end needs it.
+/// The parts of a running node that are needed to stop it.
 pub(crate) struct Running {
     pub(crate) handle: NodeHandle,
     pub(super) inbox: Arc<Inbox>,
@@ -52,7 +53,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Hands leadership over and ends everything, each within its limit.
+    /// Transfers leadership and stops each part within its limit.
     pub(crate) async fn end(self) -> Result<(), Failure> {
         let Running { handle, inbox, stop, server, socket, node } = self;
         transfer_leadership(&handle).await;
@@ -77,8 +78,8 @@ impl Running {
     }
 }
 
-/// The signals to stop. They are listened for from the start: the kernel does not end the first
-/// process of a container that leaves them alone.
+/// The signals that stop a node. Handlers are installed at the start, because the kernel ignores
+/// unhandled signals to the first process of a container.
 pub(crate) struct StopSignals {
     came: JoinHandle<()>,
     runs: Arc<AtomicBool>,
@@ -110,7 +111,7 @@ impl StopSignals {
         Ok(StopSignals { came, runs })
     }
 
-    /// From now on a signal ends what waits for this.
+    /// From now on a signal completes the returned task.
     pub(super) fn node_runs(self) -> JoinHandle<()> {
         self.runs.store(true, Ordering::SeqCst);
         self.came
@@ -127,7 +128,7 @@ fn end_process(exit: u8) {
     std::process::exit(exit.into());
 }
 
-/// A leader that stops hands leadership over first, so that clients do not wait for an election.
+/// A leader that stops transfers leadership first, so that clients do not wait for an election.
 async fn transfer_leadership(handle: &NodeHandle) {
     let status = handle.status();
     if status.leader.as_ref().is_none_or(|(leader, _)| *leader != status.id) {

@@ -1,11 +1,9 @@
-//! A small supervisor, for hosts without one: starts a node again when it ended and was not told
-//! to.
+//! A small supervisor for hosts without one: restarts a node that exits unexpectedly.
 //!
-//! It waits longer each time, so that a node that cannot start does not burn its host, and forgets
-//! that once a node ran well. It does not start a node again that ended over its data or its
-//! settings: both want a person. A signal to end is handed on, and so is the one to take keys up
-//! anew (SIGHUP). Its own end is the node's end too, whatever ended it: the node asks the kernel
-//! for that.
+//! The delay grows with each restart, so that a node that cannot start does not overload its host,
+//! and is reset once a node has run well. A node that exited because of its data or its settings is
+//! not restarted: both need an operator. Stop signals and SIGHUP (reload keys) are forwarded.
+//! However the supervisor ends, the node ends too: it asks the kernel for that.
 
 use crate::cli::output;
 use crate::controller::host::process::{self, SUPERVISED};
@@ -19,13 +17,13 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The first wait before another start: a port that is still held is free by then.
 const WAIT_MIN: Duration = Duration::from_millis(200);
 
-/// The longest wait, doubled up to: about what systemd's limits come to, without giving up.
+/// The wait doubles up to this limit: about the same as systemd's limits, but without giving up.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// A node that ran for so long did not fail at its start.
+/// A node that ran this long did not fail at its start.
 const RAN_WELL: Duration = Duration::from_secs(60);
 
-/// Runs the command until a signal stops it, or it needs a person. Answers the exit status.
+/// Runs the command until a signal stops it or it needs an operator. Returns the exit status.
 pub fn run(words: &[OsString]) -> u8 {
     let Some((program, words)) = words.split_first() else {
         output::stderr(b"paxos: become-supervisor needs a command\n");
@@ -76,7 +74,7 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
         say(&format!("the node {ended}; it is started again in {wait:?}"));
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            // Something was delivered; perhaps it was what the node missed.
+            // Files were delivered, perhaps those that the node was missing.
             _ = hangup.recv() => {}
             _ = terminate.recv() => return Ok(0),
             _ = interrupt.recv() => return Ok(0),
@@ -85,43 +83,43 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
     }
 }
 
-/// The exit status of a node that is done, or needs a person.
+/// The exit status, if the node finished or needs an operator.
 fn last_word(status: ExitStatus) -> Option<u8> {
     let exit = status.code().and_then(|code| u8::try_from(code).ok())?;
     let last = [0, Code::Corrupt.exit(), Code::BadSettings.exit()];
     last.contains(&exit).then_some(exit)
 }
 
-/// Hands the signal on, unless the node has just begun: it would end then, and has not read the
-/// files yet that it is to take up.
+/// Forwards SIGHUP, unless the node has just started: the signal would kill it, and it has yet to
+/// read the new files anyway.
 fn hang_up(child: &Child) {
     if let Some(pid) = child.id().filter(|pid| process::catches_hangup(*pid))
         && let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw)
     {
-        // It may have ended by itself just now.
+        // The node may have just exited.
         let _gone = rustix::process::kill_process(pid, rustix::process::Signal::HUP);
     }
 }
 
-/// Hands the signal on, and waits: the node's own end has a bound.
+/// Forwards the signal and waits; the node's own shutdown has a timeout.
 async fn end(child: &mut Child) -> std::io::Result<u8> {
     let number = child.id().and_then(|pid| i32::try_from(pid).ok());
     if let Some(pid) = number.and_then(rustix::process::Pid::from_raw) {
-        // It may have ended by itself just now.
+        // The node may have just exited.
         let _gone = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
     }
     let status = child.wait().await?;
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(0))
 }
 
-/// Has the kernel end this process with the one that started it.
+/// Asks the kernel to end this process when its parent ends.
 ///
 /// # Errors
-/// When the kernel has no such thing, or the supervisor is gone already.
+/// When the kernel does not support that, or the supervisor is gone already.
 pub fn end_with_supervisor() -> std::io::Result<()> {
     let signal = Some(rustix::process::Signal::KILL);
     rustix::process::set_parent_process_death_signal(signal)?;
-    // Whose supervisor was gone before that has been adopted since.
+    // If the supervisor died before that call, this process has a new parent.
     match rustix::process::getppid() {
         Some(parent) if parent.is_init() => {
             Err(std::io::Error::other("the supervisor is gone already"))

@@ -1,4 +1,4 @@
-//! Which thread of a node does what.
+//! Assigns a node's tasks to threads.
 //!
 //! Waking another thread costs about as much as serving a small request. So the *node's thread*,
 //! the first one of the process, runs the driver and the links to peers as tasks, and on a small
@@ -15,8 +15,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tracing::error;
 
-/// With so many workers or more they run the SSH server. The node's thread and the log's writer
-/// keep two processors busy, and a single further one gains less than the wake-ups cost.
+/// With at least this many workers, the workers run the SSH server. The node's thread and the log's
+/// writer keep two processors busy, and a single further one gains less than the wake-ups cost.
 const SERVING_WORKERS_MIN: usize = 4;
 
 /// See the module's documentation.
@@ -26,18 +26,18 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    /// The calling thread becomes the node's.
+    /// Starts the workers. The calling thread becomes the node's thread.
     pub(crate) fn start() -> io::Result<Threads> {
         let node = Builder::new_current_thread().enable_all().build()?;
         Ok(Threads { node, workers: Builder::new_multi_thread().enable_all().build()? })
     }
 
-    /// For tasks that must go on while the node's thread is blocked.
+    /// The runtime for tasks that must continue while the node's thread is blocked.
     pub(super) fn workers(&self) -> &Handle {
         self.workers.handle()
     }
 
-    /// For the SSH server and its connections.
+    /// The runtime for the SSH server and its connections.
     pub(super) fn server(&self) -> &Handle {
         let are_many = self.workers.metrics().num_workers() >= SERVING_WORKERS_MIN;
         if are_many { self.workers.handle() } else { self.node.handle() }
@@ -60,9 +60,9 @@ tokio::task_local! {
     static VITAL: ();
 }
 
-/// Spawns a task without which a node would look alive and not be: if it panics, the process ends
-/// before anything is dropped, and its supervisor starts it again. A panic in the task of a
-/// connection ends only that connection.
+/// Spawns a task that the node cannot work without. If it panics, the process ends before anything
+/// is dropped, and its supervisor starts it again. A panic in the task of a connection ends only
+/// that connection.
 pub(super) fn spawn_vital<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {

@@ -1,10 +1,13 @@
 //! The store's engine: persistent maps in memory.
 //!
 //! Each space is an ordered map whose nodes are shared between the engine and its snapshots and
-//! copied when one of the two changes, so a snapshot is a handful of reference counts. Why this
-//! one, with figures: `docs/decisions/0002-engine.md`.
+//! copied when one of the two changes, so a snapshot is a handful of reference counts. Reasons and
+//! figures: `docs/decisions/0002-engine.md`.
 //!
 //! The cost: everything must fit in memory.
+//!
+//! `tree` is the map and `tree_keys` the layout of its keys. [`old_views`] bounds the memory that
+//! slow readers keep alive.
 
 pub mod old_views;
 pub(crate) mod tree;
@@ -18,12 +21,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tree::{Tree, Value};
 
-/// All data, and what a snapshot of it is.
+/// All data of a store. A snapshot has the same type.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryEngine {
     spaces: [Tree; Space::COUNT],
     applied: Slot,
-    /// Of the keys and values of each space.
+    /// Size of the keys and values of each space.
     bytes: [u64; Space::COUNT],
     rows: u64,
     /// Memory of all rows that were replaced or deleted so far.
@@ -32,12 +35,12 @@ pub struct MemoryEngine {
 }
 
 impl MemoryEngine {
-    /// An empty one.
+    /// An empty engine.
     pub fn new() -> MemoryEngine {
         MemoryEngine::default()
     }
 
-    /// Which store this is a state of, and of when.
+    /// Which store the view belongs to, and when it was taken.
     pub(crate) fn origin(&self) -> ViewOrigin {
         let memory = self.bytes() + self.rows * MemoryEngine::ROW_OVERHEAD;
         let age = Age { replaced: self.replaced, memory };
@@ -48,7 +51,7 @@ impl MemoryEngine {
         &self.spaces[space as usize]
     }
 
-    /// Its spaces, by their numbers.
+    /// The spaces, indexed by number.
     pub(super) fn into_spaces(self) -> [Tree; Space::COUNT] {
         self.spaces
     }
@@ -61,7 +64,7 @@ impl MemoryEngine {
         self.spaces[space as usize].append(rows);
     }
 
-    /// All rows of a snapshot that ends with this slot are loaded.
+    /// Finishes loading a snapshot that ends with this slot.
     pub(super) fn loaded(self, applied: Slot) -> MemoryEngine {
         MemoryEngine { applied, ..self }
     }
@@ -147,7 +150,7 @@ mod tests {
     use crate::store::command::{Command, Condition, Operation, SessionId};
 
     #[test]
-    fn a_store_grows_by_as_much_as_it_says_before() {
+    fn a_store_grows_by_the_predicted_amount() {
         let mut store = Store::new(MemoryEngine::new());
         let mut apply = |operation| {
             let slot = store.applied().next();

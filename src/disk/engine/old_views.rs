@@ -2,16 +2,16 @@
 //!
 //! A view shares its rows with the store, and keeps those that the store replaces afterwards. A
 //! reader that may stall (a list, a backup) therefore holds its view as an [`OldView`], which the
-//! node can take away. Together they may keep as much as one store takes, and [`SPARE_BYTES`]: so a
+//! node can take away. Together the views may keep the size of one store plus [`SPARE_BYTES`], so a
 //! single reader never loses its view, however slow it is. Beyond that, the oldest view ends.
 //!
-//! What a view keeps is estimated: the rows that the store replaced between it and the next
-//! view, but no more than the store took when it was made.
+//! What a view keeps is estimated: the rows that the store replaced between it and the next view,
+//! but no more than the store took when it was made.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// What views may keep beside one whole store: the writes of some seconds on a busy cluster.
+/// Memory that views may keep beyond one whole store: some seconds of writes on a busy cluster.
 const SPARE_BYTES: u64 = 32 << 20;
 
 /// Why a reader lost its view, for clients.
@@ -27,11 +27,11 @@ pub(crate) struct OldViews(Mutex<Register>);
 struct Register {
     /// The oldest first.
     held: Vec<(Age, Weak<dyn Holder>)>,
-    /// The node has given the store up.
+    /// The node has dropped the store.
     is_closed: bool,
 }
 
-/// Where a view stands in the life of its store.
+/// How far the store was when a view was taken.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Age {
     /// Memory of the rows that the store had replaced or deleted by then.
@@ -40,7 +40,7 @@ pub(crate) struct Age {
     pub memory: u64,
 }
 
-/// Which store a view is of, and of when.
+/// Which store the view belongs to, and when it was taken.
 #[derive(Debug, Clone)]
 pub struct ViewOrigin {
     pub(super) views: Arc<OldViews>,
@@ -48,7 +48,7 @@ pub struct ViewOrigin {
 }
 
 trait Holder: Send + Sync {
-    /// The reader gets the view no more. This neither waits nor frees anything.
+    /// Takes the view from its reader. Neither blocks nor frees anything.
     fn end(&self);
     fn free(&self);
 }
@@ -73,11 +73,11 @@ impl<T: Send> Holder for Held<T> {
     }
 }
 
-/// Something that keeps a view of the store, until the node needs the memory.
+/// Holds a view of the store until the node needs the memory.
 pub(crate) struct OldView<T>(Arc<Held<T>>);
 
 impl<T: Send + 'static> OldView<T> {
-    /// Without an origin it never ends: the view is of another node's store.
+    /// A view without an origin never ends: it belongs to another node's store.
     pub(crate) fn new(view: T, origin: Option<ViewOrigin>) -> OldView<T> {
         let held = Held { has_ended: AtomicBool::new(false), view: Mutex::new(Some(view)) };
         let held = Arc::new(held);
@@ -119,8 +119,8 @@ impl Register {
 }
 
 impl ViewOrigin {
-    /// Ends the oldest views until the others keep no more than they may. This is the origin of
-    /// the store as it is now.
+    /// Ends the oldest views until the rest fit their limit. `self` is the origin of the current
+    /// store.
     pub(crate) fn trim(&self) -> Option<EndedViews> {
         let mut register = lock(&self.views.0);
         register.held.retain(|(_, holder)| holder.strong_count() > 0);
@@ -133,7 +133,7 @@ impl ViewOrigin {
         register.end_first(too_old + 1)
     }
 
-    /// The node has given this store up: all its views end.
+    /// Ends all views, because the node has dropped this store.
     pub(crate) fn close(&self) -> Option<EndedViews> {
         let mut register = lock(&self.views.0);
         register.is_closed = true;
@@ -141,7 +141,7 @@ impl ViewOrigin {
         register.end_first(count)
     }
 
-    /// Whether both are of one store.
+    /// Whether both origins belong to the same store.
     pub(crate) fn is_of_same_store(&self, other: &ViewOrigin) -> bool {
         Arc::ptr_eq(&self.views, &other.views)
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Keys in a node. Each of them costs a reference count when the node is copied.
 const NODE_KEYS_MAX: usize = 16;
 
-/// Neighbours with so few keys together become one, with room to grow before the next split.
+/// Neighbours with this few keys together are merged, with room to grow before the next split.
 const MERGED_KEYS_MAX: usize = NODE_KEYS_MAX * 3 / 4;
 
 /// The processor reads memory in lines of this length.
@@ -40,13 +40,13 @@ fn share<T: ?Sized>(items: &[Arc<T>]) -> Vec<Arc<T>> {
     items.to_vec()
 }
 
-/// Reads a word from each cache line of the items, and answers something that depends on all.
+/// Reads a word from each cache line of the items, and returns a value that depends on all of them.
 fn touch<T>(items: &[T], word: impl Fn(&T) -> usize) -> usize {
     let each_line = items.iter().step_by(CACHE_LINE_BYTES / size_of::<T>());
     each_line.chain(items.last()).fold(0, |all, item| all ^ word(item))
 }
 
-/// Uses the old value's memory if it fits and nothing else holds it. Answers the old length.
+/// Uses the old value's memory if it fits and nothing else holds it. Returns the old length.
 fn replace(old: &mut Value, new: &[u8]) -> usize {
     let length = old.len();
     match Arc::get_mut(old).filter(|_| length == new.len()) {
@@ -84,7 +84,7 @@ impl TreeNode {
         self.children.is_empty()
     }
 
-    /// Reads all that a search of this node may read.
+    /// Touches all memory that a search of this node may read.
     fn touch(&self) -> usize {
         touch(self.keys.bytes(), |byte| usize::from(*byte))
             ^ touch(&self.values, |value| value.len())
@@ -95,12 +95,12 @@ impl TreeNode {
         self.keys.view().key(at).whole()
     }
 
-    /// Puts a key, or none, in the place of those from `at` to before `end`.
+    /// Replaces the keys in `at..end` by one key or none.
     fn splice_keys(&mut self, at: usize, end: usize, key: Option<&[u8]>) {
         self.keys = self.keys.spliced(at..end, key);
     }
 
-    /// Where the key is, or would be, from the place `at` on.
+    /// The index at which the key is or would be, searching from `at`.
     fn search(&self, at: usize, key: &[u8]) -> Result<usize, usize> {
         self.keys.view().search(at, key)
     }
@@ -142,7 +142,7 @@ impl TreeNode {
         let lowest = self.key(at + 1).into_owned();
         let mut right = Arc::unwrap_or_clone(self.take_child(at + 1));
         if !right.is_leaf() {
-            // Its first child will be a first one no more.
+            // The right node's first child is about to stop being a first child.
             right.splice_keys(0, 1, Some(&lowest));
         }
         let left = Arc::make_mut(&mut self.children[at]);
@@ -204,8 +204,8 @@ impl Tree {
         node.search(0, key).ok().map(|at| &node.values[at])
     }
 
-    /// Has the processor fetch what lookups of these keys will read. All go down one level at a
-    /// time, so they wait for memory together.
+    /// Prefetches the memory that lookups of these keys will read. All lookups descend one level at
+    /// a time, so their cache misses overlap.
     pub(super) fn prefetch(&self, keys: &[&[u8]]) {
         let mut nodes = vec![&self.0; keys.len()];
         loop {
@@ -224,7 +224,7 @@ impl Tree {
         black_box(values.into_iter().map(Arc::strong_count).max());
     }
 
-    /// Answers the length of the value that it replaces.
+    /// Inserts a row. Returns the length of the value that it replaces.
     pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
         let before = Arc::make_mut(&mut self.0).insert(key, value);
         self.split_root_if_large();
@@ -239,7 +239,7 @@ impl Tree {
         before
     }
 
-    /// Adds rows in the order of their keys, all of them above those that are here.
+    /// Appends rows in key order; all must be above the existing keys.
     pub(crate) fn append(&mut self, rows: &[(&[u8], &[u8])]) {
         for rows in rows.chunks(NODE_KEYS_MAX) {
             let keys = TreeKeys::new(&[], rows.iter().map(|(key, _)| *key));
@@ -255,7 +255,7 @@ impl Tree {
         }
     }
 
-    /// Drops the leaves before the one of this key.
+    /// Drops the leaves before the leaf of this key.
     pub(crate) fn release_before(&mut self, key: &[u8]) {
         let mut next = &mut self.0;
         while !next.is_leaf() {
@@ -323,7 +323,7 @@ impl<'a> Iterator for TreeRows<'a> {
                 Some(node) => self.descend(node, Bound::Unbounded),
                 None => _ = self.path.pop(),
             }
-            // A long scan: has the processor fetch the values of the leaf together.
+            // A long scan: prefetch the values of the leaf together.
             let values = self.values.clone();
             black_box(values.map(|v| v.first().max(v.last()).copied()).max());
         }
@@ -340,8 +340,8 @@ mod tests {
 
     type Model = BTreeMap<Vec<u8>, Value>;
 
-    /// Of several lengths, some the beginning of others, some with zeros, and one empty. Many
-    /// differ only after the bytes that a mark holds.
+    /// Keys of several lengths: some are prefixes of others, some contain zeros, and one is empty.
+    /// Many differ only after the bytes that a mark holds.
     fn key(number: u32) -> Vec<u8> {
         let bytes = |digit: u8| if digit % 2 == 1 { vec![1, 1, 1, 1, digit] } else { vec![digit] };
         number.to_string().trim_start_matches('0').bytes().flat_map(|d| bytes(d - b'0')).collect()
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_an_ordered_map_whose_clones_never_change() {
+    fn the_tree_is_an_ordered_map_whose_clones_never_change() {
         for (seed, keys) in (0..).zip([3, 40, 400, 400, 4000]) {
             let mut random = StdRng::seed_from_u64(seed);
             let mut model: Model = (0..keys).step_by(2).map(|n| (key(n), key(n).into())).collect();

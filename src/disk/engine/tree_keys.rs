@@ -5,9 +5,9 @@
 //! keys    count u8 | marks of the prefix and of each suffix | prefix | suffix | suffix | …
 //! mark    end u32, counted from the prefix | first four bytes as a number u32
 //! ```
-//! Neighbouring keys usually begin alike, so what all of them begin with is stored once. That saves
-//! memory and cache misses. A search compares the prefix, then the marks as numbers, and only where
-//! these are equal the suffixes.
+//! Neighbouring keys usually begin alike, so their common prefix is stored once. That saves memory
+//! and cache misses. A search compares the prefix, then the marks as numbers, and only where these
+//! are equal the suffixes.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -26,7 +26,7 @@ pub(crate) struct TreeKeys(Arc<[u8]>);
 pub(crate) struct TreeKey<'a>(pub &'a [u8], pub &'a [u8]);
 
 impl<'a> TreeKey<'a> {
-    /// In one piece.
+    /// The key as one contiguous slice.
     pub(crate) fn whole(self) -> Cow<'a, [u8]> {
         match self {
             TreeKey(key, []) | TreeKey([], key) => Cow::Borrowed(key),
@@ -78,7 +78,7 @@ impl<'a> KeysView<'a> {
         TreeKey(self.prefix(), self.suffix(at))
     }
 
-    /// Where the key is, or would be. The keys from the place `first` on must be in order.
+    /// The index at which the key is or would be. The keys from index `first` on must be sorted.
     pub(super) fn search(self, first: usize, key: &[u8]) -> Result<usize, usize> {
         let prefix = self.prefix();
         let Some(rest) = key.strip_prefix(prefix) else {
@@ -98,7 +98,7 @@ impl<'a> KeysView<'a> {
 }
 
 impl TreeKeys {
-    /// For so many keys and bytes; `fill` writes their marks and their text.
+    /// Allocates room for this many keys and bytes; `fill` writes their marks and their text.
     fn filled(count: usize, bytes: usize, fill: impl FnOnce(&mut [Mark], &mut [u8])) -> TreeKeys {
         let text_at = 1 + (count + 1) * size_of::<Mark>();
         let mut keys: Arc<[u8]> = std::iter::repeat_n(0, text_at + bytes).collect();
@@ -108,7 +108,7 @@ impl TreeKeys {
         TreeKeys(keys)
     }
 
-    /// The keys that are the prefix followed by each of these.
+    /// The keys that consist of `prefix` followed by each of `rests`.
     pub(crate) fn new<'a>(prefix: &[u8], rests: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
         let Some(mut shared) = rests.clone().next() else { return TreeKeys::default() };
         let (mut count, mut bytes) = (0, 0);
@@ -142,13 +142,13 @@ impl TreeKeys {
         KeysView { marks: marks.as_chunks().0, text }
     }
 
-    /// The keys in these places.
+    /// The keys in this range.
     pub(crate) fn part(&self, places: Range<usize>) -> TreeKeys {
         let view = self.view();
         TreeKeys::new(view.prefix(), places.map(|at| view.suffix(at)))
     }
 
-    /// With a key, or none, instead of those in these places. The prefix does not get longer.
+    /// A copy with the keys in this range replaced by one key or none. The prefix does not grow.
     pub(super) fn spliced(&self, places: Range<usize>, key: Option<&[u8]>) -> TreeKeys {
         let old = self.view();
         if old.len() == places.len() {
@@ -176,7 +176,7 @@ impl TreeKeys {
         })
     }
 
-    /// These keys, and then the others.
+    /// These keys followed by the other keys.
     pub(super) fn joined(&self, others: &TreeKeys) -> TreeKeys {
         let keys: Vec<_> = self.whole().chain(others.whole()).collect();
         TreeKeys::new(&[], keys.iter().map(|key| &**key))
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_all_keys_begin_with_is_stored_once() {
+    fn the_common_prefix_is_stored_once() {
         let stored = |keys: &TreeKeys| String::from_utf8_lossy(keys.view().text).into_owned();
         let keys = TreeKeys::new(b"/app", [&b"/lock"[..], b"/lock/a", b"/lock/b"].into_iter());
         assert_eq!(stored(&keys), "/app/lock/a/b");

@@ -1,5 +1,4 @@
-//! Reads the entries of an open log back: from memory what waits to be written, the rest from its
-//! segments.
+//! Reads entries back from an open log: unwritten ones from memory, the rest from the segments.
 //!
 //! This waits for the disk. [`super::reader`] does it for peers, on a thread of its own.
 
@@ -19,10 +18,10 @@ use std::sync::Arc;
 /// How much one read takes from the disk, for the neighbours that are usually wanted next.
 const READ_BYTES: usize = 256 * 1024;
 
-/// How many slots' places one read looks up under the lock; a longer run takes several reads.
+/// How many slot locations one read looks up under the lock; a longer range takes several reads.
 const READ_SLOTS_MAX: usize = 16 * 1024;
 
-/// A short read looks up fewer places, one for so many bytes.
+/// A short read looks up fewer locations: one per this many bytes.
 const ENTRY_BYTES: usize = 64;
 
 /// See the module's documentation.
@@ -60,7 +59,7 @@ impl Entries {
         Entries { shared, directory, storage }
     }
 
-    /// The same entries, for another thread.
+    /// Another handle to the same entries, for another thread.
     pub(crate) fn again(&self) -> Entries {
         Entries::new(Arc::clone(&self.shared), &self.directory, Arc::clone(&self.storage))
     }
@@ -89,11 +88,11 @@ impl Entries {
                 Found::OnDisk(place) => {
                     match self.read_entry(slot, place, &mut chunk) {
                         Ok(entry) => entry,
-                        // Its segment was deleted after the place was looked up.
+                        // The segment was deleted after the location was looked up.
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
                             self.shared.found_damage(place.in_file().0, Some(slot), &error);
-                            // What comes before it is good.
+                            // The entries before the failed one are good.
                             if entries.is_empty() {
                                 return Err(error);
                             }

@@ -8,8 +8,8 @@
 //!   may be that of an old leader under a ballot below the one that chose;
 //! * what is within the chosen prefix stays as it is, for the same reason.
 //!
-//! The cost is eight bytes of memory for each slot that no snapshot holds, which is what makes a
-//! read one seek.
+//! The cost is eight bytes of memory for each slot that no snapshot holds, which makes a read one
+//! seek.
 
 use crate::paxos::ballot::Slot;
 use crate::paxos::message::Entry;
@@ -18,14 +18,14 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Slot to place; what a place is, its owner knows.
+/// Maps slots to locations. The owner chooses the type of a location.
 #[derive(Debug, Clone)]
 pub(crate) struct SlotIndex<P> {
     /// Slots below this one are dropped; snapshots hold them.
     first: Slot,
-    /// Places of the slots from `first` to the end of the chosen prefix.
+    /// Locations of the slots from `first` to the end of the chosen prefix.
     chosen: VecDeque<P>,
-    /// Places of slots above it.
+    /// Locations of the slots above the chosen prefix.
     open: BTreeMap<Slot, Open<P>>,
 }
 
@@ -36,13 +36,12 @@ struct Open<P> {
 }
 
 impl<P: Clone> SlotIndex<P> {
-    /// Of a log that goes on from a snapshot of everything up to `chosen`; a new log goes on from
-    /// slot 0.
+    /// The index of a log that continues from a snapshot up to `chosen`; slot 0 for a new log.
     pub(crate) fn after(chosen: Slot) -> SlotIndex<P> {
         SlotIndex { first: chosen.next(), chosen: VecDeque::new(), open: BTreeMap::new() }
     }
 
-    /// The first slot whose place is kept once it is chosen.
+    /// The first slot whose location is kept once it is chosen.
     pub(crate) fn first(&self) -> Slot {
         self.first
     }
@@ -59,14 +58,13 @@ impl<P: Clone> SlotIndex<P> {
         }
         let dropped = usize::try_from(first.0 - self.first.0).unwrap_or(usize::MAX);
         self.chosen.drain(..dropped.min(self.chosen.len()));
-        // Room for as many again as are left, or one long history would cost memory for ever.
+        // Shrink to twice the remaining size, or one long history would cost memory for ever.
         self.chosen.shrink_to(2 * self.chosen.len());
         self.open = self.open.split_off(&first);
         self.first = first;
     }
 
-    /// Takes note of a record; `place` says where the value is that it carries, if it carries one
-    /// that counts.
+    /// Indexes a record. `place` gives the location of its value, if it carries one that counts.
     ///
     /// # Panics
     /// When it calls a slot chosen whose value was never recorded. Replay returns an error for such
@@ -118,7 +116,7 @@ impl<P: Clone> SlotIndex<P> {
         usize::try_from(slot.0.checked_sub(self.first.0)?).ok()
     }
 
-    /// The place of a slot's newest value, chosen or not, to be replaced when the value moves.
+    /// The location of a slot's newest value, chosen or not, to be replaced when the value moves.
     pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut P> {
         if slot > self.chosen() {
             return self.open.get_mut(&slot).map(|open| &mut open.place);
@@ -182,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_snapshots_hold_is_dropped() {
+    fn slots_that_snapshots_hold_are_dropped() {
         let votes = [accepted(1, 101), accepted(2, 101), accepted(3, 101), accepted(9, 101)];
         let mut index = index(&[&votes[..], &[Record::Chosen(Slot(3))]].concat());
         index.note(&Record::TruncationPoint(Slot(3)), |_| 0);

@@ -1,7 +1,7 @@
 //! A log without a disk, for the simulator and for tests.
 //!
-//! [`MemoryDisk`] is what outlives a crash; [`MemoryLog`] is one run of a process over it. Nothing
-//! becomes durable by itself: the test says when and how much, and what a crash leaves behind.
+//! [`MemoryDisk`] outlives a crash; [`MemoryLog`] is one run of a process over it. Nothing becomes
+//! durable by itself: the test says when and how much, and what a crash leaves behind.
 
 use super::index::SlotIndex;
 use crate::disk::{Log, LogError, command_bytes};
@@ -22,7 +22,7 @@ struct MemoryState {
     records: Vec<Record<Bytes>>,
     durable: usize,
     full: bool,
-    /// How often it was opened; only the newest log may use it.
+    /// How often the disk was opened; only the newest log may use it.
     life: u64,
 }
 
@@ -35,12 +35,12 @@ pub struct MemoryLog {
 }
 
 impl MemoryDisk {
-    /// An empty one.
+    /// An empty disk.
     pub fn new() -> MemoryDisk {
         MemoryDisk::default()
     }
 
-    /// Starts a process over what is there. Records that were not durable are lost, as after
+    /// Opens the log as a new process would. Records that were not durable are lost, as after
     /// [`MemoryDisk::crash`] with nothing kept.
     ///
     /// # Errors
@@ -59,21 +59,20 @@ impl MemoryDisk {
         Ok((log, recovered))
     }
 
-    /// Makes everything durable that was appended, and says how far that is.
+    /// Makes all appended records durable, and returns the durable position.
     pub fn sync(&self) -> LogPosition {
         let mut state = self.state();
         state.durable = state.records.len();
         LogPosition(state.durable as u64)
     }
 
-    /// How many records a crash may take.
+    /// How many records a crash may lose.
     pub fn unsynced(&self) -> usize {
         let state = self.state();
         state.records.len() - state.durable
     }
 
-    /// The process ends. Of the records that were not durable the first `kept` happen to be on the
-    /// disk.
+    /// Simulates a crash. The first `kept` unsynced records happen to survive.
     pub fn crash(&self, kept: usize) {
         let mut state = self.state();
         let left = (state.durable + kept).min(state.records.len());
@@ -82,7 +81,7 @@ impl MemoryDisk {
         state.life += 1;
     }
 
-    /// Whether [`Log::is_full`] says yes.
+    /// Sets the result of [`Log::is_full`].
     pub fn set_full(&self, full: bool) {
         self.state().full = full;
     }
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_takes_what_was_not_synced() {
+    fn a_crash_loses_unsynced_records() {
         let disk = MemoryDisk::new();
         let (mut log, recovered) = disk.open().unwrap();
         assert_eq!(recovered, Recovered::default());
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_synced_can_be_read_but_is_gone_after_a_start() {
+    fn unsynced_records_are_readable_but_gone_after_a_restart() {
         let disk = MemoryDisk::new();
         let (mut log, _) = disk.open().unwrap();
         log.append(vec![genesis(), learned(1), learned(2)]);
@@ -195,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_snapshots_hold_cannot_be_read() {
+    fn slots_that_snapshots_hold_cannot_be_read() {
         let disk = MemoryDisk::new();
         let (mut log, _) = disk.open().unwrap();
         log.append(vec![genesis(), learned(1), learned(2), Record::Chosen(Slot(2))]);

@@ -1,16 +1,23 @@
-//! The log on disk: a directory that one process owns, and what is written there.
+//! The log on disk: a directory of segment files that one process owns.
 //!
 //! ```text
 //! <directory>/LOCK                       held while open, names the process
 //! <directory>/00000000000000000001.log   segments; see `segment` for what is in them
 //! <directory>/spare                      the next segment, while it is prepared
 //! ```
-//! [`DiskLog`] is the end that the node's thread holds. It waits for the disk only in
-//! [`Log::read`], which is for the start. The other ends are [`Writer`] and [`Reader`]: [`open`]
-//! gives each a thread of its own, and [`open_stepped`] leaves them to the caller. What was handed
-//! over but not yet written stays readable from memory.
+//! [`DiskLog`] is the handle of the node's thread. It waits for the disk only in [`Log::read`],
+//! which is used at startup. The other parts are [`Writer`] and [`Reader`]: [`open`] gives each a
+//! thread of its own, and [`open_stepped`] leaves them to the caller. Appended records that are not
+//! yet written stay readable from memory.
 //!
 //! Segments whose entries are in snapshots are deleted; see `retention`.
+//!
+//! * Files: `segment` is their layout, `segment_reader` reads one, `spare` prepares the next, and
+//!   `recovery` replays them all at startup.
+//! * Writing: `queue` holds appended records, [`writer`] writes them, and `thread` runs the writer.
+//! * Reading: `index` locates a slot's value, `entries` reads it, and [`reader`] serves peers at
+//!   the rate that `reader_pace` sets.
+//! * [`memory`] is a log without a disk, for tests.
 
 mod entries;
 mod index;
@@ -52,16 +59,16 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use writer::Writer;
 
-/// A segment's length unless set otherwise: a new one every 40,000 writes of 256 bytes. The log
-/// takes up to three segments more than it needs, and a start reads two of them.
+/// A segment's length by default: a new one every 40,000 writes of 256 bytes. The log takes up to
+/// three segments more than it needs, and a start reads two of them.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Offsets are kept in 32 bits, and a segment's tail is read whole when it is judged.
+/// Offsets are kept in 32 bits, and a segment's tail is read whole when it is checked.
 const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// Once this much waits to be written, the node should take no more. It is two seconds' worth for a
-/// slow disk (30 MB/s), which is beyond any election timeout: what waits longer is answered by
-/// another leader.
+/// Once this much waits to be written, the node should accept no more proposals. It is two seconds'
+/// worth for a slow disk (30 MB/s), which is beyond any election timeout: another leader answers
+/// requests that wait longer.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const LOCK_NAME: &str = "LOCK";
@@ -72,7 +79,7 @@ const DIRECTORY_MODE: u32 = 0o700;
 /// Group and others may not write.
 const EXPOSED_MODE: u32 = 0o022;
 
-/// What may be chosen about a log.
+/// The settings of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogSettings {
     /// The length of new segments, in bytes: a multiple of 32, from 8 KiB to 1 GiB. It bounds the
@@ -104,7 +111,7 @@ impl FrameLocation {
         FrameLocation(segment << 32 | offset)
     }
 
-    /// The segment and the offset in it, of a record that was written.
+    /// The segment number and offset of a record that was written.
     pub(super) fn in_file(self) -> (u64, u64) {
         (self.0 >> 32, self.0 & u64::from(u32::MAX))
     }
@@ -122,21 +129,21 @@ pub struct DiskLog {
     end: LogPosition,
     /// For reads that may wait for the disk.
     entries: Entries,
-    /// For those that may not.
+    /// For reads that must not wait for the disk.
     requests: Arc<Requests>,
-    /// Each reader gets one like this.
+    /// Each reader gets a copy.
     scrub: LogScrub,
-    /// None if the caller has the writer.
+    /// None if the caller steps the writer.
     writer: Option<JoinHandle<()>>,
-    /// None if the caller has the reader.
+    /// None if the caller steps the reader.
     reader: Option<ReaderThread>,
     /// Held, never read.
     _lock: Option<FileLock>,
 }
 
-/// Opens the log in `directory`, which is made if it is not there, and reads it back. What is
-/// written is counted in `metrics`; `beat` is the writer's (see [`super::watched`]); `on_event` is
-/// called from the log's thread and must not wait.
+/// Opens the log in `directory`, which is created if missing, and replays it. Writes are counted in
+/// `metrics`; `beat` is the writer's (see [`super::watched`]); `on_event` is called from the log's
+/// thread and must not wait.
 ///
 /// # Errors
 /// When the directory is in use, another node's, open to other users, damaged, or cannot be read or
@@ -151,7 +158,7 @@ pub fn open(
     open_with(directory, owner, LogSettings::default(), Arc::new(Kernel), metrics, beat, on_event)
 }
 
-/// As [`open`], with settings and system calls of the caller's.
+/// As [`open`], with the caller's settings and file system.
 ///
 /// # Errors
 /// As [`open`].
@@ -272,7 +279,7 @@ pub fn survey(directory: &Path, owner: &LogOwner) -> Result<Recovered<Bytes>, Lo
     Ok(replayed.recovered)
 }
 
-/// Whether a log was begun in this directory. What cannot be looked at counts as a log.
+/// Whether a log was begun in this directory. A directory that cannot be examined counts as a log.
 pub fn exists(directory: &Path) -> bool {
     match std::fs::read_dir(directory) {
         Ok(entries) => entries.flatten().any(|entry| is_segment(&entry.file_name())),
@@ -280,8 +287,8 @@ pub fn exists(directory: &Path) -> bool {
     }
 }
 
-/// Whether a process has the log in this directory open now. One that was killed may have it for a
-/// moment longer than it has a name, until the kernel is done with its last write.
+/// Whether a process has the log in this directory open. A killed process may hold it briefly after
+/// it has disappeared, until the kernel finishes its last write.
 pub fn is_in_use(directory: &Path) -> bool {
     let lock = File::open(directory.join(LOCK_NAME)).and_then(FileLock::try_new);
     lock.is_ok_and(|free| free.is_none())
@@ -297,7 +304,7 @@ fn lock(directory: &Path) -> Result<FileLock, LogError> {
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
     let file = options.open(&path).map_err(failed("open"))?;
     let Some(lock) = FileLock::try_new(file).map_err(failed("lock"))? else {
-        // Only for the message: without the number it is still true.
+        // Only for the message, which is also correct without the process id.
         let holder = std::fs::read_to_string(&path).unwrap_or_default();
         let holder = Some(holder.trim().to_owned()).filter(|holder| !holder.is_empty());
         return Err(LogError::InUse { path: directory.to_owned(), holder });
@@ -351,9 +358,9 @@ impl Log for DiskLog {
 
 /// Where a slot's value was found.
 pub(super) enum Found {
-    /// It waits to be written.
+    /// In the queue, not yet written.
     Waiting(Arc<Entry<Bytes>>),
-    /// It is in a file.
+    /// In a segment file.
     OnDisk(FrameLocation),
 }
 
@@ -363,7 +370,7 @@ impl DiskLog {
         self.end
     }
 
-    /// The end that reads for peers, for a caller that takes its steps.
+    /// A reader for peers, for a caller that steps it.
     pub fn reader(&self) -> Reader {
         Reader::new(self.entries.again(), Arc::clone(&self.requests), self.scrub.again())
     }
@@ -383,7 +390,7 @@ impl Drop for DiskLog {
     }
 }
 
-/// The state that both ends share.
+/// The state that the node's thread and the writer share.
 pub(super) struct Books {
     pub index: SlotIndex<FrameLocation>,
     /// Values of records that wait to be written, by position.
@@ -391,7 +398,7 @@ pub(super) struct Books {
 }
 
 impl Books {
-    /// Notes a record that was handed over.
+    /// Indexes an appended record.
     pub(super) fn hand_over(&mut self, position: LogPosition, record: &Record<Bytes>) {
         let Books { index, waiting } = self;
         index.note(record, |entry| {

@@ -1,5 +1,5 @@
-//! What was handed over to the log and waits to be written: what the node's end of the log and the
-//! writer's share.
+//! The queue of appended records that wait to be written, shared by the node's thread and the
+//! writer.
 
 use super::index::SlotIndex;
 use super::{Books, Found, FrameLocation};
@@ -15,34 +15,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// What a record counts for beside its command when the queue is measured.
+/// Bytes that a record adds to the queue's size beyond its command.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
-/// So much is written at once though no message waits for it. Within [`LAZY_SYNC`] a node that
-/// catches up learns entries that take over a hundred megabytes of memory.
+/// This much is written immediately, even if no message waits for it. Within [`LAZY_SYNC`] a node
+/// that catches up learns entries that take over a hundred megabytes of memory.
 const LAZY_BYTES_MAX: usize = 2 << 20;
 
 /// What the node's thread and the writer share. No lock is held during a system call.
 pub(crate) struct Shared {
     state: Mutex<QueueState>,
-    /// Records wait, or the log is to stop.
+    /// Signalled when records wait or the log must stop.
     wake: Condvar,
     /// Whether the disk had no room when the next segment was to be made.
     lacks_room: AtomicBool,
     /// See [`crate::disk::Log::expect_truncation`].
     expects_truncation: AtomicBool,
     pub metrics: LogMetrics,
-    /// The writer's.
+    /// The writer's watchdog beat.
     pub beat: Beat,
 }
 
 struct QueueState {
     queue: VecDeque<Record<Bytes>>,
-    /// Of records handed over and not yet durable.
+    /// Size of the records that are appended and not yet durable.
     waiting_bytes: usize,
     /// A sync was requested for what is in the queue.
     wanted: bool,
-    /// The writer waits for work. Waking it is a system call, also when it does not.
+    /// The writer waits for work. Waking it costs a system call even when it is not waiting.
     is_asleep: bool,
     stopping: bool,
     books: Books,
@@ -53,7 +53,7 @@ struct QueueState {
     is_damage_new: bool,
 }
 
-/// What must be known of a record once it is in a block.
+/// What the writer remembers of a record once it is in a block.
 pub(crate) struct Written {
     pub position: LogPosition,
     pub slot: Option<Slot>,
@@ -91,7 +91,7 @@ impl Shared {
         self.state.lock().expect("a thread that panics with the log in hand ends the process")
     }
 
-    /// Hands records over, of which the first has position `end`; returns the new end.
+    /// Queues records, the first at position `end`. Returns the new end.
     pub(crate) fn append(&self, mut end: LogPosition, records: Vec<Record<Bytes>>) -> LogPosition {
         let mut state = self.state();
         for record in &records {
@@ -112,7 +112,7 @@ impl Shared {
         self.metrics.queued_bytes.set(i64::try_from(state.waiting_bytes).unwrap_or(i64::MAX));
     }
 
-    /// Has everything that waits written now.
+    /// Requests that all queued records are written now.
     pub(crate) fn sync(&self) {
         let mut state = self.state();
         state.wanted = true;
@@ -131,7 +131,7 @@ impl Shared {
         !self.lacks_room.load(Ordering::Relaxed)
     }
 
-    /// Notes whether there is.
+    /// Records whether there is room for the next segment.
     pub(super) fn found_room(&self, has_room: bool) {
         self.lacks_room.store(!has_room, Ordering::Relaxed);
     }
@@ -155,7 +155,7 @@ impl Shared {
         state.damage.take_if(|(segment, _)| *segment < extent.first_segment);
     }
 
-    /// A segment cannot be read back, perhaps at the entry of this slot.
+    /// Records that a segment cannot be read back, perhaps at the entry of this slot.
     pub(crate) fn found_damage(&self, segment: u64, slot: Option<Slot>, error: &LogError) {
         let mut state = self.state();
         if segment < state.extent.first_segment {
@@ -172,7 +172,7 @@ impl Shared {
         drop(state);
         self.metrics.unreadable.inc();
         if is_new {
-            // The advice that comes with this error is for a node that starts.
+            // The hint in this error applies only to a starting node.
             let error = match error {
                 LogError::Corrupt { path, offset, why } => {
                     format!("{} is damaged at byte {offset}: {why}", path.display())
@@ -232,7 +232,7 @@ impl Shared {
         (state.wanted && !state.queue.is_empty()) || state.is_damage_new
     }
 
-    /// Everything that waits; returns at once.
+    /// Takes all queued records without blocking.
     pub(super) fn take_queue(&self) -> VecDeque<Record<Bytes>> {
         let mut state = self.state();
         state.wanted = false;
@@ -260,7 +260,7 @@ impl Shared {
         }
     }
 
-    /// Waits before another try; says whether the log is to end instead.
+    /// Waits before a retry. Returns whether the log must stop instead.
     pub(super) fn wait_for_room(&self, retry: Duration) -> bool {
         self.beat.busy(Work::NoRoom);
         let going_on = |state: &mut QueueState| !state.stopping;
@@ -268,7 +268,7 @@ impl Shared {
         waited.expect("see state()").0.stopping
     }
 
-    /// Notes where records are that are durable now.
+    /// Records the locations of records that are now durable.
     pub(super) fn settle(&self, written: &[Written], segment: u64, block_offset: u64) {
         let mut state = self.state();
         for record in written {
@@ -282,7 +282,7 @@ impl Shared {
     }
 }
 
-/// The slot of which the record holds a value.
+/// The slot for which the record holds a value.
 pub(super) fn slot_of(record: &Record<Bytes>) -> Option<Slot> {
     match record {
         Record::Accepted(vote) => Some(vote.slot),

@@ -1,9 +1,9 @@
 //! Reads the log for peers that lag, so that the node's thread never waits for the disk: a leader
-//! whose disk hangs must go on ticking, or it could not even hand over.
+//! whose disk hangs must go on ticking, or it could not even transfer leadership.
 //!
-//! The node's thread puts what a peer wants into a queue and goes on. What was read comes back as
-//! [`LogEvent::ReadBack`], piece by piece. A queue that is full drops what comes, as the network
-//! might have: the peer asks again, or asks another node.
+//! The node's thread queues a peer's request and continues. The entries come back as
+//! [`LogEvent::ReadBack`], piece by piece. A full queue drops new requests, as the network might
+//! have: the peer asks again, or asks another node.
 //!
 //! While no peer waits, the reader checks the segments; see `scrub`.
 //!
@@ -31,21 +31,21 @@ use std::time::{Duration, Instant};
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Peers whose requests may wait. A cluster has a handful of nodes that lag at once; each has one
-/// request here, of which a disk in order reads a hundred in a second.
+/// request here, of which a healthy disk reads a hundred in a second.
 const PEERS_WAITING_MAX: usize = 64;
 
-/// How long the end of the log waits for a read that is under way. Nothing is lost with it, and a
-/// disk that hangs must not hold up the end of the process.
+/// How long closing the log waits for a read in progress. Abandoning it loses nothing, and a hung
+/// disk must not delay the exit.
 const END_MAX: Duration = Duration::from_secs(1);
 
-/// How often a reader without work looks whether the segments are due for a check.
+/// How often an idle reader tests whether the segments are due for a check.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// What peers want, in the order in which they first asked.
+/// Requests of peers, in the order in which the peers first asked.
 #[derive(Default)]
 pub(crate) struct Requests {
     state: Mutex<ReaderState>,
-    /// Something is wanted, or the log ends.
+    /// Signalled when a request arrives or the log closes.
     wake: Condvar,
 }
 
@@ -60,7 +60,7 @@ impl Requests {
         self.state.lock().expect("a thread that panics with the log in hand ends the process")
     }
 
-    /// A peer that asks again no longer wants what it asked before.
+    /// Queues a request, which replaces the peer's earlier one.
     pub(crate) fn push(&self, read: LogRead) {
         let mut state = self.state();
         if let Some(before) = state.waiting.iter_mut().find(|before| before.to == read.to) {
@@ -71,7 +71,7 @@ impl Requests {
         }
     }
 
-    /// The reader is to end.
+    /// Asks the reader to stop.
     pub(crate) fn stop(&self) {
         self.state().stopping = true;
         self.wake.notify_one();
@@ -81,20 +81,20 @@ impl Requests {
         self.state().waiting.pop_front()
     }
 
-    /// Waits until something is wanted, at most for `limit`; answers false if the reader is to end.
+    /// Waits for a request, at most for `limit`. Returns false if the reader must stop.
     fn wait(&self, limit: Duration) -> bool {
         let idle = |state: &mut ReaderState| state.waiting.is_empty() && !state.stopping;
         let waited = self.wake.wait_timeout_while(self.state(), limit, idle);
         !waited.expect("see state()").0.stopping
     }
 
-    /// Waits for so long, unless the reader is to end.
+    /// Sleeps this long, unless the reader must stop.
     fn rest(&self, pause: Duration) {
         drop(self.wake.wait_timeout_while(self.state(), pause, |state| !state.stopping));
     }
 }
 
-/// The end of the log that reads for peers.
+/// The part of the log that reads for peers.
 pub struct Reader {
     entries: Entries,
     requests: Arc<Requests>,
@@ -108,8 +108,8 @@ impl Reader {
         Reader { entries, requests, left: None, scrub }
     }
 
-    /// Checks the next piece of the segments, if it is time for that; what it finds is in
-    /// [`Log::damage`](crate::disk::Log::damage). Answers whether a pass is under way. `now` is
+    /// Checks the next piece of the segments, if it is time for that; damage is reported in
+    /// [`Log::damage`](crate::disk::Log::damage). Returns whether a pass is under way. `now` is
     /// read from a clock that never goes back.
     pub fn scrub(&mut self, now: Duration) -> bool {
         self.scrub.step(now)
@@ -120,8 +120,8 @@ impl Reader {
         self.left.is_some() || !self.requests.state().waiting.is_empty()
     }
 
-    /// Reads the next piece, from the disk most likely. Nothing comes of a request for entries that
-    /// cannot be read back: the log reports its damage, and the peer asks another node.
+    /// Reads the next piece, from the disk most likely. A request for unreadable entries gets no
+    /// answer: the log reports its damage, and the peer asks another node.
     pub fn step(&mut self) -> Option<ReadBack> {
         self.read(PIECE_BYTES)
     }
@@ -204,7 +204,7 @@ impl ReaderThread {
         Ok(ReaderThread { thread, ended })
     }
 
-    /// Waits until the thread has ended, which it was told to, unless the disk hangs.
+    /// Waits for the thread, which was asked to stop, unless the disk hangs.
     pub(crate) fn end(self) {
         if self.ended.recv_timeout(END_MAX) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!("the log ends while a read for a peer hangs; check the disk");
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn each_peer_waits_once_and_only_so_many_do() {
+    fn the_queue_is_bounded_and_holds_one_request_per_peer() {
         let requests = Requests::default();
         (1..=2 * PEERS_WAITING_MAX as u64).for_each(|peer| requests.push(read(peer, 1)));
         requests.push(read(1, 7));

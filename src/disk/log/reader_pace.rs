@@ -1,36 +1,36 @@
 //! How fast a node reads its log for a peer that is far behind.
 //!
 //! At full speed that takes the processors and the disks of both nodes, and clients wait. So the
-//! peer gets small pieces with pauses, as long as it gains on the log all the same.
+//! peer gets small pieces with pauses, as long as it still catches up.
 
 use std::time::Duration;
 
 /// Bytes of commands in a small piece: a node applies them in less than a millisecond.
 pub(super) const SMALL_PIECE_BYTES: usize = 128 << 10;
 
-/// From one small piece to the next: 16 MiB a second.
+/// The interval between small pieces: 16 MiB a second.
 pub(super) const SMALL_PIECE_EVERY: Duration = Duration::from_millis(8);
 
-/// A log that grows by fewer bytes in a second has no clients to spare. One that grows by more, a
-/// quarter of what small pieces carry, would leave the peer behind for too long.
+/// The growth of the log, in bytes a second, at which peers are throttled. Below it there are no
+/// clients to protect. Above it, a quarter of the throttled rate, the peer would lag for too long.
 const SPARED_GROWTH: std::ops::Range<f64> = 1024.0..(4 << 20) as f64;
 
-/// The growth of the log is measured over so long at least.
+/// The shortest interval over which the log's growth is measured.
 const MEASURED_OVER: Duration = Duration::from_millis(250);
 
-/// A measurement over more than this says nothing of the present.
+/// A measurement over a longer interval is stale.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
-/// Follows the growth of the log.
+/// Tracks the growth of the log.
 #[derive(Debug, Default)]
 pub(crate) struct ReaderPace {
-    /// When the log was last looked at, and how many bytes were written to it by then.
+    /// The time of the last sample, and the bytes written to the log by then.
     looked: (Duration, u64),
     is_fast: bool,
 }
 
 impl ReaderPace {
-    /// Whether the next piece is a small one, when so many bytes were written to the log so far.
+    /// Whether the next piece is a small one, given the bytes written to the log so far.
     pub(super) fn is_slow(&mut self, written: u64, now: Duration) -> bool {
         let (since, before) = self.looked;
         let elapsed = now.saturating_sub(since);
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_is_served_slowly_while_clients_write_and_it_still_gains() {
+    fn a_peer_is_throttled_while_clients_write_and_it_still_catches_up() {
         let mut pace = ReaderPace::default();
         let (mut written, mut now) = (0, Duration::ZERO);
         let mut after = |millis, bytes| {

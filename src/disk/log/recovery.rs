@@ -1,12 +1,12 @@
-//! Reading the log back after a start.
+//! Replays the log at startup.
 //!
 //! One pass from the first record to the last: each is checked, decoded and replayed, and memory
 //! holds one block at a time.
 //!
 //! The first segments may be gone, or leftovers of a deletion (see [`super::retention`]). So
 //! reading begins with the oldest segment that is the first of all or has a checkpoint, and begins
-//! anew behind each gap and each damaged segment. In the end the log says whether anything was
-//! needed that was not read; then it is damaged, and nothing is changed.
+//! again after each gap and each damaged segment. If the replayed records show that a skipped
+//! segment was needed, the log is damaged, and nothing is changed.
 
 use super::FrameLocation;
 use super::index::SlotIndex;
@@ -24,7 +24,7 @@ use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What the directory says.
+/// The result of replaying a directory.
 pub(crate) struct Replayed {
     pub recovered: Recovered<Bytes>,
     pub index: SlotIndex<FrameLocation>,
@@ -34,7 +34,7 @@ pub(crate) struct Replayed {
     pub last: Option<Segment>,
 }
 
-/// Reads the log of the directory, and makes it ready to go on.
+/// Replays the log in the directory, and prepares it for appending.
 ///
 /// # Errors
 /// See [`LogError`]; nothing was changed.
@@ -55,8 +55,8 @@ pub(super) fn replay(
     Ok(replayed)
 }
 
-/// Reads the log, and changes nothing in any case; its last segment, if there is any, is handed
-/// over to be finished.
+/// Replays the log without changing anything. Returns its last segment, if any, for the caller to
+/// finish.
 ///
 /// # Errors
 /// See [`LogError`].
@@ -68,7 +68,7 @@ pub(crate) fn read(
     let numbers = segment_numbers(directory, storage)?;
     let Some(oldest) = numbers.first() else { return Ok((Replayed::new(), None)) };
     let mut read: Option<(Replayed, SegmentReader)> = None;
-    // Why the segments before those that were read cannot be read with them.
+    // Why the earlier segments could not be replayed together with those that were.
     let mut damage = missing(directory, oldest.saturating_sub(1));
     let mut next = *oldest;
     for &number in &numbers {
@@ -98,8 +98,8 @@ pub(crate) fn read(
     Ok((replayed, Some(last)))
 }
 
-/// Reads a segment after those before it. Without any, nothing comes of a segment with which a log
-/// cannot begin.
+/// Replays the next segment. If no earlier one was read, skips a segment with which a log cannot
+/// begin.
 fn go_on(
     directory: &Path,
     before: Option<Replayed>,
@@ -136,7 +136,7 @@ fn contradiction(directory: &Path, error: ReplayError) -> LogError {
     LogError::Contradiction { path: directory.to_owned(), error }
 }
 
-/// Whether a segment is not as it was written. That does no harm where it is needed no more.
+/// Whether the error means a damaged segment, which is harmless if the segment is obsolete.
 fn is_damage(error: &LogError) -> bool {
     matches!(
         error,
@@ -144,7 +144,7 @@ fn is_damage(error: &LogError) -> bool {
     )
 }
 
-/// A segment that the log needs no more. Its length is only for the metrics.
+/// An obsolete segment. Its length is only for the metrics.
 fn leftover(directory: &Path, number: u64, storage: &dyn Storage) -> Held {
     let length = storage.open(&segment_path(directory, number)).and_then(|file| file.length());
     Held { number, bytes: length.unwrap_or(0), highest_before: None }
@@ -156,7 +156,7 @@ impl Replayed {
         Replayed { recovered, index, retention: Retention::default(), last: None }
     }
 
-    /// Of a log that begins with this segment.
+    /// The state of a log that begins with this segment.
     fn after(checkpoint: Checkpoint, header: &SegmentHeader) -> Replayed {
         Replayed {
             index: SlotIndex::after(checkpoint.chosen),
@@ -182,7 +182,7 @@ impl Replayed {
             let replayed = self.recovered.replay(record.clone());
             replayed.map_err(|error| contradiction(directory, error))?;
             if let Some(missing) = self.recovered.missing {
-                // Its value was in a segment that is gone: a snapshot holds it.
+                // The slot's value was in a deleted segment: a snapshot holds it.
                 self.index.drop_below(missing.next());
             }
             self.index.note(&record, |_| FrameLocation::on_disk(reader.header.number, offset));
@@ -192,8 +192,8 @@ impl Replayed {
     }
 }
 
-/// Copies a command out of the block that it was read from, so that it does not keep all of it in
-/// memory.
+/// Copies a command out of the block that it was read from, so that it does not keep the whole
+/// block in memory.
 fn detach(entry: &mut Arc<Entry<Bytes>>) {
     if let Payload::Command(command) = &entry.payload {
         let payload = Payload::Command(Bytes::copy_from_slice(command));
@@ -201,7 +201,7 @@ fn detach(entry: &mut Arc<Entry<Bytes>>) {
     }
 }
 
-/// The segments' numbers in order. Other files are none of the log's business.
+/// The segments' numbers in order. Other files are ignored.
 fn segment_numbers(directory: &Path, storage: &dyn Storage) -> Result<Vec<u64>, LogError> {
     let failed = |source| LogError::Io { action: "list", path: directory.to_owned(), source };
     let names = storage.list(directory).map_err(failed)?;

@@ -1,7 +1,7 @@
 //! Which segments of the log are still needed, and the deletion of the others.
 //!
 //! Once a snapshot holds everything up to a slot, the log records a truncation point, and no value
-//! below it is needed any more. What else the old segments said (the genesis, the promise, the
+//! below it is needed any more. The rest of the old segments' state (the genesis, the promise, the
 //! members) is repeated in a checkpoint at the start of a later segment. All segments before that
 //! one may then go.
 //!
@@ -10,22 +10,22 @@
 //! 1. *A truncation point comes after its snapshot.* The node appends [`Record::TruncationPoint`]
 //!    or [`Record::Installed`] only once the snapshot is durable.
 //! 2. *A name comes after its contents.* A segment gets its name once its header and its checkpoint
-//!    are durable, and is written to once its name is. So a segment that is there has a whole
+//!    are durable, and is written to once its name is. So an existing segment has a whole
 //!    checkpoint, and the log goes on from it.
 //! 3. *A checkpoint leaves out nothing but values.* Whether a configuration governs is known once
 //!    its slot is chosen. While the log holds one for an open slot, a new segment begins without a
 //!    checkpoint, and the segments before it wait for the next.
 //! 4. *A deletion comes after its reasons.* Segments go if a later one begins with a checkpoint, no
 //!    value in them is for a slot at or above the truncation point, and the record of that
-//!    truncation point is durable. Truncation points only rise, so what may go once may go for
-//!    ever. An open slot is never below one: no vote that counts is ever deleted.
-//! 5. *What was deleted may come back.* No deletion is synced, so after a power cut any of these
+//!    truncation point is durable. Truncation points only rise, so an obsolete segment stays
+//!    obsolete. An open slot is never below one: no vote that counts is ever deleted.
+//! 5. *Deleted segments may come back.* No deletion is synced, so after a power cut any of these
 //!    segments may be there again, with gaps between them or damaged. Each checkpoint comes with
 //!    the highest slot that has a value in any earlier segment. So recovery knows by the same rule
-//!    whether something that it lacks was needed: then the log is damaged, else it is whole.
+//!    whether a missing segment was needed: then the log is damaged, else it is whole.
 //!
-//! Deleting takes no step of the writer's and no sync, so no message waits for it. Nor could a
-//! failed sync of the directory go unnoticed: only the writer syncs it, with each new segment.
+//! Deleting needs neither the writer nor a sync, so no message waits for it. Nor could a failed
+//! sync of the directory go unnoticed: only the writer syncs it, with each new segment.
 
 use super::queue::slot_of;
 use super::segment::{SegmentHeader, segment_path};
@@ -61,45 +61,45 @@ impl From<&SegmentHeader> for Held {
 pub(crate) struct Retention {
     /// All files, oldest first.
     held: VecDeque<Held>,
-    /// What the records so far amount to.
+    /// The state that results from the records so far.
     summary: Summary,
     /// The highest slot of which the log ever held a value.
     highest: Slot,
-    /// The last one whose record is durable.
+    /// The last truncation point whose record is durable.
     truncation_point: Slot,
 }
 
 impl Retention {
-    /// Of a log that is read from a segment with this checkpoint on.
+    /// The state of a log that is read from a segment with this checkpoint on.
     pub(crate) fn after(checkpoint: Checkpoint, highest_before: Slot) -> Retention {
         let summary = Summary::after(checkpoint);
         Retention { summary, highest: highest_before, ..Retention::default() }
     }
 
-    /// The log goes on in this segment.
+    /// Adds the segment in which the log continues.
     pub(crate) fn add(&mut self, header: &SegmentHeader) {
         self.held.push_back(header.into());
     }
 
-    /// These are there beside the segments that the log consists of, and older.
+    /// Adds leftover files that are older than the log's segments.
     pub(super) fn add_leftovers(&mut self, leftovers: Vec<Held>) {
         leftovers.into_iter().rev().for_each(|held| self.held.push_front(held));
     }
 
-    /// Takes in the next record.
+    /// Applies the next record.
     pub(crate) fn note(&mut self, record: &Record<Bytes>) {
         self.summary.note(record);
         self.highest = self.highest.max(slot_of(record).unwrap_or_default());
     }
 
-    /// All records so far are durable.
+    /// Marks all records so far as durable.
     pub(super) fn settle(&mut self) {
         let checkpoint = self.summary.checkpoint();
         self.truncation_point = checkpoint.map_or(Slot(0), |known| known.truncation_point);
     }
 
-    /// What the next segment begins with, and the highest slot that has a value before it; none if
-    /// the checkpoint would leave something out, or no truncation was made or is expected.
+    /// The checkpoint for the next segment, and the highest slot that has a value before it; none
+    /// if the checkpoint would leave something out, or no truncation was made or is expected.
     pub(crate) fn checkpoint(&self, expects_truncation: bool) -> Option<(&Checkpoint, Slot)> {
         let checkpoint = self.summary.checkpoint()?;
         let may_end = expects_truncation || checkpoint.truncation_point > Slot(1);
@@ -128,13 +128,13 @@ impl Retention {
         held.highest_before.is_some_and(|highest| highest < needed_from)
     }
 
-    /// The first segment, if nothing is needed that came before it.
+    /// The first segment, if no earlier one is needed.
     pub(super) fn whole_from(&self) -> Option<u64> {
         let first = self.held.front()?;
         (first.number == 1 || self.may_begin(first)).then_some(first.number)
     }
 
-    /// Takes out the segments that are needed no more.
+    /// Takes out the obsolete segments.
     fn take_obsolete(&mut self) -> VecDeque<Held> {
         let first_needed = self.held.iter().rposition(|held| self.may_begin(held)).unwrap_or(0);
         self.held.drain(..first_needed).collect()
@@ -145,7 +145,7 @@ impl Retention {
         (self.held.len(), self.held.iter().map(|held| held.bytes).sum())
     }
 
-    /// What deletes the segments that are needed no more, if there are any.
+    /// A task that deletes the obsolete segments, if there are any.
     pub(super) fn removal(
         &mut self,
         directory: &Path,
@@ -162,8 +162,7 @@ impl Retention {
     }
 }
 
-/// Deletes segments that are needed no more. What it does not come to, or cannot delete, is deleted
-/// after the next start.
+/// Deletes obsolete segments. Any that it misses or cannot delete are deleted after the next start.
 pub struct Removal {
     directory: PathBuf,
     /// Oldest first.
@@ -173,10 +172,10 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// Deletes the oldest; answers whether there was one.
+    /// Deletes the oldest segment. Returns whether there was one.
     ///
     /// # Errors
-    /// The kernel's. The log is as good as before.
+    /// Any I/O error. The log is unaffected.
     pub fn step(&mut self) -> io::Result<bool> {
         let Some(oldest) = self.obsolete.pop_front() else { return Ok(false) };
         match self.storage.remove(&segment_path(&self.directory, oldest.number)) {

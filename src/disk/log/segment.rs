@@ -5,8 +5,8 @@
 //! block     header (32 B) | frame | frame | … | zeros | trailer (8 B)     a multiple of 32 bytes
 //! frame     length u32 | crc32c u32 | record, beginning with its version
 //! ```
-//! In a segment of **version 2** the first block holds one frame with a checkpoint: what all
-//! earlier segments said, but for values. It is no record and has no position in the log. Such
+//! In a segment of **version 2** the first block holds one frame with a checkpoint: the state from
+//! all earlier segments, except values. It is not a record and has no position in the log. Such
 //! segments are written once the log is truncated, so an older program can read the log as long as
 //! the cluster may go back to that program.
 //!
@@ -37,11 +37,12 @@ use std::path::{Path, PathBuf};
 /// Room for a segment's header: one page, never written again once blocks follow it.
 pub(super) const HEADER_BYTES: usize = 4096;
 
-/// The layout described above, without a checkpoint and with one.
+/// The layout versions described above, without a checkpoint and with one.
 const PLAIN_VERSION: u32 = 1;
 pub(super) const FORMAT_VERSION: u32 = 2;
 
-/// File names of segments end so; before it stands the number, so that names sort as numbers do.
+/// The suffix of a segment's file name. The number before it is padded, so that names sort
+/// numerically.
 const SEGMENT_SUFFIX: &str = ".log";
 
 /// The longest cluster name that a header holds.
@@ -69,7 +70,7 @@ pub(crate) fn segment_path(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number:020}{SEGMENT_SUFFIX}"))
 }
 
-/// The number of the segment with this name, if it is the name of one.
+/// The number of the segment with this file name, if it names a segment.
 pub(super) fn segment_number(name: &OsStr) -> Option<u64> {
     name.to_str()?.strip_suffix(SEGMENT_SUFFIX)?.parse().ok()
 }
@@ -85,18 +86,18 @@ pub(crate) struct SegmentHeader {
     pub number: u64,
     /// The position of its first record.
     pub first: LogPosition,
-    /// Makes its pattern.
+    /// The seed of the segment's pattern.
     pub seed: u64,
     /// The file's length.
     pub bytes: u64,
-    /// Whose it is.
+    /// The node and cluster that own the log.
     pub owner: LogOwner,
     /// For a segment that begins with a checkpoint: the highest slot of which any earlier segment
-    /// holds a value. Once snapshots hold that slot, the earlier segments say nothing new.
+    /// holds a value. Once snapshots hold that slot, the earlier segments are obsolete.
     pub highest_before: Option<Slot>,
 }
 
-/// Why a page is no header.
+/// Why a page is not a valid header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum HeaderError {
     NotASegment,
@@ -176,8 +177,8 @@ pub(super) fn is_pattern(seed: u64, offset: u64, range: &[u8]) -> bool {
     written_bytes(seed, offset, range) == 0
 }
 
-/// How long a prefix of `range` (which begins aligned, at `offset`) holds all that is not the
-/// pattern.
+/// The length of the shortest prefix of `range` after which there is only pattern. `range` begins
+/// at the aligned `offset`.
 fn written_bytes(seed: u64, offset: u64, range: &[u8]) -> usize {
     let words = range.chunks(WORD_BYTES).enumerate();
     for (index, word) in words.rev() {
@@ -194,7 +195,7 @@ fn written_bytes(seed: u64, offset: u64, range: &[u8]) -> usize {
     0
 }
 
-/// Encodes one block into a buffer that is used again and again.
+/// Encodes one block into a reusable buffer.
 #[derive(Debug, Default)]
 pub(crate) struct BlockBuilder {
     bytes: Vec<u8>,
@@ -202,15 +203,15 @@ pub(crate) struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// Forgets the previous block.
+    /// Discards the previous block.
     pub(crate) fn start(&mut self) {
         self.bytes.clear();
         self.bytes.resize(BLOCK_HEADER_BYTES, 0);
         self.records = 0;
     }
 
-    /// Adds a record, unless the finished block would then be longer than `bytes_max`. Says where
-    /// in the block its frame begins.
+    /// Adds a record, unless the finished block would then be longer than `bytes_max`. Returns the
+    /// offset of its frame in the block.
     pub(crate) fn push(&mut self, record: &Record<Bytes>, bytes_max: usize) -> Option<usize> {
         self.push_frame(bytes_max, |out| encode_record(record, out))
     }
@@ -287,9 +288,9 @@ fn trailer(seed: u64, offset: u64, block_bytes: usize) -> [u8; TRAILER_BYTES] {
 pub(crate) struct BlockHeader {
     /// From the header's first byte to the trailer's last.
     pub block_bytes: u32,
-    /// How much of it is frames.
+    /// Bytes of frames in the block.
     pub frames_bytes: u32,
-    /// How many frames.
+    /// The number of frames.
     pub records: u32,
     /// The position of the first record.
     pub first: LogPosition,
@@ -301,7 +302,7 @@ impl BlockHeader {
         bytes[0..4].copy_from_slice(&self.block_bytes.to_le_bytes());
         bytes[4..8].copy_from_slice(&self.frames_bytes.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.records.to_le_bytes());
-        // Bytes 12 to 16 and 24 to 28 are zero, for later.
+        // Bytes 12 to 16 and 24 to 28 are zero, reserved.
         bytes[16..24].copy_from_slice(&self.first.0.to_le_bytes());
         let checksum = Self::checksum(&bytes, seed, offset);
         bytes[BLOCK_CHECKSUM_AT..].copy_from_slice(&checksum.to_le_bytes());
@@ -345,7 +346,7 @@ pub(crate) struct Frame {
 /// Splits a whole block into its records, checking every byte of it.
 ///
 /// # Errors
-/// Where in the block something is wrong, and what.
+/// The offset in the block, and what is wrong there.
 pub(super) fn frames(
     block: &Bytes,
     header: BlockHeader,
@@ -399,27 +400,26 @@ pub(super) fn read_frame(bytes: &Bytes, at: usize) -> Result<Bytes, &'static str
     Ok(record)
 }
 
-/// How many bytes the frame at `at` takes, by its own word.
+/// The size of the frame at `at`, according to its own header.
 pub(super) fn claimed_frame_bytes(bytes: &[u8], at: usize) -> Option<usize> {
     let length = bytes.get(at..at + 4)?;
     let length = u32::from_le_bytes([length[0], length[1], length[2], length[3]]);
     Some(FRAME_HEADER_BYTES + length as usize)
 }
 
-/// What the end of the last segment is.
+/// The state of the end of the last segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Tail {
     /// Nothing was written here.
     Clean,
-    /// A block was under way when the process or the power went; this many bytes must become
-    /// pattern again.
+    /// A crash or power cut interrupted a block; this many bytes must be reset to the pattern.
     Torn(usize),
-    /// What was durable is not as it was.
+    /// Durable data has changed.
     Damaged(&'static str),
 }
 
-/// Judges what follows the last good block: `tail` begins at `offset` and goes on to the segment's
-/// end, and no good block begins it.
+/// Classifies the bytes after the last good block: `tail` begins at `offset` and goes on to the
+/// segment's end, and does not begin with a good block.
 pub(super) fn judge(seed: u64, offset: u64, tail: &[u8]) -> Tail {
     let written = written_bytes(seed, offset, tail);
     if written == 0 {

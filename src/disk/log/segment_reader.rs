@@ -1,8 +1,8 @@
 //! Reads one segment of the log, from its beginning to its end.
 //!
-//! Only the last block of the last segment may be torn; it is dropped, and its place is made
-//! pattern again before anything is written there. Anything else that is not as it was written is
-//! an error, and nothing is changed then.
+//! Only the last block of the last segment may be torn; it is dropped, and its bytes are reset to
+//! the pattern before anything is written there. Any other damage is an error, and nothing is
+//! changed then.
 
 use super::segment::{
     BLOCK_HEADER_BYTES, BlockHeader, FORMAT_VERSION, Frame, HEADER_BYTES, HeaderError,
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-/// How much is read ahead: enough for a disk's full speed, little beside the store.
+/// How much is read ahead: enough for a disk's full speed, small compared with the store.
 const READ_AHEAD_BYTES: usize = 1024 * 1024;
 
 /// A good block.
@@ -61,7 +61,7 @@ pub(crate) struct SegmentReader {
     offset: u64,
     /// The position of the next record.
     position: LogPosition,
-    /// How many bytes at `offset` must become pattern again.
+    /// How many bytes at `offset` must be reset to the pattern.
     torn_bytes: usize,
     /// The last good block, and where it is.
     last_block: Option<(u64, Bytes)>,
@@ -172,7 +172,7 @@ impl SegmentReader {
         self.offset
     }
 
-    /// The blocks end here, although more were written.
+    /// The error for blocks that end here although more were written.
     pub(crate) fn cut_short(&self) -> LogError {
         let why = "a block that was written is missing".to_owned();
         LogError::Corrupt { path: self.path.clone(), offset: self.offset, why }
@@ -184,7 +184,7 @@ impl SegmentReader {
         self.input.read_exact(buffer).map_err(failed)
     }
 
-    /// No good block begins here. That is the end of the log, or it is damaged.
+    /// Handles an offset at which no good block begins: the end of the log, or damage.
     fn end(&mut self, is_last_segment: bool, why: &str) -> Result<Option<Block>, LogError> {
         let damaged = |why: &str| LogError::Corrupt {
             path: self.path.clone(),
@@ -216,8 +216,8 @@ impl SegmentReader {
         }
     }
 
-    /// Hands the segment over to be continued: what was read is durable, and the tail is as if
-    /// nothing had ever been written there.
+    /// Prepares the segment for appending: makes the replayed blocks durable, and resets a torn
+    /// tail.
     pub(crate) fn finish(self) -> Result<Segment, LogError> {
         let file = self.input.into_inner().file;
         let path = self.path;
@@ -232,8 +232,8 @@ impl SegmentReader {
             );
             let mut blank = vec![0; self.torn_bytes.next_multiple_of(BLOCK_HEADER_BYTES)];
             fill_with_pattern(self.header.seed, self.offset, &mut blank);
-            // The block's header last: until it is gone, or as long as it is, a power cut in the
-            // middle of this leaves what is still seen to be torn, wherever it cuts.
+            // Reset the block's header last, so that a power cut at any point of this leaves a tail
+            // that is still recognised as torn.
             let (start, rest) = blank.split_at(BLOCK_HEADER_BYTES);
             let rest_at = self.offset + BLOCK_HEADER_BYTES as u64;
             file.write(rest, rest_at).map_err(failed("repair"))?;

@@ -1,5 +1,4 @@
-//! New segments: made under another name, full of pattern, and given their name when they are
-//! needed.
+//! New segments: created under a temporary name, filled with the pattern, and renamed when needed.
 
 use super::LogSettings;
 use super::segment::{SegmentHeader, checkpoint_block, fill_with_pattern, segment_path};
@@ -12,28 +11,29 @@ use crate::paxos::record::LogPosition;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A segment that is being prepared; a leftover is worth nothing.
+/// The name of a segment that is being prepared. A leftover has no value.
 const SPARE_NAME: &str = "spare";
 
 /// A new segment is filled in pieces of this size, each synced, so that the log's own sync never
 /// waits behind all of it.
 const FILL_BYTES: usize = 1024 * 1024;
 
-/// And each piece in writes of this size. Linux may cache a file in units as large as its first
-/// writes, and ext4 walks all blocks of a unit at each later write and sync.
+/// Each piece is written in writes of this size. Linux may cache a file in units as large as its
+/// first writes, and ext4 walks all blocks of a unit at each later write and sync.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// A checkpoint takes at most this part of a segment, so that the largest record fits beside it. In
-/// the smallest segment that can be set (8 MiB) that is room for thousands of members.
+/// A checkpoint takes at most one part in this many of a segment, so that the largest record fits
+/// beside it. In the smallest segment that can be set (8 MiB) that is room for thousands of
+/// members.
 const CHECKPOINT_PART: u64 = 4;
 
-/// What a new segment begins with.
+/// The initial contents of a new segment.
 pub(crate) struct Beginning<'a> {
     pub number: u64,
     /// The position of its first record.
     pub first: LogPosition,
     pub owner: &'a LogOwner,
-    /// With the highest slot that has a value in any earlier segment.
+    /// The checkpoint, and the highest slot that has a value in any earlier segment.
     pub checkpoint: Option<(&'a Checkpoint, Slot)>,
 }
 
@@ -67,7 +67,7 @@ impl Spare {
         let path = directory.join(SPARE_NAME);
         let made = Spare::fill(&path, bytes, storage);
         if made.is_err() {
-            // It may have taken the last room, which others on this disk need as well.
+            // The file may have taken the last free space, which other users of this disk need too.
             let _none_is_left = storage.remove(&path);
         }
         made
@@ -92,9 +92,9 @@ impl Spare {
         Ok(Spare { file, path: path.to_owned(), seed, bytes })
     }
 
-    /// Gives it its header and its checkpoint, then its name: a file with a segment's name always
-    /// has both whole. A checkpoint that is too large is left out; then the segments before this
-    /// one stay.
+    /// Writes the header and the checkpoint, then renames the file: a file with a segment's name
+    /// always has both whole. A checkpoint that is too large is left out; then the segments before
+    /// this one stay.
     pub(crate) fn take_into_use(
         self,
         directory: &Path,

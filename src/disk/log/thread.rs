@@ -1,9 +1,8 @@
-//! The thread that writes the log: the writer's steps, one after the other, with a clock, and with
-//! waits where there is nothing to do.
+//! The thread that writes the log. It runs the writer's steps, times them, and sleeps when idle.
 //!
-//! When there is no room, the node is told, and the same step is tried again until there is room or
-//! the node stops. A write or sync that fails otherwise ends the process, at once and for good. So
-//! does a panic here, for a node whose pledges never leave would look alive.
+//! When there is no room, the node is notified, and the same step is tried again until there is
+//! room or the node stops. A write or sync that fails otherwise ends the process, at once and for
+//! good. So does a panic here, because a node whose pledges never leave would look alive.
 
 use super::queue::Shared;
 use super::writer::{Failure, Spare, Step, Writer};
@@ -19,11 +18,11 @@ use std::time::{Duration, Instant};
 /// writes resume at once; two tries a second cost nothing.
 const NO_ROOM_RETRY: Duration = Duration::from_millis(500);
 
-/// The same for the next segment. Each try takes all the room that is left, for a moment.
+/// The retry interval for the next segment. Each attempt briefly takes all remaining room.
 const SPARE_RETRY: Duration = Duration::from_secs(5);
 
-/// Between two deletions. A disk that frees 100 GB of old segments does so in two minutes, and a
-/// sync waits for one of them at most.
+/// The pause between two deletions. A disk that frees 100 GB of old segments does so in two
+/// minutes, and a sync waits for one of them at most.
 const DELETE_EVERY: Duration = Duration::from_millis(50);
 
 /// Writes until the log is dropped.
@@ -39,7 +38,7 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
             Step::Durable(_) if spare.is_none() => spare = prepare(&writer),
             Step::SegmentFull => {
                 shared.beat.busy(Work::NewSegment);
-                // If it failed, then for want of room, most likely; that shows again, or is over.
+                // A failure most likely meant a full disk, which will either show again or be over.
                 if let Some(spare) = spare.take().and_then(Preparation::end) {
                     writer.provide(spare);
                 }
@@ -51,12 +50,13 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
             deleting = delete(shared, &mut writer);
         }
     }
-    // They must not change the directory after the lock is gone; how they ended does not matter.
+    // These threads must not change the directory after the lock is released; their results do not
+    // matter.
     let _ = spare.map(Preparation::end);
     let _ = deleting.map(JoinHandle::join);
 }
 
-/// The next segment on its way.
+/// The next segment while it is being prepared.
 struct Preparation {
     thread: JoinHandle<Option<Spare>>,
     /// Dropped when the segment is needed now, or never.
@@ -71,8 +71,8 @@ impl Preparation {
     }
 }
 
-/// Makes the next segment, if it is time for that. While there is no room, the node takes no more
-/// data, so this tries again by itself: perhaps nothing is written that would have it tried.
+/// Prepares the next segment when it is due. It retries by itself while the disk is full, because
+/// the node then accepts no data, so no write may come to trigger a retry.
 fn prepare(writer: &Writer) -> Option<Preparation> {
     let make = writer.preparation()?;
     let (waits, needed) = sync_channel::<()>(0);
@@ -91,7 +91,7 @@ fn prepare(writer: &Writer) -> Option<Preparation> {
     Some(Preparation { thread, waits })
 }
 
-/// Has old segments deleted, if there are any.
+/// Starts deleting obsolete segments, if there are any.
 #[expect(clippy::disallowed_methods, reason = "a pause in which the disk is left to the writer")]
 fn delete(shared: &Arc<Shared>, writer: &mut Writer) -> Option<JoinHandle<()>> {
     let (mut removal, shared) = (writer.removal()?, Arc::clone(shared));
@@ -115,8 +115,7 @@ fn delete(shared: &Arc<Shared>, writer: &mut Writer) -> Option<JoinHandle<()>> {
     std::thread::Builder::new().name("log-delete".into()).spawn(delete).ok()
 }
 
-/// Ends the process: what is on the disk is no longer known, and it must not be guessed by trying
-/// again.
+/// Aborts the process: the disk's contents are unknown, and a retry would only guess.
 fn die(failure: &Failure) -> ! {
     let Failure { action, path, error } = failure;
     let path = path.display();

@@ -1,22 +1,22 @@
-//! What the log's writer does, step by step.
+//! The log's writer, as a sequence of steps.
 //!
-//! It takes everything that waits, writes it as one block, syncs, reports, and begins again: what
-//! was appended meanwhile shares the next sync. A batch that does not fit in one block or in what
-//! is left of the segment is written as several, each synced before the next begins, for only then
-//! can a crash tear the last one only.
+//! It takes all queued records, writes them as one block, syncs, reports, and begins again: records
+//! appended meanwhile share the next sync. A batch that does not fit in one block or in what is
+//! left of the segment is written as several, each synced before the next begins, for only then can
+//! a crash tear the last one only.
 //!
 //! Nothing here waits, looks at a clock or starts a thread: the caller of [`Writer::step`] decides
 //! when the next step happens. In production that is the log's thread, in a simulation the
 //! simulator, which may crash the node between any two steps and within each.
 //!
-//! What is no step: the next segment is prepared ([`Writer::preparation`]) and old ones are deleted
-//! ([`Writer::removal`]) anywhere, while the writer goes on.
+//! Preparing the next segment ([`Writer::preparation`]) and deleting old ones ([`Writer::removal`])
+//! are not steps: they run on any thread while the writer continues.
 //!
 //! When a segment is found damaged and no later one begins with a checkpoint, the writer begins a
 //! new segment early. The damaged one can then go with the next snapshot.
 //!
 //! Two things can go wrong. No room: the same step is to be tried again. Anything else is a
-//! [`Failure`], and the writer is not to be used after it: what the disk then holds is unknown, and
+//! [`Failure`], and the writer must not be used after it: what the disk then holds is unknown, and
 //! a voter that is not sure of its memory must not vote.
 
 use super::LogSettings;
@@ -39,12 +39,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The next segment is prepared once one part in so many of the current one is used. If the disk
-/// has no room for it then, the node takes no more data, and the rest of the segment (8 MiB unless
-/// set otherwise) is for some fifty thousand deletions. They make the next snapshot smaller.
+/// The next segment is prepared once one part in this many of the current one is used. If the disk
+/// has no room for it then, the node takes no more data, and the rest of the segment (8 MiB by
+/// default) is for some fifty thousand deletions. They make the next snapshot smaller.
 const PREPARED_AT_PART: u64 = 2;
 
-/// What came of one step.
+/// The result of one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// There was nothing to do.
@@ -65,15 +65,15 @@ pub enum Step {
 /// A write or a sync that failed, after which the log must not go on.
 #[derive(Debug)]
 pub struct Failure {
-    /// What was tried, as a verb.
+    /// The operation that failed, as a verb.
     pub action: &'static str,
-    /// On what.
+    /// The path that it failed on.
     pub path: PathBuf,
-    /// What the operating system said.
+    /// The operating system's error.
     pub error: io::Error,
 }
 
-/// The end of the log that writes.
+/// The part of the log that writes.
 pub struct Writer {
     shared: Arc<Shared>,
     directory: PathBuf,
@@ -87,7 +87,7 @@ pub struct Writer {
     block: BlockBuilder,
     /// Taken from the queue, not yet in a block.
     batch: VecDeque<Record<Bytes>>,
-    /// What the block holds, until it is durable.
+    /// The records in the block, kept until it is durable.
     written: Vec<Written>,
     state: WriterState,
     spare: Option<Spare>,
@@ -148,7 +148,7 @@ impl Writer {
         self.shared.set_extent(Extent { first_segment, last_segment, end: self.segment.offset });
     }
 
-    /// Tells the node which snapshot a damaged segment waits for. Answers whether that needs a new
+    /// Tells the node which snapshot a damaged segment waits for. Returns whether that needs a new
     /// segment first.
     fn must_leave_segment(&mut self) -> bool {
         let Some(damaged) = self.shared.take_damaged_segment() else { return false };
@@ -173,7 +173,7 @@ impl Writer {
         self.rotate()
     }
 
-    /// Whether all that was taken from the queue is durable, so that a step would take more.
+    /// Whether all records taken from the queue are durable, so that the next step would take more.
     pub fn is_at_rest(&self) -> bool {
         self.state == WriterState::Between && self.batch.is_empty()
     }
@@ -183,10 +183,10 @@ impl Writer {
         self.shared.is_wanted()
     }
 
-    /// Does what is next.
+    /// Takes the next step.
     ///
     /// # Errors
-    /// When the disk failed; the log is then at its end.
+    /// When the disk failed; the log must not be used afterwards.
     pub fn step(&mut self) -> Result<Step, Failure> {
         match self.state {
             WriterState::Between => {
@@ -214,7 +214,7 @@ impl Writer {
         }
     }
 
-    /// Tells the node what it must know of a step that took so long.
+    /// Reports a step and its duration to the node.
     pub fn report(&mut self, step: Step, took: Duration, on_event: &mut impl FnMut(LogEvent)) {
         match step {
             Step::NoRoom if !self.full => {
@@ -241,8 +241,8 @@ impl Writer {
         }
     }
 
-    /// What makes the next segment, anywhere and at any time, if it is time for that. Without room
-    /// it may be called again until there is some.
+    /// A task that prepares the next segment, if one is due. It may run on any thread at any time,
+    /// and may be retried while the disk is full.
     pub fn preparation(&self) -> Option<impl Fn() -> io::Result<Spare> + Send + 'static> {
         let is_early = self.segment.offset <= self.segment.header.bytes / PREPARED_AT_PART;
         if self.spare.is_some() || is_early {
@@ -267,8 +267,8 @@ impl Writer {
         self.spare = Some(spare);
     }
 
-    /// What deletes the segments that are needed no more, anywhere and at any time, if there are
-    /// any. Each is handed out once.
+    /// A task that deletes obsolete segments, if there are any. It may run on any thread at any
+    /// time. Each segment is handed out once.
     pub fn removal(&mut self) -> Option<Removal> {
         self.retention.removal(&self.directory, &self.storage, &self.shared.metrics)
     }
@@ -338,7 +338,7 @@ impl Writer {
         Ok(Step::Durable(self.position))
     }
 
-    /// Goes on in a new segment.
+    /// Continues in a new segment.
     fn rotate(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::NewSegment);
         let (directory, storage) = (&self.directory, &*self.storage);

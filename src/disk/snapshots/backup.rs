@@ -1,5 +1,4 @@
-//! Backups: a snapshot's file that leaves its cluster, and the snapshot with which a node of
-//! another cluster begins.
+//! Backups: exporting a snapshot file, and making the first snapshot of a restored node from it.
 
 use super::file::{Encoder, MAGIC};
 use super::folder::{SnapshotFolder, WRITTEN, failed};
@@ -17,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A snapshot's file that is made while it is sent. It keeps what the store held then in memory.
+/// A snapshot file that is encoded while it is sent. It keeps its view of the store in memory.
 pub struct SnapshotStream(Encoder);
 
 impl SnapshotStream {
@@ -36,12 +35,12 @@ impl Iterator for SnapshotStream {
     }
 }
 
-/// How a digest is written where people and programs read it.
+/// Formats a digest for people and programs.
 pub fn digest_text(digest: u64) -> String {
     format!("{digest:016x}")
 }
 
-/// Whether a file begins as a snapshot does; nothing more is looked at.
+/// Whether a file begins like a snapshot; the rest is not checked.
 ///
 /// # Errors
 /// When it cannot be read.
@@ -51,21 +50,21 @@ pub fn is_snapshot(path: &Path) -> io::Result<bool> {
     Ok(start == MAGIC)
 }
 
-/// A backup that lies on this machine.
+/// A backup file on this machine.
 #[derive(Debug, Clone, Copy)]
 pub struct BackupFile<'a> {
-    /// Where.
+    /// The file's path.
     pub path: &'a Path,
-    /// What [`digest_text`] makes of its digest.
+    /// The expected digest, as [`digest_text`] formats it.
     pub digest: &'a str,
 }
 
 /// Writes the snapshot with which a node of a new cluster begins: `head`, and on a node that keeps
-/// a store the keys of the backup. `directory` is that of the node's snapshots, and is made if it
-/// is not there. Once this returns the snapshot is durable; it can be written again.
+/// a store the keys of the backup. `directory` holds the node's snapshots, and is created if
+/// missing. Once this returns the snapshot is durable; it can be written again.
 ///
 /// # Errors
-/// When the backup is damaged or another one, or the snapshot cannot be written.
+/// When the backup is damaged or not the expected one, or the snapshot cannot be written.
 pub fn restore(
     directory: &Path,
     head: SnapshotHead,

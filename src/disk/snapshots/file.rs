@@ -3,14 +3,14 @@
 //! ```text
 //! file      "PAXOSNAP" | layout version u32 | zero u32 | block | block | …
 //! block     length u32 | crc32c u32 | kind u8 | body        both numbers are about kind and body
-//!   head    see `wire::snapshot_head`
+//!   head    see `wire::log::snapshot_head`
 //!   rows    row | row | …           of one space, whose number is the block's kind
 //!   end     rows u64 | keys u64 | bytes u64 | digest u64
 //! row       length u32 | key's length u32 | key | value     the first number is about the rest
 //! ```
 //! All integers are little-endian. Rows come in the order of [`SPACES`] and of their keys, and the
-//! rows alone decide where a block ends. So equal stores have equal files, and a transfer can go on
-//! from another node.
+//! rows alone decide where a block ends. So equal stores have equal files, and a transfer can
+//! resume from another node.
 //!
 //! A node without a store writes the same file with trust bundles as its only rows. They come first
 //! in every file, so such a node needs no more than the beginning of another node's snapshot.
@@ -40,14 +40,14 @@ pub(crate) const BLOCK_HEADER_BYTES: usize = 8;
 /// names a few hundred members.
 pub(crate) const BLOCK_BYTES_MAX: usize = 4 << 20;
 
-/// The number before each row.
+/// Size of the length before each row.
 pub(super) const ROW_LENGTH_BYTES: usize = 4;
 
-// Numbers of spaces are kinds as well; these two stay clear of them.
+// Space numbers are block kinds too; these two values do not collide with them.
 pub(super) const HEAD: u8 = 0xf0;
 pub(super) const END: u8 = 0xff;
 
-/// In which order a file has the spaces: trust bundles first, then as they are numbered.
+/// The order of the spaces in a file: trust bundles first, then by number.
 pub(super) const SPACES: [Space; Space::COUNT] = [
     Space::Bundles,
     Space::Meta,
@@ -68,26 +68,26 @@ pub(super) fn file_start(layout: u32) -> [u8; START_BYTES] {
     start
 }
 
-/// Takes off a row, or a row's key, that comes after its length; none if it is shorter than that.
+/// Splits off a length-prefixed row or key; none if the bytes are too short.
 pub(crate) fn split_first(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<ROW_LENGTH_BYTES>()?;
     rest.split_at_checked(u32::from_le_bytes(*length) as usize)
 }
 
-/// What the rows of a file amount to.
+/// Totals over the rows of a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
-    /// In all spaces.
+    /// Rows in all spaces.
     pub rows: u64,
-    /// Those that clients see.
+    /// Keys that clients see.
     pub keys: u64,
-    /// Of keys and values.
+    /// Size of keys and values.
     pub bytes: u64,
     pub digest: RowsDigest,
 }
 
 impl Totals {
-    /// Takes in the next row.
+    /// Adds the next row.
     pub(crate) fn add(&mut self, space: Space, row: &[u8]) {
         self.rows += 1;
         self.keys += u64::from(space == Space::Keys);
@@ -95,7 +95,7 @@ impl Totals {
         self.digest.add(space, row);
     }
 
-    /// As the last block has them.
+    /// Encodes the totals for the last block.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let numbers = [self.rows, self.keys, self.bytes, self.digest.value()];
         numbers.map(u64::to_le_bytes).concat()
@@ -105,8 +105,8 @@ impl Totals {
 /// Makes a snapshot's file, part by part.
 pub(crate) struct Encoder {
     head: FileHead,
-    /// What is still to be written. Rows that the store replaces meanwhile take memory while they
-    /// are in here.
+    /// The rows that are not yet written. Rows that the store replaces meanwhile take memory while
+    /// they are in here.
     rows: [Tree; Space::COUNT],
     next: Next,
     totals: Totals,
@@ -118,7 +118,7 @@ pub(crate) struct Encoder {
 /// Which part comes next.
 enum Next {
     Head,
-    /// Rows of the space with this place in [`SPACES`], after this key.
+    /// Rows of the space with this index in [`SPACES`], after this key.
     Rows(usize, Option<Vec<u8>>),
     Nothing,
 }
@@ -165,7 +165,7 @@ impl Encoder {
         Some(&self.part)
     }
 
-    /// What [`Encoder::next`] answered last.
+    /// The part that [`Encoder::next`] returned last.
     pub(crate) fn part(&self) -> &[u8] {
         &self.part
     }

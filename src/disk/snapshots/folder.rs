@@ -8,8 +8,8 @@
 //! <directory>/snapshot-written                a snapshot while it is written
 //! <directory>/snapshot-received               a peer's while it comes in
 //! ```
-//! A file gets a snapshot's name once it is complete and durable. The last two are worth nothing to
-//! another run of the process.
+//! A file gets a snapshot's name once it is complete and durable. The last two files have no value
+//! after a restart.
 
 use super::reader::{Purpose, SnapshotError, SnapshotReader};
 use super::worker::write_head;
@@ -29,7 +29,7 @@ pub(super) const RECEIVED: &str = "snapshot-received";
 const SNAPSHOT: &str = "snapshot";
 const DAMAGED: &str = "damaged";
 
-/// It stays until a snapshot needs its room.
+/// The last snapshot of a discarded store. It stays until a snapshot needs its room.
 pub(super) const DISCARDED: &str = "discarded";
 
 /// See the module's documentation.
@@ -62,7 +62,7 @@ impl SnapshotFolder {
         Ok(slots)
     }
 
-    /// Opens a snapshot, and says how long it is.
+    /// Opens a snapshot and returns its length too.
     pub(crate) fn open(&self, slot: Slot) -> Result<(Arc<dyn Handle>, u64), SnapshotError> {
         let path = self.path(slot);
         let file = self.storage.open(&path).map_err(failed("open", &path))?;
@@ -70,14 +70,14 @@ impl SnapshotFolder {
         Ok((Arc::from(file), bytes))
     }
 
-    /// Begins a file that is no snapshot yet.
+    /// Creates a temporary file that will become a snapshot.
     pub(crate) fn create(&self, name: &str) -> Result<Arc<dyn Handle>, SnapshotError> {
         let path = self.directory.join(name);
         self.storage.create(&path).map(Arc::from).map_err(failed("create", &path))
     }
 
-    /// Makes a file, all of which is durable, the snapshot of this slot. One that `may_replace`
-    /// another stays even if its name is not durable: the log may need one of the two.
+    /// Renames a durable file to be the snapshot of this slot. With `may_replace` the file stays
+    /// even if its name cannot be made durable: the log may need the old file or the new one.
     pub(crate) fn take_into_use(
         &self,
         name: &str,
@@ -98,7 +98,7 @@ impl SnapshotFolder {
         })
     }
 
-    /// Removes a file, if it is there. One that stays takes room and does no other harm.
+    /// Removes a file if it exists. A failure only wastes room.
     pub(crate) fn remove(&self, path: &Path) {
         match self.storage.remove(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -117,12 +117,12 @@ impl SnapshotFolder {
         }
     }
 
-    /// Removes what a failure, or another run of the process, left unfinished.
+    /// Removes unfinished files that a failure or an earlier process left.
     pub(super) fn remove_unfinished(&self, name: &str) {
         self.remove(&self.directory.join(name));
     }
 
-    /// Removes the snapshots of later slots, for good.
+    /// Durably removes the snapshots of later slots.
     pub(super) fn remove_after(&self, slot: Slot) -> Result<(), SnapshotError> {
         let later: Vec<Slot> = self.slots()?.into_iter().filter(|later| *later > slot).collect();
         for later in &later {
@@ -138,13 +138,13 @@ impl SnapshotFolder {
         }
     }
 
-    /// The same folder, of whose snapshots only the heads are read.
+    /// The same folder, reading only the heads of snapshots.
     pub(super) fn of_heads(&self) -> SnapshotFolder {
         SnapshotFolder { keeps_store: false, ..self.clone() }
     }
 
-    /// The newest sound snapshot at or below this slot, or else the head of the newest. One that is
-    /// damaged gets another name, so that no peer receives it.
+    /// The newest sound snapshot at or below this slot, or else the head of the newest. A damaged
+    /// snapshot is renamed, so that no peer receives it.
     pub(super) fn load_newest(&self, up_to: Slot) -> Result<Option<Loaded>, SnapshotError> {
         let mut damaged = Vec::new();
         let mut loaded = None;
@@ -217,7 +217,7 @@ impl SnapshotFolder {
     }
 }
 
-/// What was tried, on which file, for an error of the operating system.
+/// Wraps an I/O error with the operation and the file.
 pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
     move |source| SnapshotError::Io { action, path: path.to_owned(), source }
 }

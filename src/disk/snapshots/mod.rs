@@ -1,12 +1,17 @@
 //! Snapshots on disk, as the node's driver sees them.
 //!
-//! A snapshot holds everything that the chosen log up to one slot amounts to. A node with a store
+//! A snapshot holds the state that results from the chosen log up to one slot. A node with a store
 //! writes one from time to time, and can then drop the entries from its log; a node without a store
 //! writes only the [`SnapshotHead`]. A node that lacks entries which no log holds any more receives
 //! a snapshot from a peer, piece by piece.
 //!
 //! Nothing here waits for the disk: a thread of its own does the work, and reports it as
 //! [`SnapshotEvent`]s.
+//!
+//! * Files: `file` is their layout, `folder` their directory, and `reader` loads and checks them.
+//!   `store_notes` and `backup` are for store comparisons and backups.
+//! * Work: `queue` holds the node's requests, `worker` carries them out, and `thread` runs the
+//!   worker. `pace` throttles writing, and `sender` serves peers.
 
 pub mod backup;
 mod file;
@@ -30,8 +35,8 @@ use bytes::Bytes;
 use std::time::Duration;
 use store_notes::StoreNotes;
 
-/// How long a piece is that [`SnapshotEvent::Piece`] brings, unless the file ends in it: a fraction
-/// of a frame, and one step's work for the disk.
+/// The length of each piece in [`SnapshotEvent::Piece`] except the last: a fraction of a frame, and
+/// one step's work for the disk.
 pub const PIECE_BYTES: usize = 1 << 20;
 
 // The rows that a snapshot takes must have all trust bundles.
@@ -43,17 +48,17 @@ pub type StoreView = View<<MemoryEngine as Engine>::Snapshot>;
 /// What a snapshot holds beside the store's rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotHead {
-    /// Whose it is.
+    /// The cluster that the snapshot belongs to.
     pub cluster: ClusterId,
-    /// Where it stands in the log, and who the members are after it.
+    /// The snapshot's position in the log, and the members after it.
     pub point: SnapshotPoint,
     /// Replicated time at that slot.
     pub time: ClusterTime,
-    /// The version that the cluster is at.
+    /// The cluster version.
     pub cluster_version: u16,
     /// The trust bundles that were published, with the epochs that they claim, in their order: a
-    /// node that installs the snapshot judges each by the one before. A store has them in its rows,
-    /// and its snapshot takes them from there.
+    /// node that installs the snapshot verifies each against the one before. A store has them in
+    /// its rows, and its snapshot takes them from there.
     pub bundles: Vec<(u64, Bytes)>,
     /// Bytes of entries since the last snapshot that was due, if this one takes the place of a
     /// damaged one; else 0.
@@ -63,7 +68,7 @@ pub struct SnapshotHead {
 /// A snapshot to be written.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
-    /// What every node needs.
+    /// The part that every node needs.
     pub head: SnapshotHead,
     /// The store; none on a node that keeps none.
     pub store: Option<StoreView>,
@@ -72,11 +77,11 @@ pub struct Snapshot {
 /// A snapshot that was read back.
 #[derive(Debug)]
 pub struct Loaded {
-    /// What every node needs.
+    /// The part that every node needs.
     pub head: SnapshotHead,
     /// The store, if the snapshot has one and the node keeps one.
     pub store: Option<Store<MemoryEngine>>,
-    /// Of the rows that were read; see [`SnapshotEvent::Taken`].
+    /// The digest of the rows that were read; see [`SnapshotEvent::Taken`].
     pub digest: u64,
 }
 
@@ -85,9 +90,9 @@ pub struct Loaded {
 pub struct PieceWanted {
     /// The peer.
     pub to: NodeId,
-    /// Of the snapshot that ends with this slot; none for the newest.
+    /// The last slot of the wanted snapshot; none for the newest.
     pub slot: Option<Slot>,
-    /// From this byte on.
+    /// The first byte wanted.
     pub offset: u64,
 }
 
@@ -105,7 +110,7 @@ pub struct SnapshotPiece {
     pub bytes: Bytes,
 }
 
-/// What became of what the node asked for.
+/// The results of the node's snapshot requests.
 #[derive(Debug)]
 pub enum SnapshotEvent {
     /// A snapshot was written, and will survive a crash.
@@ -116,7 +121,7 @@ pub enum SnapshotEvent {
         digest: u64,
         /// How long the file is.
         bytes: u64,
-        /// How long that took.
+        /// How long writing it took.
         took: Duration,
     },
     /// A snapshot could not be written: there is no room, most likely. It is tried again after a
@@ -127,18 +132,18 @@ pub enum SnapshotEvent {
         /// What went wrong, and what to do.
         why: String,
     },
-    /// A snapshot of this node's cannot be read back as it was written. Peers do not get it.
+    /// One of this node's snapshots is damaged. Peers do not get it.
     Damaged {
         /// The last slot that it includes.
         slot: Slot,
         /// What is wrong with it.
         why: String,
     },
-    /// [`RebuildStep::Begin`] is done, and no more events come of what was asked for before it.
+    /// [`RebuildStep::Begin`] is done, and earlier requests cause no more events.
     Cleared,
     /// A part of a snapshot, for the peer that asked.
     Piece(NodeId, SnapshotPiece),
-    /// A peer's snapshot is here up to this byte.
+    /// A peer's snapshot has been received up to this byte.
     Received {
         /// The last slot that it includes.
         slot: Slot,
@@ -147,7 +152,7 @@ pub enum SnapshotEvent {
     },
     /// A peer's snapshot is complete, durable and loaded.
     Loaded(Box<Loaded>),
-    /// A peer's snapshot is not what it should be, or could not be written; nothing is left of it.
+    /// A peer's snapshot is invalid or could not be written, and was discarded.
     Refused {
         /// The last slot that it includes.
         slot: Slot,
@@ -156,7 +161,7 @@ pub enum SnapshotEvent {
     },
 }
 
-/// What the disk does for a node that builds a store while it runs.
+/// The disk's steps for a node that builds a store while it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebuildStep {
     /// Drops what is being written or received. From now on snapshots of peers come with their
@@ -166,58 +171,58 @@ pub enum RebuildStep {
         /// the newest stays for inspection.
         was_damaged: bool,
     },
-    /// Has the newest snapshot with rows come as [`SnapshotEvent::Loaded`], if this node has one.
+    /// Loads this node's newest snapshot with rows, if any, as [`SnapshotEvent::Loaded`].
     LoadOwn {
-        /// Of this slot or a later one.
+        /// The snapshot must include at least this slot.
         from: Slot,
     },
-    /// The store is in use. Snapshots between the two slots go, or the next start would load one
-    /// without rows.
+    /// The store is in use. Snapshots between the two slots are removed, or the next start would
+    /// load one without rows.
     Done {
-        /// That of the snapshot which the store began with; the log holds all later ones.
+        /// The slot of the snapshot that the store began with; the log holds all later slots.
         base: Slot,
-        /// The last one that is applied.
+        /// The last applied slot.
         applied: Slot,
     },
-    /// The node is no learner any more.
+    /// The node is no longer a learner.
     Cancel,
 }
 
 /// A node's snapshots. No method waits for the disk; see [`SnapshotEvent`].
 pub trait Snapshots: Send {
-    /// Writes a snapshot. One that waits to be written gives way to a newer one.
+    /// Writes a snapshot. It replaces an older one that still waits to be written.
     fn take(&mut self, snapshot: Snapshot);
 
-    /// Reads a part of a snapshot for a peer. What there is no time for is not read, and the peer
+    /// Reads a part of a snapshot for a peer. Requests are dropped under overload, and the peer
     /// asks again.
     fn read_for_peer(&mut self, wanted: PieceWanted);
 
-    /// Keeps a part of a peer's snapshot. Pieces come in order; one that does not continue what is
-    /// here is dropped, and [`SnapshotEvent::Received`] says what is missing. The first piece of
-    /// another snapshot replaces what is here. A node without a store needs only the first pieces,
-    /// and [`SnapshotEvent::Loaded`] comes as soon as they are here. Late pieces of the snapshot
-    /// that was loaded last change nothing.
+    /// Stores a part of a peer's snapshot. Pieces come in order; a piece that does not continue the
+    /// received data is dropped, and [`SnapshotEvent::Received`] says what is missing. The first
+    /// piece of another snapshot replaces the received data. A node without a store needs only the
+    /// first pieces, and [`SnapshotEvent::Loaded`] comes as soon as they have arrived. Late pieces
+    /// of the snapshot that was loaded last change nothing.
     fn receive(&mut self, piece: SnapshotPiece);
 
     /// The log needs only the snapshot of this slot from now on; older ones may go.
     fn keep_from(&mut self, slot: Slot);
 
-    /// The entries since the last snapshot have so many bytes. If they grow slowly, the snapshot is
-    /// written slowly too, and delays the log less.
+    /// Reports the size of the entries since the last snapshot. If they grow slowly, the snapshot
+    /// is written slowly too, and delays the log less.
     fn logged(&mut self, _bytes: u64) {}
 
-    /// The node builds a store. It takes no snapshot meanwhile.
+    /// Takes a step in building a store. The node takes no snapshot meanwhile.
     fn rebuild(&mut self, _step: RebuildStep) {}
 
-    /// The snapshot that was loaded last is not to be used, and the log does not need it.
+    /// Rejects the snapshot that was loaded last; the log does not need it.
     fn reject(&mut self, _slot: Slot) {}
 
-    /// What was noted when the process began.
+    /// The store notes as they were when the process started.
     fn notes(&self) -> StoreNotes {
         StoreNotes::default()
     }
 
-    /// Makes these the notes, before any piece is kept that comes later.
+    /// Replaces the store notes, before any later piece is stored.
     fn note(&mut self, _notes: StoreNotes) {}
 }
 

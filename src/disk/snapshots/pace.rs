@@ -6,33 +6,33 @@
 
 use std::time::Duration;
 
-/// A snapshot that is in no hurry is synced after so many bytes: a sync of the log waits for them.
+/// A throttled snapshot is synced after this many bytes: a sync of the log waits for them.
 const SMALL_WRITE_BYTES: usize = 128 << 10;
 
-/// It makes no pauses unless it grows so many times as fast as the log: the rows that are held
-/// twice would come to a tenth of the store or more.
+/// The writer makes no pauses unless the snapshot grows this many times as fast as the log: the
+/// rows that are held twice would come to a tenth of the store or more.
 const HURRIED_TIMES: u64 = 16;
 
-/// It is in a hurry unless it grows so many times as fast as the log.
+/// The writer hurries unless the snapshot grows this many times as fast as the log.
 const STEADY_TIMES: u64 = 32;
 
-/// It has time for long pauses while it grows so many times as fast as the log.
+/// The writer makes long pauses while the snapshot grows this many times as fast as the log.
 const SLOW_TIMES: u64 = 2 * STEADY_TIMES;
 
-/// The time from one small write to the next is then so long: 16 MiB a second.
+/// The interval between small writes at the slow pace: 16 MiB a second.
 const SLOW_WRITE_EVERY: Duration = Duration::from_millis(8);
 
-/// What the log gained before the snapshot began does not count, up to this much.
+/// Up to this much log growth from before the snapshot began is not counted.
 const HEAD_START_BYTES: u64 = 1 << 20;
 
-/// On a disk so slow that small writes achieve less, they are given up.
+/// Small writes are given up on a disk where they achieve less than this.
 const BYTES_PER_SECOND_MIN: f64 = (4 << 20) as f64;
 
-/// When the log has not grown for so long, there is no client to spare.
+/// When the log has not grown for this long, there are no clients to protect.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest pause between two writes. One that took longer waited for the disk, and there is no
-/// use in a longer pause.
+/// The longest pause between two writes. A write that took longer was waiting for the disk, so a
+/// longer pause would not help.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// How the next bytes are written.
@@ -49,7 +49,7 @@ pub(crate) enum Pace {
 }
 
 impl Pace {
-    /// So many bytes are written and synced at once, at most.
+    /// The most bytes that are written and synced at once.
     pub(super) fn write_bytes(self) -> usize {
         match self {
             Pace::Urgent | Pace::Hurried => usize::MAX,
@@ -57,8 +57,8 @@ impl Pace {
         }
     }
 
-    /// The pause after a write that took so long. If there is one, at least half of the time
-    /// belongs to others who want the disk and the processor.
+    /// The pause after a write of this duration. A pause leaves at least half of the time to other
+    /// users of the disk and the processor.
     pub(crate) fn pause(self, took: Duration) -> Duration {
         let pause = match self {
             Pace::Urgent => Duration::ZERO,
@@ -69,11 +69,11 @@ impl Pace {
     }
 }
 
-/// Follows the log while one snapshot is written.
+/// Tracks the log's growth while one snapshot is written.
 #[derive(Debug)]
 pub(crate) struct Pacer {
     begun: Duration,
-    /// Bytes of entries since the snapshot's slot, and since when they are so many.
+    /// Bytes of entries since the snapshot's slot, and when that number last changed.
     logged: (u64, Duration),
 }
 
@@ -82,8 +82,8 @@ impl Pacer {
         Pacer { begun, logged: (0, begun) }
     }
 
-    /// So many bytes of the snapshot are `written`, and so many of entries were `logged` since its
-    /// slot; none if the next snapshot is due already.
+    /// The pace, given the snapshot bytes `written` and the entry bytes `logged` since its slot.
+    /// `logged` is none if the next snapshot is already due.
     pub(crate) fn pace(&mut self, written: u64, logged: Option<u64>, now: Duration) -> Pace {
         let Some(logged) = logged else { return Pace::Urgent };
         if logged != self.logged.0 {

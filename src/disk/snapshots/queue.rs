@@ -1,4 +1,4 @@
-//! What the node wants done about its snapshots, until their thread comes to it.
+//! The node's snapshot requests, queued for the snapshot thread.
 
 use super::store_notes::StoreNotes;
 use super::{PieceWanted, RebuildStep, Snapshot, SnapshotPiece};
@@ -9,7 +9,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// How many pieces of this node's snapshots wait to be read: a few for each of the peers that get a
-/// snapshot at once, and what a disk in order reads in a second.
+/// snapshot at once, and what a healthy disk reads in a second.
 const WANTED_MAX: usize = 64;
 
 /// How many pieces of a peer's snapshot wait to be written: 16 MiB, several times what a peer sends
@@ -26,7 +26,7 @@ struct SnapshotQueueState {
     snapshot: Option<Snapshot>,
     notes: Option<StoreNotes>,
     rejected: Option<Slot>,
-    /// The start of the node has changed files.
+    /// The node's startup has changed the files.
     are_files_changed: bool,
     wanted: VecDeque<PieceWanted>,
     pieces: VecDeque<SnapshotPiece>,
@@ -34,7 +34,7 @@ struct SnapshotQueueState {
     needed: Slot,
     /// That slot rose, so older snapshots may go.
     has_risen: bool,
-    /// They come before all else. Three at most: the node waits for the answer to each beginning.
+    /// Served first. Three at most, because the node waits for the answer to each `Begin`.
     rebuild: VecDeque<RebuildStep>,
     /// Bytes of entries since the newest snapshot.
     logged: u64,
@@ -48,7 +48,7 @@ impl SnapshotQueueState {
         !has_work && !has_news && self.rebuild.is_empty() && !self.is_ending
     }
 
-    /// Whether a peer waits, or this node for a peer.
+    /// Whether a peer waits for this node, or this node for a peer.
     fn has_peers(&self) -> bool {
         !self.wanted.is_empty() || !self.pieces.is_empty()
     }
@@ -58,7 +58,7 @@ impl SnapshotQueueState {
 #[derive(Default)]
 pub(crate) struct Requests {
     state: Mutex<SnapshotQueueState>,
-    /// There is something to do, or the thread is to end.
+    /// Signalled when there is work or the thread must stop.
     wake: Condvar,
 }
 
@@ -151,7 +151,7 @@ impl Requests {
         self.wake.notify_one();
     }
 
-    /// Whether a snapshot, a peer that wants one, and a piece of a peer's wait.
+    /// Whether each kind of work waits: a snapshot to write, a peer's request, a received piece.
     pub(crate) fn waiting(&self) -> [bool; 3] {
         let state = self.state();
         [state.snapshot.is_some(), !state.wanted.is_empty(), !state.pieces.is_empty()]
@@ -180,16 +180,16 @@ impl Requests {
         self.state().is_idle()
     }
 
-    /// Waits until there is something to do, or for [`LOOK_EVERY`]; answers false if the thread is
-    /// to end instead.
+    /// Waits until there is something to do, or for [`LOOK_EVERY`]; returns false if the thread
+    /// must stop instead.
     pub(crate) fn wait(&self) -> bool {
         let idle = |state: &mut SnapshotQueueState| state.is_idle();
         let waited = self.wake.wait_timeout_while(self.state(), LOOK_EVERY, idle);
         !waited.expect("see state()").0.is_ending
     }
 
-    /// Waits between two writes of a new snapshot, unless something more urgent comes; answers
-    /// false if the thread is to end.
+    /// Waits between two writes of a new snapshot, unless something more urgent comes; returns
+    /// false if the thread must stop.
     pub(crate) fn rest(&self, pause: Duration) -> bool {
         let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_ending;
         let waited = self.wake.wait_timeout_while(self.state(), pause, quiet);

@@ -1,8 +1,8 @@
 //! Reads a snapshot's file: to load it, to check it, or as it comes from a peer.
 //!
-//! What is read is not trusted. Every length is checked before it is used, every block by its
-//! checksum, every row by its layout, and all rows together by the totals in the last block. What
-//! is wrong is an error that names the byte. Only a few blocks are in memory beside the rows.
+//! The input is not trusted. Every length is checked before it is used, every block by its
+//! checksum, every row by its layout, and all rows together by the totals in the last block. Errors
+//! name the byte offset. Only a few blocks are in memory beside the rows.
 
 use super::file::{
     BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, LAYOUT_VERSION, MAGIC, SPACES, START_BYTES,
@@ -24,30 +24,30 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// So much of a file is checked on one thread while its rows are loaded on another. Less takes a
-/// few milliseconds.
+/// From this size on, a file is checked on one thread while its rows are loaded on another. A
+/// smaller file takes a few milliseconds.
 const READ_AHEAD_FROM_BYTES: u64 = 16 << 20;
 
 /// Why a snapshot cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The operating system said no.
+    /// An I/O error.
     #[error(
         "could not {action} {}: {source}; check the disk, its free space, and the file's owner",
         path.display()
     )]
     Io {
-        /// What was tried, as a verb.
+        /// The operation that failed, as a verb.
         action: &'static str,
-        /// On what.
+        /// The path that it failed on.
         path: PathBuf,
-        /// What it said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The directory cannot be used.
     #[error(transparent)]
     Directory(#[from] LogError),
-    /// It is no snapshot, or not as it was written.
+    /// The file is damaged or not a snapshot.
     #[error(
         "{} is damaged at byte {offset}: {why}; use a snapshot of another node",
         path.display()
@@ -55,12 +55,12 @@ pub enum SnapshotError {
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte offset in the file.
         offset: u64,
         /// What is wrong.
         why: String,
     },
-    /// Its layout is that of another program version.
+    /// The file's layout is that of another program version.
     #[error(
         "{} has layout version {found}, this program knows {LAYOUT_VERSION}; run the version that \
          wrote it",
@@ -69,10 +69,10 @@ pub enum SnapshotError {
     Layout {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The file's layout version.
         found: u32,
     },
-    /// It is of a cluster whose version this program does not know.
+    /// The snapshot has a cluster version that this program does not support.
     #[error(
         "{} is of a cluster at version {found}, this program runs clusters of version {} to {}; \
          run a newer program",
@@ -83,10 +83,10 @@ pub enum SnapshotError {
         path: PathBuf,
         /// The cluster's version.
         found: u16,
-        /// The versions known.
+        /// The oldest and the newest supported version.
         runs: (u16, u16),
     },
-    /// It is another cluster's.
+    /// The snapshot belongs to another cluster.
     #[error(
         "{} is a snapshot of cluster {found}, not of cluster {wanted}; give this node a directory \
          of its own",
@@ -95,29 +95,29 @@ pub enum SnapshotError {
     Foreign {
         /// The file.
         path: PathBuf,
-        /// Whose it is.
+        /// The snapshot's cluster.
         found: ClusterId,
         /// The node's cluster.
         wanted: ClusterId,
     },
 }
 
-/// What a reader does with the rows. It keeps trust bundles in any case, and unless it stops
-/// before it, the row that says how far the store is.
+/// What a reader does with the rows. It always keeps trust bundles and, unless it stops earlier,
+/// the row that holds the store's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// Keeps them all, for a store.
     Load,
     /// Checks them.
     Check,
-    /// Stops before those of the store.
+    /// Stops before the store's rows.
     Head,
 }
 
-/// What was in a file.
+/// The contents of a file.
 pub(crate) struct Contents {
     pub(crate) loaded: Loaded,
-    /// That of the store, unless only the head was read.
+    /// The store's revision, unless only the head was read.
     pub(super) revision: Option<u64>,
     pub(super) totals: Totals,
 }
@@ -129,14 +129,14 @@ pub(crate) struct SnapshotReader {
     /// How long the file is, once it is complete.
     file_bytes: u64,
     purpose: Purpose,
-    /// Whose snapshot it must be and of which slot, unless any will do.
+    /// The required cluster and slot; none to accept any snapshot.
     expected: Option<(ClusterId, Slot)>,
     /// Where the next block begins.
     offset: u64,
     block: Vec<u8>,
     head: Option<FileHead>,
     rows: MemoryEngine,
-    /// The place in [`SPACES`] of the last rows.
+    /// The index in [`SPACES`] of the last rows.
     place: usize,
     last_key: Option<Vec<u8>>,
     totals: Totals,
@@ -144,7 +144,7 @@ pub(crate) struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// For a file that has this length now, or will have when it is complete.
+    /// A reader for a file of this final length; the file may still be incomplete.
     pub(crate) fn new(
         path: PathBuf,
         file: Arc<dyn Handle>,
@@ -169,8 +169,8 @@ impl SnapshotReader {
         }
     }
 
-    /// Reads the blocks that are in the file when it is written up to byte `end`. Answers whether
-    /// it has all that it was made for.
+    /// Reads the complete blocks before byte `end`. Returns whether the reader has all that its
+    /// purpose needs.
     pub(super) fn read_up_to(&mut self, end: u64) -> Result<bool, SnapshotError> {
         if self.offset == 0 {
             if end < START_BYTES as u64 {
@@ -202,7 +202,7 @@ impl SnapshotReader {
         Ok(None)
     }
 
-    /// What was read.
+    /// Returns the contents that were read.
     pub(crate) fn finish(self) -> Result<Contents, SnapshotError> {
         if !self.is_complete {
             return Err(self.damaged(self.offset, "the file ends too early"));
@@ -248,7 +248,7 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// Reads the next block, unless part of it lies behind `end`.
+    /// Reads the next block, unless part of it lies beyond `end`.
     fn read_block(&mut self, end: u64) -> Result<bool, SnapshotError> {
         let content_at = self.offset + BLOCK_HEADER_BYTES as u64;
         // The header and the kind.
@@ -373,7 +373,7 @@ fn load(rows: &mut MemoryEngine, (space, block): &(Space, Vec<u8>)) {
 /// What a snapshot's file holds.
 #[derive(Debug)]
 pub struct Checked {
-    /// What every node needs.
+    /// The part that every node needs.
     pub head: SnapshotHead,
     /// The store's revision; none if the file has only the head.
     pub revision: Option<u64>,

@@ -15,13 +15,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a snapshot that the log needs no more stays for a peer that asked for a part of it. A
-/// peer that lost its connection asks again sooner; without this, a large store could not be
-/// transferred at all while the cluster is busy.
+/// How long an obsolete snapshot is kept for a peer that asked for a part of it. A peer that lost
+/// its connection asks again sooner; without this, a large store could not be transferred at all
+/// while the cluster is busy.
 const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// A file that failed its check is checked again after so long, if a peer asks. The error may have
-/// passed, or the snapshot that was to replace the file may have failed.
+/// A file that failed its check is checked again after this long, if a peer asks. The error may
+/// have passed, or the snapshot that was to replace the file may have failed.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// See the module's documentation.
@@ -42,9 +42,9 @@ struct Held {
     /// The peers that began a transfer of it.
     readers: BTreeSet<NodeId>,
     state: FileState,
-    /// Its check is a routine, for which no peer waits.
+    /// The current check is routine; no peer waits for it.
     is_scrubbed: bool,
-    /// The start of the node removed it.
+    /// The node's startup removed the file.
     is_gone: bool,
 }
 
@@ -52,13 +52,13 @@ enum FileState {
     Sound,
     /// Sound up to this byte; there is no reader before the first step.
     Checking(Option<Box<SnapshotReader>>, u64),
-    /// Found so at this time. It stays until a newer one makes it needless: its head may still be
-    /// of use at a start.
+    /// Found damaged at this time. The file stays until a newer one supersedes it: its head may
+    /// still be useful at a start.
     Damaged(Duration),
 }
 
 impl SnapshotSender {
-    /// Of the snapshots that are in the folder.
+    /// A sender for the snapshots in the folder.
     pub(crate) fn new(folder: SnapshotFolder) -> Result<SnapshotSender, SnapshotError> {
         let mut sender = SnapshotSender { folder, held: Vec::new(), pace: ScrubPace::default() };
         for slot in sender.folder.slots()? {
@@ -68,7 +68,7 @@ impl SnapshotSender {
         Ok(sender)
     }
 
-    /// The folder has a new file for this slot.
+    /// Registers a new file for this slot.
     pub(crate) fn add(&mut self, slot: Slot, bytes: u64) {
         self.held.retain(|held| held.slot != slot);
         let place = self.held.partition_point(|held| held.slot < slot);
@@ -97,7 +97,7 @@ impl SnapshotSender {
         self.is_checking() && checked.all(|held| held.is_scrubbed)
     }
 
-    /// Looks at the files anew: a start removes some, and replaces others.
+    /// Lists the files again: a start removes some, and replaces others.
     pub(super) fn measure(&mut self) {
         for held in &mut self.held {
             match self.folder.open(held.slot) {
@@ -107,12 +107,12 @@ impl SnapshotSender {
         }
     }
 
-    /// Of all files, the oldest first.
+    /// The slots of all files, oldest first.
     pub(crate) fn slots(&self) -> impl DoubleEndedIterator<Item = Slot> {
         self.held.iter().map(|held| held.slot)
     }
 
-    /// Reads a piece of at most so many bytes for a peer.
+    /// Reads a piece of at most this many bytes for a peer.
     pub(crate) fn read(
         &mut self,
         PieceWanted { to, slot, offset }: PieceWanted,
@@ -187,7 +187,7 @@ impl Held {
         matches!(self.state, FileState::Checking(..))
     }
 
-    /// A piece from `offset` on.
+    /// Reads a piece from `offset` on.
     fn read(
         &mut self,
         folder: &SnapshotFolder,

@@ -1,10 +1,11 @@
 //! What a node must still know of its store after a restart: from which peer it was copied, and
-//! from which stores it differs. The file lies beside the snapshots while there is any such thing.
+//! from which stores it differs. The file lies beside the snapshots as long as there is anything to
+//! note.
 //!
 //! ```text
 //! file   "PAXOSCMP" | slot u64 | source u64 | peer u64 | slot u64 | … | crc32c u32
 //! ```
-//! All integers are little-endian. The first slot is 0 if the store is no copy.
+//! All integers are little-endian. The first slot is 0 if the store is not a copy.
 
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
@@ -16,7 +17,7 @@ const MAGIC: [u8; 8] = *b"PAXOSCMP";
 
 const NAME: &str = "comparison";
 
-/// The file while it is written.
+/// The file's temporary name while it is written.
 const WRITTEN: &str = "comparison-written";
 
 /// No file is longer: 16 bytes for each member that a cluster can have, and as much to spare.
@@ -53,8 +54,8 @@ impl StoreNotes {
         })
     }
 
-    /// Those in the folder. If they are damaged, the store counts as a copy of an unknown peer, and
-    /// the next digests of the peers show the differences again.
+    /// Reads the notes in the folder. If they are damaged, the store counts as a copy of an unknown
+    /// peer, and the next digests of the peers show the differences again.
     pub(crate) fn read(folder: &SnapshotFolder) -> Result<StoreNotes, SnapshotError> {
         let path = folder.directory.join(NAME);
         let file = match folder.storage.open(&path) {
@@ -72,7 +73,7 @@ impl StoreNotes {
         }))
     }
 
-    /// Makes these the notes of the folder, durably.
+    /// Durably replaces the folder's notes.
     pub(crate) fn write(&self, folder: &SnapshotFolder) -> Result<(), SnapshotError> {
         let path = folder.directory.join(NAME);
         if *self == StoreNotes::default() {
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_come_back_and_any_damage_shows() {
+    fn notes_round_trip_and_damage_is_detected() {
         let differing = BTreeMap::from([(NodeId(3), Slot(9))]);
         let notes = StoreNotes { copy: Some((Slot(7), NodeId(2))), differing };
         let bytes = notes.encode();

@@ -36,13 +36,13 @@ pub fn watched() -> Watched {
     }
 }
 
-/// The node's end of its snapshots. Dropping it ends the thread.
+/// The node's handle to its snapshots. Dropping it ends the thread.
 pub struct DiskSnapshots {
     requests: Arc<Requests>,
     folder: SnapshotFolder,
-    /// As the process found them.
+    /// The store notes as they were when the process started.
     notes: StoreNotes,
-    /// None if the caller has the worker.
+    /// None if the caller steps the worker.
     thread: Option<Thread>,
 }
 
@@ -52,10 +52,10 @@ struct Thread {
     ended: Receiver<()>,
 }
 
-/// Opens the snapshots in `directory`, which is made if it is not there, and which no other process
-/// may use: the lock of the node's log stands for both. `keeps_store` says whether this node keeps
-/// a store; `beat` is the thread's (see [`watched`]); `on_event` is called from the thread and must
-/// not wait.
+/// Opens the snapshots in `directory`, which is created if missing, and which no other process may
+/// use: the lock of the node's log covers both. `keeps_store` says whether this node keeps a store;
+/// `beat` is the thread's (see [`watched`]); `on_event` is called from the thread and must not
+/// wait.
 ///
 /// # Errors
 /// When the directory is open to other users, or cannot be read or written.
@@ -98,7 +98,7 @@ pub fn open_stepped(
 impl DiskSnapshots {
     /// The newest sound snapshot at or below `up_to`; none if there is no snapshot. If all are
     /// damaged and other learners can supply the rows, the head of the newest. This waits for the
-    /// disk, so it is for a node that starts.
+    /// disk, so it is for a starting node.
     ///
     /// # Errors
     /// When there are snapshots, and none can be used.
@@ -108,12 +108,12 @@ impl DiskSnapshots {
         loaded
     }
 
-    /// Removes, for good, the snapshots that include more than the log, which knows everything up
-    /// to `chosen`. They came from peers, and the log never said that it goes on from them. After
-    /// an unsafe recovery it might hold other values in those slots.
+    /// Durably removes the snapshots that include more than the log, which knows everything up to
+    /// `chosen`. They came from peers, and the log never recorded their installation. After an
+    /// unsafe recovery it might hold other values in those slots.
     ///
     /// # Errors
-    /// When the disk does not do it.
+    /// When the files cannot be removed.
     pub fn remove_after(&self, chosen: Slot) -> Result<(), SnapshotError> {
         self.folder.remove_after(chosen)
     }
@@ -188,7 +188,7 @@ impl Thread {
     }
 }
 
-/// Takes the worker's steps until the node drops its end.
+/// Takes the worker's steps until the node drops its handle.
 fn run(
     requests: &Requests,
     mut worker: SnapshotWorker,

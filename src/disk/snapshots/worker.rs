@@ -1,12 +1,12 @@
-//! What the snapshots' thread does, step by step: it writes this node's snapshots, reads them for
-//! peers, and takes in a peer's. The three take turns, and a step handles a mebibyte or less.
+//! The snapshot thread's work, as a sequence of steps: it writes this node's snapshots, reads them
+//! for peers, and receives a peer's. The three take turns, and a step handles a mebibyte or less.
 //!
 //! As with [`crate::disk::log::writer`], the caller of [`SnapshotWorker::step`] decides when the
 //! next step happens: a thread in production, the simulator in a simulation.
 //!
-//! What goes wrong ends the one file that is being written, and nothing else: the log does not know
-//! of a snapshot before it is complete and durable. Each part is synced before the next is written,
-//! so that the log's own syncs never wait behind more than one.
+//! An error aborts only the file that is being written: the log does not know of a snapshot before
+//! it is complete and durable. Each part is synced before the next is written, so that the log's
+//! own syncs never wait behind more than one.
 
 use super::file::{Encoder, bytes_min};
 use super::folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};
@@ -24,31 +24,31 @@ use crate::paxos::ballot::Slot;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a part of a peer's snapshot stays when no more of it comes: the node may have got what
-/// it lacked elsewhere. A transfer that goes on does so sooner.
+/// How long a partly received snapshot is kept when no more pieces arrive: the node may have caught
+/// up another way. A live transfer resumes sooner.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// How long after a failure the same snapshot is tried again, unless a newer one is due before. For
-/// want of room, most likely: a person takes longer to make some, and a quiet cluster has no newer
-/// snapshot for days.
+/// How long after a failure the same snapshot is tried again, unless a newer one is due before. The
+/// likely cause is a full disk: an operator takes longer to free space, and a quiet cluster has no
+/// newer snapshot for days.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// A snapshot of this size reserves its room first, and then lets go of each row that is written.
-/// If it fails after that, the next one takes its place.
+/// A snapshot of this size reserves its room first, and then releases each row that is written. If
+/// it fails after that, the next one takes its place.
 const RESERVED_FROM_BYTES: u64 = 64 << 20;
 
-/// The end of the snapshots that has the files.
+/// The part of the snapshots that owns the files.
 pub struct SnapshotWorker {
     requests: Arc<Requests>,
     folder: SnapshotFolder,
     held: SnapshotSender,
-    /// What the last step did, by its place in [`Requests::waiting`].
+    /// What the last step did, as an index into [`Requests::waiting`].
     turn: usize,
     writing: Option<Writing>,
-    /// The newest one could not be written, and when that was.
+    /// The newest snapshot, if it could not be written, and the time of the failure.
     failed: Option<(Snapshot, Duration)>,
     receiving: Option<Receiving>,
-    /// The peer's snapshot that came last; late copies of its pieces are of no use.
+    /// The slot of the last snapshot received; late copies of its pieces are ignored.
     received: Option<Slot>,
     part_bytes: usize,
     /// See [`RebuildStep`].
@@ -60,7 +60,7 @@ pub struct SnapshotWorker {
 /// A snapshot that is being written.
 pub(crate) struct Writing {
     slot: Slot,
-    /// For another try; see [`RESERVED_FROM_BYTES`].
+    /// Kept for a retry; see [`RESERVED_FROM_BYTES`].
     snapshot: Option<Snapshot>,
     encoder: Encoder,
     name: &'static str,
@@ -69,7 +69,7 @@ pub(crate) struct Writing {
     begun: Duration,
     /// There is a snapshot of this slot already.
     replaces: bool,
-    /// So much of the encoder's part is still to be written.
+    /// Bytes of the encoder's part that are not yet written.
     left: usize,
     pacer: Pacer,
     pace: Pace,
@@ -100,7 +100,7 @@ impl Writing {
         }
     }
 
-    /// Writes the next bytes. After the last, the file becomes a snapshot, and the answer is true.
+    /// Writes the next bytes. After the last, the file becomes a snapshot, and the result is true.
     pub(crate) fn step(&mut self, folder: &SnapshotFolder) -> Result<bool, SnapshotError> {
         let file = match &self.file {
             Some(file) => file,
@@ -129,7 +129,7 @@ impl Writing {
     }
 }
 
-/// Replaces a snapshot by this head of it. Answers the length of the file.
+/// Replaces a snapshot by this head of it. Returns the length of the file.
 pub(super) fn write_head(
     folder: &SnapshotFolder,
     head: SnapshotHead,
@@ -141,7 +141,7 @@ pub(super) fn write_head(
     Ok(writing.bytes)
 }
 
-/// A peer's snapshot that comes in.
+/// A peer's snapshot that is being received.
 struct Receiving {
     slot: Slot,
     file_bytes: u64,
@@ -163,14 +163,14 @@ impl Receiving {
         let path = folder.directory.join(RECEIVED);
         let file = folder.create(RECEIVED)?;
         if folder.keeps_store {
-            // So that a lack of room shows before everything else was transferred.
+            // Reserve room first, so that a full disk shows before the whole transfer.
             file.allocate(file_bytes).map_err(failed("make room for", &path))?;
         }
         let reader = folder.reader(path, slot, Arc::clone(&file), file_bytes);
         Ok(Receiving { slot, file_bytes, next: 0, since, file, reader })
     }
 
-    /// Writes the next piece and reads the rows in it. Answers whether this node has all it needs.
+    /// Writes the next piece and reads the rows in it. Returns whether this node has all it needs.
     fn add(
         &mut self,
         folder: &SnapshotFolder,
@@ -188,7 +188,7 @@ impl Receiving {
     }
 }
 
-/// What a peer sent is of no use.
+/// Discards a peer's unusable snapshot, and returns the event for that.
 fn refused(folder: &SnapshotFolder, offset: u64, why: &str) -> SnapshotError {
     SnapshotError::Corrupt { path: folder.directory.join(RECEIVED), offset, why: why.to_owned() }
 }
@@ -234,7 +234,7 @@ impl SnapshotWorker {
         })
     }
 
-    /// Writes and sends snapshots in parts of about so many bytes, in place of [`PIECE_BYTES`].
+    /// Writes and sends snapshots in parts of about this many bytes, in place of [`PIECE_BYTES`].
     /// Only nodes with the same length have equal files.
     pub fn with_parts_of(self, part_bytes: usize) -> SnapshotWorker {
         SnapshotWorker { part_bytes, ..self }
@@ -250,8 +250,8 @@ impl SnapshotWorker {
         self.writing.is_some()
     }
 
-    /// How long to pause after a step that took so long; none unless a snapshot is being written
-    /// or checked.
+    /// How long to pause after a step of this duration; none unless a snapshot is being written or
+    /// checked.
     pub(crate) fn pause(&self, took: Duration) -> Option<Duration> {
         if !self.is_writing() && self.held.is_scrubbing() && self.requests.is_idle() {
             return Some(STEP_PAUSE);
@@ -261,8 +261,7 @@ impl SnapshotWorker {
         pace.map(|pace| pace.pause(took))
     }
 
-    /// Does what is next, and says what came of it. `now` is read from a clock that never goes
-    /// back.
+    /// Takes the next step and returns its result. `now` is read from a clock that never goes back.
     pub fn step(&mut self, now: Duration) -> Option<SnapshotEvent> {
         if self.requests.take_files_changed() {
             self.held.measure();
@@ -444,7 +443,7 @@ impl SnapshotWorker {
         Ok(SnapshotEvent::Loaded(Box::new(loaded)))
     }
 
-    /// All of a peer's snapshot is here that this node needs: makes it a snapshot of this node's.
+    /// Installs a peer's snapshot as this node's own, once all needed parts have arrived.
     fn finish(&mut self, receiving: Receiving, now: Duration) -> Result<Loaded, SnapshotError> {
         let Receiving { slot, file_bytes, reader, .. } = receiving;
         let loaded = reader.finish()?.loaded;
@@ -465,7 +464,7 @@ impl SnapshotWorker {
         Ok(loaded)
     }
 
-    /// Frees the disk and the memory that a peer's snapshot takes of which no more comes.
+    /// Frees the disk space and memory of a transfer that has stalled.
     fn give_up_transfer(&mut self, now: Duration) {
         let is_over = |receiving: &mut Receiving| now > receiving.since + TRANSFER_PAUSE_MAX;
         if self.receiving.take_if(is_over).is_some() {
@@ -476,7 +475,7 @@ impl SnapshotWorker {
     /// Removes the snapshots that neither the log nor a peer needs.
     fn remove_old(&mut self, now: Duration) {
         let needed = self.requests.needed();
-        // The log went on from a peer's meanwhile.
+        // The log has meanwhile continued from a peer's snapshot.
         self.failed.take_if(|(failed, _)| failed.head.point.slot < needed);
         if !self.is_rebuilding {
             self.held.remove_before(needed, now);

@@ -1,9 +1,9 @@
-//! The autopilot: has a learner take the place of a dead acceptor.
+//! The autopilot: replaces a dead acceptor with a learner.
 //!
-//! Only a leader acts. It notes since when a member has not answered it, and asks the rules (see
+//! Only a leader acts. It tracks how long each member has been silent, and evaluates the rules (see
 //! `autopilot_rules`) several times a second. It makes changes in the same way as an operator's
-//! request, so the same checks stand before them, and a change that comes first is respected. What
-//! another leader noted is not known here: a new leader waits for the whole time again.
+//! request, so the same checks apply, and a change that comes first is respected. Leaders do not
+//! share this state: a new leader waits the full time again.
 
 use super::Members;
 use super::autopilot_rules::{Idle, Replacement, Seen, View, decide, span};
@@ -24,15 +24,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tracing::info;
 
-/// How often the leader looks. Between the two changes of a replacement the cluster bears no
-/// failure more than before the first, so that time is short.
+/// How often the leader evaluates the rules. Short, because the cluster gains no fault tolerance
+/// until both changes of a replacement are done.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// A node that did not look for longer was stopped. That time counts for no member's silence.
+/// A longer gap between evaluations means that this node was stopped. That time does not count as
+/// silence of members.
 const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
 
-/// A change of the members takes a new ballot of the same leader, without a leader for a moment.
-/// After a longer time the cluster was without a quorum: then nodes are only starting again.
+/// A membership change takes a new ballot, so there is no leader for a moment. After a longer time
+/// the cluster was without a quorum: then nodes are only starting again.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// See the module's documentation.
@@ -42,19 +43,19 @@ pub(crate) struct Autopilot {
     looked: Duration,
     /// When this node led last.
     led: Duration,
-    /// Since when members do not answer this node, which leads.
+    /// Since when each member has not answered this leader.
     silent_since: BTreeMap<NodeId, Duration>,
-    /// What came of the last look.
+    /// The result of the last evaluation.
     decision: String,
     /// The last change that this node made, and when; a replacement takes two.
     last: Option<(Duration, String)>,
-    /// The dead acceptor whose replacement was reported, and the learner that takes its place: the
-    /// next looks find that there is more to do, or the same.
+    /// The dead acceptor whose replacement was reported, and the learner that takes its place:
+    /// later evaluations find the same replacement or its second half.
     reported: Option<(NodeId, Option<NodeId>)>,
 }
 
 impl Autopilot {
-    /// It is off.
+    /// An autopilot that is switched off.
     pub(crate) fn new(numbers: AutopilotMetrics) -> Autopilot {
         Autopilot {
             settings: AutopilotSettings::default(),
@@ -68,7 +69,7 @@ impl Autopilot {
         }
     }
 
-    /// These settings are in force from now on.
+    /// Applies new settings.
     pub(crate) fn set(&mut self, settings: AutopilotSettings) {
         if settings != self.settings {
             if settings.mode == AutopilotMode::Off {
@@ -80,7 +81,7 @@ impl Autopilot {
         }
     }
 
-    /// For people; none while it is off.
+    /// The status to show; none while the autopilot is off.
     pub(crate) fn status(&self, now: Duration) -> Option<AutopilotStatus> {
         let last = self.last.clone();
         (self.settings.mode != AutopilotMode::Off).then(|| AutopilotStatus {
@@ -90,7 +91,7 @@ impl Autopilot {
         })
     }
 
-    /// A tick passed.
+    /// Handles a tick.
     pub(crate) fn tick(
         &mut self,
         members: &mut Members,
@@ -121,7 +122,7 @@ impl Autopilot {
         } else if now.saturating_sub(self.led) > LEADERLESS_MAX {
             self.silent_since.clear();
         }
-        // Also between two ballots of this node, which a change of the members takes.
+        // Also observe between two ballots of this node, as during a membership change.
         self.observe(replica.configurations().newest(), node, network);
         if !replica.is_leading() {
             self.decision = "no leader is known".to_owned();
@@ -130,7 +131,7 @@ impl Autopilot {
                 Ok(replacement) => self.replace(replacement, members, node, network, recorder),
                 Err(why) => {
                     self.decision = why.to_string();
-                    // These two come between the changes of one replacement.
+                    // These two reasons occur between the changes of one replacement.
                     let goes_on = matches!(why, Idle::Changing | Idle::JustElected);
                     self.reported.take_if(|_| !goes_on);
                 }
@@ -156,7 +157,7 @@ impl Autopilot {
         }
     }
 
-    /// What the rules say of what this leader sees.
+    /// Evaluates the rules on this leader's view.
     fn look(
         &self,
         replica: &Replica<Bytes>,

@@ -4,11 +4,11 @@
 //! A dead acceptor is replaced in two changes. First a learner becomes an acceptor, then the dead
 //! one becomes a learner, so that a quorum is never more than the acceptors that answer. An even
 //! number of acceptors tolerates no more failures than one less, so where the number is even, the
-//! dead one is demoted at once. That is also how a leader goes on which takes over between the two
+//! dead one is demoted at once. That is also how a leader continues that takes over between the two
 //! changes: it needs to know nothing of the first.
 //!
-//! Nothing is done while several acceptors are missing. That is the network of the leader, or a
-//! site, and not a dead node; and the cluster could lose its quorum in the middle.
+//! Nothing is done while several acceptors are missing. That points to the leader's network or a
+//! whole site, not to a dead node; and the cluster could lose its quorum in the middle.
 
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::{Configuration, Member};
@@ -26,7 +26,7 @@ pub(super) const REPLACE_EVERY: Duration = Duration::from_secs(300);
 /// What the leader sees of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// For how long it has not answered; none if it answers.
+    /// How long the member has been silent; none if it answers.
     pub(crate) silent: Option<Duration>,
     /// Whether it votes as the voter that the configuration names.
     pub(crate) votes: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Seen {
     pub(crate) keeps_store: bool,
 }
 
-/// What the decision is made of, beside the settings.
+/// The input of the decision, apart from the settings.
 #[derive(Debug, Clone)]
 pub(crate) struct View<'a> {
     /// The newest configuration.
@@ -66,14 +66,14 @@ pub(crate) struct Replacement {
     pub(crate) change: MemberChange,
 }
 
-/// Why nothing is changed. Nodes are named.
+/// Why nothing is changed. The strings are node names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Idle {
     /// Every acceptor answers.
     AllAnswer,
     /// These acceptors do not answer, or have no vote.
     SeveralMissing(Vec<String>),
-    /// So many of all nodes with a role do not answer.
+    /// This many nodes, of all nodes with a role, do not answer.
     MostSilent(usize, usize),
     /// This acceptor is silent, but not for long enough.
     Silent(String, Duration),
@@ -81,13 +81,13 @@ pub(crate) enum Idle {
     JustElected,
     /// Another change is under way.
     Changing,
-    /// Quorum sizes were set that are no majorities.
+    /// The configured quorum sizes are not majorities.
     QuorumSizes(String),
     /// The last replacement was this long ago.
     Pause(String, Duration),
     /// No learner with a store answers that could replace this acceptor.
     NoLearner(String),
-    /// The learner that could replace this acceptor lacks so many slots.
+    /// The learner that could replace this acceptor lacks this many slots.
     Behind(String, String, u64),
 }
 
@@ -182,7 +182,8 @@ pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Re
         return Err(Idle::Pause(name(configuration, dead), ago));
     }
     let learner = successor(view, dead, settings)?;
-    // It takes over as a proposer as well, or one dead node after the other would leave none.
+    // The learner also takes over the proposer role, or successive failures would leave no
+    // proposer.
     let to = RoleSet { learner: false, ..roles };
     let change = MemberChange::Promote { name: name(configuration, learner), to };
     Ok(Replacement { dead, silent: silence, learner: Some(learner), change })
@@ -247,7 +248,7 @@ mod tests {
         Configuration::new(ConfigurationNumber(1), members, quorums).unwrap()
     }
 
-    /// All answer and have caught up.
+    /// A view in which all members answer and have caught up.
     fn view(configuration: &Configuration) -> View<'_> {
         let seen = Seen { silent: None, votes: true, lacks: 0, keeps_store: true };
         View {
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_done_but_in_calm_and_after_the_time_that_is_set() {
+    fn only_a_stable_cluster_is_changed_and_only_after_the_set_time() {
         let three = configuration("aaal");
         let dead = || silent(view(&three), &[3], LONG);
         let n3 = || "n3".to_owned();
@@ -332,12 +333,12 @@ mod tests {
     }
 
     #[test]
-    fn several_missing_nodes_are_no_dead_node() {
+    fn nothing_is_replaced_while_several_nodes_are_missing() {
         let five = configuration("aaaaall");
         let names = |ids: &[u64]| ids.iter().map(|id| format!("n{id}")).collect();
         let two = silent(view(&five), &[2, 4], LONG);
         assert_eq!(decided(&two), Err(Idle::SeveralMissing(names(&[2, 4]))));
-        // One that answers and lost its log is missing in a quorum as well.
+        // An acceptor that answers but lost its log also counts as missing.
         let mut voteless = silent(view(&five), &[2], LONG);
         voteless.members.get_mut(&NodeId(5)).unwrap().votes = false;
         assert_eq!(decided(&voteless), Err(Idle::SeveralMissing(names(&[2, 5]))));
@@ -390,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_says_what_is_the_matter() {
+    fn each_idle_reason_has_a_message() {
         let n3 = || "n3".to_owned();
         for (why, part) in [
             (Idle::Silent(n3(), Duration::from_millis(61_500)), "n3 has not answered for 1m 1s"),

@@ -18,7 +18,7 @@ struct Batch {
 #[derive(Debug)]
 pub(crate) struct BatchTimes {
     numbers: ConsensusMetrics,
-    /// In order. The core keeps only a few on their way, so this is as short.
+    /// In slot order. Short, because the core keeps few batches in flight.
     batches: VecDeque<Batch>,
 }
 
@@ -27,12 +27,12 @@ impl BatchTimes {
         BatchTimes { numbers, batches: VecDeque::new() }
     }
 
-    /// The batch that ends with this slot is on its way.
+    /// Records that the batch ending with this slot was proposed.
     pub(crate) fn proposed(&mut self, last: Slot, now: Duration) {
         self.batches.push_back(Batch { last, proposed: now, voters: Vec::new() });
     }
 
-    /// An acceptor voted for these slots; so many votes are a quorum.
+    /// Records an acceptor's vote for these slots, given the size of a quorum.
     pub(crate) fn voted(
         &mut self,
         acceptor: NodeId,
@@ -60,7 +60,7 @@ impl BatchTimes {
         }
     }
 
-    /// The node leads no longer. What is still on its way may be chosen, but under another node's
+    /// Drops all batches when leadership ends. They may still be chosen, but under another node's
     /// ballot.
     pub(crate) fn clear(&mut self) {
         self.batches.clear();

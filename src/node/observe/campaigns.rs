@@ -1,5 +1,5 @@
-//! Why this node campaigns: put together from what the core notes and what the leader asks, for
-//! metrics alone.
+//! Derives the cause of each campaign from the core's notes and the leader's requests. For metrics
+//! only.
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::telemetry::phase_metrics::CampaignCause;
@@ -13,7 +13,7 @@ pub(crate) struct Campaigns {
     is_successor: bool,
     /// The last node that refused a connection after the one before broke.
     refused: Option<NodeId>,
-    /// Of the next campaign, unless the leader causes it or this node leads.
+    /// The cause of the next campaign, unless the leader requests it or this node leads.
     next: CampaignCause,
 }
 
@@ -29,7 +29,7 @@ impl Campaigns {
         *self = Campaigns { follows, is_successor: false, refused: None, next };
     }
 
-    /// A node refused a connection. The core is told as well, and notes the loss if it was the
+    /// A node refused a connection. The core is notified too, and notes the loss if it was the
     /// leader.
     pub(crate) fn refused(&mut self, node: NodeId) {
         self.refused = Some(node);
@@ -48,7 +48,7 @@ impl Campaigns {
         self.is_successor = self.follows == Some((node, ballot));
     }
 
-    /// Phase 1 begins; answers why.
+    /// Records the start of phase 1, and returns its cause.
     pub(crate) fn begin(&mut self, leads: bool) -> CampaignCause {
         let cause = match self.is_successor {
             _ if leads => CampaignCause::Preempted,
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_became_of_another_node_or_of_an_old_request_is_no_cause() {
+    fn other_nodes_and_old_requests_are_not_campaign_causes() {
         let mut campaigns = Campaigns::new();
         campaigns.refused(LEADER);
         campaigns.follows(LEADER, Ballot::ZERO);

@@ -10,10 +10,10 @@ use crate::paxos::ballot::Slot;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A node lags if it lacks what was chosen so long ago: the default timeout of a read.
+/// A node lags if it lacks a slot that was chosen this long ago: the default timeout of a read.
 const LAGS_AFTER: Duration = Duration::from_secs(5);
 
-/// A node also lags if it has been so far behind for all of [`LAGS_AFTER`]: each of its
+/// A node also lags if it has been this far behind for all of [`LAGS_AFTER`]: each of its
 /// linearizable reads then takes that long, and a client with a short timeout gets none.
 const TRAILS_BY: Duration = Duration::from_secs(1);
 
@@ -25,14 +25,14 @@ const NOTE_EVERY: Duration = Duration::from_millis(500);
 pub(crate) struct Lag {
     /// The highest slot that this node or its leader knew chosen, over the last [`LAGS_AFTER`].
     noted: VecDeque<(Duration, Slot)>,
-    /// What was chosen [`LAGS_AFTER`] ago.
+    /// The last slot that was chosen [`LAGS_AFTER`] ago.
     expected: Slot,
-    /// When this node last had what was chosen [`TRAILS_BY`] before.
+    /// When this node last had all slots that were chosen [`TRAILS_BY`] earlier.
     level_at: Duration,
 }
 
 impl Lag {
-    /// A tick passed.
+    /// Handles a tick.
     pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
         let (Some(replica), now) = (node.replica(), node.now()) else { return };
         while let Some((_, slot)) = self.noted.pop_front_if(|(when, _)| *when + LAGS_AFTER <= now) {

@@ -1,11 +1,11 @@
-//! What the driver counts while it works, and notes for people. Never input to anything.
+//! The driver's metrics, and the notes that it keeps for the log lines. Never input to anything.
 //!
-//! The core has no clock, so it says in notes what it did, and the time of a note is the time at
-//! which the driver finds it: before anything that belongs to it is sent. It
-//! counts batches, not single commands: a batch of a thousand costs as much as a batch of one.
+//! The core has no clock, so it reports its actions in notes, and the driver timestamps a note when
+//! it finds it: before any related message is sent. It counts batches, not single commands: a batch
+//! of a thousand costs as much as a batch of one.
 //!
-//! What no note tells is seen in the messages: this node's pledges and refusals on their way out,
-//! votes and requests on their way in.
+//! Everything else is counted from messages: this node's outgoing pledges and refusals, and
+//! incoming votes and requests.
 
 use super::batch_times::BatchTimes;
 use super::campaigns::Campaigns;
@@ -21,8 +21,8 @@ use std::time::Duration;
 /// Notes kept until [`Measures::take_notes`] takes them; a batch makes a handful.
 const NOTES_MAX: usize = 1024;
 
-/// How often people read of the refusals of one peer for one reason. A node that was removed and
-/// still runs, or one that waits to be a voter, is refused several times a second.
+/// How often refusals of one peer for one reason are logged. A node that was removed and still
+/// runs, or one that waits to be a voter, is refused several times a second.
 const REFUSED_EVERY: Duration = Duration::from_secs(60);
 
 /// See the module's documentation.
@@ -35,9 +35,9 @@ pub(crate) struct Measures {
     /// How many votes are a quorum.
     phase2: usize,
     campaigns: Campaigns,
-    /// When the batch of slots that is being applied was begun.
+    /// When applying the current batch began.
     applying: Option<Duration>,
-    /// When this node began to try to lead, unless it leads or follows since.
+    /// When this node began to campaign; none once it leads or follows.
     campaigning: Option<Duration>,
     /// When phase 1 began last, and under which ballot.
     prepared: Option<(Ballot, Duration)>,
@@ -49,10 +49,10 @@ pub(crate) struct Measures {
     promised: Ballot,
     /// Requests refused in phase 1 and in phase 2.
     refusals: [Counter; 2],
-    /// Which of these counts a refusal of the request that is being handled.
+    /// The index of the counter for a refusal of the current request.
     request: usize,
-    /// When people last read that a peer was refused for this reason. There are as many peers as
-    /// have a certificate of this cluster.
+    /// When a refusal of this peer for this reason was last logged. Bounded by the peers that have
+    /// a certificate of this cluster.
     refused: BTreeMap<(NodeId, Offence), Duration>,
 }
 
@@ -92,7 +92,7 @@ impl Measures {
         }
     }
 
-    /// A message leaves.
+    /// Counts an outgoing message.
     pub(crate) fn sent<V>(&mut self, message: &Message<V>) {
         match message {
             Message::Pledge(Pledge::Promise { ballot, .. }) => self.promised(*ballot),
@@ -133,7 +133,7 @@ impl Measures {
         }
     }
 
-    /// Counts what happened, and keeps what people want to read of. So many votes are a quorum.
+    /// Counts the core's notes and keeps those worth logging, given the size of a quorum.
     pub(crate) fn take_in(&mut self, mut notes: Vec<Note>, phase2: usize, now: Duration) {
         self.phase2 = phase2;
         notes.retain(|note| self.note(note, now));
@@ -141,7 +141,7 @@ impl Measures {
         self.notes.extend(notes.into_iter().take(room));
     }
 
-    /// What happened since the last call.
+    /// The notes kept since the last call.
     pub(crate) fn take_notes(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.notes)
     }
@@ -151,7 +151,7 @@ impl Measures {
         Depth::new("notes for people", self.notes.len(), NOTES_MAX)
     }
 
-    /// Counts what happened; says whether people want to read of it as well.
+    /// Counts a note. Returns whether it is worth logging too.
     fn note(&mut self, note: &Note, now: Duration) -> bool {
         match *note {
             Note::Proposed { last, commands } => {
@@ -198,7 +198,7 @@ impl Measures {
         true
     }
 
-    /// Whether it is time to say again that a peer is refused for this reason.
+    /// Whether it is time to log again that a peer is refused for this reason.
     fn is_news(&mut self, refused: (NodeId, Offence), now: Duration) -> bool {
         let told = self.refused.get(&refused);
         let is_news = told.is_none_or(|told| now.saturating_sub(*told) >= REFUSED_EVERY);
@@ -244,7 +244,7 @@ impl Measures {
         }
     }
 
-    /// Everything up to `last` is known chosen, and what is new of it is about to be applied.
+    /// Everything up to `last` is known chosen, and the new slots are about to be applied.
     pub(crate) fn chosen(&mut self, chosen: Slot, now: Duration) {
         self.applying = Some(now);
         self.batches.chosen(chosen, now);
@@ -257,7 +257,7 @@ impl Measures {
         }
     }
 
-    /// So many linearizable reads were answered.
+    /// Counts answered linearizable reads.
     pub(crate) fn reads_served(&self, reads: usize) {
         if reads > 0 {
             self.numbers.reads_confirmed.inc_by(reads as u64);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_timed_from_its_proposal_until_its_last_slot_is_chosen() {
+    fn a_batch_is_timed_from_its_proposal_until_its_last_slot_is_chosen() {
         let (mut measures, numbers) = measures();
         assert!(!measures.note(&Note::Proposed { last: Slot(3), commands: 2 }, at(10)));
         assert!(!measures.note(&Note::Proposed { last: Slot(5), commands: 2 }, at(11)));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_all_counted_and_told_of_once_in_a_while() {
+    fn all_refusals_are_counted_but_logging_is_rate_limited() {
         let (mut measures, numbers) = measures();
         let mut is_told =
             |peer, offence, now| measures.note(&Note::Refused(NodeId(peer), offence), now);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_leader_had_on_its_way_is_not_timed() {
+    fn batches_in_flight_are_not_timed_after_leadership_ends() {
         let (mut measures, numbers) = measures();
         measures.note(&Note::Leading(BALLOT), at(0));
         measures.note(&Note::Proposed { last: Slot(3), commands: 3 }, at(1));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_must_go_above_another_ballot_is_preempted_and_no_new_leader() {
+    fn outbidding_a_ballot_counts_as_preemption_and_not_as_a_leader_change() {
         let (mut measures, numbers) = measures();
         measures.note(&Note::Leading(BALLOT), at(0));
         measures.note(&Note::Campaigning(BALLOT), at(1));
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn pledges_count_once_whoever_gets_them() {
+    fn a_pledge_counts_once_however_many_nodes_get_it() {
         let (mut measures, numbers) = measures();
         let counted = || (numbers.phases.promises.get(), numbers.phases.votes.get());
         let (own, other) = (ballot(101, 1), ballot(202, 2));

@@ -1,5 +1,10 @@
-//! What a node says about itself: status, measurements and recorded events. None of it is input to
-//! the protocol.
+//! A node's view of itself: status, metrics and recorded events. None of it is input to the
+//! protocol.
+//!
+//! * `status` is the published state, `report` builds it, and `lag` finds lagging nodes.
+//! * `measures` counts what the driver does, with `batch_times` and `campaigns`.
+//! * `recorder` keeps recent protocol events, `story` converts them for display, and `trace`
+//!   collects the events of one slot from all members.
 
 mod batch_times;
 mod campaigns;

@@ -6,8 +6,8 @@
 //! bounded part. One event stands for a message about a batch of slots, never for a slot.
 //! Heartbeats and rounds of reads are left out: they would push everything else out of the ring.
 //!
-//! A message of a node to itself does not travel and is not recorded, but for its own promises and
-//! acceptances once they are durable: they count in quorums like those of other nodes.
+//! A message of a node to itself does not travel and is not recorded, except for its own promises
+//! and acceptances once they are durable: they count in quorums like those of other nodes.
 
 use crate::paxos::ballot::{Ballot, NodeId, ProposalNumber, Slot};
 use crate::paxos::depths::Depth;
@@ -47,7 +47,7 @@ impl Peers {
         }
     }
 
-    /// All of them.
+    /// The nodes as a slice.
     pub fn as_slice(&self) -> &[NodeId] {
         match self {
             Peers::None => &[],
@@ -57,34 +57,34 @@ impl Peers {
     }
 }
 
-/// What else there is to say; becomes text only when it is shown.
+/// Details of an event; formatted only when shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
     /// Nothing.
     None,
-    /// The promise reports so many votes, and is one of so many parts.
+    /// The number of votes in a promise, its part, and the number of parts.
     Votes(u32, u32, u32),
-    /// This ballot was promised, and the node has the leader of that one, if it has any: it decides
-    /// whether a candidate goes on.
+    /// The ballot that was promised, and the ballot of the node's leader, if it has one. They
+    /// decide whether a candidate continues.
     Promised(ProposalNumber, Option<ProposalNumber>),
-    /// So many commands.
+    /// The number of commands.
     Commands(u32),
-    /// Why it leads no longer.
+    /// Why the node stepped down.
     StepDown(StepDown),
     /// What was wrong with a message.
     Offence(Offence),
-    /// Whether it only would happen.
+    /// Whether it is only a dry run.
     DryRun(bool),
 }
 
-/// One event, as compact as it is kept.
+/// One event in its compact stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recorded {
     /// Wall-clock time since the Unix epoch; for people only.
     pub at: Duration,
-    /// Which way it went.
+    /// Sent, received or local.
     pub direction: Direction,
-    /// What.
+    /// The kind of event.
     pub what: What,
     /// The receivers, the sender, or the nodes that it is about.
     pub peers: Peers,
@@ -94,7 +94,7 @@ pub struct Recorded {
     pub first: Option<Slot>,
     /// The last slot.
     pub last: Option<Slot>,
-    /// What else.
+    /// Further details.
     pub detail: Detail,
 }
 
@@ -110,7 +110,7 @@ pub struct Recalled {
 }
 
 impl Recalled {
-    /// Where to go on reading.
+    /// The number of the event to read next.
     pub fn next(&self) -> u64 {
         self.first + self.events.len() as u64
     }
@@ -121,11 +121,12 @@ impl Recalled {
 pub(crate) struct Recorder {
     ring: VecDeque<Recorded>,
     end: u64,
-    /// Up to here slots were chosen before it began, or events about them fell out of the ring.
+    /// Events about slots up to this one are missing: they preceded the recorder or fell out of the
+    /// ring.
     forgotten: Slot,
 }
 
-/// A message in as far as it is recorded: what, under which ballot, about which slots.
+/// The recorded part of a message: its kind, ballot and slots.
 struct Gist {
     what: What,
     ballot: Option<Ballot>,
@@ -135,28 +136,28 @@ struct Gist {
 }
 
 impl Recorder {
-    /// A message left.
+    /// Records a sent message.
     pub(crate) fn sent<V>(&mut self, at: Duration, to: &[NodeId], message: &Message<V>) {
         if let Some(gist) = gist(message) {
             self.keep(at, Direction::Sent, Peers::of(to), gist);
         }
     }
 
-    /// A message came.
+    /// Records a received message.
     pub(crate) fn received<V>(&mut self, at: Duration, from: NodeId, message: &Message<V>) {
         if let Some(gist) = gist(message) {
             self.keep(at, Direction::Received, Peers::One(from), gist);
         }
     }
 
-    /// Slots became known chosen.
+    /// Records that slots became known chosen.
     pub(crate) fn learned(&mut self, at: Duration, first: Slot, last: Slot) {
         let slots = (Some(first), Some(last));
         let gist = Gist::new(What::Learned, None, slots, Detail::None);
         self.keep(at, Direction::Local, Peers::None, gist);
     }
 
-    /// The core noted something. `me` is this node.
+    /// Records a note of the core. `me` is this node.
     pub(crate) fn note(&mut self, at: Duration, me: NodeId, note: &Note) {
         let local = |what, ballot| Gist::new(what, ballot, (None, None), Detail::None);
         let (peers, gist) = match *note {
@@ -198,8 +199,8 @@ impl Recorder {
         self.keep(at, Direction::Local, peers, gist);
     }
 
-    /// The autopilot has a learner take the place of a dead acceptor, or would in a dry run. Where
-    /// no learner does, the acceptor only loses its vote.
+    /// Records that the autopilot replaces a dead acceptor with a learner, or would in a dry run.
+    /// Without a learner, the acceptor only loses its vote.
     pub(crate) fn autopilot(
         &mut self,
         at: Duration,
@@ -235,22 +236,22 @@ impl Recorder {
         self.end - self.ring.len() as u64
     }
 
-    /// One that begins where this much is chosen.
+    /// A recorder that starts when the log is chosen up to this slot.
     pub(crate) fn beginning_at(chosen: Slot) -> Recorder {
         Recorder { forgotten: chosen, ..Recorder::default() }
     }
 
-    /// The node went on from a snapshot that ends with this slot, and saw nothing of those before.
+    /// Records that the node skipped all slots up to this one by installing a snapshot.
     pub(crate) fn skipped(&mut self, slot: Slot) {
         self.forgotten = self.forgotten.max(slot);
     }
 
-    /// Whether it may have known more of the slot than it holds.
+    /// Whether events about the slot may be missing.
     pub(super) fn forgot(&self, slot: Slot) -> bool {
         slot <= self.forgotten
     }
 
-    /// Those that say how a slot was chosen, with their numbers: the first `most` of them.
+    /// The first `most` events that show how a slot was chosen, with their numbers.
     pub(crate) fn about(&self, slot: Slot, most: usize) -> impl Iterator<Item = (u64, &Recorded)> {
         let number = |slot: Option<Slot>| slot.map(|slot| slot.0);
         let covers = move |(_, recorded): &(u64, &Recorded)| {
@@ -263,7 +264,7 @@ impl Recorder {
     pub(crate) fn recall(&self, since: u64) -> Recalled {
         let oldest = self.oldest();
         let first = since.clamp(oldest, self.end);
-        // What is skipped is at most the ring.
+        // At most the ring's length is skipped.
         let skipped = usize::try_from(first - oldest).unwrap_or(usize::MAX);
         let until = self.ring.len().min(skipped.saturating_add(RECALL_EVENTS_MAX));
         let events = self.ring.range(skipped..until).cloned().collect();
@@ -282,7 +283,7 @@ impl Gist {
     }
 }
 
-/// None for what is not recorded.
+/// None for messages that are not recorded.
 fn gist<V>(message: &Message<V>) -> Option<Gist> {
     let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
     let run_end = |first: Slot, length: usize| {
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fell_out_or_came_before_is_known_to_be_forgotten() {
+    fn evicted_and_earlier_slots_are_reported_as_forgotten() {
         let mut recorder = Recorder::beginning_at(Slot(5));
         assert!(recorder.forgot(Slot(5)) && !recorder.forgot(Slot(6)));
         recorder.learned(Duration::ZERO, Slot(6), Slot(7));
@@ -414,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn one_event_stands_for_a_run_of_slots() {
+    fn one_event_stands_for_a_batch_of_slots() {
         let mut recorder = Recorder::default();
         let accept: Statement<u64> = Statement::Accept {
             ballot: Ballot { number: ProposalNumber::from_raw(101), ..Ballot::ZERO },

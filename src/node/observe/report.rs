@@ -1,4 +1,4 @@
-//! How a node describes itself, from what it knows alone.
+//! Builds a node's status from local knowledge alone.
 
 use super::lag::Lag;
 use super::status::{
@@ -85,7 +85,7 @@ pub(crate) fn status(
     ailments.extend(lag.of_this_node(node).filter(|_| snapshots.transfer.is_none()));
     let lagging = lag.of_peers(node, network);
     let space = admission.ailments(node, &network.outlook);
-    // All nodes report the one that has little space left, and only that one is ill.
+    // All nodes report a node that is low on space, but only that node is ailing.
     let of_others =
         others.count() + lagging.len() + if admission.is_low() { 0 } else { space.len() };
     ailments.extend(lagging.into_iter().chain(space));
@@ -152,8 +152,8 @@ fn members(
         .iter()
         .map(|(id, member)| {
             let peer = network.outlook.peer(*id).unwrap_or(&unknown);
-            // Only a leader, or a node that sends pre-votes for want of one, gets messages from
-            // all members; a follower can expect them from its leader, and a client few. Its
+            // Only a leader, or a node that sends pre-votes because it has no leader, gets messages
+            // from all members; a follower can expect them from its leader, and a client few. Its
             // replica knows how long the leader of a client may be silent.
             let silence = match status.leader {
                 Some(leader) if leader == *id && !is_client => Silence::OfLeader,
@@ -169,7 +169,7 @@ fn members(
                 state: if me { PeerState::Up } else { peer.state(now, timeout, silence) },
                 round_trip: peer.round_trip.mean(),
                 chosen: if me { Some(status.chosen) } else { peer.chosen },
-                // No message carries it.
+                // No message carries a peer's applied slot.
                 applied: me.then(|| node.applied.slot()),
                 last_heard: if me {
                     Some(Duration::ZERO)
@@ -209,8 +209,8 @@ fn state(status: &replica::Status, roles: &[RoleName]) -> NodeState {
     }
 }
 
-/// In one word, why, and what to do. What ails this node's own disk comes on top of what ails the
-/// cluster, and never instead.
+/// The health, its reason, and what to do. Problems of this node's disk are added to those of the
+/// cluster and never hide them.
 fn diagnose(
     quorums: QuorumSystem,
     ailments: &[Ailment],
@@ -229,7 +229,7 @@ fn diagnose(
     (health, why, next)
 }
 
-/// What is wrong beside the cluster as a whole, and what to do.
+/// A problem other than the cluster's overall state, and what to do about it.
 type Ailment = (String, String);
 
 fn ailments(status: &replica::Status) -> Vec<Ailment> {
@@ -244,7 +244,7 @@ fn ailments(status: &replica::Status) -> Vec<Ailment> {
     fence.into_iter().chain(disk_ailment(status.disk)).collect()
 }
 
-/// What the newest configuration says of this node, where that differs from what the node does.
+/// The problem, if the newest configuration gives this node other roles than it performs.
 fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option<Ailment> {
     if newest.member(node.id()).is_none() {
         let why = format!("this node is no member of configuration {}", newest.number.0);
@@ -260,7 +260,7 @@ fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option
     })
 }
 
-/// Of another node.
+/// The problem of another node that has no vote.
 fn voteless_ailment(name: &str) -> Ailment {
     let why = format!("{name} cannot vote: its log is lost or outdated");
     (why, format!("see `paxos status` at {name}"))
@@ -378,7 +378,7 @@ fn diagnose_cluster(
     (Health::NoQuorum, why, restart(&missing))
 }
 
-/// Whether nothing speaks against it.
+/// Whether the member may be reachable, as far as this node knows.
 fn may_answer(member: &MemberStatus) -> bool {
     matches!(member.state, PeerState::Up | PeerState::Unknown)
 }
@@ -405,7 +405,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sick_disk_hides_no_missing_quorum() {
+    fn a_disk_problem_does_not_hide_a_missing_quorum() {
         let quorums = QuorumSystem::majority(3).expect("a quorum system");
         let ails = |disk| Vec::from_iter(disk_ailment(disk));
         let full = ails(DiskHealth::Full);
@@ -436,7 +436,7 @@ mod tests {
 
     /// With a small quorum for writes a cluster serves on when an election would already fail.
     #[test]
-    fn a_leader_that_could_not_be_replaced_is_no_secret() {
+    fn a_missing_election_quorum_is_reported_while_writes_work() {
         let quorums = QuorumSystem::flexible(5, 4, 2).expect("a quorum system");
         let all = [RoleName::Proposer, RoleName::Acceptor, RoleName::Learner];
         let leader = Some((NodeId(1), "node1".to_owned()));
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_that_differ_and_snapshots_that_fail_are_told() {
+    fn differing_stores_and_failed_snapshots_are_reported() {
         let mut snapshots = SnapshotStatus::default();
         assert_eq!(snapshot_ailments(&snapshots, None), []);
         snapshots.differing = vec!["node2".to_owned(), "node3".to_owned()];
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn what_to_do_is_said_of_one_and_of_several() {
+    fn the_hint_has_singular_and_plural_forms() {
         let said = restart(&["node1"]);
         assert!(said.starts_with("start node1 again, or find out why it cannot be"), "{said}");
         for missing in [&[][..], &["node1", "node2"]] {

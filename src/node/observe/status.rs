@@ -1,5 +1,4 @@
-//! What a node says of itself: one value, published whole, readable without waiting for the node's
-//! loop.
+//! A node's status: one value, published whole, readable without waiting for the node's loop.
 //!
 //! Made from local knowledge alone, so that it answers when there is no quorum, no leader and no
 //! peer.
@@ -18,10 +17,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What the node's thread is called where loops are named.
+/// The name of the node's thread in the watchdog.
 pub const NODE_LOOP: &str = "node";
 
-/// What the runtime is called there, which carries connections and clients' requests.
+/// The watchdog's name for the runtime that carries connections and clients' requests.
 pub const RUNTIME_LOOP: &str = "runtime";
 
 /// What the node is doing now.
@@ -41,7 +40,7 @@ pub enum NodeState {
     Client,
 }
 
-/// What the node thinks of a peer.
+/// A peer's liveness as this node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerState {
     /// Heard from lately.
@@ -76,13 +75,13 @@ pub struct MemberStatus {
     pub roles: Vec<RoleName>,
     /// `host:port`.
     pub address: String,
-    /// What this node thinks of it; itself is always up.
+    /// Its liveness; this node itself is always up.
     pub state: PeerState,
     /// Smoothed round trip, when measured.
     pub round_trip: Option<Duration>,
-    /// The end of the chosen prefix it last told, when known.
+    /// The end of the chosen prefix that it last reported, when known.
     pub chosen: Option<Slot>,
-    /// The last slot it applied, when known: others do not tell.
+    /// Its last applied slot, when known; peers do not report it.
     pub applied: Option<Slot>,
     /// How long ago its last message came; none if never, zero for itself.
     pub last_heard: Option<Duration>,
@@ -90,10 +89,10 @@ pub struct MemberStatus {
     pub error: Option<String>,
 }
 
-/// What gossip brought of a node without a vote. Shown to people, and input to nothing.
+/// The gossiped state of a node without a vote. Shown to people, and input to nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gossiped {
-    /// What the node said of itself last.
+    /// The node's newest record.
     pub record: Arc<Record>,
     /// Up, suspect or unknown, by the last sign of life that any node had.
     pub state: PeerState,
@@ -110,7 +109,7 @@ pub struct HttpStatus {
     pub problem: Option<String>,
 }
 
-/// What the node has of snapshots, and what its log holds after them.
+/// The state of the node's snapshots, and of the log after them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SnapshotStatus {
     /// The last slot in the newest one; none before there is one.
@@ -121,7 +120,7 @@ pub struct SnapshotStatus {
     pub bytes: Option<u64>,
     /// The first slot that the log holds.
     pub log_first: Slot,
-    /// What comes from a peer.
+    /// The snapshot that is being received from a peer.
     pub transfer: Option<TransferStatus>,
     /// The members whose store differed from this one at the same slot, by name.
     pub differing: Vec<String>,
@@ -130,9 +129,9 @@ pub struct SnapshotStatus {
 /// Memory of a store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStatus {
-    /// What it takes, in bytes.
+    /// Memory in use, in bytes.
     pub bytes: u64,
-    /// What it may take, by the settings of this node.
+    /// The limit in this node's settings.
     pub bytes_max: u64,
 }
 
@@ -143,7 +142,7 @@ pub struct TransferStatus {
     pub from: String,
     /// The last slot in it.
     pub slot: Slot,
-    /// How much of it is here.
+    /// Bytes received so far.
     pub received_bytes: u64,
     /// Size of its file.
     pub bytes: u64,
@@ -152,9 +151,9 @@ pub struct TransferStatus {
 /// What the autopilot does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AutopilotStatus {
-    /// How it was switched on.
+    /// The configured mode.
     pub mode: AutopilotMode,
-    /// What it decided at its last look, and why.
+    /// Its last decision, and the reason.
     pub decision: String,
     /// The last replacement that it made at this node, and how long ago.
     pub last_change: Option<(Duration, String)>,
@@ -199,10 +198,10 @@ pub struct NodeStatus {
     pub voteless: Vec<String>,
     /// Every member, itself included, by id.
     pub members: Vec<MemberStatus>,
-    /// What gossip brought of the members without a vote. The node's thread knows nothing of it; it
-    /// is added when the status is read.
+    /// The gossiped state of the members without a vote. Added when the status is read, not by the
+    /// node's thread.
     pub gossip: Arc<BTreeMap<NodeId, Gossiped>>,
-    /// Whether this node's disk takes what the log writes.
+    /// Whether this node's disk accepts the log's writes.
     pub disk: DiskHealth,
     /// Its snapshots.
     pub snapshots: SnapshotStatus,
@@ -212,12 +211,11 @@ pub struct NodeStatus {
     pub no_space: Option<String>,
     /// Its autopilot; none while that is off.
     pub autopilot: Option<AutopilotStatus>,
-    /// Whether the node was told to stop; the node's thread does not know, it is added when the
-    /// status is read.
+    /// Whether the node was asked to stop. Added when the status is read, not by the node's thread.
     pub stopping: bool,
     /// Where health and metrics are served over HTTP; none if nowhere. Added as `stopping` is.
     pub http: Option<HttpStatus>,
-    /// In one word.
+    /// The overall health.
     pub health: Health,
     /// Whether something is wrong with this node itself, and not only with others.
     pub is_ailing: bool,
@@ -230,11 +228,10 @@ pub struct NodeStatus {
     /// How long ago the node's thread published this: a tick or two, and longer where there are
     /// hundreds of members or that thread is stuck.
     pub age: Duration,
-    /// The process's loops that stand still; the node's thread knows of none, they are added when
-    /// the status is read.
+    /// The process's stalled loops. Added when the status is read, not by the node's thread.
     pub stalled: Vec<Stall>,
-    /// Its certificates and the active trust bundle; the node's thread knows nothing of them, they
-    /// are added when the status is read.
+    /// The certificates and the active trust bundle. Added when the status is read, not by the
+    /// node's thread.
     pub keys: Option<Standing>,
     /// The program's version.
     pub version: &'static str,
@@ -242,12 +239,11 @@ pub struct NodeStatus {
     pub cluster_version: Option<u16>,
 }
 
-/// With less than this left of a certificate something is wrong: certificates are renewed much
-/// earlier.
+/// A certificate with less time left indicates a problem: certificates are renewed much earlier.
 const CERTIFICATE_LEFT_MIN_SECONDS: i64 = 7 * 24 * 3600;
 
 impl NodeStatus {
-    /// Of a node that knows nothing but its name.
+    /// The status of a node that knows only its name.
     pub(crate) fn blank(cluster: &str, node: &str, id: NodeId, uptime: Duration) -> NodeStatus {
         NodeStatus {
             cluster: cluster.to_owned(),
@@ -295,8 +291,7 @@ impl NodeStatus {
         self.disk == DiskHealth::Stalled || self.stalled.iter().any(is_log)
     }
 
-    /// What this node thinks of a member: what its own link shows, and without one what gossip
-    /// brought.
+    /// A member's liveness: from this node's link to it, or from gossip if there is no link.
     pub fn state_of(&self, member: &MemberStatus) -> PeerState {
         match (member.state, self.gossip.get(&member.id)) {
             (PeerState::Unknown, Some(gossiped)) => gossiped.state,
@@ -321,8 +316,8 @@ impl NodeStatus {
         newest.0.saturating_sub(self.applied.0)
     }
 
-    /// As it is at `now`, on the node's clock, while these loops stand still. It is asked for from
-    /// outside of the node's thread, which may be one of them.
+    /// The status at `now`, on the node's clock, with these stalled loops. Called outside the
+    /// node's thread, which may be one of them.
     pub fn seen(mut self, now: Duration, stalled: Vec<Stall>) -> NodeStatus {
         self.age = now.saturating_sub(self.uptime);
         self.uptime = self.uptime.max(now);
@@ -342,7 +337,7 @@ impl NodeStatus {
         self
     }
 
-    /// With the node's certificates and its active trust bundle.
+    /// Adds the node's certificates and its active trust bundle.
     pub fn with_keys(mut self, keys: Standing) -> NodeStatus {
         if let Some(problem) = &keys.problem {
             let why = format!("the keys on disk are not in use: {problem}");
@@ -362,7 +357,7 @@ impl NodeStatus {
         self
     }
 
-    /// With what is wrong about the settings.
+    /// Adds problems with the settings.
     pub fn with_settings(mut self, settings: &live::Standing) -> NodeStatus {
         if let Some(mistake) = &settings.refused {
             let why = format!("the settings were refused, those before are in force: {mistake}");
@@ -381,7 +376,7 @@ impl NodeStatus {
         self
     }
 
-    /// Adds what else is wrong, and what to do about it. This hides nothing that is worse.
+    /// Adds another problem and its hint, without hiding a worse one.
     fn ails(&mut self, why: &str, next: &str) {
         self.is_ailing = true;
         if self.health == Health::Healthy {
@@ -420,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn gossip_tells_the_state_of_a_member_only_without_a_link() {
+    fn gossip_decides_a_members_state_only_without_a_link() {
         let (address, program, applied) = (String::new(), String::new(), None);
         let report = Report { health: Health::Healthy, address, program, applied };
         let stamp = Stamp { incarnation: 1, version: 1 };
@@ -448,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_loop_is_named_beside_what_else_is_wrong_and_hides_nothing() {
+    fn a_stalled_loop_is_reported_beside_other_problems() {
         let now = Duration::from_millis(100_010);
         let well = status(Health::Healthy, "", "").seen(now, Vec::new());
         assert_eq!((well.health, well.age), (Health::Healthy, Duration::from_millis(10)));
@@ -474,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_not_in_use_and_certificates_near_their_end_are_told() {
+    fn inactive_keys_and_expiring_certificates_are_reported() {
         use crate::transport::pki::keyring::CertificateLife;
         let standing = |remaining_seconds, problem: Option<&str>| {
             let life = CertificateLife { serial: 1, remaining_seconds };
@@ -500,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_sizes_that_differ_from_those_of_the_log_are_told() {
+    fn quorum_sizes_that_differ_from_the_log_are_reported() {
         use crate::settings::{Environment, Loaded};
         let with = |quorum: &str| {
             let needed = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:1']\ndata_dir: /d\n";

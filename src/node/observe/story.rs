@@ -1,4 +1,4 @@
-//! What the recorder holds, told with names and words.
+//! Converts recorded events to their displayed form, with node names and text.
 
 use super::recorder::{Detail, Recorded};
 use crate::paxos::ballot::NodeId;
@@ -6,7 +6,7 @@ use crate::paxos::effects::{Offence, StepDown};
 use crate::wire::show::event::{Moment, ProtocolEvent, What};
 use crate::wire::show::report::JsonId;
 
-/// An event of this node, with its number and with names in it.
+/// The displayed form of this node's event with the given number.
 pub fn told(
     (seq, recorded): (u64, &Recorded),
     node: &str,

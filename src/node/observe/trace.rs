@@ -1,6 +1,6 @@
-//! How a slot was chosen, as far as the recorders of all members tell: one question to each of
-//! them, and the answers that came before a deadline. A member that did not answer is named, and
-//! one to which no link stands is not waited for.
+//! Traces how a slot was chosen: asks the recorder of each member once, and collects the answers
+//! until a deadline. Members that did not answer are named; members without a link are not waited
+//! for.
 
 use super::recorder::Recorder;
 use super::story;
@@ -26,11 +26,11 @@ const TRACE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// What the members know of a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Traced {
-    /// Of each member in order; not yet merged.
+    /// Each member's events in order; not yet merged.
     pub events: Vec<ProtocolEvent>,
-    /// Members that told nothing, by name.
+    /// Members that did not answer, by name.
     pub silent: Vec<String>,
-    /// Members that may have known more, which their recorders hold no longer.
+    /// Members whose recorders may have dropped events about the slot.
     pub forgotten: Vec<String>,
 }
 
@@ -53,7 +53,7 @@ impl Traces {
         Depth::new("traces under way", self.pending.len(), TRACES_MAX)
     }
 
-    /// A client asks.
+    /// Starts a trace for a client.
     pub(crate) fn begin(
         &mut self,
         mut trace: Trace,
@@ -94,7 +94,7 @@ impl Traces {
         network.send(&to, PeerMessage::Trace(ask));
     }
 
-    /// A member asks, or answers.
+    /// Handles a member's question or answer.
     pub(crate) fn on_message(
         &mut self,
         from: NodeId,

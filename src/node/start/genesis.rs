@@ -2,7 +2,7 @@
 //!
 //! A log without a genesis takes no part in anything. One that has a genesis keeps it, whatever
 //! file turns up later: a second file for the same cluster is what a crash between the two steps
-//! below leaves behind, and one for another cluster is a mistake to be told, not obeyed.
+//! below leaves behind, and one for another cluster is a mistake that is reported and not applied.
 
 use super::restored::first_snapshot;
 use crate::disk::files::Storage;
@@ -30,9 +30,9 @@ pub const GENESIS_FILE: &str = "genesis.yaml";
 /// that the start fails, and an operator should look at the disk.
 const FIRST_SYNC_MAX: Duration = Duration::from_secs(60);
 
-/// Whether a start that ended with this error may succeed later without a person: a disk that does
-/// not answer, has no room or is not there yet, too many open files. A file that is missing, not
-/// readable for this account, or not text stays so.
+/// Whether this error may be transient, so that a later start may succeed without an operator: a
+/// disk that does not answer, is full or is not yet mounted, or too many open files. A file that is
+/// missing, not readable by this account, or not text is a permanent error.
 pub fn may_pass(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, IsADirectory, NotADirectory, NotFound, PermissionDenied};
     let lasts = [NotFound, PermissionDenied, InvalidData, IsADirectory, NotADirectory];
@@ -45,19 +45,19 @@ pub enum FoundingError {
     /// The file cannot be read or removed.
     #[error("cannot {action} {path}: {source}; check its permissions and its disk")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The path that it failed on.
         path: PathBuf,
-        /// What went wrong.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The file is no genesis.
+    /// The file is not a valid genesis.
     #[error("{path}: {source}")]
     Genesis {
-        /// Which file.
+        /// The genesis file.
         path: PathBuf,
-        /// What is wrong.
+        /// What is wrong with the file.
         source: GenesisError,
     },
     /// The log belongs to another cluster than the file.
@@ -67,7 +67,7 @@ pub enum FoundingError {
          if the log is right, or give this node a directory of its own"
     )]
     OtherCluster {
-        /// Which file.
+        /// The genesis file.
         path: PathBuf,
         /// The file's cluster.
         wanted: String,
@@ -77,9 +77,9 @@ pub enum FoundingError {
     /// The recovery file cannot be read.
     #[error("{path}: {source}")]
     RecoveryFile {
-        /// Which file.
+        /// The recovery file.
         path: PathBuf,
-        /// What is wrong.
+        /// What is wrong with the file.
         source: RecoveryFileError,
     },
     /// The unsafe recovery does not fit this log.
@@ -88,15 +88,15 @@ pub enum FoundingError {
          here by mistake, else repeat paxos-ctl recover"
     )]
     UnsafeRecovery {
-        /// Which file.
+        /// The recovery file.
         path: PathBuf,
-        /// Why not.
+        /// Why the recovery does not fit.
         source: UnsafeRecoveryError,
     },
-    /// The backup that the cluster is formed from cannot be taken over.
+    /// The backup that the cluster is formed from cannot be restored.
     #[error("the node cannot begin with the backup that its genesis names: {0}")]
     Backup(SnapshotError),
-    /// The disk did not take what the log begins with, or goes on with.
+    /// The disk did not sync the initial or recovery records in time.
     #[error("what was added to the log did not become durable within {0:?}; look at the disk")]
     Slow(Duration),
     /// The log contradicts itself.
@@ -105,8 +105,8 @@ pub enum FoundingError {
 }
 
 impl FoundingError {
-    /// How the node's process ends: [`Code::BadSettings`] is final and wants a person, after
-    /// anything else the process is started again.
+    /// The exit code of the node's process. [`Code::BadSettings`] is final and needs an operator;
+    /// after any other code the process is restarted.
     pub fn code(&self) -> Code {
         match self {
             FoundingError::Io { source, .. }
@@ -192,7 +192,7 @@ pub(crate) fn append(
     if events.any(is_durable) { Ok(()) } else { Err(FoundingError::Slow(FIRST_SYNC_MAX)) }
 }
 
-/// Removes a file that was taken up; one that is gone already is as good.
+/// Removes a consumed file. A missing file is not an error.
 pub(super) fn consumed(path: &Path) -> Result<(), FoundingError> {
     match std::fs::remove_file(path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_person_must_mend_ends_a_node_for_good() {
+    fn only_errors_that_need_an_operator_stop_a_node_permanently() {
         let failed = |source: io::Error| {
             FoundingError::Io { action: "read", path: PathBuf::from(GENESIS_FILE), source }.code()
         };

@@ -18,21 +18,21 @@ pub struct Parts<L, P, W> {
     pub log: L,
     /// What the log held.
     pub recovered: Recovered<Bytes>,
-    /// The way to other nodes.
+    /// The links to other nodes.
     pub peers: P,
     /// Clock and randomness.
     pub world: W,
-    /// Between which bounds the election timeout moves, until the settings are reloaded.
+    /// The bounds of the election timeout, until the settings are reloaded.
     pub bounds: TimeoutBounds,
-    /// Where it counts what it does.
+    /// The driver's metrics.
     pub metrics: ConsensusMetrics,
     /// Decides which trust bundles of the log are valid.
     pub judge: Judge,
-    /// Where snapshots are written, and come from.
+    /// Writes and receives snapshots.
     pub snapshots: Box<dyn Snapshots>,
-    /// The newest of them that the log goes on from, if there is one.
+    /// The newest snapshot that the log continues from, if there is one.
     pub loaded: Option<Loaded>,
-    /// A snapshot covers entries of at least so many bytes:
+    /// A snapshot covers entries of at least this many bytes:
     /// [`SNAPSHOT_AFTER`](crate::node::snapshots::schedule::SNAPSHOT_AFTER), the same on all nodes
     /// of a cluster.
     pub snapshot_after: u64,

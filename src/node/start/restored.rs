@@ -1,4 +1,4 @@
-//! How the log of a node begins whose cluster is formed from a backup.
+//! Initialises the log of a node whose cluster is restored from a backup.
 //!
 //! The controller puts the backup beside the genesis file of each node that keeps a store, and the
 //! genesis names it. The node makes its first snapshot of the backup's keys, and its log says that
@@ -22,8 +22,8 @@ use tracing::info;
 /// The node's snapshots, in its data directory.
 pub const SNAPSHOTS: &str = "store";
 
-/// Makes the first snapshot of a node whose genesis names a backup, and answers where it stands in
-/// the log; none if there is no backup, or the log is there already.
+/// Makes the first snapshot of a node whose genesis names a backup, and returns its position in the
+/// log; none if there is no backup, or the log already exists.
 pub(super) fn first_snapshot(
     data_dir: &Path,
     me: NodeId,

@@ -44,8 +44,7 @@ pub fn take_up(
     consumed(&path)
 }
 
-/// What is to be appended. A log without a vote first becomes the new voter that the recovery
-/// names.
+/// The records to append. A log without a vote first becomes the new voter that the recovery names.
 fn records(
     recovered: &Recovered<Bytes>,
     me: NodeId,
@@ -62,8 +61,8 @@ fn records(
     Ok([vec![voter, promise], recovery_records(&reborn, me, recovery)?].concat())
 }
 
-/// Whether a recovery file in `data_dir` has node `me` keep a store. One that cannot be used is
-/// reported when it is applied.
+/// Whether a recovery file in `data_dir` makes node `me` keep a store. An unusable file is reported
+/// when it is applied.
 pub(crate) fn makes_learner(data_dir: &Path, me: NodeId) -> bool {
     let text = read_optional(&data_dir.join(RECOVERY_FILE)).ok().flatten();
     let recovery = text.and_then(|text| decode_recovery(&text).ok());

@@ -1,11 +1,10 @@
-//! Connections for gossip: made when a node has something to say to another one, and closed when it
-//! has not.
+//! Connections for gossip: opened when a node has a message for another, and closed when idle.
 //!
 //! The node that dials begins each exchange. The answers come back on its connection, so a node
 //! that is asked by many dials none of them. Both directions carry a few small messages, which
 //! always fit into the kernel's buffers.
 //!
-//! Nothing here waits for the node or has it wait. A message that finds its queue full is dropped,
+//! Nothing here waits for the node or blocks it. A message that finds its queue full is dropped,
 //! and a peer that sends more than gossip needs is read more slowly from then on.
 
 use super::PeerAddress;
@@ -31,14 +30,14 @@ use tracing::debug;
 /// The SSH subsystem for gossip.
 pub const GOSSIP_SUBSYSTEM: &str = "paxos-gossip";
 
-/// Connections that a node dials for gossip, at most: three for its partners, as many for those
-/// before that are not closed yet, and some that do not answer.
+/// Connections that a node dials for gossip, at most: three for its partners, as many for former
+/// partners that are not closed yet, and some that do not answer.
 const LINKS_MAX: usize = 8;
 
-/// A connection without a message for so long is closed. A partner is asked every few seconds.
+/// A connection without a message for this long is closed. A partner is asked every few seconds.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// How often an idle connection is probed. Its next message finds out as well.
+/// How often an idle connection is probed. The next message also detects a broken one.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Messages that wait for one connection. An exchange has one under way at a time.
@@ -47,8 +46,8 @@ const QUEUE_MAX: usize = 4;
 /// Messages that one peer may send in a second. An exchange has two, and begins every few seconds.
 const MESSAGES_PER_SECOND_MAX: u32 = 16;
 
-/// Time between two reads from a peer that sends more. What it sent meanwhile waits in its own
-/// buffers, and costs this node next to nothing.
+/// Time between two reads from a peer that sends more. Its messages wait in its own buffers, and
+/// cost this node next to nothing.
 const FLOOD_PAUSE: Duration = Duration::from_secs(1);
 
 /// A message of gossip, and the way back to the node that sent it.
@@ -58,7 +57,7 @@ pub struct GossipArrival {
     pub from: NodeId,
     /// The message, undecoded.
     pub body: Bytes,
-    /// Takes the reply. What finds no room is to be dropped.
+    /// The queue for replies. Drop a reply if it is full.
     pub replies: mpsc::Sender<Bytes>,
 }
 
@@ -74,7 +73,7 @@ impl Pace {
         Pace { since: Instant::now(), messages: 0 }
     }
 
-    /// One more message came. Says whether it is one too many.
+    /// Counts a message. Returns whether it exceeds the limit.
     fn is_too_fast(&mut self) -> bool {
         if self.since.elapsed() >= Duration::from_secs(1) {
             *self = Pace::new();
@@ -84,7 +83,7 @@ impl Pace {
     }
 }
 
-/// Why a frame that is not complete yet is too long, if it is.
+/// An error if the incomplete frame is already too long.
 pub(super) fn objection(decoder: &FrameDecoder) -> Option<String> {
     let bytes = decoder.awaited();
     let text = format!("a message of gossip has {bytes} bytes; {GOSSIP_BYTES_MAX} are allowed");
@@ -123,7 +122,7 @@ impl GossipIntake {
         GossipIntake { replies, pace: Pace::new(), is_flooded: false, _open: open }
     }
 
-    /// Hands a message on, unless too many come.
+    /// Forwards a message, unless the peer exceeds its rate.
     pub(crate) fn take(&mut self, from: NodeId, body: Bytes, context: &GuestContext) {
         self.is_flooded = self.pace.is_too_fast();
         if self.is_flooded {
@@ -157,8 +156,8 @@ impl GossipLinks {
         GossipLinks { context, runtime, queues: BTreeMap::new() }
     }
 
-    /// Sends a message, over a new connection if there is none. What comes back arrives as all
-    /// gossip does. Never waits; a message for which there is no room is dropped.
+    /// Sends a message, over a new connection if there is none. Replies arrive like all other
+    /// gossip. Never waits; a message for which there is no room is dropped.
     pub fn send(&mut self, to: PeerAddress, body: Bytes) {
         self.queues.retain(|_, queue| !queue.is_closed());
         if !self.queues.contains_key(&to.id) {
@@ -186,7 +185,7 @@ struct GossipLink {
     context: Arc<LinkContext>,
     to: PeerAddress,
     waiting: mpsc::Receiver<Bytes>,
-    /// The other end of `waiting`, for replies to what comes back.
+    /// The sending end of `waiting`, for replies to incoming messages.
     replies: mpsc::WeakSender<Bytes>,
 }
 
@@ -199,7 +198,7 @@ impl GossipLink {
         let opened = context.open(&self.to, GOSSIP_SUBSYSTEM, &settings).await;
         let OpenLink { connection, channel, changes } = match opened {
             Ok(link) => link,
-            // Nothing depends on it, and another partner is drawn.
+            // Nothing depends on this connection; another partner is drawn.
             Err(failure) => return debug!(peer, error = failure.text, "no connection for gossip"),
         };
         let why = tokio::select! {
@@ -210,7 +209,8 @@ impl GossipLink {
         connection.cut();
     }
 
-    /// Sends what waits and hands on what comes, until there is nothing more; answers why it ended.
+    /// Sends queued messages and forwards incoming ones until the connection ends. Returns why it
+    /// ended.
     async fn exchange(&mut self, channel: &RawChannel, limit: Duration) -> String {
         let mut decoder = FrameDecoder::new();
         let mut pace = Pace::new();
@@ -245,7 +245,7 @@ impl GossipLink {
         }
     }
 
-    /// Hands on what a peer answered, or says why it must not go on.
+    /// Forwards a peer's answers, or returns why the connection must end.
     fn take(
         &self,
         mut bytes: &[u8],
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_may_send_so_many_messages_in_a_second() {
+    fn messages_of_a_peer_are_rate_limited() {
         let mut pace = Pace::new();
         let refused = (0..100).filter(|_| pace.is_too_fast()).count();
         assert!(refused >= 100 - 2 * MESSAGES_PER_SECOND_MAX as usize, "{refused}");

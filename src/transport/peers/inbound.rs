@@ -1,7 +1,7 @@
-//! The listening end of a link between nodes: greets, checks, and hands frames on.
+//! The listening end of a link between nodes: greets, checks, and forwards frames.
 //!
-//! Whatever does not fit ends the link with a reason and has no other effect: the sender's next
-//! dial starts afresh, and what was lost with the link is what messages may lose anyway.
+//! Invalid input ends the link with a reason and has no other effect: the sender's next dial starts
+//! afresh, and the protocol tolerates the lost messages.
 
 use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection};
 use crate::paxos::ballot::NodeId;
@@ -24,11 +24,11 @@ pub(crate) fn shown(text: &str) -> String {
 /// One link, from the node `from`.
 pub(crate) struct Link {
     pub(crate) from: NodeId,
-    /// What it carries; none for gossip.
+    /// The link's lane; none for gossip.
     lane: Option<Lane>,
     decoder: FrameDecoder,
     greeted: bool,
-    /// Until the greeting is sent.
+    /// Held until the greeting is sent.
     write: Option<ChannelWriteHalf<Msg>>,
     gossip: Option<GossipIntake>,
 }
@@ -52,7 +52,7 @@ impl Link {
         self.gossip.as_ref().map_or(Duration::ZERO, GossipIntake::pause)
     }
 
-    /// Takes bytes of the stream, or says why the link must end.
+    /// Consumes bytes of the stream, or returns why the link must end.
     pub(crate) fn take(&mut self, mut data: &[u8], context: &GuestContext) -> Result<(), String> {
         context.counters.bytes_received.add(data.len() as u64);
         while let Some(frame) = self.decoder.next(&mut data).map_err(|e| e.to_string())? {
@@ -72,7 +72,7 @@ impl Link {
                 kind => return Err(format!("a {kind:?} frame has no place here")),
             }
         }
-        // Memory of a frame grows with what comes of it.
+        // A frame's memory grows as its bytes arrive.
         let is_too_long = if self.lane.is_none() { objection(&self.decoder) } else { None };
         is_too_long.map_or(Ok(()), Err)
     }
@@ -98,7 +98,7 @@ impl Link {
     }
 }
 
-/// What this node says first on a link.
+/// The first frame that this node sends on a link.
 pub(super) fn our_hello(local: &LocalNode) -> Hello {
     Hello {
         protocol: frame::PROTOCOL_VERSIONS,

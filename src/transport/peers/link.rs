@@ -1,12 +1,11 @@
 //! One outgoing link: a connection to one peer for one lane, kept up.
 //!
-//! The task of a link is the only writer of its channel. It takes whatever waits and sends it as
-//! one write: batches form by themselves while the write before is under way, and nothing waits for
-//! a timer.
+//! The task of a link is the only writer of its channel. It sends all queued messages as one write:
+//! batches form by themselves while the previous write is under way, and nothing waits for a timer.
 //!
-//! While there is no link, what is sent is dropped, not kept: by the time the peer is back, old
-//! votes and heartbeats say nothing that the core would not say again, newer. The lane of
-//! snapshots is the exception: it is dialled when there is something to send, which waits for that.
+//! While there is no link, messages are dropped: by the time the peer is back, old votes and
+//! heartbeats are outdated, and the core sends new ones. The lane of snapshots is the exception: it
+//! is dialled when there is something to send, and the pieces wait for the connection.
 //!
 //! **Evidence of death.** When a process dies, its kernel closes its connections and refuses new
 //! ones. So a link that breaks is dialled again at once, and a refusal is reported: the cluster
@@ -58,23 +57,24 @@ const STEADY: Duration = Duration::from_secs(5);
 /// Links in a row that may break before they were steady and still be replaced without a pause.
 const UNSTEADY_MAX: u32 = 3;
 
-/// The longest time that a link's task may be about one thing. More than a dial and a greeting may
-/// take together, and less than a write may, so that a peer that takes nothing is named before it
-/// is given up.
+/// The longest time that a link's task may spend on one step. More than a dial and a greeting may
+/// take together, and less than a write may, so that a peer that does not read is reported before
+/// it is given up.
 const LINK_TURN_MAX: Duration = Duration::from_secs(15);
 
-/// A link for snapshots is closed after so long without a piece. That is twice what a receiver
+/// A link for snapshots is closed after this long without a piece. That is twice what a receiver
 /// waits for one, so nothing that it still wants is under way.
 const UNUSED_MAX: Duration = Duration::from_secs(128);
 
 /// Why such a link ended; it did not break.
 const UNUSED: &str = "it is no longer needed";
 
-/// So much of a piece of a snapshot is written at once, and then nothing for [`SLICE_PAUSE`]. To
-/// encrypt a whole piece would keep a thread from votes and clients for a millisecond or two.
+/// This much of a snapshot piece is written at a time, followed by [`SLICE_PAUSE`]. To encrypt a
+/// whole piece would keep a thread from votes and clients for a millisecond or two.
 const SLICE_BYTES: usize = 128 << 10;
 
-/// The timer makes up to two milliseconds of it, which leaves twice the rate that nodes send at.
+/// The timer stretches this to two milliseconds at most, which leaves twice the rate that nodes
+/// send at.
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// How a link's task is watched.
@@ -108,7 +108,8 @@ pub(crate) struct LinkTask {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
     pub(crate) address: watch::Receiver<PeerAddress>,
-    /// The address that the peer had when the last link was made, and the one that it led to.
+    /// The peer's configured address when the last link was made, and the address that the link
+    /// used.
     pub(crate) last: Option<(String, String)>,
     pub(super) outbox: Arc<Outbox>,
     /// Another connection showed that the peer is alive: dial now.
@@ -121,7 +122,7 @@ pub(crate) struct LinkTask {
 pub(crate) struct OpenLink {
     pub(crate) connection: Connection,
     pub(crate) channel: RawChannel,
-    /// Of the trust, since before the peer was judged.
+    /// Changes of the trust since before the peer was verified.
     pub(crate) changes: Changes,
 }
 
@@ -167,7 +168,8 @@ impl LinkTask {
         }
     }
 
-    /// What waits when a dial fails or the link breaks is dropped; the peer asks for it again.
+    /// Dials when there is something to send. Queued pieces are dropped if the dial fails or the
+    /// link breaks; the peer asks for them again.
     async fn dial_on_demand(&mut self) {
         loop {
             self.outbox.set_up(true);
@@ -207,7 +209,7 @@ impl LinkTask {
                         let error = &failure.text;
                         warn!(peer = %name, ?lane, error, "no link to the peer");
                         last_text = failure.text.clone();
-                        // No evidence of a death: nothing was up before.
+                        // Not evidence of death: no link was up before.
                         let down = LinkDown { refused: false, error: failure.text };
                         self.context.events.link_down(peer, lane, down);
                     }
@@ -220,8 +222,8 @@ impl LinkTask {
         }
     }
 
-    /// Uses links until one could not be replaced by a quick dial, or they do not hold. Answers how
-    /// long the last one held.
+    /// Uses links until a quick redial fails or they keep breaking. Returns how long the last one
+    /// held.
     async fn use_link(&mut self, mut link: OpenLink) -> Duration {
         let mut unsteady = 0;
         loop {
@@ -236,7 +238,7 @@ impl LinkTask {
         }
     }
 
-    /// Sends what waits until the link breaks; answers why it did.
+    /// Sends queued messages until the link breaks. Returns why it broke.
     async fn pump(&mut self, link: OpenLink) -> String {
         let (peer, lane) = (self.peer, self.lane);
         self.note_linked(true);
@@ -254,7 +256,7 @@ impl LinkTask {
             why = disowned(&self.context, &connection, changes) => why,
             _changed = self.address.changed() => "the peer's address changed".to_string(),
         };
-        // The connection may be stuck; nothing on it is worth a goodbye.
+        // The connection may be stuck, so it is cut without a clean shutdown.
         connection.cut();
         self.outbox.set_up(false);
         self.note_linked(false);
@@ -289,7 +291,7 @@ impl LinkTask {
         None
     }
 
-    /// What the peer is called.
+    /// The peer's name.
     fn name(&self) -> String {
         self.address.borrow().name.clone()
     }
@@ -312,7 +314,7 @@ impl LinkTask {
         }
     }
 
-    /// Dials the peer wherever it may be. The failure is that at its own address.
+    /// Dials each address that the peer may have. Returns the failure at its configured address.
     async fn open(&mut self) -> Result<OpenLink, Failure> {
         let mut tried = self.likely_addresses();
         let own = self.address.borrow().address.clone();
@@ -336,8 +338,8 @@ impl LinkTask {
         Err(failure)
     }
 
-    /// Dials a peer whose link just broke. The failure is that where the link led: only a refusal
-    /// there is evidence of death.
+    /// Dials a peer whose link just broke. Returns the failure at the link's address: only a
+    /// refusal there is evidence of death.
     async fn open_again(&mut self) -> Result<OpenLink, Failure> {
         let mut outcome = Err(Failure::other(String::new()));
         for address in self.likely_addresses() {
@@ -349,7 +351,7 @@ impl LinkTask {
         outcome
     }
 
-    /// The peer's address if that is a new one, then where the last link led.
+    /// The peer's configured address if it is new, then the address of the last link.
     fn likely_addresses(&mut self) -> Vec<String> {
         let own = self.address.borrow_and_update().address.clone();
         match self.last.clone() {
@@ -390,8 +392,8 @@ impl LinkContext {
             by_way_of: None,
         };
         let keys = self.keys.load_full();
-        // russh turns an expired certificate away before the other side's own checks see it. They
-        // know the bare key of a member, and whether to bear with it is theirs to say.
+        // russh rejects an expired certificate before the other node's own checks see it. That node
+        // knows the bare key of a member, and decides whether to accept it.
         let identity = if keys.peer_certificate_expired(SystemTime::now()) {
             ClientIdentity::Key(keys.peer_key.clone())
         } else {
@@ -458,7 +460,8 @@ impl LinkContext {
                     }
                     let theirs = frame::decode_hello(&first.body).map_err(|e| e.to_string())?;
                     check_hello(&ours, &theirs, peer)?;
-                    // A connection for gossip is no link: it lasts only for as long as it is used.
+                    // A connection for gossip is not a link: it lasts only for as long as it is
+                    // used.
                     if Lane::from_subsystem(subsystem).is_some()
                         && let Some(protocol) = ours.common_protocol(&theirs)
                     {
@@ -493,7 +496,7 @@ async fn write_frames(
             }
             Some(bytes) => {
                 beat.busy(Work::Sending);
-                // A peer can answer keepalives and yet take nothing.
+                // A peer can answer keepalives and yet read nothing.
                 match tokio::time::timeout(limit, write(channel, bytes, lane)).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => return error.to_string(),

@@ -1,8 +1,12 @@
 //! The links to all peers, and how to send to one of them.
 //!
 //! Each peer has one connection per [`Lane`], dialled by us, on which frames flow from us to it;
-//! what it has to say to us comes over the connections that it dials. Sending never waits and never
-//! fails: what cannot go is dropped and counted, and the protocol above says it again.
+//! its messages to us come over the connections that it dials. Sending never waits and never fails:
+//! a message that cannot be sent is dropped and counted, and the protocol above repeats it.
+//!
+//! `link` keeps one outgoing connection up, `outbox` is its queue, and `routes` has the addresses
+//! to try. `inbound` is the receiving end of a link. `gossip` has short-lived connections of its
+//! own.
 
 pub mod gossip;
 pub(crate) mod inbound;
@@ -53,7 +57,7 @@ pub struct PeersOptions {
     pub trust: Arc<LiveTrust>,
     /// This node's own keys; replaced whole when they change.
     pub keys: Arc<ArcSwap<NodeKeys>>,
-    /// Counts.
+    /// The transport's counters.
     pub counters: Arc<Counters>,
     /// Watches the links' tasks.
     pub watchdog: Watchdog,
@@ -149,8 +153,8 @@ impl Peers {
         self.outboxes.store(Arc::new(outboxes));
     }
 
-    /// Where peers are dialled that do not answer at their addresses: at those of `hints`, and at
-    /// those that are noted in the keys directory.
+    /// Sets the fallback addresses for peers that do not answer: `hints`, and the addresses in the
+    /// keys directory.
     pub(crate) fn set_hints(&self, hints: Vec<PeerAddress>, keys_dir: &Path) {
         self.context.routes.set_hints(hints, keys_dir.join(ADDRESSES));
     }
@@ -160,7 +164,7 @@ impl Peers {
         routes::reach(&self.context, &self.runtime, peer)
     }
 
-    /// The limits and timeouts of links that are dialled from now on. Others can take their place.
+    /// The limits and timeouts of links that are dialled from now on. They can be replaced.
     pub fn settings(&self) -> &Arc<ArcSwap<Settings>> {
         &self.context.settings
     }
@@ -170,14 +174,14 @@ impl Peers {
         GossipLinks::new(Arc::clone(&self.context), self.runtime.clone())
     }
 
-    /// What the peer is called; none if it is no member.
+    /// The peer's name; none if it is not a member.
     pub fn name(&self, peer: NodeId) -> Option<String> {
         let members = self.members.lock().expect("no holder of this lock panics");
         members.get(&peer).map(|member| member.address.borrow().name.clone())
     }
 
-    /// Says that this peer is alive (a message of it came, say): a link that waits before its next
-    /// dial dials now. Costs nothing when the links are up.
+    /// Reports that this peer is alive, for example because it sent a message: a link that waits
+    /// before its next dial dials now. Costs nothing when the links are up.
     pub fn nudge(&self, peer: NodeId) {
         let members = self.members.lock().expect("no holder of this lock panics");
         if let Some(member) = members.get(&peer) {

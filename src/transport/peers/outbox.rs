@@ -1,5 +1,5 @@
-//! What waits to be sent to one peer on one lane: a bounded queue between the node's thread and the
-//! link's task.
+//! Messages that wait to be sent to one peer on one lane: a bounded queue between the node's thread
+//! and the link's task.
 
 use crate::transport::counters::Counters;
 use crate::wire::frame::{self, FrameKind};
@@ -74,7 +74,7 @@ impl Outbox {
         self.counters.frames_dropped_down.add(dropped as u64);
     }
 
-    /// Another bound holds from now on.
+    /// Sets a new bound.
     pub(super) fn set_bytes_max(&self, bytes_max: usize) {
         self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
@@ -91,8 +91,8 @@ impl Outbox {
         }
     }
 
-    /// Up to about [`WRITE_BYTES`] of frames, ready to be written. What was taken before counts as
-    /// written.
+    /// Up to about [`WRITE_BYTES`] of frames, ready to be written. The previous batch then counts
+    /// as written.
     pub(crate) fn take(&self) -> Option<Bytes> {
         let mut state = self.lock();
         state.writing = !state.bodies.is_empty();

@@ -1,9 +1,9 @@
 //! The addresses at which a peer may be found, and whether it is found at one.
 //!
 //! The log has one address for each member. If that is wrong, or the hosts moved, it can be
-//! corrected only by a quorum, which needs links. The certificate says who answers, so any address
-//! may be tried: the one of the last link, those in the settings, and those that the controller
-//! wrote into [`ADDRESSES`].
+//! corrected only by a quorum, which needs links. The certificate identifies the node that answers,
+//! so any address may be tried: the one of the last link, those in the settings, and those that the
+//! controller wrote into [`ADDRESSES`].
 
 use super::PeerAddress;
 use super::link::LinkContext;
@@ -22,7 +22,7 @@ pub(crate) const ADDRESSES: &str = "addresses";
 /// reason.
 const TRIAL_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long its result counts. An operator may be starting the node there.
+/// How long a trial's result is cached. An operator may be starting the node there.
 const TRIAL_COUNTS: Duration = Duration::from_secs(1);
 
 /// Trials at a time. More than the acceptors of a cluster; further ones wait.
@@ -31,11 +31,11 @@ const TRIALS_MAX: usize = 32;
 /// Whether a node answers at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// It does, with its certificate.
+    /// The node answers with its certificate.
     Reached,
-    /// It does not.
+    /// The node does not answer.
     Unreached,
-    /// It is being dialled; ask again.
+    /// A trial login is in progress; ask again.
     Trying,
 }
 
@@ -46,7 +46,7 @@ type Trials = BTreeMap<(NodeId, String), Option<(Instant, bool)>>;
 pub(crate) struct Routes {
     /// The peers of the settings, and the path of [`ADDRESSES`].
     hints: OnceLock<(Vec<PeerAddress>, PathBuf)>,
-    /// Where each link for consensus leads that is up.
+    /// The address of each consensus link that is up.
     linked: Mutex<BTreeMap<NodeId, String>>,
     /// When each trial ended, and whether it succeeded.
     trials: Mutex<Trials>,
@@ -61,7 +61,7 @@ impl Routes {
         let _set_already = self.hints.set((peers, file));
     }
 
-    /// Where else a peer may be. The file is read anew, so it needs no reload.
+    /// The peer's fallback addresses. The file is read each time, so it needs no reload.
     pub(super) async fn hints(&self, peer: NodeId) -> Vec<String> {
         let Some((peers, file)) = self.hints.get() else { return Vec::new() };
         let file = file.clone();
@@ -76,7 +76,7 @@ impl Routes {
         written.take(1).chain(set).map(str::to_owned).collect()
     }
 
-    /// The link for consensus to a peer leads to this address, or is down.
+    /// Records the address of the consensus link to a peer, or that it is down.
     pub(super) fn set_linked(&self, peer: NodeId, address: Option<&str>) {
         match address {
             Some(address) => locked(&self.linked).insert(peer, address.to_owned()),

@@ -5,7 +5,7 @@
 //! because the first connection needs it before any quorum exists, and it also travels in the log;
 //! the highest epoch of the two is active. Nothing here decides which bundle is active, and nothing
 //! accepts one that is not signed: the only ways from bytes to a [`Bundle`] are [`Bundle::verify`]
-//! and its kin.
+//! and its variants.
 //!
 //! A bundle names the root keys as well. While one root key takes another's place, both sign the
 //! bundle, so that nodes that trust either of them can follow.
@@ -31,7 +31,7 @@ const BUNDLE_BYTES_MAX: usize = 16 << 20;
 
 const SIGNATURE_START: &str = "-----BEGIN SSH SIGNATURE-----";
 
-/// Two root keys sign while one replaces the other. Others are not looked at.
+/// Two root keys sign while one replaces the other. Further signatures are ignored.
 const SIGNATURES_MAX: usize = 2;
 
 /// What a CA may vouch for.
@@ -48,10 +48,10 @@ pub enum CaRole {
 }
 
 impl CaRole {
-    /// Each of them.
+    /// All roles.
     pub const ALL: [CaRole; 4] = [CaRole::Root, CaRole::Host, CaRole::Peer, CaRole::Operator];
 
-    /// The word for it in files and messages.
+    /// The role's name in files and messages.
     pub fn name(self) -> &'static str {
         match self {
             CaRole::Root => "root",
@@ -80,7 +80,7 @@ pub enum CaStage {
     Current,
     /// Will sign, once every verifier knows it.
     Next,
-    /// Signed until lately.
+    /// Signed until recently.
     Retiring,
 }
 
@@ -107,7 +107,7 @@ impl fmt::Display for CaStage {
 pub struct Ca {
     /// What it may vouch for.
     pub role: CaRole,
-    /// Where it stands.
+    /// Its stage in a rotation.
     pub stage: CaStage,
     /// The key itself.
     pub key: PublicKey,
@@ -125,7 +125,7 @@ pub enum Revocation {
 }
 
 impl fmt::Display for Revocation {
-    /// In the words of a bundle.
+    /// Formats it as in a bundle.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Revocation::Serial(role, serial) => write!(f, "serial {role} {serial}"),
@@ -142,7 +142,7 @@ pub struct Signature(SshSig);
 /// What a cluster trusts. Its epoch only grows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bundle {
-    /// Which of two bundles is newer.
+    /// Orders bundles: the higher epoch is newer.
     pub epoch: u64,
     /// The cluster's name, as in every principal.
     pub cluster: String,
@@ -184,18 +184,18 @@ pub enum BundleError {
     Signing(String),
 }
 
-/// Why a bundle that root signed is not taken all the same.
+/// Why a correctly signed bundle is still refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Replay {
-    /// A newer one is active.
+    /// A newer bundle is active.
     #[error(
         "the bundle has epoch {epoch}, and the one that is active here has epoch {active}; \
          deliver the newest: paxos-ctl keys resume"
     )]
     Older {
-        /// Of the one that was offered.
+        /// The epoch of the offered bundle.
         epoch: u64,
-        /// Of the one that is active.
+        /// The epoch of the active bundle.
         active: u64,
     },
     /// Two bundles of one epoch: an old copy of the cluster's keys was used to sign.
@@ -204,16 +204,16 @@ pub enum Replay {
          keys; find the newest, and make a bundle of a higher epoch with it"
     )]
     Twice {
-        /// Of both.
+        /// The epoch of both bundles.
         epoch: u64,
     },
-    /// It is of another cluster that has the same root key.
+    /// The bundle belongs to another cluster that has the same root key.
     #[error(
         "the bundle, of epoch {epoch}, is another cluster's; deliver this cluster's own: \
          paxos-ctl keys resume"
     )]
     OtherCluster {
-        /// Of the one that was offered.
+        /// The epoch of the offered bundle.
         epoch: u64,
     },
 }
@@ -235,8 +235,8 @@ impl Bundle {
         CaStage::ALL.into_iter().flat_map(of).map(|ca| &ca.key)
     }
 
-    /// What revokes a certificate of this role by what is written in it. Its keys are another
-    /// question, and are asked for with [`Bundle::revokes_key`].
+    /// The revocation that matches a certificate of this role by serial or key id. Check its keys
+    /// separately with [`Bundle::revokes_key`].
     pub fn revokes_issue(&self, role: CaRole, serial: u64, key_id: &str) -> Option<&Revocation> {
         self.revocations.iter().find(|revocation| match revocation {
             Revocation::Serial(of, revoked) => *of == role && *revoked == serial,
@@ -245,13 +245,13 @@ impl Bundle {
         })
     }
 
-    /// What revokes the key with this fingerprint.
+    /// The revocation of the key with this fingerprint.
     pub fn revokes_key(&self, print: &str) -> Option<&Revocation> {
         let hit = |r: &&Revocation| matches!(r, Revocation::Fingerprint(p) if p == print);
         self.revocations.iter().find(hit)
     }
 
-    /// Whether a node whose active bundle is this one may take another one.
+    /// Checks that a node with this active bundle may switch to another.
     ///
     /// # Errors
     /// When it may not.
@@ -300,7 +300,7 @@ impl Bundle {
         self.signed_by(&[self.signature(root)?])
     }
 
-    /// What a root key says to this bundle.
+    /// A root key's signature of this bundle.
     ///
     /// # Errors
     /// As [`Bundle::sign`].
@@ -327,7 +327,7 @@ impl Bundle {
         Ok(signed)
     }
 
-    /// The text, if it says what it should when it is read back.
+    /// The text, checked to parse back to the same bundle.
     fn checked_text(&self) -> Result<String, BundleError> {
         let text = self.to_text();
         // Comments of keys are not part of a bundle, but take part in the comparison of keys.
@@ -354,7 +354,7 @@ impl Bundle {
     /// As [`Bundle::verify`], if any of these root keys signed it.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Bundle::verify`].
     pub fn verify_by_any(signed: &str, roots: &[&PublicKey]) -> Result<Bundle, BundleError> {
         if signed.len() > BUNDLE_BYTES_MAX {
             return Err(malformed(1, format!("longer than {BUNDLE_BYTES_MAX} bytes")));
@@ -378,7 +378,7 @@ impl Bundle {
     /// that names their own key.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Bundle::verify`].
     pub fn verify_own(signed: &str, pinned: &PublicKey) -> Result<Bundle, BundleError> {
         let text = signed.find(SIGNATURE_START).map(|start| &signed[..start]);
         let claimed = text.filter(|text| text.len() <= BUNDLE_BYTES_MAX).map(parse);
@@ -388,15 +388,15 @@ impl Bundle {
         Bundle::verify_by_any(signed, &roots)
     }
 
-    /// The root keys by which a bundle that follows this one is judged: those that it names. One
-    /// that names none leaves `pinned` in its place.
+    /// The root keys that verify the next bundle: those that this bundle names, or `pinned` if it
+    /// names none.
     pub fn roots<'a>(&'a self, pinned: &'a PublicKey) -> Vec<&'a PublicKey> {
         let named: Vec<_> = self.ca_keys(CaRole::Root).collect();
         if named.is_empty() { vec![pinned] } else { named }
     }
 }
 
-/// The signatures that can be read. Any other is one that no check would accept.
+/// The signatures that parse. No check would accept the others.
 fn signatures_in(text: &str) -> Vec<SshSig> {
     let starts = text.match_indices(SIGNATURE_START).map(|(start, _)| start);
     let mut starts: Vec<_> = starts.take(SIGNATURES_MAX).collect();

@@ -1,13 +1,13 @@
-//! The key of a CA, wherever it is kept: here, or in an ssh-agent.
+//! The key of a CA: in this process, or in an ssh-agent.
 //!
-//! An agent is another program (draft-ietf-sshm-ssh-agent): what it gave is verified before it is
-//! used. It may ask a person, or wait for a touch of a security key, so it has time for a
-//! signature, but not for ever. Which keys it holds is told by their bytes: of the others beside
-//! them nothing has to be understood, neither their kind nor their comment.
+//! An agent is another program (draft-ietf-sshm-ssh-agent), so its signatures are verified before
+//! they are used. It may ask a person, or wait for a touch of a security key, so the timeout for a
+//! signature is long. Keys are matched by their bytes: the kinds and comments of the agent's other
+//! keys need not be understood.
 //!
-//! The cost: two requests of the agent's protocol of our own, for the library's stops at the first
-//! comment that is no UTF-8; each signature is a connection of its own, and blocks. Nothing that
-//! runs a cluster signs, only the controller does.
+//! The cost: two requests of the agent's protocol are implemented here, because the library stops
+//! at the first comment that is not UTF-8; each signature is a connection of its own, and blocks.
+//! Only the controller signs; nodes never do.
 
 use russh::keys::ssh_key::public::KeyData;
 use russh::keys::ssh_key::{Signature, SigningKey};
@@ -25,7 +25,7 @@ const LIST_LIMIT: Duration = Duration::from_secs(5);
 /// How long it may take to sign: a person may have to find and touch a security key.
 const SIGN_LIMIT: Duration = Duration::from_secs(60);
 
-/// OpenSSH's agent says no more in one answer (`AGENT_MAX_LEN` of ssh-agent.c is 256 KiB).
+/// The longest answer of OpenSSH's agent (`AGENT_MAX_LEN` of ssh-agent.c is 256 KiB).
 const ANSWER_BYTES_MAX: u32 = 256 << 10;
 
 /// Numbers of the agent's protocol, section 3.1 and 6.1 of the draft.
@@ -37,8 +37,8 @@ const SIGN_RESPONSE: u8 = 14;
 
 /// What can sign for a CA.
 pub trait Signing: SigningKey {
-    /// Why it did not the last time, for which the library has no room; none if that was the
-    /// library's own failure.
+    /// Why the last signature failed, which the library's error cannot carry; none if the library
+    /// itself failed.
     fn refusal(&self) -> Option<String> {
         None
     }
@@ -49,9 +49,9 @@ impl Signing for PrivateKey {}
 /// The key of a CA.
 #[derive(Debug)]
 pub enum CaKey {
-    /// It is here.
+    /// The key is in this process.
     Here(Box<PrivateKey>),
-    /// An agent has it.
+    /// The key is in an agent.
     InAgent(AgentKey),
 }
 
@@ -60,23 +60,23 @@ pub enum CaKey {
 pub struct AgentKey {
     socket: PathBuf,
     key: PublicKey,
-    /// Why it did not sign the last time.
+    /// Why the agent last refused to sign.
     said: Mutex<Option<String>>,
 }
 
-/// What an ssh-agent holds.
+/// An ssh-agent and its keys.
 #[derive(Debug)]
 pub struct Agent {
     socket: PathBuf,
-    /// The public halves, in the form of the wire.
+    /// The public keys, in wire format.
     keys: Vec<Vec<u8>>,
 }
 
 impl Agent {
-    /// Asks the agent at `socket` what it holds.
+    /// Lists the keys of the agent at `socket`.
     ///
     /// # Errors
-    /// When there is no agent, or it does not say, in words for a person.
+    /// A message for people, when there is no agent or it does not answer.
     pub fn look(socket: &Path) -> Result<Agent, String> {
         let answer = ask(socket, &[REQUEST_IDENTITIES], LIST_LIMIT)?;
         let keys = match answer.split_first() {
@@ -87,8 +87,7 @@ impl Agent {
         Ok(Agent { socket: socket.to_owned(), keys })
     }
 
-    /// A key, if the agent held it. One that stands there with a certificate stands there without
-    /// it as well.
+    /// The key, if the agent holds it. An agent lists a key that has a certificate also without it.
     pub fn key(&self, wanted: &PublicKey) -> Option<AgentKey> {
         let bytes = wanted.to_bytes().ok()?;
         self.keys.contains(&bytes).then(|| AgentKey {
@@ -195,17 +194,17 @@ fn exchange(agent: &mut UnixStream, request: &[u8], limit: Duration) -> io::Resu
     Ok(answer)
 }
 
-/// However slowly it comes.
+/// Reads within a deadline, however slowly the bytes arrive.
 fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -> io::Result<()> {
     while !bytes.is_empty() {
         let left = deadline.saturating_duration_since(Instant::now());
-        // None at all would be no limit.
+        // A timeout of zero would mean no limit.
         agent.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
         match agent.read(bytes) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             _ if Instant::now() > deadline => return Err(io::ErrorKind::TimedOut.into()),
             Ok(read) => bytes = &mut bytes[read..],
-            // A signal that lets the step in hand finish.
+            // Interrupted by a signal that lets the current step finish.
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
@@ -213,11 +212,11 @@ fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -
     Ok(())
 }
 
-/// The keys of a list: how many, and of each its bytes and a comment.
+/// Parses a list of keys: a count, then the bytes and the comment of each key.
 fn identities(mut list: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (count, rest) = list.split_first_chunk()?;
     list = rest;
-    // Each takes some bytes, so a number that lies runs out of them.
+    // Each key takes some bytes, so a false count runs out of input.
     let mut keys = Vec::new();
     for _ in 0..u32::from_be_bytes(*count) {
         keys.push(field(&mut list)?.to_vec());
@@ -226,7 +225,7 @@ fn identities(mut list: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(keys)
 }
 
-/// Takes one field, which its length stands before.
+/// Takes one length-prefixed field.
 fn field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = bytes.split_first_chunk()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
@@ -274,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_beside_a_key_does_not_have_to_be_understood() {
+    fn other_keys_and_comments_in_the_agent_are_not_parsed() {
         let folder = tempfile::tempdir().unwrap();
         let key = new_key("").unwrap();
         let bytes = key.public_key().to_bytes().unwrap();
@@ -285,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_makes_no_sense_is_an_error() {
+    fn a_malformed_key_list_is_an_error() {
         let mut short = list(&[b"a key"]);
         short.pop();
         let endless = [&[IDENTITIES_ANSWER][..], &u32::MAX.to_be_bytes()].concat();
@@ -301,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_is_verified_before_anybody_sees_it() {
+    fn a_signature_is_verified_before_it_is_returned() {
         let key = new_key("").unwrap();
         let bytes = key.public_key().to_bytes().unwrap();
         let signed = |message: &[u8]| {

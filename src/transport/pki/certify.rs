@@ -1,12 +1,12 @@
 //! Making keys and signing certificates: what the controller does with the cluster's CAs.
 //!
 //! Each function that signs can make one kind of certificate only, so that no caller's mistake
-//! turns the operator CA into one that makes nodes: a person's name cannot hold a colon, and
-//! the principals are put together here. Nothing here reads a clock or decides how long anything is
+//! turns the operator CA into one that makes nodes: a person's name cannot hold a colon, and the
+//! principals are put together here. Nothing here reads a clock or decides how long anything is
 //! valid.
 //!
 //! Private keys go to disk as files that only their owner can read, through a temporary file and a
-//! rename, so that a key is there whole or not at all.
+//! rename, so that a key is written completely or not at all.
 
 use super::bundle::{CaRole, fingerprint};
 use super::ca_key::Signing;
@@ -48,22 +48,22 @@ impl Validity {
     }
 }
 
-/// What a person's certificate shall say.
+/// The contents of a person's certificate.
 #[derive(Debug, Clone)]
 pub struct PersonGrant {
-    /// Whose it is.
+    /// The holder's name.
     pub name: String,
     /// What they may do.
     pub rights: Rights,
-    /// From where, as OpenSSH writes it; none for anywhere.
+    /// The allowed source addresses, as OpenSSH writes them; none for any.
     pub source_addresses: Option<String>,
     /// The only command; none for any.
     pub force_command: Option<String>,
 }
 
 impl PersonGrant {
-    /// What a person's certificate says; none if it is none of this cluster's. Judges nothing: the
-    /// caller has to know the CA that signed it.
+    /// The contents of a person's certificate; none if it is not of this cluster. Verifies nothing:
+    /// the caller must check the CA that signed it.
     pub fn of(certificate: &Certificate, cluster: &str) -> Option<PersonGrant> {
         let (person, right) =
             (identity::person_principal("", cluster), identity::right_principal("", cluster));
@@ -89,7 +89,7 @@ pub enum IssueError {
     Library {
         /// What was to be made.
         what: String,
-        /// Why not.
+        /// The library's error.
         reason: String,
     },
     /// An agent did not sign.
@@ -112,17 +112,17 @@ pub enum IssueError {
     /// A file could not be written.
     #[error("cannot write {path}: {source}; check the directory and the space on the disk")]
     Write {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A key that is there cannot be used.
+    /// An existing key cannot be used.
     #[error(transparent)]
     Load(#[from] TrustError),
 }
 
-/// Draws an ed25519 key.
+/// Generates an ed25519 key.
 ///
 /// # Errors
 /// When the library cannot, which would be a defect.
@@ -165,7 +165,7 @@ pub fn certificate_line(certificate: &Certificate) -> String {
     format!("{}\n", line.trim_end())
 }
 
-/// Signs what proves a node to the clients and peers that dial it.
+/// Signs a host certificate, which identifies a node to the clients and peers that dial it.
 ///
 /// # Errors
 /// When the CA cannot sign.
@@ -187,7 +187,7 @@ pub fn host_certificate(
     certificate.sign(ca, subject, serial, validity)
 }
 
-/// Signs what proves a node to those it dials.
+/// Signs a peer certificate, which identifies a node to the peers that it dials.
 ///
 /// # Errors
 /// When the CA cannot sign.
@@ -209,7 +209,7 @@ pub fn peer_certificate(
     certificate.sign(ca, subject, serial, validity)
 }
 
-/// Signs what proves a person or an application. It can never prove a node.
+/// Signs the certificate of a person or an application. It can never identify a node.
 ///
 /// # Errors
 /// When the name could be mistaken, the addresses are not understood, or the CA cannot sign.
@@ -257,7 +257,7 @@ impl Unsigned {
         validity: Validity,
     ) -> Result<Certificate, IssueError> {
         let seconds = |time: SystemTime| {
-            // A clock before 1970 makes certificates that are expired, not ones that never do.
+            // A clock before 1970 makes certificates that are expired, not ones that never expire.
             time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
         };
         let what = format!("certificate {:?}", self.key_id);
@@ -309,12 +309,13 @@ pub fn write_private_key(path: &Path, key: &PrivateKey) -> Result<(), IssueError
     write_file(path, private_text(key)?.as_bytes(), 0o600)
 }
 
-/// A private key as it stands in a file; forgotten when it is dropped.
+/// A private key in its file form; erased from memory when dropped.
 pub(super) fn private_text(key: &PrivateKey) -> Result<impl Deref<Target = String>, IssueError> {
     key.to_openssh(LineEnding::LF).map_err(|error| library("a key file", error))
 }
 
-/// Writes a file whole: temporary name beside it, flushed, renamed, directory flushed.
+/// Writes a file atomically: writes and syncs a temporary file, renames it, and syncs the
+/// directory.
 ///
 /// # Errors
 /// Names the file.

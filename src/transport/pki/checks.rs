@@ -1,7 +1,7 @@
-//! The single checks of a certificate, each with a refusal of its own.
+//! The individual checks of a certificate, each with its own refusal.
 //!
-//! Every check looks at one property and takes nothing for granted about the others; the order in
-//! which they are made, and that none is left out, is the business of identity.
+//! Every check tests one property and assumes nothing about the others. `identity` decides their
+//! order and makes sure that none is left out.
 
 use super::refusal::Refusal;
 use super::source::AddressList;
@@ -14,11 +14,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub(super) const SOURCE_ADDRESS: &str = "source-address";
 pub(super) const FORCE_COMMAND: &str = "force-command";
 
-/// What a node's key and its CAs may be: one kind, so that there is one to audit.
+/// The algorithms of a node's key: only one, so that there is one to audit.
 pub(super) const NODE_ALGORITHMS: fn(&Algorithm) -> bool =
     |algorithm| *algorithm == Algorithm::Ed25519;
 
-/// What people may bring: also what security keys and smart cards hold. No RSA, no DSA.
+/// The algorithms of people's keys, including those of security keys and smart cards. No RSA, no
+/// DSA.
 pub(super) const PERSON_ALGORITHMS: fn(&Algorithm) -> bool = |algorithm| {
     matches!(
         algorithm,
@@ -40,7 +41,7 @@ pub(super) fn check_algorithm(
     Err(Refusal::Algorithm { what: what.to_owned(), algorithm: algorithm.to_string() })
 }
 
-/// The subject's key by `accepted`; the CA's key and signature by what people may bring,
+/// Checks the subject's key with `accepted`, and the CA's signature with the algorithms for people,
 /// since a CA may live on a security key.
 pub(super) fn check_algorithms(
     certificate: &Certificate,
@@ -65,7 +66,7 @@ pub(super) fn check_signature<'a>(
         let (ca, cluster) = (print.to_string(), cluster.to_owned());
         return Err(Refusal::UnknownCa { key_id, ca, role, cluster });
     }
-    // At its own first second a certificate is within its dates, so what this call judges is the
+    // At its own first second a certificate is within its dates, so this call checks only the
     // signature; the dates have a check of their own, with a reason of their own. (A window of no
     // length fails here. It is never valid anyway.)
     certificate

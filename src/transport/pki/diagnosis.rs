@@ -1,8 +1,9 @@
-//! Why a cluster would accept or refuse a key or certificate. A node tells only its own log.
+//! Explains why a cluster would accept or refuse a key or certificate. A node writes the reason
+//! only to its own log.
 //!
-//! Judged by the very checks that a node makes, so the answer is the node's; beside it stands what
-//! the key or certificate says of itself. Only for users who hold the cluster's own keys: it tells
-//! what a stranger must not learn.
+//! This uses the same checks as a node, so the verdict is the same; the contents of the key or
+//! certificate are shown beside it. Only for users who hold the cluster's own keys: it reveals what
+//! a stranger must not learn.
 
 use super::bundle::{Ca, CaRole, fingerprint};
 use super::checks::SOURCE_ADDRESS;
@@ -22,7 +23,7 @@ pub enum Presented {
     Certificate(Box<Certificate>),
 }
 
-/// What a certificate says.
+/// The contents of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFacts {
     /// Its key id.
@@ -39,13 +40,13 @@ pub struct CertificateFacts {
     pub principals: Vec<String>,
     /// The first second in which it is valid, as seconds since 1970.
     pub valid_after: u64,
-    /// The first second in which it is not any more.
+    /// The first second in which it is no longer valid.
     pub valid_before: u64,
-    /// How it restricts its use.
+    /// Its critical options.
     pub options: Vec<(String, String)>,
 }
 
-/// What would happen.
+/// The result of a diagnosis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnosis {
     /// Fingerprint of the key.
@@ -54,15 +55,14 @@ pub struct Diagnosis {
     pub certificate: Option<CertificateFacts>,
     /// The line of the bundle that revokes it.
     pub revoked_by: Option<String>,
-    /// The address from which it was taken to come.
+    /// The source address that was assumed.
     pub source: IpAddr,
     /// The identity that it would give, and its rights; or the reason why not.
     pub verdict: Result<String, Refusal>,
 }
 
 impl Presented {
-    /// Reads what a file holds: a private key, whose public half is meant, a public key or a
-    /// certificate.
+    /// Parses a key file: a private key, whose public half is meant, a public key or a certificate.
     ///
     /// # Errors
     /// When it is none of them, in the parser's words.
@@ -157,7 +157,8 @@ fn signed_by<'a>(trust: &'a Trust, certificate: &Certificate) -> Option<&'a Ca> 
     ca_keys.find(|known| known.key.key_data() == certificate.signature_key())
 }
 
-/// What revokes it: by what is written in it, by its key, or by its CA's.
+/// The revocation that matches the certificate: by serial or key id, by its key, or by its CA's
+/// key.
 fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     let bundle = trust.bundle();
     let role = match (signed_by(trust, certificate), certificate.cert_type()) {
@@ -172,8 +173,8 @@ fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     line.map(ToString::to_string)
 }
 
-/// The first address of the certificate's own list, so that a restriction does not hide what else
-/// is to be said.
+/// The first address of the certificate's own list, so that a restriction does not hide other
+/// findings.
 fn allowed_source(certificate: &Certificate) -> IpAddr {
     let list = certificate.critical_options().get(SOURCE_ADDRESS);
     let first = list.and_then(|list| list.split([',', '/']).next()?.parse().ok());
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_is_told_with_what_the_certificate_says() {
+    fn each_refusal_is_reported_with_the_certificates_contents() {
         let operator = certify::new_key("").unwrap();
         let trust = Trust::new(bundle(&operator), Vec::new());
         let judge = |presented: &Presented, time| diagnose(&trust, presented, None, time);
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_told_apart() {
+    fn the_kind_of_a_key_file_is_detected() {
         let key = certify::new_key("").unwrap();
         let private = key.to_openssh(russh::keys::ssh_key::LineEnding::LF).unwrap();
         for text in [private.as_str(), &certify::public_line(key.public_key())] {

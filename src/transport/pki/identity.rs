@@ -2,19 +2,18 @@
 //! certificate or key, on both sides.
 //!
 //! russh verifies that the other side holds the private key, and of a client's certificate the
-//! signature and, off by one second, the dates. CA, type, principals, critical options,
-//! revocation and the algorithms are checked here and nowhere else; the signature and the dates are
-//! checked again, so that nothing rests on what a library may drop. Nothing here touches the
-//! network, waits, or asks a quorum: peers must be able to recognise each other before there is
-//! one.
+//! signature and, off by one second, the dates. CA, type, principals, critical options, revocation
+//! and the algorithms are checked here and nowhere else; the signature and the dates are checked
+//! again, so that nothing rests on what a library may drop. Nothing here touches the network,
+//! waits, or asks a quorum: peers must be able to recognise each other before there is one.
 //!
 //! Names in certificates. A node's client certificate has one principal, `node:CLUSTER:ID`; a
 //! node's host certificate has `NODE.CLUSTER.paxos`; a person's has `person:CLUSTER:NAME` and one
-//! `right:CLUSTER:WORD` per right. The cluster is part of each, so that a CA shared by two
-//! clusters opens neither.
+//! `right:CLUSTER:WORD` per right. The cluster is part of each, so that a CA shared by two clusters
+//! opens neither.
 //!
 //! A [`Trust`] never changes: a reload of keys builds another and swaps it in whole, by way of
-//! [`LiveTrust`](super::live::LiveTrust), which has the connections that are open judged again.
+//! [`LiveTrust`](super::live::LiveTrust), which then verifies the open connections again.
 
 use super::bundle::{self, Bundle, CaRole};
 use super::checks::{
@@ -62,8 +61,8 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// How this principal is called in the log, and what its sessions are bound to. Names of people
-    /// cannot hold a colon, so the three kinds never collide.
+    /// The principal's name in the log, to which its sessions are bound. Names of people cannot
+    /// hold a colon, so the three kinds never collide.
     pub fn label(&self) -> String {
         match self {
             Principal::Node { id } => format!("node:{}", id.0),
@@ -73,7 +72,7 @@ impl Principal {
     }
 }
 
-/// What happens to a certificate of a current member that has run out but was not revoked.
+/// What happens to a certificate of a current member that has expired but was not revoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PeerExpiry {
     /// It is accepted, and reported: an outage would be the worse harm.
@@ -86,7 +85,7 @@ pub enum PeerExpiry {
 /// A plain key that is accepted without a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedKey {
-    /// Whose.
+    /// The holder's name.
     pub name: String,
     /// What they may do.
     pub rights: Rights,
@@ -124,7 +123,8 @@ pub fn right_principal(word: &str, cluster: &str) -> String {
     format!("right:{cluster}:{word}")
 }
 
-/// Judges a host certificate by given CAs. Revocation is [`Trust::accept_host`]'s business.
+/// Verifies a host certificate against the given CAs. [`Trust::accept_host`] also checks
+/// revocation.
 ///
 /// # Errors
 /// Says which check failed.
@@ -198,7 +198,7 @@ impl Trust {
         self
     }
 
-    /// What a node is called, if it is a current member.
+    /// A node's name, if it is a current member.
     pub(crate) fn member(&self, principal: &Principal) -> Option<&str> {
         let Principal::Node { id } = principal else { return None };
         self.members.get(id).map(String::as_str)
@@ -210,8 +210,7 @@ impl Trust {
         self
     }
 
-    /// The same trust with the members, and the rule about them, of the one that it takes the place
-    /// of.
+    /// The same trust with the members and the expiry rule of the trust that it replaces.
     pub(super) fn in_place_of(self, old: &Trust) -> Trust {
         self.with_members(old.members.clone()).with_peer_expiry(old.peer_expiry)
     }
@@ -254,8 +253,7 @@ impl Trust {
                 Err(Refusal::Expired { since, .. }) => Some(since),
                 _ => None,
             });
-        // Of several certificates the one that lasts longest counts; `None`, for valid, is the
-        // least.
+        // Of several certificates the longest-lived counts; `None`, for valid, sorts first.
         ages.min().flatten()
     }
 
@@ -350,8 +348,8 @@ impl Trust {
         })
     }
 
-    /// Judges a plain key: one of the inventory's people; or the key of a current member whose
-    /// certificate we hold, because russh turns an expired certificate away before any code of ours
+    /// Verifies a plain key: one of the inventory's people; or the key of a current member whose
+    /// certificate we hold, because russh rejects an expired certificate before any code of ours
     /// sees it.
     ///
     /// # Errors
@@ -379,7 +377,8 @@ impl Trust {
         }
     }
 
-    /// Judges the certificate of a node that we dial; it must be for exactly `expected_principal`.
+    /// Verifies the certificate of a node that we dial; it must be for exactly
+    /// `expected_principal`.
     ///
     /// # Errors
     /// Says which check failed.
@@ -478,8 +477,8 @@ impl ListedKey {
         Ok(Some(ListedKey { name: name.to_owned(), rights, key }))
     }
 
-    /// Whether a node lets in keys of this kind at all. One that it does not is no reason for it
-    /// to refuse a whole list, and is one not to list it.
+    /// Checks that a node accepts keys of this algorithm. A key that fails should not be listed,
+    /// but does not make a node refuse the whole list.
     ///
     /// # Errors
     /// Names the kind.
@@ -488,7 +487,7 @@ impl ListedKey {
     }
 }
 
-/// Whether a node lets in people with keys of this kind, with or without a certificate.
+/// Checks that a node accepts people with keys of this algorithm, with or without a certificate.
 ///
 /// # Errors
 /// Names the kind.

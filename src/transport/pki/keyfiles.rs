@@ -19,20 +19,20 @@ use std::time::SystemTime;
 
 /// A node's private key, in its keys directory.
 pub const NODE_KEY: &str = "node_key";
-/// Proves the node to the clients and peers that dial it.
+/// Identifies the node to the clients and peers that dial it.
 pub const HOST_CERTIFICATE: &str = "host-cert.pub";
-/// Proves the node to those it dials.
+/// Identifies the node to the peers that it dials.
 pub const PEER_CERTIFICATE: &str = "peer-cert.pub";
 /// The signed trust bundle.
 pub const BUNDLE: &str = "bundle";
-/// The root's public key, by which the bundle is judged.
+/// The root's public key, which verifies the bundle.
 pub const ROOT: &str = "root.pub";
 /// Plain keys of people: `NAME RIGHTS KEY` on each line. May be missing.
 pub const PEOPLE: &str = "people";
 /// Peer certificates of the members, one on each line. May be missing.
 pub const MEMBERS: &str = "members.pub";
 
-/// Files of keys are small; reading stops here, whatever lies there.
+/// Key files are small; reading stops at this length.
 const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Why keys cannot be loaded.
@@ -43,9 +43,9 @@ pub enum TrustError {
         "cannot read {path}: {source}; deploy again: what is missing is made or delivered anew"
     )]
     Read {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
     /// A private key that others can read.
@@ -54,25 +54,25 @@ pub enum TrustError {
          Secret, set defaultMode: 0400 instead, and fsGroup to the group of the process)"
     )]
     Exposed {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
         /// Its permission bits.
         mode: u32,
     },
-    /// A file that does not hold what it should.
+    /// A file with invalid contents.
     #[error("{path} is not usable: {reason}; deploy again to deliver it")]
     Malformed {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// What is wrong with the contents.
         reason: String,
     },
     /// The bundle is refused.
     #[error("{path}: {source}")]
     Bundle {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// Why the bundle is refused.
         source: BundleError,
     },
 }
@@ -83,7 +83,7 @@ impl TrustError {
     }
 }
 
-/// Why a file gives no private key to use. Node and person are each told in their own words.
+/// Why a private key file cannot be used. Callers word the message for a node or for a person.
 pub(crate) enum PrivateKeyFault {
     Unreadable(io::Error),
     Exposed { mode: u32 },
@@ -96,12 +96,12 @@ pub(crate) enum PrivateKeyFault {
 pub struct NodeKeys {
     /// The private key that the host certificate is for.
     pub host_key: Arc<PrivateKey>,
-    /// Proves it to the clients and peers that dial it.
+    /// Identifies the node to the clients and peers that dial it.
     pub host_certificate: Certificate,
-    /// The private key that the peer certificate is for: the same, but for the moment at which the
-    /// node's key is replaced.
+    /// The private key that the peer certificate is for: the same key, except while the node's key
+    /// is replaced.
     pub peer_key: Arc<PrivateKey>,
-    /// Proves it to those it dials.
+    /// Identifies the node to the peers that it dials.
     pub peer_certificate: Certificate,
 }
 
@@ -119,7 +119,7 @@ impl NodeKeys {
     /// As [`NodeKeys::load`], for a caller with more rights than the directory's owner.
     ///
     /// # Errors
-    /// As there, and where a file is none that a node has there.
+    /// As [`NodeKeys::load`], and when an entry is a link or not a plain file.
     pub fn load_confined(directory: &Confined) -> Result<NodeKeys, TrustError> {
         NodeKeys::load_from(directory)
     }
@@ -130,14 +130,14 @@ impl NodeKeys {
             let key = node_key::private_for(directory, &certificate, name)?;
             Ok((Arc::new(key), certificate))
         };
-        // Named first where it is missing, for all else is made from it.
+        // Report a missing node key first, because all other files derive from it.
         private_key_in(directory, NODE_KEY)?;
         let (host_key, host_certificate) = load(HOST_CERTIFICATE)?;
         let (peer_key, peer_certificate) = load(PEER_CERTIFICATE)?;
         Ok(NodeKeys { host_key, host_certificate, peer_key, peer_certificate })
     }
 
-    /// Whether the certificate that proves this node to those it dials has run out.
+    /// Whether the peer certificate has expired.
     pub fn peer_certificate_expired(&self, now: SystemTime) -> bool {
         matches!(check_dates(&self.peer_certificate, now), Err(Refusal::Expired { .. }))
     }
@@ -161,8 +161,8 @@ pub(super) fn load_bundle(
     Ok((bundle, signed))
 }
 
-/// As [`load_bundle`], of a bundle that this node wrote there itself when it accepted it: also if a
-/// root key signed it that it names. This shows that it is whole.
+/// As [`load_bundle`], for a bundle that this node saved itself after accepting it. A root key that
+/// the bundle names may have signed it; that shows that it is intact.
 pub(super) fn load_own_bundle(
     path: &Path,
     root: &PublicKey,
@@ -175,7 +175,7 @@ pub(super) fn load_own_bundle(
 
 /// Where the files of a keys directory are read from.
 pub(crate) trait KeyFolder {
-    /// What is in a file, and its permission bits.
+    /// A file's text and its permission bits.
     fn text(&self, name: &str) -> io::Result<(String, u32)>;
 
     /// Its path, for people.
@@ -231,7 +231,7 @@ pub fn load_private_key(path: &Path) -> Result<PrivateKey, TrustError> {
 }
 
 /// Reads a private key that only its owner can read, and that may have a passphrase: its public
-/// half can be told without.
+/// half is readable without it.
 ///
 /// # Errors
 /// When it is missing, no key, or readable by others.
@@ -277,7 +277,7 @@ fn private_key_of(file: (String, u32)) -> Result<PrivateKey, PrivateKeyFault> {
 }
 
 fn text_and_mode(path: &Path) -> io::Result<(String, u32)> {
-    // Read before its mode is judged: of what is no readable file, that is the thing to say.
+    // Read before checking the mode: if the file is unreadable, that is the error to report.
     let text = read_text(path)?;
     let found = std::fs::metadata(path)?;
     Ok((text, counted_mode(found.permissions().mode() & 0o777, found.gid())))
@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_files_of_a_secret_are_not_exposed_to_the_processs_own_group() {
+    fn a_read_only_secret_of_the_own_group_does_not_count_as_exposed() {
         let own = rustix::process::getegid().as_raw();
         for (mode, group, counted) in [
             (0o440, own, 0o400),

@@ -1,31 +1,31 @@
-//! A node's keys and trust while it runs: read at its start, and taken up anew when other files
-//! were delivered, or when the cluster's log brings a newer bundle.
+//! A node's keys and trust while it runs: loaded at its start, and reloaded when new files are
+//! delivered or the cluster's log brings a newer bundle.
 //!
 //! Two rules:
 //!
-//! * **All or nothing.** A reload takes everything that lies in the keys directory, or keeps
-//!   everything as it was and says why. A file that is damaged, missing or not signed by root
-//!   changes nothing. Only certificates that are not valid yet are left out alone, for a
-//!   revocation must not wait for them; see `last_valid`.
+//! * **All or nothing.** A reload takes all files in the keys directory, or keeps everything as it
+//!   was and says why. A file that is damaged, missing or not signed by root changes nothing. Only
+//!   certificates that are not valid yet are skipped individually, because a revocation must not
+//!   wait for them; see `last_valid`.
 //! * **A bundle never gets older.** Its epoch only grows while the process runs, and beyond: the
 //!   newest bundle that was ever active is kept, whole and signed, as [`KEPT`] in the data
-//!   directory. What was put into the keys directory while the node was down is compared with it.
-//!   If it is older, the kept one stays active.
+//!   directory. A bundle that was delivered while the node was down is compared with it. If the
+//!   delivered one is older, the kept one stays active.
 //!
 //! A copy of the bundle is kept, and not only its epoch, so that an old bundle in the keys
 //! directory is no reason not to start: a node that knew no more than "at least epoch 7" could only
 //! refuse to run. The copy is on disk before the bundle is active. A crash in between leaves both,
 //! which are the same; a crash before leaves the newer one in the keys directory, where it is found
-//! again. A copy that is damaged or that this root key did not sign is passed over, and reported. A
-//! disk without room keeps no copy, which is reported too, and revocations take effect all the
-//! same.
+//! again. A copy that is damaged or that this root key did not sign is ignored and reported. A disk
+//! without room keeps no copy, which is reported too, and revocations take effect all the same.
 //!
-//! **Which root key is trusted.** A bundle from the log is judged by the root keys that the active
-//! one names: so a root key is replaced by bundles alone. What lies in the keys directory is judged
-//! by the root key beside it, if that is the one that the process began with or one that the active
-//! bundle names; any other takes a restart. A root key that the newest bundle revokes is trusted
-//! from nowhere: it was replaced, and if it is back, it came from an old copy of the keys. The kept
-//! bundle is judged by the root keys that it names itself, for it lies as safe as the keys.
+//! **Which root key is trusted.** A bundle from the log is verified with the root keys that the
+//! active one names: so a root key is replaced by bundles alone. The bundle in the keys directory
+//! is verified with the root key beside it, if that is the one that the process began with or one
+//! that the active bundle names; any other takes a restart. A root key that the newest bundle
+//! revokes is never trusted: it was replaced, and if it is back, it came from an old copy of the
+//! keys. The kept bundle is verified with the root keys that it names itself, because it is as well
+//! protected as the keys.
 
 use super::bundle::{Bundle, Replay, fingerprint};
 use super::certify::write_file;
@@ -51,21 +51,21 @@ use tracing::{error, info, warn};
 /// The newest bundle that was ever active, in the node's data directory.
 pub const KEPT: &str = "bundle.kept";
 
-/// Why what lies in the keys directory was not taken up.
+/// Why the files in the keys directory were not loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum ReloadError {
-    /// Something there cannot be used.
+    /// A file cannot be used.
     #[error(transparent)]
     Files(#[from] TrustError),
-    /// The bundle is none that may follow the active one.
+    /// The bundle may not follow the active one.
     #[error("{path}: {source}")]
     Replay {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// Why the bundle is refused.
         source: Replay,
     },
-    /// The root key there was replaced by another.
+    /// The root key in the directory has been replaced and revoked.
     #[error(
         "{path} holds a root key that was replaced and revoked, so these files come from an old \
          copy of the cluster's keys; deliver the newest: paxos-ctl keys resume"
@@ -74,7 +74,7 @@ pub enum ReloadError {
         /// The file.
         path: PathBuf,
     },
-    /// The root key is another.
+    /// The root key in the directory is not a trusted one.
     #[error(
         "{path} holds another root key than this process began with; if that is meant, restart \
          the node, else deliver the cluster's own: paxos-ctl deploy"
@@ -90,22 +90,22 @@ pub enum ReloadError {
 pub struct CertificateLife {
     /// Its serial.
     pub serial: u64,
-    /// Seconds until it runs out; negative since it did.
+    /// Seconds until it expires; negative afterwards.
     pub remaining_seconds: i64,
 }
 
 /// What a keyring holds, for status and metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing {
-    /// Of the active bundle.
+    /// The epoch of the active bundle.
     pub epoch: u64,
-    /// How many lines of it revoke something.
+    /// The number of revocations in the bundle.
     pub revocations: u64,
-    /// Proves the node to the clients and peers that dial it.
+    /// Identifies the node to the clients and peers that dial it.
     pub host: CertificateLife,
-    /// Proves it to those it dials.
+    /// Identifies the node to the peers that it dials.
     pub peer: CertificateLife,
-    /// Why what lies in the keys directory is not what is active; none if it was taken up.
+    /// Why the files in the keys directory are not active; none if they are.
     pub problem: Option<String>,
     /// Epoch of the newest valid bundle in the log; none before there is one.
     pub in_log: Option<u64>,
@@ -128,12 +128,12 @@ pub type Numbers<T> = Vec<(&'static str, &'static str, T)>;
 pub struct Keyring {
     directory: PathBuf,
     kept: PathBuf,
-    /// The root key that lay there at the start.
+    /// The root key in the keys directory at the start.
     root: PublicKey,
     trust: Arc<LiveTrust>,
     signed: ArcSwap<SignedBundle>,
     keys: Arc<ArcSwap<NodeKeys>>,
-    /// What the last attempt to take files up ran into.
+    /// The error of the last reload.
     problem: ArcSwapOption<String>,
     /// Held while the trust is replaced. Readers of the standing do not wait for it, because the
     /// disk may be slow.
@@ -203,11 +203,11 @@ impl Keyring {
         self.trust.replace(Trust::clone(&self.trust.load()).with_members(members));
     }
 
-    /// Takes up what lies in the keys directory now, and has open connections judged by it. Reads
-    /// and writes files, so it is nothing for a thread that others wait for.
+    /// Reloads the keys directory, and has open connections verified again. Reads and writes files,
+    /// so do not call it on a thread that others wait for.
     ///
     /// # Errors
-    /// When it is not taken up; then everything stays as it was.
+    /// When the files are refused; then everything stays as it was.
     pub fn reload(&self) -> Result<(), ReloadError> {
         let _turn = self.turn();
         let outcome = self.take_up();
@@ -255,21 +255,21 @@ impl Keyring {
         keep(&self.kept, &signed);
         let before = self.keys.load_full();
         let (keys, early) = last_valid::choose(directory, keys, Some(&before), SystemTime::now());
-        // Before the trust: connections that are cut by it are dialled again at once.
+        // Keys come before the trust, because connections that the new trust cuts are redialled at
+        // once.
         show_expiry(&self.expiry, &keys);
         self.keys.store(Arc::new(keys));
         self.believe(trust, signed);
         early.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// Judges the bundles of the log for this keyring.
+    /// The verifier of the log's bundles for this keyring.
     pub fn succession(&self) -> Succession {
         Succession::new(Arc::clone(&self.trust), self.root.clone(), Arc::clone(&self.seen))
     }
 
-    /// Takes up a bundle of the log, if it is newer than the active one. Everything else stays as
-    /// it is: what lies in the keys directory may be half of a delivery. Writes a file, as
-    /// [`Keyring::reload`].
+    /// Activates a bundle of the log, if it is newer than the active one. Everything else stays as
+    /// it is: the keys directory may hold half a delivery. Writes a file, as [`Keyring::reload`].
     pub fn take_published(&self, published: Published) {
         let _turn = self.turn();
         let Published { bundle, signed } = published;
@@ -295,7 +295,7 @@ impl Keyring {
         self.signed.load_full()
     }
 
-    /// What is active, and what stands against the files.
+    /// The active bundle and certificates, and any problem with the files.
     pub fn standing(&self, now: SystemTime) -> Standing {
         let (trust, keys) = (self.trust.load(), self.keys.load());
         Standing {
@@ -308,7 +308,7 @@ impl Keyring {
         }
     }
 
-    /// Puts all numbers on the page.
+    /// Registers the keyring's metrics.
     pub fn show_in(self: &Arc<Keyring>, metrics: &Metrics) {
         let (totals, levels) = (Arc::clone(self), Arc::clone(self));
         metrics.add_totals("trust", move || totals.totals());
@@ -320,7 +320,7 @@ impl Keyring {
         );
     }
 
-    /// What happened, as numbers that only grow.
+    /// The keyring's counters.
     pub fn totals(&self) -> Numbers<u64> {
         let count = |number: &AtomicU64| number.load(Ordering::Relaxed);
         vec![
@@ -343,7 +343,7 @@ impl Keyring {
         ]
     }
 
-    /// How things are.
+    /// The keyring's gauges.
     pub fn levels(&self, now: SystemTime) -> Numbers<i64> {
         let Standing { epoch, revocations, host, peer, .. } = self.standing(now);
         let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
@@ -367,7 +367,7 @@ impl Keyring {
 /// A bundle and its signed text.
 type Signed = (Bundle, String);
 
-/// Which of the two is active, and what speaks against the delivered one if that is not it.
+/// Chooses the active bundle of the two. If it is not the delivered one, also returns why.
 fn newest(
     delivered: Result<Signed, TrustError>,
     kept: Option<Signed>,
@@ -393,7 +393,7 @@ fn newest(
     Ok((kept, Some(problem.to_string())))
 }
 
-/// The kept bundle, if there is one to go by.
+/// The kept bundle, if there is a valid one.
 fn load_kept(path: &Path, root: &PublicKey) -> Option<Signed> {
     match load_own_bundle(path, root) {
         Ok(kept) => Some(kept),
@@ -417,7 +417,7 @@ fn keep(path: &Path, signed: &str) {
 fn show_expiry(expiry: &Labelled<Gauge>, keys: &NodeKeys) {
     for (name, certificate) in [("host", &keys.host_certificate), ("peer", &keys.peer_certificate)]
     {
-        // One without an end shows the highest number.
+        // A certificate that never expires shows the highest number.
         expiry.of(name).set(i64::try_from(certificate.valid_before()).unwrap_or(i64::MAX));
     }
 }

@@ -17,7 +17,7 @@ use tracing::debug;
 const COPIES: [&str; 2] = ["host-cert.kept", "peer-cert.kept"];
 
 /// The keys to use, and why they are not those that were `delivered`. `active` are the keys of a
-/// node that runs.
+/// running node.
 pub(super) fn choose(
     directory: &Path,
     delivered: NodeKeys,

@@ -1,16 +1,15 @@
-//! The trust of the moment, and what becomes of open connections when it changes.
+//! The current trust, and what happens to open connections when it changes.
 //!
-//! A key or certificate is judged when its holder logs in. The trust may change while the
-//! connection lives: then the task that keeps the connection judges the other end once more, by
+//! A key or certificate is verified when its holder logs in. The trust may change while the
+//! connection lives: then the task that keeps the connection verifies the other end again, by
 //! [`LiveTrust::until_disowned`], and cuts the connection if it is no longer trusted. Trust can
 //! only be replaced by [`LiveTrust::replace`], which wakes all these tasks, so no caller can forget
 //! to.
 //!
-//! What is judged again is whether the same login would succeed: by a known CA, not revoked,
-//! for the same principal with the same rights. That time passes ends no connection: a login counts
-//! if it would succeed now, or would have at the moment when it was made. (So a member that came
-//! with an expired certificate stays when a new one, not valid at that moment yet, takes its
-//! place.)
+//! The new check is whether the same login would succeed: by a known CA, not revoked, for the same
+//! principal with the same rights. Expiry alone ends no connection: a login counts if it would
+//! succeed now, or would have at the moment when it was made. (So a member that came with an
+//! expired certificate stays when a new one, not valid at that moment yet, takes its place.)
 //!
 //! The cost: a copy of the proof per connection, and a verification or two per connection and
 //! change, which are rare.
@@ -42,27 +41,27 @@ impl LiveTrust {
         LiveTrust { current: ArcSwap::from_pointee(trust), changes: watch::Sender::new(()) }
     }
 
-    /// The trust of the moment.
+    /// The current trust.
     pub fn load(&self) -> Arc<Trust> {
         self.current.load_full()
     }
 
-    /// Puts another trust in its place, and has every open connection judged by it.
+    /// Replaces the trust, and has every open connection verified again.
     pub fn replace(&self, trust: Trust) {
         self.current.store(Arc::new(trust));
         self.changes.send_replace(());
     }
 
-    /// To be taken before a login is judged: then no change is missed that comes after that.
+    /// Call this before verifying a login, so that no later change is missed.
     pub(crate) fn changes(&self) -> Changes {
         Changes(self.changes.subscribe())
     }
 
-    /// Resolves when a change has come after which `login` is not accepted any more, with the
-    /// reason. Never, if that does not happen.
+    /// Resolves, with the reason, when a change of the trust invalidates `login`. Otherwise never
+    /// resolves.
     pub(crate) async fn until_disowned(&self, mut changes: Changes, login: &impl Login) -> String {
         loop {
-            // Fails when the sender is gone, which is in `self`.
+            // Fails only when the sender is gone, and `self` holds it.
             if changes.0.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -73,12 +72,12 @@ impl LiveTrust {
     }
 }
 
-/// Tells that the trust was replaced.
+/// Signals that the trust was replaced.
 pub(crate) struct Changes(watch::Receiver<()>);
 
-/// A far end that was accepted once.
+/// A remote end that was accepted earlier.
 pub(crate) trait Login {
-    /// When that was.
+    /// When the login was accepted.
     fn at(&self) -> SystemTime;
 
     /// Whether it would be accepted at `time`; the refusal, or another reason against it.

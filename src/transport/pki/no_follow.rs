@@ -4,14 +4,14 @@
 //! an attacker who controls a node can put anything there while root works in it. A link would lead
 //! root to a file elsewhere, a pipe would keep it waiting, a file of another user would be given
 //! away. So the directory is opened once and held, and each entry is opened relative to it and by
-//! one name: links are not followed, only plain files are read, and no more of them than fits. What
-//! is written is a new file, given to its owner before it has its name.
+//! one name: links are not followed, only plain files are read, and only up to a size limit. Each
+//! write makes a new file, which gets its owner before its name.
 //!
 //! What must never happen: something outside of the directory is read, written or given away,
 //! whatever is done to the names in it meanwhile.
 //!
-//! The directory's own name is only as good as what is above it: where the account may write there
-//! as well, it chooses which of its directories is worked in.
+//! The directory's own name is only as safe as its parent directory: where the account may write
+//! there as well, it chooses which of its directories is worked in.
 
 use rand::Rng as _;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
@@ -21,14 +21,14 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// Files that are read whole are small; one that is larger is none of ours.
+/// Files that are read whole are small; a larger file is not one of ours.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// How a file is opened: not over a link, and without waiting for the other end of a pipe.
 const PLAIN: OFlags =
     OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 
-/// The numbers of an account.
+/// The numeric ids of an account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Account {
     /// Its user.
@@ -41,17 +41,17 @@ pub struct Account {
 #[derive(Debug)]
 pub struct Confined {
     directory: OwnedFd,
-    /// For people.
+    /// The path, for messages.
     path: PathBuf,
     /// The account that new files and folders are given to, if it is not this program's own.
     owner: Option<Account>,
 }
 
 impl Confined {
-    /// Opens a directory that is no link.
+    /// Opens a directory without following a link.
     ///
     /// # Errors
-    /// When it is missing, a link or no directory.
+    /// When it is missing, a link or not a directory.
     pub fn open(path: &Path) -> io::Result<Confined> {
         Confined::at(fs::CWD, path, path.to_owned(), OFlags::NOFOLLOW)
     }
@@ -60,7 +60,7 @@ impl Confined {
     /// it.
     ///
     /// # Errors
-    /// When it is missing or no directory.
+    /// When it is missing or not a directory.
     pub fn open_own(path: &Path) -> io::Result<Confined> {
         Confined::at(fs::CWD, path, path.to_owned(), OFlags::empty())
     }
@@ -81,29 +81,29 @@ impl Confined {
         Ok(Confined { directory, path, owner: None })
     }
 
-    /// What is made in it from now on is this account's.
+    /// Sets the account that owns new files and directories.
     pub fn owned_by(self, owner: Option<Account>) -> Confined {
         Confined { owner, ..self }
     }
 
-    /// Whose is what is made in it, if not this program's.
+    /// The owner of new files, if not this program's account.
     pub fn owner(&self) -> Option<Account> {
         self.owner
     }
 
-    /// Where it is, for people.
+    /// The path, for messages.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where it is, for the kernel: the very directory that is held, whatever its name leads to by
-    /// now.
+    /// A path for system calls that leads to the held directory itself, even if it was renamed or
+    /// replaced.
     pub fn held_path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/self/fd/{}", self.directory.as_raw_fd()))
     }
 
-    /// Gives the directory itself to an account: a new one, an empty one, or one that is its own
-    /// already.
+    /// Gives the directory itself to an account: the directory must be new, empty, or already that
+    /// account's.
     ///
     /// # Errors
     /// When it belongs to another user.
@@ -127,20 +127,20 @@ impl Confined {
         entries.map(|entry| Ok(entry?.file_name().into())).collect()
     }
 
-    /// A directory in it.
+    /// Opens a subdirectory.
     ///
     /// # Errors
-    /// When it is missing, a link or no directory.
+    /// When it is missing, a link or not a directory.
     pub fn folder(&self, name: &str) -> io::Result<Confined> {
         let opened =
             Confined::at(&self.directory, one(name)?, self.path.join(name), OFlags::NOFOLLOW);
         Ok(opened?.owned_by(self.owner))
     }
 
-    /// As [`Confined::folder`], made for its owner alone if it is missing.
+    /// As [`Confined::folder`], but creates a missing directory, private to its owner.
     ///
     /// # Errors
-    /// When it is a link or no directory, belongs to another user, or cannot be made.
+    /// When it is a link or not a directory, belongs to another user, or cannot be made.
     pub fn make_folder(&self, name: &str) -> io::Result<Confined> {
         match fs::mkdirat(&self.directory, one(name)?, Mode::RWXU) {
             Ok(()) | Err(Errno::EXIST) => {}
@@ -156,7 +156,7 @@ impl Confined {
     /// Whether there is something of this name; a link counts, wherever it leads.
     ///
     /// # Errors
-    /// When that cannot be told.
+    /// When the entry cannot be examined.
     pub fn has(&self, name: &str) -> io::Result<bool> {
         match fs::statat(&self.directory, one(name)?, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(_) => Ok(true),
@@ -176,7 +176,7 @@ impl Confined {
     /// The bytes of a small file, and its permission bits.
     ///
     /// # Errors
-    /// As [`Confined::file`], and when it is a large one.
+    /// As [`Confined::file`], and when it is too large.
     pub fn read(&self, name: &str) -> io::Result<(Vec<u8>, u32)> {
         let file = self.file(name)?;
         let mode = Mode::from_raw_mode(fs::fstat(&file)?.st_mode).bits();
@@ -194,7 +194,7 @@ impl Confined {
     /// As [`Confined::read`]; none where there is no such file.
     ///
     /// # Errors
-    /// As there, otherwise.
+    /// As [`Confined::read`] otherwise.
     pub fn read_optional(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         match self.read(name) {
             Ok((bytes, _mode)) => Ok(Some(bytes)),
@@ -203,19 +203,18 @@ impl Confined {
         }
     }
 
-    /// Makes a file of a name that nothing has, a link neither.
+    /// Creates a new file. No entry may have its name, not even a link.
     ///
     /// # Errors
-    /// When something has it, or the file cannot be made.
+    /// When the name exists, or the file cannot be created.
     pub fn create(&self, name: &str, mode: u32) -> io::Result<File> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | PLAIN;
         let mode = Mode::from_raw_mode(mode);
         Ok(File::from(fs::openat(&self.directory, one(name)?, flags, mode)?))
     }
 
-    /// Writes a file whole: under a name of its own, flushed, given to its owner, renamed, and the
-    /// directory flushed. What had its name before is replaced, a link itself and not where it
-    /// leads.
+    /// Writes a file atomically: writes and syncs a temporary file, sets its owner, renames it, and
+    /// syncs the directory. An existing link is replaced, not followed.
     ///
     /// # Errors
     /// When it cannot be written; then it is as it was.
@@ -237,7 +236,7 @@ impl Confined {
         })
     }
 
-    /// Opens a plain file to write at its end, which is made if it is missing.
+    /// Opens a plain file for appending, and creates it if it is missing.
     ///
     /// # Errors
     /// When it is a link or something else, belongs to another user, or has another name as well:
@@ -260,7 +259,8 @@ impl Confined {
         }
     }
 
-    /// Where the kernel finds a socket, which is no link; as long as what is given beside it lives.
+    /// A path to a socket that is not a link. The path is valid while the value returned with it
+    /// lives.
     ///
     /// # Errors
     /// When it is missing or something else.
@@ -275,8 +275,7 @@ impl Confined {
         }
     }
 
-    /// Renames what is in it, and flushes the directory: without that the rename is not there after
-    /// a power cut.
+    /// Renames an entry, and syncs the directory so that the rename survives a power cut.
     ///
     /// # Errors
     /// When it cannot be renamed.
@@ -285,7 +284,7 @@ impl Confined {
         self.sync()
     }
 
-    /// Flushes the directory, so that what has a name in it has it after a power cut as well.
+    /// Syncs the directory, so that its entries survive a power cut.
     ///
     /// # Errors
     /// When the disk fails.
@@ -293,7 +292,7 @@ impl Confined {
         Ok(fs::fsync(&self.directory)?)
     }
 
-    /// Removes a file, or a link itself. One that is gone already is no error.
+    /// Removes a file, or a link itself. A missing file is not an error.
     ///
     /// # Errors
     /// When it cannot be removed.
@@ -320,7 +319,7 @@ impl Confined {
     }
 }
 
-/// Reads a small plain file, by the directory that it lies in.
+/// Reads a small plain file through its parent directory.
 ///
 /// # Errors
 /// As [`Confined::read`].
@@ -329,7 +328,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     Confined::open_own(directory)?.read(name).map(|(bytes, _mode)| bytes)
 }
 
-/// The directory that a file lies in, and its name there.
+/// A file's parent directory and its name.
 ///
 /// # Errors
 /// When it has none.
@@ -338,7 +337,7 @@ pub fn split(path: &Path) -> io::Result<(&Path, &str)> {
     parts.ok_or_else(|| io::ErrorKind::InvalidInput.into())
 }
 
-/// One name, and not a way to somewhere.
+/// Checks that this is a single name and not a path.
 fn one(name: &str) -> io::Result<&Path> {
     if name.is_empty() || name.contains('/') || name == ".." || name == "." {
         Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is no name")))
@@ -377,7 +376,7 @@ mod tests {
     use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
     use std::os::unix::net::{UnixListener, UnixStream};
 
-    /// Another user's, where the tests may give something away.
+    /// Another user's account, if the tests may change owners.
     fn account(folder: &Path) -> Account {
         let own = std_fs::metadata(folder).unwrap();
         if rustix::process::geteuid().is_root() {
@@ -388,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_its_owners_and_replaces_a_link_itself() {
+    fn a_written_file_belongs_to_the_owner_and_replaces_a_link() {
         let folder = tempfile::tempdir().unwrap();
         let account = account(folder.path());
         let (secret, inside) = (folder.path().join("secret"), folder.path().join("in"));
@@ -415,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_but_a_plain_file_of_one_name_is_opened() {
+    fn only_plain_files_with_single_names_are_opened() {
         let folder = tempfile::tempdir().unwrap();
         let directory = Confined::open(folder.path()).unwrap();
         let (own, fifo) = (Mode::RUSR | Mode::WUSR, FileType::Fifo);
@@ -441,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_another_name_is_not_written_for_its_owner() {
+    fn a_hard_linked_file_is_not_written_for_its_owner() {
         let folder = tempfile::tempdir().unwrap();
         let account = account(folder.path());
         let directory = Confined::open(folder.path()).unwrap().owned_by(Some(account));
@@ -461,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_exchanged_is_worked_in_as_it_was_opened() {
+    fn a_swapped_directory_stays_the_one_that_was_opened() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         std_fs::create_dir(path("in")).unwrap();
@@ -476,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_is_found_by_what_it_is() {
+    fn a_socket_is_checked_by_its_file_type() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("paxos.sock");
         let _listener = UnixListener::bind(&path).unwrap();

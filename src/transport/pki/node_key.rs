@@ -6,13 +6,13 @@
 //!                                     the only one
 //! ```
 //!
-//! Which of the two is used is told by the certificates: each is used with the key that it is for.
-//! So certificates may be replaced one after the other, and a node that is started between two of
-//! the files runs with what lies there. No rename decides anything: [`settle`] is done when both
-//! certificates are for the next key, and can be done again.
+//! The certificates decide which key is used: each is used with the key that it is for. So
+//! certificates may be replaced one after the other, and a node that is started between two of the
+//! files runs with the files that it finds. No rename decides anything: [`settle`] is done when
+//! both certificates are for the next key, and can be done again.
 //!
-//! What must never happen: a private key leaves the directory; one is removed that a certificate
-//! beside it is for.
+//! What must never happen: a private key leaves the directory; a key is removed while a certificate
+//! beside it needs it.
 
 use super::certify::{IssueError, new_key, private_text, public_line};
 use super::keyfiles::{
@@ -29,7 +29,7 @@ pub const NEXT_NODE_KEY: &str = "node_key.new";
 /// The private key that a certificate in this directory is for.
 ///
 /// # Errors
-/// When it is neither of the node's, or the file cannot be used.
+/// When it is neither of the node's keys, or the file cannot be used.
 pub(super) fn private_for(
     directory: &(impl KeyFolder + ?Sized),
     certificate: &Certificate,
@@ -61,7 +61,8 @@ pub fn line_in_use(directory: &Confined) -> io::Result<Option<String>> {
     let text = |name: &str| -> io::Result<Option<String>> {
         Ok(directory.read_optional(name)?.and_then(|bytes| String::from_utf8(bytes).ok()))
     };
-    // A public half alone is no key: the node could not prove that it is its own.
+    // A public key without its private key does not count: the node could not prove that it owns
+    // it.
     let line =
         |name: &str| if directory.has(name)? { text(&format!("{name}.pub")) } else { Ok(None) };
     let (line, next) = (line(NODE_KEY)?, line(NEXT_NODE_KEY)?);
@@ -75,11 +76,11 @@ pub fn line_in_use(directory: &Confined) -> io::Result<Option<String>> {
     Ok(next.filter(is_for).or(line))
 }
 
-/// Makes a node's key in its keys directory, unless there is one, and gives the public half of the
-/// one in use. Runs on the node's own host, which the key never leaves.
+/// Makes a node's key in its keys directory, unless there is one, and returns the public half of
+/// the one in use. Runs on the node's own host, which the key never leaves.
 ///
 /// # Errors
-/// When a key that is there cannot be used, or a new one cannot be written.
+/// When an existing key cannot be used, or a new one cannot be written.
 pub fn ensure(directory: &Confined, comment: &str) -> Result<PublicKey, IssueError> {
     let key = ensure_at(directory, NODE_KEY, comment)?;
     let in_use = line_in_use(directory).ok().flatten();
@@ -87,13 +88,13 @@ pub fn ensure(directory: &Confined, comment: &str) -> Result<PublicKey, IssueErr
     Ok(in_use.unwrap_or(key))
 }
 
-/// Makes the key that is to take the place of the node's, unless there is one, and gives its public
-/// half. The node goes on with the key that its certificates are for.
+/// Makes the node's next key, unless there is one, and returns its public half. The node keeps
+/// using the key that its certificates are for.
 ///
 /// # Errors
 /// As [`ensure`].
 pub fn ensure_next(directory: &Confined, comment: &str) -> Result<PublicKey, IssueError> {
-    // One that is used already is none to come.
+    // A key that is already in use is not the next key.
     let next = directory.read_optional(&format!("{NEXT_NODE_KEY}.pub"));
     let in_use = line_in_use(directory).ok().flatten();
     if in_use.is_some_and(|line| matches!(next, Ok(Some(next)) if next == line.as_bytes())) {
@@ -136,7 +137,7 @@ fn is_next(directory: &Confined, public: &str) -> bool {
 /// Makes the next key the only one, if there is one.
 ///
 /// # Errors
-/// When a certificate is for the key before, or a file cannot be written.
+/// When a certificate is for the old key, or a file cannot be written.
 pub fn settle(directory: &Confined) -> Result<(), IssueError> {
     let path = directory.path_of(NODE_KEY);
     let failed = |source| IssueError::Write { path: path.clone(), source };
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn at_each_step_a_node_starts_and_its_key_is_known() {
+    fn a_node_starts_with_a_known_key_at_each_step_of_a_replacement() {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path();
         let confined = &Confined::open(directory).unwrap();
@@ -195,7 +196,7 @@ mod tests {
             assert_eq!(line_in_use(confined).unwrap().unwrap(), line, "and changes nothing");
             key
         };
-        // What the node's two certificates are used with.
+        // The keys that the node's two certificates are used with.
         let starts = || {
             let NodeKeys { host_key, peer_key, .. } = NodeKeys::load(directory).unwrap();
             (host_key.public_key().clone(), peer_key.public_key().clone())
@@ -214,7 +215,7 @@ mod tests {
         certify(directory, &signer, &next, PEER_CERTIFICATE);
         let both = (next.clone(), next.clone());
         assert_eq!((in_use(), starts()), (next.clone(), both.clone()));
-        // Ended between the files, at the one place and at the other.
+        // Simulates an interruption between the files, at each of the two points.
         let public = |name: &str| directory.join(format!("{name}.pub"));
         fs::copy(public(NEXT_NODE_KEY), public(NODE_KEY)).unwrap();
         assert_eq!((in_use(), starts()), (next.clone(), both.clone()));
@@ -224,7 +225,7 @@ mod tests {
             settle(confined).unwrap();
             assert_eq!((in_use(), starts()), (next.clone(), both.clone()));
         }
-        // The next after this one, also where that was not made the only one.
+        // A third key, although the second was never settled.
         let third = ensure_next(confined, "n").unwrap();
         assert_ne!(third, next);
         certify(directory, &signer, &third, HOST_CERTIFICATE);

@@ -16,11 +16,11 @@ pub enum Refusal {
          which is no {role} CA of cluster {cluster}; issue it with this cluster's keys"
     )]
     UnknownCa {
-        /// The certificate.
+        /// The certificate's key id.
         key_id: String,
         /// Fingerprint of the signer.
         ca: String,
-        /// What it would have to be.
+        /// The role that the CA would need.
         role: &'static str,
         /// Our cluster.
         cluster: String,
@@ -31,11 +31,11 @@ pub enum Refusal {
     /// A host's certificate where a user's is wanted, or the other way round.
     #[error("certificate {key_id:?} is of type {found}, want {wanted}; use the other certificate")]
     WrongType {
-        /// The certificate.
+        /// The certificate's key id.
         key_id: String,
-        /// What it is.
+        /// The certificate's type.
         found: &'static str,
-        /// What it should be.
+        /// The required type.
         wanted: &'static str,
     },
     /// It names no principal, or one that it may not name.
@@ -43,7 +43,7 @@ pub enum Refusal {
         "certificate {key_id:?} names {found:?}, want {wanted}; issue it again for this cluster"
     )]
     WrongPrincipal {
-        /// The certificate.
+        /// The certificate's key id.
         key_id: String,
         /// The principals that it names.
         found: Vec<String>,
@@ -53,60 +53,60 @@ pub enum Refusal {
     /// Its rights are not understood.
     #[error("certificate {key_id:?} grants what is not understood: {source}")]
     WrongRights {
-        /// The certificate.
+        /// The certificate's key id.
         key_id: String,
-        /// Why.
+        /// What is wrong with the rights.
         source: RightsError,
     },
-    /// Its time has not come.
+    /// The certificate is not valid yet.
     #[error(
         "certificate {key_id:?} is not valid for another {wait:?}; compare the machines' clocks"
     )]
     NotYetValid {
-        /// The certificate.
+        /// The certificate's key id.
         key_id: String,
-        /// Until then.
+        /// The time until it is valid.
         wait: Duration,
     },
-    /// Its time is over.
+    /// The certificate has expired.
     #[error("certificate {key_id:?} expired {since:?} ago; issue a new one")]
     Expired {
-        /// The certificate.
+        /// The certificate's key id.
         key_id: String,
-        /// Since then.
+        /// The time since it expired.
         since: Duration,
     },
-    /// It restricts its use in a way that we do not know or cannot keep.
+    /// The certificate has a critical option that we do not know or cannot enforce.
     #[error(
         "certificate {key_id:?} has the critical option {option:?}, which is not honoured here"
     )]
     CriticalOption {
-        /// The certificate.
+        /// The certificate's key id.
         key_id: String,
         /// The option.
         option: String,
     },
-    /// It may not be used from there.
+    /// The certificate may not be used from this address.
     #[error(
         "certificate {key_id:?} may be used from {allowed} only, and was used from {source_ip}"
     )]
     WrongSource {
-        /// The certificate.
+        /// The certificate's key id.
         key_id: String,
-        /// Its list.
+        /// The addresses that it allows.
         allowed: String,
-        /// Where it came from.
+        /// The client's address.
         source_ip: IpAddr,
     },
-    /// It was revoked.
+    /// The key or certificate was revoked.
     #[error("{0} is revoked; issue a new key and certificate if that was not meant")]
     Revoked(String),
     /// A signature or key of a kind that is not accepted.
     #[error("{what} uses {algorithm}, which is not accepted; use an ed25519 key")]
     Algorithm {
-        /// What.
+        /// The key or signature that uses the algorithm.
         what: String,
-        /// Which.
+        /// The algorithm's name.
         algorithm: String,
     },
     /// A plain key that is not listed.
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
     use std::net::Ipv4Addr;
 
-    /// A reason that is not listed would be counted where no page shows it.
+    /// An unlisted kind would be missing from the metrics.
     #[test]
     fn every_kind_is_listed_once() {
         let text = String::new;

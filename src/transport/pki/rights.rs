@@ -15,7 +15,7 @@ enum Access {
     Write,
 }
 
-/// One word, understood.
+/// One parsed right.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Grant {
     access: Access,
@@ -30,7 +30,7 @@ pub struct Rights {
     grants: Vec<Grant>,
 }
 
-/// A word that is no right.
+/// Why a list of rights is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RightsError {
     /// Not one of the known words.
@@ -48,15 +48,15 @@ pub enum RightsError {
 }
 
 impl Rights {
-    /// All there is.
+    /// All rights.
     pub fn all() -> Rights {
         Rights { admin: true, grants: Vec::new() }
     }
 
-    /// Puts several words together.
+    /// Parses several words.
     ///
     /// # Errors
-    /// When there is no word, or one of them is no right.
+    /// When there is no word, or one of them is not a right.
     pub fn from_words<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Rights, RightsError> {
         let mut rights = Rights::default();
         let mut any = false;
@@ -152,7 +152,7 @@ impl Rights {
     }
 }
 
-/// The prefix with its boundary: what lies under it starts with this.
+/// The prefix with its path boundary: every key under it starts with this.
 fn directory(prefix: &str) -> String {
     if prefix.ends_with('/') { prefix.to_owned() } else { format!("{prefix}/") }
 }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_right_is_refused() {
+    fn invalid_rights_are_refused() {
         assert!(matches!("root".parse::<Rights>(), Err(RightsError::Unknown(_))));
         assert!(matches!("admin:/x/".parse::<Rights>(), Err(RightsError::Unknown(_))));
         assert!(matches!("write:".parse::<Rights>(), Err(RightsError::EmptyPrefix(_))));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn words_lead_back() {
+    fn rights_round_trip_through_their_words() {
         let text = "admin,write:/app1/,read";
         assert_eq!(rights(text).to_string(), text);
     }

@@ -18,8 +18,7 @@ struct Block {
 }
 
 impl AddressList {
-    /// Whether an address lies in one of the blocks. IPv4 that arrived in IPv6 clothes counts as
-    /// IPv4.
+    /// Whether an address lies in one of the blocks. An IPv4-mapped IPv6 address counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.0.iter().any(|block| block.contains(address))

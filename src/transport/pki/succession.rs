@@ -1,16 +1,16 @@
-//! The trust bundles that the log brings, judged one after the other where they come by.
+//! Verifies the trust bundles in the log, in log order.
 //!
 //! Any client that may propose a command can put bytes into the log that claim to be a bundle of
 //! any epoch. So a bundle counts for nothing, neither its epoch nor its place, until a root key
-//! that the bundle before it names has signed it. Each is judged in its turn, since a root key is
+//! that the bundle before it names has signed it. Each is verified in turn, since a root key is
 //! replaced by a bundle that both root keys sign, and the next one may be signed by the new one
 //! alone.
 //!
 //! This runs on the node's own thread, also while the log is read at the start. It reads no file
-//! and never waits; a signature costs some hundred microseconds. What passes is handed to the
+//! and never waits; a signature costs some hundred microseconds. Valid bundles are passed to the
 //! [`Keyring`](super::keyring::Keyring), which does the rest elsewhere.
 //!
-//! What must never happen: a bundle that was refused changes how the next one is judged.
+//! What must never happen: a bundle that was refused changes how the next one is verified.
 
 use super::bundle::Bundle;
 use super::live::LiveTrust;
@@ -26,12 +26,12 @@ pub struct Published {
     pub(crate) signed: String,
 }
 
-/// What was seen.
+/// Statistics of the bundles in the log.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     /// Epoch of the newest valid bundle in the log; 0 before there is one.
     pub(super) in_log: AtomicU64,
-    /// How many that claimed to be newer were not.
+    /// Bundles that claimed to be newer and were refused.
     pub(crate) refused: AtomicU64,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Seen {
 pub struct Succession {
     trust: Arc<LiveTrust>,
     pinned: PublicKey,
-    /// The newest that came by, which may not be active yet.
+    /// The newest valid bundle, which may not be active yet.
     newest: Option<Bundle>,
     seen: Arc<Seen>,
 }
@@ -50,8 +50,8 @@ impl Succession {
         Succession { trust, pinned, newest: None, seen }
     }
 
-    /// Judges the next bundle of the log, which claims to be of this epoch. Gives it if it is newer
-    /// than all before it and than the active one, and valid.
+    /// Verifies the next bundle of the log, which claims to be of this epoch. Returns it if it is
+    /// newer than all before it and than the active one, and valid.
     pub fn judge(&mut self, epoch: u64, signed: &[u8]) -> Option<Published> {
         let active = self.trust.load();
         let newest = self.newest.as_ref().filter(|newest| newest.epoch > active.epoch());

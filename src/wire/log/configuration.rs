@@ -1,7 +1,7 @@
 //! Layout of configurations and of the genesis.
 //!
-//! What is decoded here was checked anew: a configuration whose quorums could miss each other is
-//! refused, whichever program wrote it.
+//! Decoding validates again: a configuration whose quorums could miss each other is refused,
+//! whichever program wrote it.
 
 use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};

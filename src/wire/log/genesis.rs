@@ -1,4 +1,4 @@
-//! The genesis file: what the controller lays beside a founding node, once, and the node consumes.
+//! The genesis file: the controller delivers it once to each founding node, which consumes it.
 //!
 //! YAML, so that a person can read what a cluster was founded with. It must never be written for a
 //! cluster that was formed before; that is the controller's promise, and the node refuses one that
@@ -27,7 +27,7 @@ pub struct Restored {
     pub slot: u64,
     /// Replicated time at that slot.
     pub time: u64,
-    /// The version that the cluster begins at.
+    /// The initial cluster version.
     pub cluster_version: u16,
     /// The digest of the backup's rows, 16 hexadecimal digits.
     pub digest: String,
@@ -45,13 +45,13 @@ impl Restored {
 pub struct GenesisFile {
     /// Where the cluster starts.
     pub genesis: Genesis,
-    /// Which voter the node is that consumes the file; none for one without a vote.
+    /// The voter generation of the node that consumes the file; none for a node without a vote.
     pub generation: Option<VoterGeneration>,
     /// The backup that the cluster is formed from; none for one that begins empty.
     pub restored: Option<Restored>,
 }
 
-/// Why a text is no genesis.
+/// Why a text is not a valid genesis.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("the genesis is not usable: {0}; take the file that the controller wrote, unchanged")]
 pub struct GenesisError(String);
@@ -108,7 +108,7 @@ pub(crate) fn encode_genesis_at(
 /// Reads the file's text.
 ///
 /// # Errors
-/// When it is no YAML of this layout, or what it holds makes no configuration.
+/// When it is not YAML of this layout, or holds an invalid configuration.
 pub fn decode_genesis(text: &str) -> Result<GenesisFile, GenesisError> {
     decode_genesis_at(text).map(|(file, _revision)| file)
 }
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn a_genesis_round_trips() {
         let text = encode_genesis(&file()).unwrap();
         assert_eq!(decode_genesis(&text), Ok(file()), "{text}");
         assert!(!text.contains("restored"), "older programs do not know it");
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_cluster_is_refused() {
+    fn an_invalid_genesis_is_refused() {
         let good = encode_genesis(&restored()).unwrap();
         for (from, to, complaint) in [
             ("version: 1", "version: 2", "version 2"),

@@ -1,4 +1,4 @@
-//! Members and quorums as the files that the controller lays beside a node name them.
+//! Members and quorums as they appear in the genesis and recovery files.
 //!
 //! YAML, so that a person can read it. Ids of 64 random bits and more are hexadecimal text: not
 //! every reader of YAML keeps such numbers exact.
@@ -40,7 +40,7 @@ pub(crate) fn sizes(configuration: &Configuration) -> Result<(u16, u16), String>
     Ok((size(quorums.phase1())?, size(quorums.phase2())?))
 }
 
-/// What the texts say, if it makes a configuration.
+/// Builds and validates a configuration from its text form.
 pub(crate) fn configuration(
     number: ConfigurationNumber,
     (phase1, phase2): (u16, u16),

@@ -1,4 +1,8 @@
-//! Layouts of what a node stores: records, entries, commands, and the files that begin a log.
+//! Layouts of what a node stores.
+//!
+//! * In the log: `record`, `entry`, `configuration`, and `command` with its `marks`.
+//! * In snapshots: `snapshot_head`.
+//! * Files from the controller: `genesis` and `recovery_file`, which share `members`.
 
 pub mod command;
 pub mod configuration;

@@ -1,7 +1,6 @@
 //! Layout of the log's records.
 //!
-//! Length and checksum are the disk's business, which frames each record; here is what lies
-//! between.
+//! `disk` frames each record with a length and a checksum; this module defines the bytes inside.
 
 use super::configuration::{WireConfiguration, WireGenesis};
 use super::entry::{WireBallot, WireEntry, WireVote};
@@ -26,7 +25,8 @@ const LEARNED: u8 = 3;
 const CHOSEN: u8 = 4;
 const TRUNCATION_POINT: u8 = 5;
 const FENCED: u8 = 6;
-/// Only from cluster version [`crate::wire::build::SNAPSHOTS_VERSION`] on, as the next ones.
+/// Only from cluster version [`crate::wire::build::SNAPSHOTS_VERSION`] on, like the kinds that
+/// follow.
 const INSTALLED: u8 = 7;
 const CHECKPOINT: u8 = 8;
 const VOTER: u8 = 9;
@@ -102,7 +102,7 @@ pub fn encode_checkpoint(checkpoint: &Checkpoint, out: &mut Vec<u8>) {
 /// Reads a checkpoint back.
 ///
 /// # Errors
-/// When the bytes are no checkpoint of a known version.
+/// When the bytes are not a checkpoint of a known version.
 pub fn decode_checkpoint(input: &Bytes) -> Result<Checkpoint, DecodeError> {
     let (kind, fields) = split(RECORD, RECORD_VERSION, input)?;
     if kind != CHECKPOINT {
@@ -146,7 +146,7 @@ pub fn encode_record(record: &Record<Bytes>, out: &mut Vec<u8>) {
 /// Reads a record back. A value stays a slice of `input`.
 ///
 /// # Errors
-/// When the bytes are no record of a known version.
+/// When the bytes are not a record of a known version.
 pub fn decode_record(input: &Bytes) -> Result<Record<Bytes>, DecodeError> {
     let (kind, fields) = split(RECORD, RECORD_VERSION, input)?;
     match kind {

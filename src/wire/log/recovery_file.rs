@@ -69,7 +69,7 @@ pub fn encode_recovery(recovery: &UnsafeRecovery<Bytes>) -> Result<String, Recov
 /// Reads the file's text.
 ///
 /// # Errors
-/// When it is no YAML of this layout, or what it holds makes no configuration or no vote.
+/// When it is not YAML of this layout, or holds an invalid configuration or vote.
 pub fn decode_recovery(text: &str) -> Result<UnsafeRecovery<Bytes>, RecoveryFileError> {
     let text: RecoveryText =
         serde_saphyr::from_str(text).map_err(|error| RecoveryFileError(error.to_string()))?;
@@ -96,7 +96,7 @@ pub fn decode_recovery(text: &str) -> Result<UnsafeRecovery<Bytes>, RecoveryFile
     })
 }
 
-/// A vote as it stands in a log.
+/// Encodes a vote as a log record.
 pub fn encode_vote(vote: &Vote<Bytes>) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_record(&Record::Accepted(vote.clone()), &mut bytes);
@@ -106,7 +106,7 @@ pub fn encode_vote(vote: &Vote<Bytes>) -> Vec<u8> {
 /// Reads a vote back.
 ///
 /// # Errors
-/// When the bytes are none.
+/// When the bytes are not a vote.
 pub fn decode_vote(bytes: &Bytes) -> Result<Vote<Bytes>, String> {
     match decode_record(bytes) {
         Ok(Record::Accepted(vote)) => Ok(vote),
@@ -149,13 +149,13 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_back_as_it_was() {
+    fn a_recovery_file_round_trips() {
         let text = encode_recovery(&recovery()).unwrap();
         assert_eq!(decode_recovery(&text).as_ref(), Ok(&recovery()), "{text}");
     }
 
     #[test]
-    fn what_was_edited_is_refused() {
+    fn an_edited_recovery_file_is_refused() {
         let text = encode_recovery(&recovery()).unwrap();
         let edits = [
             String::new(),

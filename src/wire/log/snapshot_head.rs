@@ -1,4 +1,4 @@
-//! Layout of what a snapshot's file says before the rows.
+//! Layout of the head of a snapshot file, which comes before the rows.
 
 use super::record::WirePoint;
 use crate::paxos::ballot::{ClusterId, ClusterTime};
@@ -11,24 +11,24 @@ const HEAD: &str = "snapshot's head";
 /// The one layout there is so far.
 const VERSION: u8 = 1;
 
-/// Of a snapshot that was due, and of a backup.
+/// The kind of a scheduled snapshot, and of a backup.
 const DUE: u8 = 0;
 
-/// Of one that takes the place of a damaged one: the same head, and the bytes counted.
+/// The kind of a snapshot that replaces a damaged one: the same head, and the bytes counted.
 const EXTRA: u8 = 1;
 
-/// Whose snapshot it is, where it stands, and what follows.
+/// A snapshot's cluster, its position in the log, and the kind of rows that follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileHead {
-    /// Whose it is.
+    /// The cluster that the snapshot belongs to.
     pub cluster: ClusterId,
     /// Replicated time at the last slot that the snapshot includes.
     pub time: ClusterTime,
-    /// The version that the cluster is at.
+    /// The cluster version.
     pub cluster_version: u16,
     /// Whether the rows of a store follow; if not, only trust bundles do.
     pub has_store: bool,
-    /// Where it stands in the log.
+    /// The snapshot's position in the log.
     pub point: SnapshotPoint,
     /// Bytes of entries since the last snapshot that was due.
     pub counted: u64,
@@ -58,7 +58,7 @@ pub fn encode_head(head: &FileHead, out: &mut Vec<u8>) {
 /// Reads a head back.
 ///
 /// # Errors
-/// When the bytes are no head of a known version.
+/// When the bytes are not a head of a known version.
 pub fn decode_head(input: &[u8]) -> Result<FileHead, DecodeError> {
     let (head, counted) = match split(HEAD, VERSION, input)? {
         (DUE, fields) => (decode(HEAD, fields)?, 0),
@@ -85,7 +85,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn a_head_comes_back_and_keeps_its_layout() {
+    fn a_head_round_trips_and_keeps_its_layout() {
         let proposer = Some(ProposerId::new(1).unwrap());
         let roles = Roles { proposer, acceptor: Some(VoterGeneration(2)), learner: true };
         let member = Member { name: "n".into(), address: "a".into(), roles };

@@ -1,7 +1,7 @@
 //! Layout of gossip: the bodies of frames on a connection for gossip.
 //!
-//! Only nodes that speak protocol 2 or a later one get them; see [`GOSSIP_PROTOCOL`]. What is too
-//! long or breaks a rule is refused whole.
+//! Only nodes that speak protocol 2 or a later one get them; see [`GOSSIP_PROTOCOL`]. A message
+//! that is too long or breaks a rule is refused whole.
 //!
 //! [`GOSSIP_PROTOCOL`]: crate::wire::frame::GOSSIP_PROTOCOL
 
@@ -110,7 +110,7 @@ pub fn encode_gossip(message: &GossipMessage) -> Bytes {
 /// Reads a message back.
 ///
 /// # Errors
-/// When the bytes are no message of a known version, or are too many.
+/// When the bytes are not a message of a known version, or are too many.
 pub fn decode_gossip(input: &Bytes) -> Result<GossipMessage, DecodeError> {
     if input.len() > GOSSIP_BYTES_MAX {
         let why = format!("it has {} bytes, and {GOSSIP_BYTES_MAX} are allowed", input.len());
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_stays() {
+    fn the_layout_is_stable() {
         let mut digest = vec![1, 72, 0xc4, 128, 0, 0, 0, 9];
         digest.resize(4 + 128, 0);
         let mut numbers = [0; 32];

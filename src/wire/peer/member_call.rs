@@ -1,7 +1,7 @@
-//! Layout of what nodes say to each other about the members, beside the protocol.
+//! Layout of messages between nodes about membership, outside the protocol.
 //!
 //! None of this decides who votes; the log does. Messages may get lost or come twice. They are sent
-//! only from cluster version 3 on, for older programs do not know them.
+//! only from cluster version 3 on, because older programs do not know them.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -68,7 +68,7 @@ pub struct KnownMembers {
     pub members: Vec<MemberAddress>,
 }
 
-/// What a node has left for more data.
+/// A node's remaining capacity for data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberSpace {
     /// Memory that its store takes, in bytes; 0 without one.
@@ -82,14 +82,14 @@ pub struct MemberSpace {
 /// A change of the members that is in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembersChanged {
-    /// The configuration that has it.
+    /// The configuration that contains the change.
     pub configuration: ConfigurationNumber,
-    /// The member that keeps no store before it is restarted, though it is a learner now.
+    /// A member that is now a learner, but keeps no store until it is restarted.
     pub restart: Option<String>,
 }
 
 impl MembersChanged {
-    /// For people.
+    /// The text for people.
     pub fn to_text(&self) -> String {
         let restart = self.restart.as_ref();
         let restart =
@@ -98,23 +98,24 @@ impl MembersChanged {
     }
 }
 
-/// How a change stands at the leader.
+/// The state of a membership change at the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeProgress {
-    /// It can be made. It is to be asked for again, to follow this configuration and no other.
+    /// The change is possible. The caller must request it again, to follow exactly this
+    /// configuration.
     Follows(ConfigurationNumber),
-    /// It is under way, or cannot be proposed yet.
+    /// The change is in progress, or cannot be proposed yet.
     Waits(String),
-    /// It is in force.
+    /// The change is in force.
     Done(MembersChanged),
-    /// It is not made.
+    /// The change is refused.
     Refused(Failure),
 }
 
 /// See the module's documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberMessage {
-    /// What the sender knows.
+    /// The members that the sender knows.
     Known(KnownMembers),
     /// To the leader: change the members.
     Change {
@@ -123,19 +124,20 @@ pub enum MemberMessage {
         /// The configuration that the change follows, once the leader has named it. It is made for
         /// no other, so that it is made once at most.
         follows: Option<ConfigurationNumber>,
-        /// Which change.
+        /// The requested change.
         change: MemberChange,
     },
     /// The leader's answer.
     Progress {
         /// The question's token.
         token: u64,
-        /// How the change stands.
+        /// The state of the change.
         progress: ChangeProgress,
     },
-    /// The leader wants to make the receiver an acceptor, and its log is the memory of no voter.
+    /// The leader wants to make the receiver an acceptor, and the receiver's log has no voter
+    /// generation yet.
     BecomeVoter,
-    /// The sender has little left for more data, or had a moment ago.
+    /// The sender is low on space, or was a moment ago.
     Space(MemberSpace),
 }
 
@@ -312,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_stays() {
+    fn the_layout_is_stable() {
         let address = |id, name: &str, address: &str| MemberAddress {
             id: NodeId(id),
             name: name.to_owned(),
@@ -348,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_and_their_progress_come_back() {
+    fn changes_and_their_progress_round_trip() {
         let (name, address) = (|| "node4".to_owned(), || "h:7022".to_owned());
         let to = RoleSet { learner: true, acceptor: false, proposer: true };
         let follows = Some(ConfigurationNumber(4));
@@ -375,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_says_is_refused() {
+    fn invalid_messages_are_refused() {
         let change = |kind, first| {
             let mut bytes = Vec::new();
             let change = WireChange(kind, "n", "", first, 0);

@@ -1,4 +1,4 @@
-//! Layout of what nodes say to each other: the body of a frame of kind message.
+//! Layout of the protocol's messages: the body of a frame of kind message.
 
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -67,7 +67,7 @@ struct WireHeartbeatAck(WireBallot, u64, Option<u64>, WireBallot, Option<WireBal
 #[derive(Serialize, Deserialize)]
 struct WireReport(u64, Option<u64>, WireBallot, Option<WireBallot>, u64);
 
-/// A list written item by item, without a list of mirrors in between.
+/// A list that is serialised item by item, without building a list of wire types first.
 struct List<'a, T>(&'a [T]);
 
 impl Serialize for List<'_, Arc<Entry<Bytes>>> {
@@ -101,7 +101,7 @@ pub fn encode_message(message: &Message<Bytes>) -> Bytes {
 /// Reads a message back. Values stay slices of `input`.
 ///
 /// # Errors
-/// When the bytes are no message of a known version.
+/// When the bytes are not a message of a known version.
 pub fn decode_message(input: &Bytes) -> Result<Message<Bytes>, DecodeError> {
     let (kind, fields) = split(MESSAGE, MESSAGE_VERSION, input)?;
     match kind {

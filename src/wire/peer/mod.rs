@@ -1,8 +1,15 @@
 //! Everything that one node may send to another, as the body of a frame of kind message.
 //!
-//! The second byte tells what it is: a message of the protocol, what the sender saw the receiver
-//! pledge, something between a node without a store and one that has a store, what the recorders
-//! know, or something about snapshots or about the members.
+//! The second byte gives the kind:
+//!
+//! * `message`: the protocol.
+//! * `rollback`: the highest pledge that the sender saw from the receiver.
+//! * `store_call`: requests of a node without a store, and the answers.
+//! * `trace_call`: recorded events about a slot.
+//! * `snapshot_call` and `store_claim`: snapshots and the state of stores.
+//! * `member_call`: membership.
+//!
+//! `gossip` has connections of its own.
 
 pub mod gossip;
 pub mod member_call;
@@ -32,7 +39,7 @@ pub enum PeerMessage {
     RollbackCheck(HighestPledge),
     /// A question to a node with a store.
     Call(StoreCall),
-    /// Its answer.
+    /// The answer to a call.
     Answer(StoreAnswer),
     /// What the recorders know of a slot.
     Trace(TraceMessage),
@@ -60,7 +67,7 @@ pub fn encode_peer(message: &PeerMessage) -> Bytes {
 /// Reads a message back. Values stay slices of `input`.
 ///
 /// # Errors
-/// When the bytes are nothing of a known version.
+/// When the bytes are not a message of a known version.
 pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
     match input.get(1) {
         Some(store_call::FIRST_KIND..=store_call::LAST_KIND) => store_call::decode_either(input)

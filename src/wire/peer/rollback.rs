@@ -1,4 +1,4 @@
-//! Layout of what one node tells another that it saw it pledge.
+//! Layout of the rollback check: the highest pledge that the sender saw from the receiver.
 
 use crate::paxos::ballot::{Slot, VoterGeneration};
 use crate::paxos::rollback::HighestPledge;
@@ -11,7 +11,7 @@ const ROLLBACK_CHECK: &str = "rollback check";
 /// The one layout there is so far.
 const VERSION: u8 = 1;
 
-/// Shares its byte with the messages of the protocol and all else that peers say.
+/// The kind byte is shared with all other messages between nodes.
 pub(super) const KIND: u8 = 48;
 
 /// voter generation, ballot, last slot.

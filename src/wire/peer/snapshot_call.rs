@@ -1,7 +1,7 @@
-//! Layout of what nodes say to each other about snapshots.
+//! Layout of messages between nodes about snapshots.
 //!
 //! None of this is part of the protocol. Messages may get lost or come twice; a piece that does not
-//! continue what is there is dropped.
+//! continue the received data is dropped.
 
 use crate::paxos::ballot::Slot;
 use crate::wire::{DecodeError, decode, encode, share, split};
@@ -25,11 +25,11 @@ pub(super) const LAST_KIND: u8 = HELD;
 /// See the module's documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotMessage {
-    /// Send me this part of a snapshot.
+    /// Requests a part of a snapshot.
     Ask {
-        /// The last slot that the snapshot includes; none for the newest.
+        /// The last slot of the wanted snapshot; none for the newest.
         slot: Option<Slot>,
-        /// From this byte on.
+        /// The first byte wanted.
         offset: u64,
     },
     /// A part of a snapshot's file.
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_come_back_and_keep_their_layout() {
+    fn messages_round_trip_and_keep_their_layout() {
         let (slot, bytes) = (Slot(7), Bytes::from_static(b"x"));
         let piece = SnapshotMessage::Piece { slot, file_bytes: 9, offset: 8, checksum: 3, bytes };
         let layouts: [(SnapshotMessage, &[u8]); 4] = [

@@ -1,4 +1,4 @@
-//! Layout of what a node without a store asks of one that has a store, and of the answers.
+//! Layout of the calls that a node without a store makes to a node with one, and of the answers.
 //!
 //! None of this is part of the protocol: it decides nothing and promises nothing. Outcomes are what
 //! the log says, wherever it was applied; a read is served by the rules of the node that serves it.
@@ -38,26 +38,26 @@ const KEEP: u8 = 38;
 pub(super) const FIRST_KIND: u8 = ASK_OUTCOMES;
 pub(super) const LAST_KIND: u8 = KEEP;
 
-/// What a node without a store asks.
+/// A call from a node without a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreCall {
-    /// Tell me what becomes of my session's commands from now on, and what became of these.
-    /// Repeated for as long as any are awaited; it holds for a moment only.
+    /// Subscribes to the outcomes of the caller's session, and asks for those of the listed
+    /// commands. The subscription is short, so the caller repeats it while it awaits any.
     AskOutcomes {
-        /// Under which the session was opened.
+        /// The nonce under which the session was opened.
         nonce: u128,
         /// The session, once it is known to be open; [`SessionId::NONE`] before.
         session: SessionId,
-        /// Those of its commands whose outcomes are awaited.
+        /// The sequence numbers of the commands whose outcomes are awaited.
         sequences: Vec<u64>,
     },
     /// Look something up.
     Read {
         /// Names the view that is read, and with the page matches the answer to the question. No
-        /// two of a caller's views have one token, in all the lives of its process.
+        /// two of a caller's views have one token, even across restarts.
         token: u64,
-        /// How many answers under this token came before. Those after the first come from the
-        /// view of the first, and no other.
+        /// How many answers under this token came before. All pages come from the view of the
+        /// first.
         page: u64,
         /// Whether the store must first be as new as anything acknowledged before the call.
         linearizable: bool,
@@ -88,13 +88,13 @@ pub enum Query {
     },
     /// Keys in order. The view is kept for more of them.
     List {
-        /// They begin with this.
+        /// The prefix of the keys.
         prefix: Bytes,
-        /// They come behind this.
+        /// List only keys after this one.
         after: Option<Bytes>,
-        /// At most so many, and at most [`LISTED_MAX`].
+        /// The most keys wanted; capped at [`LISTED_MAX`].
         limit: u64,
-        /// Without their values.
+        /// Whether to leave out the values.
         keys_only: bool,
     },
 }
@@ -104,14 +104,14 @@ pub enum Query {
 pub enum StoreAnswer {
     /// Outcomes of the caller's session.
     Outcomes {
-        /// Under which the session was opened.
+        /// The nonce under which the session was opened.
         nonce: u128,
         /// The session of that nonce; [`SessionId::NONE`] if there is none so far.
         session: SessionId,
-        /// Sequence numbers and what became of them.
+        /// Sequence numbers and their outcomes.
         outcomes: Vec<(u64, Outcome)>,
     },
-    /// What was looked up.
+    /// The result of a read.
     Found {
         /// The call's token.
         token: u64,
@@ -120,13 +120,13 @@ pub enum StoreAnswer {
         /// What was found.
         found: Found,
     },
-    /// It could not be looked up.
+    /// The read failed.
     Unreadable {
         /// The call's token.
         token: u64,
         /// The call's page.
         page: u64,
-        /// There is too much to do there; else no quorum confirmed the read in time.
+        /// Whether the node is overloaded; otherwise no quorum confirmed the read in time.
         busy: bool,
         /// What went wrong, and what to do.
         why: String,
@@ -138,9 +138,9 @@ pub enum StoreAnswer {
 pub struct Found {
     /// The store's revision in the view that was read.
     pub revision: u64,
-    /// What is there, in order.
+    /// The records, in key order.
     pub records: Vec<Record>,
-    /// Whether nothing follows the last of them.
+    /// Whether the last record is the end of the list.
     pub ended: bool,
 }
 
@@ -169,7 +169,7 @@ type Text<'a> = &'a serde_bytes::Bytes;
 #[derive(Serialize, Deserialize)]
 struct WireAskOutcomes(u64, u64, u64, #[serde(deserialize_with = "sequences")] Vec<u64>);
 
-/// Reads no more of them than there may be, so that a frame full of them costs no memory.
+/// Reads at most the allowed number of sequences, so that a frame full of them costs no memory.
 fn sequences<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u64>, D::Error> {
     struct Sequences;
 
@@ -289,7 +289,7 @@ pub(crate) enum Either {
     Answer(StoreAnswer),
 }
 
-/// Reads either back. Keys and values stay slices of `input`.
+/// Decodes a call or an answer. Keys and values stay slices of `input`.
 pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
     let (kind, fields) = split(STORE_CALL, VERSION, input)?;
     Ok(match kind {

@@ -1,4 +1,4 @@
-//! What a node says of its store in a [`SnapshotMessage::Held`].
+//! The state of a node's store, as reported in a [`SnapshotMessage::Held`].
 //!
 //! The message has a slot and a digest. Slot 0 says that the sender holds no snapshot with rows.
 //! From cluster version 4 on, the four highest bits of the slot are flags; no log reaches them.
@@ -26,7 +26,7 @@ pub(crate) struct Holding {
 /// See the module's documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreClaim {
-    /// The sender no longer has the store of which it may have told.
+    /// The sender no longer has the store that it may have reported earlier.
     Nothing,
     /// Its newest snapshot.
     Snapshot(Holding),
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claims_come_back_and_keep_their_layout() {
+    fn claims_round_trip_and_keep_their_layout() {
         let holding = |is_copy, is_disputed| {
             StoreClaim::Snapshot(Holding { slot: Slot(7), digest: 6, is_copy, is_disputed })
         };

@@ -1,4 +1,4 @@
-//! Layout of what a node asks of the others' recorders, and of the answers.
+//! Layout of the queries to other nodes' recorders, and of the answers.
 //!
 //! None of this is part of the protocol. An event travels as the JSON object that programs get:
 //! that form is a contract already, to which fields may be added, and a slot has a handful of them.
@@ -20,7 +20,8 @@ const TOLD: u8 = 41;
 pub(super) const FIRST_KIND: u8 = ASK;
 pub(super) const LAST_KIND: u8 = TOLD;
 
-/// Events that one node tells of one slot. A slot that is chosen at the first attempt has a dozen.
+/// The most events that one node reports for one slot. A slot that is chosen at the first attempt
+/// has a dozen.
 pub const EVENTS_MAX: usize = 256;
 
 /// The longest event: names of as many members as a cluster has.
@@ -29,20 +30,20 @@ const EVENT_BYTES_MAX: usize = 64 << 10;
 /// A question, or an answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TraceMessage {
-    /// What do you know of this slot?
+    /// Asks for the events about a slot.
     Ask {
         /// Matches the answer to the question.
         token: u64,
-        /// Which slot.
+        /// The slot to trace.
         slot: u64,
     },
-    /// This.
+    /// The events about the slot.
     Told {
         /// The question's token.
         token: u64,
         /// In order; at most [`EVENTS_MAX`].
         events: Vec<ProtocolEvent>,
-        /// Whether there may have been more, of which the recorder holds nothing any more.
+        /// Whether the recorder may have dropped further events.
         forgot: bool,
     },
 }
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_and_answers_come_back() {
+    fn questions_and_answers_round_trip() {
         for message in [
             TraceMessage::Ask { token: 7, slot: u64::MAX },
             TraceMessage::Told { token: 7, events: vec![event(); 2], forgot: true },
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_stays() {
+    fn the_layout_is_stable() {
         let mut bytes = Vec::new();
         encode_trace(&TraceMessage::Ask { token: 7, slot: 8 }, &mut bytes);
         assert_eq!(bytes, [1, 40, 0x92, 7, 8]);
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_slot_can_have_is_refused() {
+    fn answers_beyond_the_limits_are_refused() {
         let mut bytes = Vec::new();
         let events = vec![event(); EVENTS_MAX + 1];
         encode_trace(&TraceMessage::Told { token: 7, events, forgot: false }, &mut bytes);

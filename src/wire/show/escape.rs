@@ -7,18 +7,18 @@
 
 use std::fmt::Write;
 
-/// Keys and names. An accent that is a character of its own is escaped as well, since it looks as
-/// if it were part of the letter before it.
+/// Escapes a key or a name. An accent that is a character of its own is escaped as well, since it
+/// looks as if it were part of the letter before it.
 pub fn visible(bytes: &[u8]) -> String {
     shown(bytes, |character| is_plain(character) || character.escape_debug().len() == 1)
 }
 
-/// Values, whose accents and vowel signs are left to the terminal.
+/// Escapes a value. Accents and vowel signs are left to the terminal.
 pub fn visible_value(bytes: &[u8]) -> String {
     shown(bytes, |character| is_plain(character) || shows_behind_another(character))
 }
 
-/// A word as it may stand in a message, which is short.
+/// Escapes and shortens a word for a message.
 pub fn printable(word: &[u8]) -> String {
     // Enough to recognise what was typed; a message is one line.
     const CHARS_MAX: usize = 40;
@@ -31,12 +31,12 @@ pub fn printable(word: &[u8]) -> String {
     visible(&word[..end]) + more
 }
 
-/// Text of a message, which may have several lines.
+/// Escapes the text of a message, which may have several lines.
 pub fn harmless(text: &str) -> String {
     without_control(text, &['\n', '\t'])
 }
 
-/// Text of a message that stands in a line with others.
+/// Escapes the text of a message that must stay on one line.
 pub fn one_line(text: &str) -> String {
     without_control(text, &[])
 }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// What `printf '%b'` makes of it.
+    /// Unescapes as `printf '%b'` does.
     fn undone(shown: &str) -> Vec<u8> {
         let (mut bytes, mut rest) = (Vec::new(), shown.as_bytes());
         while let [first, tail @ ..] = rest {
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_looks_alike_is_told_apart() {
+    fn similar_looking_keys_are_shown_differently() {
         let keys: [&[u8]; 12] = [
             b"C:\\new",
             b"C:\new",

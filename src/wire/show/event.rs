@@ -18,12 +18,12 @@ const LAST_MICROSECOND: u64 = 253_402_300_799_999_999;
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// That long after the Unix epoch.
+    /// The moment this long after the Unix epoch.
     pub fn since_epoch(span: Duration) -> Moment {
         Moment(u64::try_from(span.as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// As in `2026-11-25T01:02:03.123456Z`; what lies beyond the calendar is its last moment.
+    /// As in `2026-11-25T01:02:03.123456Z`; times after the year 9999 show as its last moment.
     fn text(self) -> String {
         let at = Duration::from_micros(self.0.min(LAST_MICROSECOND));
         humantime::format_rfc3339_micros(UNIX_EPOCH + at).to_string()
@@ -48,12 +48,13 @@ impl<'de> Deserialize<'de> for Moment {
         let text = String::deserialize(deserializer)?;
         let time: SystemTime = humantime::parse_rfc3339(&text).map_err(serde::de::Error::custom)?;
         let span = time.duration_since(UNIX_EPOCH).map_err(serde::de::Error::custom)?;
-        // A leap second at the very end lies behind it, and would be written as another time.
+        // A leap second at the very end exceeds the last moment, and would be written as another
+        // time.
         Ok(Moment(Moment::since_epoch(span).0.min(LAST_MICROSECOND)))
     }
 }
 
-/// Which way it went.
+/// The direction of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
@@ -79,10 +80,10 @@ pub enum What {
     Accepted,
     /// A higher ballot was promised.
     Refused,
-    /// Whether the acceptor has a leader.
+    /// Asks whether the acceptor has a leader.
     #[serde(rename = "inquire")]
     PreVoteRequest,
-    /// The answer to that.
+    /// The answer to a pre-vote request.
     #[serde(rename = "report")]
     PreVoteAnswer,
     /// The leader asks a node to take over.
@@ -99,7 +100,7 @@ pub enum What {
     Chosen,
     /// Commands on their way to the leader.
     Forward,
-    /// The node asks whether a leader is missed.
+    /// The node starts a pre-vote.
     #[serde(rename = "inquiring")]
     PreVoting,
     /// The node begins phase 1.
@@ -116,7 +117,7 @@ pub enum What {
     LeaderLost,
     /// Slots became known chosen here.
     Learned,
-    /// A peer said what it may not say.
+    /// A peer sent an invalid message.
     RefusedMessage,
     /// Another process uses this node's proposer id.
     ProposerClash,
@@ -128,8 +129,8 @@ pub enum What {
 }
 
 impl What {
-    /// Whether it says how a slot was chosen, if it is about these slots. Phase 1 is about every
-    /// slot from the first on.
+    /// Whether an event of this kind about `first..=last` shows how the slot was chosen. Phase 1 is
+    /// about every slot from the first on.
     pub fn covers(self, first: Option<u64>, last: Option<u64>, slot: u64) -> bool {
         match (self, first, last) {
             (What::Prepare | What::Promise, Some(first), _) => first <= slot,
@@ -179,25 +180,25 @@ impl What {
 pub struct ProtocolEvent {
     /// When, by the node's wall clock.
     pub at: Moment,
-    /// At which node.
+    /// The node that recorded the event.
     pub node: String,
-    /// The how-manieth event of the node's recorder it is; they count from 0 in the life of the
-    /// process. None from a node that does not tell.
+    /// The event's number in the node's recorder, from 0 in each process. None from a node that
+    /// does not report it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub seq: Option<u64>,
-    /// Which way.
+    /// Sent, received or local.
     pub event: Direction,
-    /// What.
+    /// The kind of event.
     pub what: What,
     /// The receivers, the sender, or the nodes that it is about.
     pub peers: Vec<String>,
     /// The ballot that it is about.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ballot: Option<JsonId>,
-    /// The how-manieth attempt that ballot is.
+    /// The ballot's election counter.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub counter: Option<u64>,
-    /// Of which proposer.
+    /// The ballot's proposer id.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub proposer: Option<u8>,
     /// The first slot; of a promise the first that the acceptor does not know to be chosen.
@@ -212,7 +213,7 @@ pub struct ProtocolEvent {
     /// The ballot that was promised instead.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub promised: Option<JsonId>,
-    /// What else there is to say.
+    /// Further details.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub detail: Option<String>,
 }
@@ -223,7 +224,7 @@ const WORD_WIDTH: usize = 8;
 /// No column of peers is wider: names of a large cluster run over, and the lines stay readable.
 const PEERS_WIDTH_MAX: usize = 32;
 
-/// How wide the columns of names are, so that lines stand below one another.
+/// How wide the columns of names are, so that lines align.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Columns {
     node: usize,
@@ -273,7 +274,7 @@ impl ProtocolEvent {
         line
     }
 
-    /// Whether it says how that slot was chosen.
+    /// Whether the event shows how that slot was chosen.
     pub fn covers(&self, slot: u64) -> bool {
         self.what.covers(self.first, self.last, slot)
     }
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_stand_below_one_another() {
+    fn lines_are_aligned() {
         let columns = Columns::for_names(["p1", "a1", "a2", "a3"]);
         let prepare = event("p1", Direction::Sent, What::Prepare, &["a1", "a2", "a3"]);
         let promise = event("p1", Direction::Received, What::Promise, &["a1"]);
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn json_comes_back_and_holds_no_empty_fields() {
+    fn json_round_trips_and_has_no_empty_fields() {
         let accept = event("p1", Direction::Sent, What::Accept, &["a1"]);
         let accept = ProtocolEvent { last: Some(10), ..accept };
         let json = accept.to_json();
@@ -379,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn events_cover_the_slots_that_they_speak_of() {
+    fn events_cover_the_slots_that_they_are_about() {
         let covers = |what, first, last, slot| {
             ProtocolEvent { first, last, ..event("p1", Direction::Sent, what, &[]) }.covers(slot)
         };
@@ -393,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn time_beyond_the_calendar_is_no_panic() {
+    fn a_time_after_the_year_9999_does_not_panic() {
         assert!(Moment(u64::MAX).time_of_day().starts_with("23:59:59"));
     }
 }

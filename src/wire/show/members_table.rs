@@ -3,7 +3,7 @@
 use super::report::{MemberReport, roles};
 use super::table::{span, table};
 
-/// The members for people; with two more columns if gossip brought anything.
+/// The table of members, with two more columns if there is gossip data.
 pub fn members_table(members: &[MemberReport]) -> String {
     let rows = members.iter().map(member_row);
     if members.iter().all(|member| member.gossip.is_none()) {
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_gossip_brought_has_columns_of_its_own() {
+    fn gossip_data_has_its_own_columns() {
         let gossip = GossipReport {
             health: "healthy".into(),
             address: "127.0.0.1:7104".into(),

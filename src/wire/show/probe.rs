@@ -1,14 +1,14 @@
-//! The questions of yes or no that supervisors ask a node, and the answers to them: the same over
-//! HTTP, over ssh and over the node's own socket.
+//! The health probes that supervisors send to a node, and their answers: the same over HTTP, over
+//! ssh and over the node's own socket.
 
 use super::escape::one_line;
 use crate::wire::failure::Code;
 use serde::{Deserialize, Serialize};
 
-/// A question.
+/// A kind of probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probe {
-    /// Do the loops of the process turn? If not, a restart may help.
+    /// Are the process's loops running? If not, a restart may help.
     Live,
     /// Does the node serve requests?
     Ready,
@@ -17,10 +17,10 @@ pub enum Probe {
 }
 
 impl Probe {
-    /// Every question.
+    /// All probes.
     pub const ALL: [Probe; 3] = [Probe::Live, Probe::Ready, Probe::Startup];
 
-    /// The flag of `paxos health` that asks it.
+    /// The flag of `paxos health` that selects the probe.
     pub fn flag(self) -> &'static str {
         match self {
             Probe::Live => "--live",
@@ -30,19 +30,19 @@ impl Probe {
     }
 }
 
-/// One of the things that an answer depends on.
+/// One condition that a probe checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     /// Its name: `disk`.
     pub name: String,
-    /// Whether it is as it should be.
+    /// Whether the check passed.
     pub passed: bool,
-    /// Why not; or, of a check that passed, what is worth knowing. Empty for most.
+    /// Why the check failed, or a remark on a check that passed. Usually empty.
     pub why: String,
 }
 
 impl Check {
-    /// Fails with this reason; without one it passes.
+    /// A check that fails with this reason, or passes if there is none.
     pub fn new(name: &str, problem: Option<String>) -> Check {
         let passed = problem.is_none();
         Check { name: name.to_owned(), passed, why: problem.unwrap_or_default() }
@@ -57,12 +57,12 @@ pub struct ProbeReport {
 }
 
 impl ProbeReport {
-    /// Yes or no.
+    /// Whether all checks passed.
     pub fn passed(&self) -> bool {
         self.checks.iter().all(|check| check.passed)
     }
 
-    /// In one word.
+    /// The result as one word.
     pub fn word(&self) -> &'static str {
         if self.passed() { "ok" } else { "failed" }
     }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_check_that_fails_makes_the_answer_no() {
+    fn one_failed_check_fails_the_probe() {
         let disk = |problem: Option<&str>| Check::new("disk", problem.map(str::to_owned));
         let well = ProbeReport { checks: vec![disk(None)] };
         assert_eq!((well.exit(), well.lines().as_str()), (0, "[+]disk ok\nok\n"));

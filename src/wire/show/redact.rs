@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-/// Stands in the place of what was taken out.
+/// Replaces the text that was removed.
 pub(crate) const REDACTED: &str = "[redacted]";
 
 /// The end of the line that begins or ends a private key in PEM.
@@ -14,7 +14,7 @@ const PEM_MARK: &str = "PRIVATE KEY-----";
 /// How a private key of OpenSSH begins, and how a PEM file begins in base64.
 const ENCODED_MARKS: [&str; 2] = ["b3BlbnNzaC1rZXktdjE", "LS0tLS1CRUdJTi"];
 
-/// A run of base64 of this length is no word. Lines of keys have 64 or 70 characters.
+/// A run of base64 of this length is not a word. Lines of keys have 64 or 70 characters.
 const ENCODED_CHARS_MIN: usize = 40;
 
 /// The text without the private keys in it. A text that shows no sign of one stays as it is.

@@ -314,7 +314,7 @@ pub struct StatusReport {
 const OLD_SECONDS: f64 = 1.0;
 
 impl StatusReport {
-    /// For people.
+    /// The text for people.
     pub fn to_table(&self) -> String {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let q = &self.quorum;
@@ -383,7 +383,7 @@ impl StatusReport {
         text
     }
 
-    /// How old all this is, if that matters.
+    /// The row with the status's age, if it is old.
     fn age_row(&self) -> Option<(&'static str, String)> {
         let age = span(self.age_seconds);
         let text = format!("{age} ago: the node's thread has reported nothing since");
@@ -522,7 +522,7 @@ node3  3   proposer,acceptor,learner  127.0.0.1:7103  down   -      121     1m13
     }
 
     #[test]
-    fn a_snapshot_is_told_with_its_age_and_size() {
+    fn a_snapshot_is_shown_with_its_age_and_size() {
         let snapshot = Some(SnapshotReport { slot: 90, age_seconds: 300.0, bytes: Some(3 << 19) });
         let store = Some(StoreReport { bytes: 3 << 19, bytes_max: 160 << 20 });
         let report = StatusReport { snapshot, log_first_slot: 91, store, ..sample() };
@@ -532,7 +532,7 @@ node3  3   proposer,acceptor,learner  127.0.0.1:7103  down   -      121     1m13
     }
 
     #[test]
-    fn keys_are_told_and_older_nodes_tell_nothing_of_them() {
+    fn keys_are_shown_except_for_older_nodes() {
         let mut report = sample();
         let life = |serial, remaining_seconds| CertificateReport {
             serial: JsonId(serial),
@@ -557,7 +557,7 @@ node3  3   proposer,acceptor,learner  127.0.0.1:7103  down   -      121     1m13
     }
 
     #[test]
-    fn what_stands_still_is_listed_and_an_old_status_says_so() {
+    fn stalled_loops_and_the_age_of_an_old_status_are_shown() {
         let mut report = sample();
         assert!(serde_json::to_string(&report).unwrap().contains("\"stalled\":[],"));
         let what = "taking in a peer's message".to_owned();
@@ -581,7 +581,7 @@ missing  node3 silent for 1m13s: connection refused
     }
 
     #[test]
-    fn json_comes_back_and_ids_are_text() {
+    fn json_round_trips_and_ids_are_text() {
         let mut report = sample();
         report.id = JsonId(u64::MAX);
         let json = serde_json::to_string(&report).unwrap();

@@ -76,7 +76,7 @@ pub struct SettingHelp {
 }
 
 impl SettingsReport {
-    /// For people.
+    /// The text for people.
     pub fn to_table(&self) -> String {
         let rows = self.settings.iter().map(|setting| {
             let SettingReport { key, value, source, next_start } = setting.clone();
@@ -92,7 +92,7 @@ impl SettingsReport {
 }
 
 impl ChangesReport {
-    /// For people.
+    /// The text for people.
     pub fn to_table(&self) -> String {
         if self.changes.is_empty() {
             return format!("{} has the values in force\n", self.file);
@@ -106,7 +106,7 @@ impl ChangesReport {
 }
 
 impl SettingHelp {
-    /// For people.
+    /// The text for people.
     pub fn to_text(&self) -> String {
         let mut text = format!("{}: {}\n\n", self.key, self.meaning);
         let bounds = match (&self.least, &self.most, &self.bounds_reason) {

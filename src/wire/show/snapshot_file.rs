@@ -1,4 +1,4 @@
-//! What people and programs are told of snapshots, and of their files, which backups are as well.
+//! Reports about snapshots and their files, including backups.
 
 use super::escape::one_line;
 use super::report::SnapshotReport;
@@ -6,7 +6,7 @@ use super::table::{mebibytes, span};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 impl SnapshotReport {
-    /// For people, without a newline.
+    /// Formats the report for people, without a newline.
     pub fn to_text(&self) -> String {
         let SnapshotReport { slot, age_seconds, bytes } = self;
         let size = bytes.map(|bytes| format!(", {}", mebibytes(bytes)));
@@ -36,7 +36,7 @@ pub struct SnapshotFileReport {
 }
 
 impl SnapshotFileReport {
-    /// For people.
+    /// The text for people.
     pub fn to_text(&self) -> String {
         let revision = self.revision.map_or("-".to_owned(), |revision| revision.to_string());
         let size = mebibytes(self.bytes);
@@ -58,7 +58,7 @@ impl SnapshotFileReport {
     /// Writes each field into a JSON object.
     ///
     /// # Errors
-    /// The writer's.
+    /// Any error of the serialiser.
     pub fn write_fields<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         map.serialize_entry("cluster_id", &self.cluster_id)?;
         map.serialize_entry("members", &self.members)?;

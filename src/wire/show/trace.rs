@@ -1,5 +1,4 @@
-//! How one slot was chosen: every event about it, of all members in order of time, and what they
-//! come to.
+//! How one slot was chosen: every event about it, of all members in order of time, and a summary.
 
 use super::event::{Columns, Direction, ProtocolEvent, What};
 use super::report::JsonId;
@@ -9,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A proposal for the slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProposalReport {
-    /// Under this ballot.
+    /// The proposal's ballot.
     pub ballot: JsonId,
     /// The node that made it.
     pub proposer: String,
@@ -18,18 +17,18 @@ pub struct ProposalReport {
 /// A node came to know that the slot is chosen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LearnedReport {
-    /// Which node.
+    /// The node's name.
     pub node: String,
-    /// So long after the first proposal; none if no proposal is known.
+    /// The time since the first proposal; none if no proposal is known.
     pub after_seconds: Option<f64>,
 }
 
-/// What the events come to.
+/// A summary of the events.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct TraceSummary {
     /// Whether a quorum is seen to have voted, or a node to have learned it.
     pub chosen: bool,
-    /// Under which ballot, if the events tell.
+    /// The ballot under which it was chosen, if the events show it.
     pub ballot: Option<JsonId>,
     /// The node that proposed it under that ballot.
     pub proposer: Option<String>,
@@ -37,27 +36,27 @@ pub struct TraceSummary {
     pub voters: Vec<String>,
     /// Every attempt, in order of time.
     pub proposals: Vec<ProposalReport>,
-    /// Where it is known chosen, in order of time.
+    /// The nodes that know it to be chosen, in order of time.
     pub learned: Vec<LearnedReport>,
 }
 
-/// To `paxos trace`.
+/// The answer to `paxos trace`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TraceReport {
     /// The slot.
     pub slot: u64,
     /// In order of time.
     pub events: Vec<ProtocolEvent>,
-    /// What they come to.
+    /// A summary of the events.
     pub summary: TraceSummary,
     /// Members whose events are not in here, because they did not answer.
     pub silent: Vec<String>,
-    /// Members that may have known more: their recorders begin later, or this fell out of them.
+    /// Members whose recorders began later or may have dropped events about the slot.
     pub forgotten: Vec<String>,
 }
 
 impl TraceReport {
-    /// Puts the events of several members in order and draws the sum; `quorum` acceptors choose.
+    /// Sorts the events of several members and summarises them; `quorum` acceptors choose a value.
     pub fn new(
         slot: u64,
         mut events: Vec<ProtocolEvent>,
@@ -65,7 +64,7 @@ impl TraceReport {
         quorum: usize,
     ) -> TraceReport {
         events.retain(|event| event.covers(slot));
-        // Events of one node stay as they were told.
+        // The stable sort keeps each node's events in their reported order.
         events.sort_by_key(|event| event.at);
         let summary = summary(&events, quorum);
         TraceReport { slot, events, summary, silent, forgotten }
@@ -76,7 +75,7 @@ impl TraceReport {
         !self.events.iter().any(|e| !matches!(e.what, What::Prepare | What::Promise))
     }
 
-    /// For people.
+    /// The text for people.
     pub fn to_table(&self) -> String {
         let names = self.events.iter().flat_map(|event| {
             let peers = event.peers.iter().map(String::as_str);
@@ -205,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sum_of_a_story() {
+    fn the_summary_follows_from_the_events() {
         let report =
             TraceReport::new(9, story(), (vec!["a2".to_owned()], vec!["l1".to_owned()]), 2);
         let times: Vec<u64> = report.events.iter().map(|event| event.at.0).collect();

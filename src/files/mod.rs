@@ -2,7 +2,7 @@
 //! Imports no other folder.
 //!
 //! `encoding` converts text to UTF-8, `yaml` parses it, and `yaml_slips` explains common editing
-//! mistakes. `home_path` resolves `
+//! mistakes. `home_path` resolves `~/`, and `file_lock` wraps flock(2).
 
 pub mod encoding;
 pub mod file_lock;

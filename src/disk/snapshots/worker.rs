@@ -188,7 +188,7 @@ impl Receiving {
     }
 }
 
-/// Discards a peer's unusable snapshot, and returns the event for that.
+/// The error for an unusable snapshot from a peer.
 fn refused(folder: &SnapshotFolder, offset: u64, why: &str) -> SnapshotError {
     SnapshotError::Corrupt { path: folder.directory.join(RECEIVED), offset, why: why.to_owned() }
 }

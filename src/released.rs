@@ -11,13 +11,18 @@ pub mod controller {
 
 pub mod controller_host {
     pub use crate::controller::agent;
-    pub use crate::controller::agent::{background, lifecycle, local, mount, systemd};
+    pub use crate::controller::agent::{background, lifecycle, local, systemd};
+    pub use crate::controller::reach::{bootstrap, host_pool, pod_host, remote};
 }
 
 pub mod controller_keys {
     pub use crate::controller::rotation::{
         commands, delivery, newest, renewal, rotate, rotate_node, schedule,
     };
+}
+
+pub mod controller_recover {
+    pub use crate::controller::agent::remains;
 }
 
 pub mod disk {

@@ -6,6 +6,8 @@
 
 #[path = "tidy/arrows.rs"]
 mod arrows;
+#[path = "tidy/cycles.rs"]
+mod cycles;
 #[path = "tidy/limits.rs"]
 mod limits;
 #[path = "tidy/source.rs"]
@@ -114,6 +116,9 @@ const OPEN_TO_ALL: &[&str] = &["files", "released"];
 /// Source files in one folder: what a reader takes in at once.
 const FOLDER_FILES_MAX: usize = 25;
 
+/// Files that import each other, directly or not: none of them can be read without the others.
+const CYCLE_FILES_MAX: usize = 15;
+
 /// Lines of a file before its tests.
 const FILE_LINES_MAX: usize = 600;
 
@@ -212,6 +217,37 @@ mod arrow_rules {
         assert!(lines(rule, "src/disk/x.rs", "use crate::{paxos, store::Engine};").is_empty());
         let words = "// crate::cli\n/* crate::cli /* */ */ const A: &str = r#\"crate::cli\"#;";
         assert!(lines(rule, "src/paxos/x.rs", words).is_empty());
+    }
+
+    #[test]
+    fn import_cycles_are_small() {
+        demand_none(&cycles::cycles(tree()));
+    }
+
+    #[test]
+    fn a_large_import_cycle_is_seen() {
+        // `a/mod.rs` imports `a/f1.rs`, each file the next one, and the last one has this text.
+        let offences = |count: usize, last: &str| {
+            let mut files = vec![Source::new("src/a/mod.rs", "pub use f1::T;")];
+            for at in 1..count {
+                let next = format!("use super::f{}::{{self, T}};", at + 1);
+                let text = if at + 1 < count { &next } else { last };
+                files.push(Source::new(&format!("src/a/f{at}.rs"), text));
+            }
+            cycles::cycles(&files).len()
+        };
+        for back in ["use super::T;", "use crate::{a::T, b};", "fn f() { crate::a::g() }"] {
+            assert_eq!(offences(CYCLE_FILES_MAX + 1, back), 1, "{back}");
+            assert_eq!(offences(CYCLE_FILES_MAX, back), 0, "{back}");
+        }
+        for harmless in [
+            "#[cfg(test)]\nmod tests { use crate::a::T; }",
+            "pub(in crate::a) fn f() {}",
+            "mod inner { use super::T; }",
+            "/// [`crate::a::T`]\nuse std::fmt;",
+        ] {
+            assert_eq!(offences(CYCLE_FILES_MAX + 1, harmless), 0, "{harmless}");
+        }
     }
 
     #[test]

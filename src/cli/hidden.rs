@@ -2,11 +2,12 @@
 
 use super::daemon::supervise;
 use super::{exit, output, survey};
+use crate::controller::agent;
 use crate::controller::agent::background::{self, DAEMONISE, SUPERVISE};
-use crate::controller::agent::{self, AGENT};
+use crate::controller::agent::remains::SURVEY;
+use crate::controller::host::agent_call::AGENT;
 use crate::controller::host::tunnel::{self, TUNNEL};
 use crate::controller::host::unit::SERVE;
-use crate::controller::recover::remains::SURVEY;
 use crate::wire::failure::Code;
 use std::ffi::OsString;
 use std::path::Path;

@@ -1,8 +1,15 @@
-//! What is typed at a terminal: two programs in one executable, told apart by its name.
+//! The command line: two programs in one executable, selected by the name that it is started under.
 //!
-//! Whatever happens, a program ends with one of the exit statuses of the contract, and never with
-//! 255, which is ssh's own.
+//! * [`paxos`] is the client, and starts a node ([`daemon`]) or a [`sidecar`].
+//! * [`ctl`] is `paxos-ctl`; `keys` has its commands for keys.
+//! * `hidden` has the commands that only the controller runs, such as `survey`.
+//! * [`output`] writes to the terminal, above the live lines of `progress_view`. `advice` completes
+//!   the commands in hints.
+//!
+//! A program always ends with one of the documented [`exit`] statuses, and never with 255, which
+//! `ssh` uses for its own failures.
 
+pub(crate) mod advice;
 pub mod ctl;
 pub mod daemon;
 pub mod exit;
@@ -10,6 +17,7 @@ mod hidden;
 mod keys;
 pub mod output;
 pub mod paxos;
+pub(crate) mod progress_view;
 pub mod sidecar;
 mod survey;
 

@@ -8,8 +8,8 @@ use crate::wire::show::answer::{Answer, render_failure};
 use crate::wire::words::request::Format;
 use std::io::{self, Write};
 
-use super::ctl::{advice, progress_view};
 use super::exit;
+use super::{advice, progress_view};
 
 /// Writes an answer to standard output and says how to exit.
 pub fn answer(answer: &Answer, format: Format) -> u8 {

@@ -1,8 +1,8 @@
 //! Reads what the log of a stopped node holds, for the controller; see
-//! [`crate::controller::recover::remains`].
+//! [`crate::controller::agent::remains`].
 
 use super::{exit, output};
-use crate::controller::recover::remains::Remains;
+use crate::controller::host::remains::Remains;
 use crate::disk::LogOwner;
 use crate::disk::log::survey;
 use crate::node::state::settings::Settings;

@@ -5,7 +5,7 @@
 
 use super::cluster::Cluster;
 use super::inventory::NodeSpec;
-use super::keys::KeyManager;
+use super::rotation::commands::KeyManager;
 use super::status::observe::{ASK_LIMIT, Contact, NodeClient};
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use crate::wire::failure::{Code, Failure};

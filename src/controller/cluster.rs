@@ -1,14 +1,11 @@
 //! A cluster as an inventory wants it: data that all commands work with.
 
-use super::check::preflight;
-use super::check::report::Report;
-use super::deploy::restore::Backup;
 use super::host::{Host, HostError, HostState, NodePaths, Wanted};
 use super::inventory::{Inventory, NodeSpec};
 use super::keys::issuer::Issuer;
 use super::keys::signers::AskPassphrase;
 use super::keys::{ClusterKeys, SshTarget};
-use super::state::ClusterState;
+use super::state::{Backup, ClusterState};
 use super::status::observe::{Contact, NodeClient};
 use super::wait::in_parallel;
 use crate::wire::failure::{Code, Failure};
@@ -40,11 +37,6 @@ pub struct Cluster {
 pub type Progress<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
 
 impl Cluster {
-    /// Checks every host: see [`preflight::check`].
-    pub fn check(&self, say: Progress<'_>) -> Result<Report, Failure> {
-        preflight::check(self, say)
-    }
-
     /// The names of the inventory's nodes.
     pub fn node_names(&self) -> Vec<String> {
         self.inventory.nodes.iter().map(|node| node.name.clone()).collect()

@@ -11,20 +11,23 @@
 
 use super::agent::ownership;
 use super::cluster::Cluster;
-use super::deploy::destroy::key_names;
+use super::deploy::journal;
+use super::host::found::OtherNode;
 use super::host::{HostState, names};
 use super::inventory::{Connection, NodeSpec};
-use super::plan::facts::OtherNode;
+use super::keys::ca_stages::new_ca_file;
+use super::keys::{self, issued, issuer};
+use super::program;
+use super::state::{REMOVED, STATE};
 use super::status::observe::NodeClient;
 use super::wait::in_parallel;
+use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::transport::pki::{identity, no_follow};
 use crate::wire::failure::{Code, Failure};
-use std::fmt;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, fs, io};
 
 /// The file beside a node's certificates that says where its data directory is.
 const NOTE: &str = "directory";
@@ -287,6 +290,37 @@ impl fmt::Display for Elsewhere {
             }
         }
     }
+}
+
+/// All that is made in the keys directory. The files that show which cluster it belongs to come
+/// last, so that an interrupted run can be repeated.
+pub(crate) fn key_names() -> Vec<String> {
+    let mut names: Vec<String> = [
+        "ssh_config",
+        keys::KNOWN_HOSTS,
+        "people",
+        "nodes",
+        journal::RUNS,
+        program::PROGRAMS,
+        issuer::ISSUED,
+        issued::REVOKED,
+        keys::SERIAL,
+        REMOVED,
+    ]
+    .map(str::to_owned)
+    .into();
+    for role in CaRole::ALL.into_iter().filter(|role| *role != CaRole::Root) {
+        for key in [issuer::ca_file(role), new_ca_file(role)] {
+            names.push(format!("{key}.pub"));
+            names.push(key);
+        }
+    }
+    names.extend([issuer::LOCK, STATE].map(str::to_owned));
+    let root = [new_ca_file(CaRole::Root), issuer::ca_file(CaRole::Root)];
+    names.extend(root.clone());
+    names.push(identity::BUNDLE.to_owned());
+    names.extend(root.map(|key| format!("{key}.pub")));
+    names
 }
 
 #[cfg(test)]

@@ -1,40 +1,28 @@
-//! From an inventory to a running cluster, and through its life.
+//! The controller: turns an inventory into a running cluster, and operates it.
 //!
-//! * [`inventory`] is the cluster that is wanted, [`keys`] what its nodes trust; [`state`]
-//!   remembers that a cluster was formed. [`cluster`] holds them together: data, which all commands
-//!   work with.
-//! * [`host`] is where nodes run: this machine, or one that is reached over its sshd.
-//! * [`status::observe`] asks nodes, [`status::membership`] is the members that they report, and
-//!   [`nodes`] restarts them one at a time. [`deploy::stop`] stops them.
-//! * [`plan::gather`] looks for [`plan::facts`], [`plan`] makes the steps of a deployment of them,
-//!   and [`deploy`] takes one step after the other. `drift` tells where the cluster is another than
-//!   the wanted one; a [`plan::blocker`] is what stands in the way. `node_settings` chooses the
-//!   settings that the program of a node knows.
-//! * [`plan::member_plan`] has the steps that change the members of a running cluster,
-//!   `member_steps` takes them, and `member_requests` asks the nodes for that. `host_notes` knows
-//!   the hosts of nodes that the inventory does not name any more. [`plan::scale`] chooses which
-//!   nodes vote, where only their number is set.
-//! * `moving` takes members to other addresses.
-//! * [`deploy::upgrade`] has the cluster run another [`deploy::program`], and [`deploy::raise`]
-//!   raises its version. [`left_to_kubernetes`] is what is not done from here to nodes in pods.
-//! * [`check`] judges hosts before a deployment, [`verify`] what the roles of a cluster do.
-//! * [`backup`] copies the store of a cluster to a file, and [`deploy::restore`] forms another
-//!   cluster from it.
-//!   `revisions` says where revisions continue after that, and after a recovery.
-//! * [`status`] gathers how a cluster is, and [`status::overview`] shows it, with `starting` for a
-//!   node that reads its log. [`status::logs`] is what all nodes say as one story, [`recover`] a
-//!   cluster's life after a loss, [`deploy::destroy`] its end.
-//! * `whereabouts` finds nodes at other places than the inventory says; `destroy_check` proves with
-//!   it that the right cluster is destroyed.
-//! * [`bench`](mod@bench) loads a cluster with requests and takes the time of each.
-//! * [`kubernetes`] writes the manifests of a cluster whose hosts are pods.
-//! * [`homes`] notices nodes that are not where this program would act on them. `exclusive` keeps
-//!   other controllers away, [`deploy::journal`] notes what a run did, [`deploy::resume`] goes on
-//!   with one, [`watch`] looks on meanwhile, [`wait`] waits for what can be looked at.
+//! The modules, from the bottom up:
 //!
-//! What must hold: facts are gathered without a change; a cluster is formed once in its life; what
-//! an inventory leaves out is not taken away unless an operator names it; no process and no file of
-//! others is touched.
+//! * [`host`] is the interface to a node's machine, with the types that cross it. [`agent`]
+//!   implements it on the machine itself, and [`reach`] over SSH and `kubectl`.
+//! * [`inventory`] is the desired cluster, [`keys`] the directory of its CAs and certificates, and
+//!   [`state`] the record that it was formed, with the [`program`] that it runs. [`cluster`] holds
+//!   them together for all commands.
+//! * [`status`] asks the nodes and shows the result. [`nodes`] restarts them one at a time. `homes`
+//!   detects nodes under another user or home directory, and `host_notes` remembers the hosts of
+//!   nodes that the inventory no longer names.
+//! * [`plan`] computes the steps of a deployment, and [`deploy`] carries them out: also for an
+//!   upgrade, a rollback, a restore and a resumed run.
+//! * [`rotation`] changes the keys of a running cluster. [`backup`] copies its store to a file, and
+//!   [`recover`] continues after the loss of a quorum.
+//! * [`check`] tests hosts, [`verify`] the roles of a cluster, and [`bench`](mod@bench) its speed.
+//! * [`kubernetes`] writes manifests, and `left_to_kubernetes` refuses commands that do not apply
+//!   to pods.
+//!
+//! [`wait`] polls and runs work in parallel; `watch` passes progress on to the terminal.
+//!
+//! What must hold: gathering facts changes nothing; a cluster is formed only once; a node that the
+//! inventory omits is removed only if an operator names it; processes and files that belong to
+//! others are never touched.
 
 pub mod agent;
 pub mod backup;
@@ -51,6 +39,8 @@ pub mod kubernetes;
 pub(crate) mod left_to_kubernetes;
 pub mod nodes;
 pub mod plan;
+pub(crate) mod program;
+pub mod reach;
 pub mod recover;
 pub mod rotation;
 pub mod state;

@@ -8,9 +8,8 @@
 //! What changes later in the cluster (members, quorums) is decided by the cluster's log. Here is a
 //! copy of what a node reported last, for deployments that find no node running.
 
-use super::deploy::program::Program;
-use super::deploy::restore::Backup;
 use super::inventory::{Inventory, NodeSpec};
+use super::program::Program;
 use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use crate::paxos::quorum::QuorumSystem;
@@ -534,6 +533,16 @@ fn generation(node: &Founder) -> Result<Option<VoterGeneration>, StateError> {
         Ok(number) => Ok(Some(VoterGeneration(number))),
         Err(error) => Err(StateError::Genesis(format!("the generation of {}: {error}", node.name))),
     }
+}
+
+/// The backup that a cluster is formed from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Backup {
+    /// Where it lies on this machine.
+    pub file: PathBuf,
+    /// What the nodes have to know of it.
+    pub holds: Restored,
 }
 
 #[cfg(test)]

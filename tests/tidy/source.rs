@@ -70,7 +70,7 @@ impl Source {
     }
 
     /// Where the file hangs in its crate: `src/paxos/ballot.rs` is `[paxos, ballot]`.
-    fn module(&self) -> Vec<String> {
+    pub fn module(&self) -> Vec<String> {
         let Some(inner) = self.path.strip_prefix("src/").and_then(|p| p.strip_suffix(".rs")) else {
             return Vec::new();
         };
@@ -108,7 +108,9 @@ impl Source {
                     let starts = i == 0 || !self.is(i - 1, "::") || !self.follows_word(i - 1);
                     let long = self.is(i + 1, "::");
                     let imported = i > 0 && self.is(i - 1, "use");
-                    if starts && (long || imported) && !self.in_group(i) {
+                    // `pub(in crate::a)` limits who may look, and imports nothing.
+                    let scope = i > 2 && self.is(i - 1, "in") && self.is(i - 3, "pub");
+                    if starts && (long || imported) && !scope && !self.in_group(i) {
                         self.flatten(i, Vec::new(), &module, &mut found);
                     }
                 }

@@ -1,8 +1,8 @@
 //! What `paxos-ctl` did before: a journal for each run, and `paxos-ctl audit`, which shows them.
 
-use super::Reply;
 use super::interrupt::Working;
 use super::progress::{Speaker, StepEnd};
+use super::reply::Reply;
 use crate::cli::{exit, output};
 use crate::controller::cluster::{Cluster, Progress};
 use crate::controller::deploy::journal::{self, Journal};

@@ -1,16 +1,18 @@
 //! `paxos-ctl backup` and `paxos-ctl restore`: a cluster's data in a file, and a new cluster from
 //! it.
 
-use super::Reply;
 use super::deploy::{Invocation, carry_out, show};
+use super::reply::Reply;
 use crate::cli::exit;
 use crate::cli::paxos::snapshot_file::{CheckedFile, check};
 use crate::controller::backup::save;
 use crate::controller::cluster::Cluster;
-use crate::controller::deploy::restore::{self, Backup, can_jump, form_from, is_begun};
-use crate::controller::deploy::revisions::{next_revision, to_word};
+use crate::controller::deploy::operation::Operation;
+use crate::controller::deploy::restore::{self, can_jump, form_from, is_begun};
+use crate::controller::deploy::revisions::next_revision;
 use crate::controller::plan::gather::facts;
 use crate::controller::plan::plan;
+use crate::controller::state::Backup;
 use crate::disk::snapshots::backup::is_snapshot;
 use crate::files::file_lock::FileLock;
 use crate::wire::failure::{Code, Failure};
@@ -18,14 +20,10 @@ use crate::wire::words::request::Consistency;
 use clap::Args;
 use serde_json::json;
 use std::fs::{self, File, OpenOptions};
-use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::slice;
 use std::time::SystemTime;
-
-/// The verb that forms a cluster from a backup.
-pub(super) const RESTORE: &str = "restore";
+use std::{io, slice};
 
 /// Why a restored cluster continues at the revision of its backup.
 const CANNOT_JUMP: &str = "the program in paxos_binary is too old to make revisions jump";
@@ -198,9 +196,8 @@ pub(super) fn restore(
         report.revision.unwrap_or_default()
     );
     show(cluster, &plan, given, &heading)?;
-    let mut words = vec![file.to_string_lossy().into_owned()];
-    words.extend(to_word(given.revision));
-    let mut reply = carry_out(cluster, given, (RESTORE, &words), &plan, &facts)?;
+    let operation = Operation::Restore { file, revision: given.revision };
+    let mut reply = carry_out(cluster, given, &operation, &plan, &facts)?;
     reply.json["restored"] = json!(report);
     let revision = restore::revision(cluster)?;
     reply.json["revision"] = json!(revision.unwrap_or(stored));

@@ -1,9 +1,11 @@
 //! `paxos-ctl bench`: says what it does to a cluster in use, asks, and shows what was measured.
 
 use super::audit::told;
-use super::deploy::{Invocation, confirm, speaker};
+use super::deploy::{Invocation, confirm};
 use super::interrupt;
-use super::{Reply, Words};
+use super::progress::speaker;
+use super::reply::Reply;
+use super::words::Words;
 use crate::cli::{exit, output};
 use crate::controller::bench::{self, BenchOptions, PREFIX, clean};
 use crate::controller::cluster::{Cluster, Progress};

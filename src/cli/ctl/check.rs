@@ -1,8 +1,7 @@
 //! `paxos-ctl check`: a table of what is as it should be on every host and what is not.
 
-use super::Reply;
-use super::deploy::speaker;
-use super::progress::StepEnd;
+use super::progress::{StepEnd, speaker};
+use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::cluster::Cluster;
 use crate::wire::failure::{Code, Failure};

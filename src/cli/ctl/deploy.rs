@@ -1,40 +1,23 @@
-//! `paxos-ctl deploy`, and what comes down to it: `upgrade`, `rollback`, `resume`. Each shows the
-//! plan, asks, carries it out, and says what to type next.
+//! `paxos-ctl deploy`, `upgrade` and `rollback`. Each shows the plan, asks for confirmation,
+//! carries the plan out, and suggests what to type next.
 
-use super::Reply;
-use super::advice;
 use super::audit::{journaled, told};
-use super::backup::{RESTORE, restore};
-use super::life::restart;
-use super::member_args::MemberArgs;
 use super::plan::{make_plan, plan_json, plan_text};
-use super::progress::Speaker;
-use super::recover::resume as resume_recovery;
-use super::scale::{SCALE, scale};
-use crate::cli::keys::rotate::resume as resume_keys;
+use super::progress::speaker;
+use super::reply::Reply;
+use crate::cli::advice;
 use crate::cli::{exit, output};
 use crate::controller::cluster::{Cluster, Progress};
 use crate::controller::deploy::apply_at;
-use crate::controller::deploy::program::Program;
+use crate::controller::deploy::operation::{DeployOptions, Operation};
 use crate::controller::deploy::raise::{raise_version, version};
-use crate::controller::deploy::restore::is_begun;
-use crate::controller::deploy::resume::{is_chosen, left_to_restart, unfinished};
-use crate::controller::deploy::revisions::from_words;
-use crate::controller::deploy::upgrade::{can_go_back, choose, previous, upgradable_to};
-use crate::controller::nodes::wait_until_it_serves;
-use crate::controller::plan::gather::facts;
-use crate::controller::plan::{Facts, Plan, plan};
+use crate::controller::deploy::upgrade::ProgramChange;
+use crate::controller::plan::{Facts, Plan};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::json;
 use std::io::{BufRead, IsTerminal};
 use std::path::Path;
-
-/// The verb that takes a cluster back to the program of before.
-const ROLLBACK: &str = "rollback";
-
-/// What to do about a run that cannot be gone on with.
-const AGAIN: &str = "give the same command again";
 
 /// How a command that changes the cluster was given.
 #[derive(Clone, Copy)]
@@ -49,66 +32,49 @@ pub(crate) struct Invocation<'a> {
     pub(crate) revision: Option<u64>,
 }
 
-pub(crate) fn deploy(
+pub(super) fn deploy(
     cluster: &Cluster,
     given: Invocation<'_>,
-    limit: Option<&str>,
-    members: &MemberArgs,
+    options: DeployOptions,
 ) -> Result<Reply, Failure> {
-    let (plan, facts) = make_plan(cluster, limit, members)?;
+    let (plan, facts) = make_plan(cluster, &options)?;
     show(cluster, &plan, given, "")?;
-    let mut words = members.words();
-    words.extend(limit.map(|pattern| format!("--limit {pattern}")));
-    carry_out(cluster, given, ("deploy", &words), &plan, &facts)
+    carry_out(cluster, given, &Operation::Deploy(options), &plan, &facts)
 }
 
-/// Takes the cluster to another program, one node at a time.
+/// Installs another program, one node at a time.
 pub(super) fn upgrade(
     cluster: &mut Cluster,
     given: Invocation<'_>,
     binary: &Path,
 ) -> Result<Reply, Failure> {
-    let binary = std::fs::canonicalize(binary).map_err(|error| {
-        let message = format!("cannot find the program {}: {error}", binary.display());
-        Failure::new(Code::NotFound, message, "give the path of a paxos program: --binary FILE")
-    })?;
-    let program = upgradable_to(cluster, &binary)?;
-    take_up(cluster, given, "upgrade", &program, &binary)
+    let change = ProgramChange::upgrade(cluster, binary)?;
+    change_program(cluster, given, &change)
 }
 
-/// Takes the cluster back to the program that it ran before, or to the end of the way back.
-pub(crate) fn rollback(cluster: &mut Cluster, given: Invocation<'_>) -> Result<Reply, Failure> {
-    let program = previous(cluster)?;
-    let binary = program.path(&cluster.keys_dir);
-    take_up(cluster, given, ROLLBACK, &program, &binary)
+/// Returns to the previous program, or finishes an unfinished rollback.
+pub(super) fn rollback(cluster: &mut Cluster, given: Invocation<'_>) -> Result<Reply, Failure> {
+    let change = ProgramChange::rollback(cluster)?;
+    change_program(cluster, given, &change)
 }
 
-fn take_up(
-    cluster: &mut Cluster,
+fn change_program(
+    cluster: &Cluster,
     given: Invocation<'_>,
-    verb: &str,
-    program: &Program,
-    binary: &Path,
+    change: &ProgramChange,
 ) -> Result<Reply, Failure> {
-    let before = facts(cluster)?;
-    cluster.binary = Some(binary.to_owned());
-    let wanted = plan(&cluster.inventory, &facts(cluster)?);
-    cluster.binary = None;
-    let mut heading = format!("{verb} to {}\n", program.name());
-    if !wanted.is_empty() && !can_go_back(cluster, &before)? {
+    let (operation, program) = (change.operation(), change.program.name());
+    let mut heading = format!("{} to {program}\n", operation.verb());
+    if change.is_irreversible {
         heading.push_str(
             "rollback will not be possible: there is no copy of the program that the nodes run. To \
              keep one, upgrade with the paxos-ctl that deployed it\n",
         );
     }
-    show(cluster, &wanted, given, &heading)?;
-    // From here on every deployment comes to the same end.
-    choose(cluster, program, binary, verb == ROLLBACK, &before)?;
-    let facts = facts(cluster)?;
-    let plan = plan(&cluster.inventory, &facts);
-    let words = [program.name(), binary.display().to_string()];
-    let mut reply = carry_out(cluster, given, (verb, &words), &plan, &facts)?;
-    reply.json["program"] = json!(program.name());
+    show(cluster, &change.preview, given, &heading)?;
+    let (plan, facts) = change.commit(cluster)?;
+    let mut reply = carry_out(cluster, given, &operation, &plan, &facts)?;
+    reply.json["program"] = json!(program);
     Ok(reply)
 }
 
@@ -142,78 +108,13 @@ pub(super) fn raise(
     }
     let mut say = speaker(given.format);
     // A run that is resumed raises to the same version, and no further.
-    let words = [version.to_string()];
-    journaled(cluster, "raise", &words, &mut say, |say: Progress<'_>| {
+    let operation = Operation::Raise(Some(version));
+    journaled(cluster, operation.verb(), &operation.words(), &mut say, |say: Progress<'_>| {
         say(&format!("raise the cluster version to {version}"))?;
         raise_version(cluster, version)
     })?;
     let text = format!("the cluster is at version {version}; rollback is no longer possible\n");
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "cluster_version": version}) })
-}
-
-/// Goes on with a run that did not come to its end: the one that is named, or the last.
-pub(crate) fn resume(
-    cluster: &mut Cluster,
-    given: Invocation<'_>,
-    runs: &[String],
-) -> Result<Reply, Failure> {
-    let run = unfinished(cluster, runs)?;
-    match run.verb.as_str() {
-        "upgrade" | "rollback" => match (is_chosen(cluster, &run), run.words.get(1)) {
-            (false, Some(binary)) if run.verb == "upgrade" => {
-                upgrade(cluster, given, Path::new(binary))
-            }
-            (false, _) if run.verb == "rollback" => {
-                let previous = previous(cluster)?.name();
-                if run.words.first() == Some(&previous) {
-                    rollback(cluster, given)
-                } else {
-                    Err(Failure::new(
-                        Code::BadSettings,
-                        format!("run {} was to go back, and not to {previous}", run.id),
-                        "the cluster was upgraded since; look at paxos-ctl audit",
-                    ))
-                }
-            }
-            _ => go_on(cluster, given, &[]),
-        },
-        "restart" => {
-            let left = left_to_restart(cluster, &run)?;
-            // No name would stand for all.
-            if left.is_empty() {
-                let text = "all were restarted already\n".to_owned();
-                let json = json!({"ok": true, "restarted": []});
-                return Ok(Reply { exit: exit::DONE, text, json });
-            }
-            restart(cluster, &left, false, given.format)
-        }
-        SCALE => scale(cluster, given, &run.words),
-        "raise" => raise(cluster, given, run.words.first().and_then(|word| word.parse().ok())),
-        RESTORE if !is_begun(cluster)? => match run.words.first() {
-            Some(file) => {
-                let given = Invocation { revision: from_words(&run.words).0, ..given };
-                restore(cluster, Path::new(file), given)
-            }
-            None => Err(Failure::usage(format!("run {} names no backup", run.id), AGAIN)),
-        },
-        // The words of a restore are none of a deployment.
-        "deploy" | RESTORE => go_on(cluster, given, &run.words),
-        "recover" => resume_recovery(cluster, &run, given.format),
-        keys if keys.starts_with("keys ") => resume_keys(cluster, &run, given.format),
-        other => Err(Failure::new(
-            Code::Usage,
-            format!("run {} is of {other}, which is not resumed", run.id),
-            AGAIN,
-        )),
-    }
-}
-
-/// A deployment, and the wait that one before it may have been killed in.
-fn go_on(cluster: &Cluster, given: Invocation<'_>, words: &[String]) -> Result<Reply, Failure> {
-    let limit = words.iter().find_map(|word| word.strip_prefix("--limit "));
-    let reply = deploy(cluster, given, limit, &MemberArgs::of(words))?;
-    wait_until_it_serves(cluster)?;
-    Ok(reply)
 }
 
 /// Shows a plan and has it confirmed, unless there is nothing to confirm.
@@ -240,16 +141,17 @@ pub(crate) fn show(
 pub(super) fn carry_out(
     cluster: &Cluster,
     given: Invocation<'_>,
-    (verb, words): (&str, &[String]),
+    operation: &Operation,
     plan: &Plan,
     facts: &Facts,
 ) -> Result<Reply, Failure> {
     let mut say = speaker(given.format);
+    let verb = operation.verb();
     let apply = |say: Progress<'_>| apply_at(cluster, verb, plan, facts, given.revision, say);
     let ssh_config = if plan.is_empty() {
         told(cluster, &mut say, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {
-        journaled(cluster, verb, words, &mut say, apply)?
+        journaled(cluster, verb, &operation.words(), &mut say, apply)?
     };
     let name = &cluster.inventory.cluster;
     let next = next_lines(cluster, given.file, &ssh_config);
@@ -302,9 +204,4 @@ pub(super) fn confirm() -> Result<(), Failure> {
             "deploy again and answer y, or give --yes",
         )),
     }
-}
-
-/// Reports a run in this form.
-pub(crate) fn speaker(format: Format) -> Speaker {
-    Speaker::new(format)
 }

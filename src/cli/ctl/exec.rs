@@ -1,6 +1,6 @@
 //! `paxos-ctl exec`: a command on the hosts, and what came of it on each.
 
-use super::Reply;
+use super::reply::Reply;
 use crate::cli::{exit, output};
 use crate::controller::cluster::Cluster;
 use crate::controller::host::run::{CommandOutput, run};

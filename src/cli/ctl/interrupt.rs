@@ -13,9 +13,11 @@
 //!
 //! `verify`, `logs` and `exec` listen for themselves, or end as any program does.
 
-use super::{progress, progress_view};
+use super::progress;
+use super::reply::fail;
 use crate::cli::keys::passphrase;
 use crate::cli::output;
+use crate::cli::progress_view;
 use crate::controller::host::{child, login, process};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::words::request::Format;
@@ -168,7 +170,7 @@ fn end_at_once(failure: Failure, format: Format) -> ! {
             output::stderr(b"\n");
         }
         progress_view::take_away();
-        super::fail(&failure, format);
+        fail(&failure, format);
         let _nobody_waits = sender.send(());
     });
     let _too_late = said.recv_timeout(LAST_WORDS_LIMIT);

@@ -1,6 +1,7 @@
 //! `paxos-ctl k8s`: manifests for a cluster whose hosts are pods, and for applications that use it.
 
-use super::{Reply, Whole};
+use super::reply::Reply;
+use super::words::Whole;
 use crate::cli::exit;
 use crate::controller::cluster::Cluster;
 use crate::controller::kubernetes::{manifests, secret, yaml};

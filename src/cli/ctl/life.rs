@@ -1,16 +1,16 @@
 //! What `paxos-ctl` does with a cluster that stands: status, verify, stop, kill, restart, destroy.
 
-use super::Reply;
 use super::audit::{journaled, noted, told};
-use super::deploy::speaker;
+use super::progress::speaker;
+use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::cluster::{Cluster, Progress};
 use crate::controller::deploy::destroy;
+use crate::controller::deploy::operation::Operation;
 use crate::controller::deploy::stop::{self, Halting, stop};
 use crate::controller::host::Halt;
 use crate::controller::nodes::{self, NodeManager};
-use crate::controller::status;
-use crate::controller::status::is_known;
+use crate::controller::status::{self, is_known};
 use crate::controller::verify::verdict::report;
 use crate::controller::verify::verify_cluster;
 use crate::wire::failure::{Code, Failure};
@@ -79,7 +79,9 @@ pub(crate) fn restart(
     format: Format,
 ) -> Result<Reply, Failure> {
     let restart = |say: Progress<'_>| nodes::restart(cluster, names, force, say);
-    let done = journaled(cluster, "restart", names, &mut speaker(format), restart)?;
+    let operation = Operation::Restart(names.to_vec());
+    let (verb, words) = (operation.verb(), operation.words());
+    let done = journaled(cluster, verb, &words, &mut speaker(format), restart)?;
     let text = format!("restarted {}\n", done.join(", "));
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })
 }

@@ -1,7 +1,7 @@
 //! The inventory that `paxos-ctl init` prints. With `--local` it is a cluster on this machine, for
 //! users who have the programs and not the repository.
 
-use super::Reply;
+use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::inventory::Inventory;
 use crate::controller::inventory::groups::Sources;

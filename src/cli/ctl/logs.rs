@@ -3,7 +3,7 @@
 //!
 //! What is followed has no end, so with `-o json` it is one object a line rather than one object.
 
-use super::Reply;
+use super::reply::Reply;
 use crate::cli::{exit, output};
 use crate::controller::cluster::Cluster;
 use crate::controller::left_to_kubernetes::{Task, must_be_ours};

@@ -1,9 +1,9 @@
 //! What `paxos-ctl plan` prints, and `deploy` before it begins.
 
-use super::Reply;
-use super::member_args::MemberArgs;
+use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::cluster::Cluster;
+use crate::controller::deploy::operation::DeployOptions;
 use crate::controller::plan::gather::facts_for;
 use crate::controller::plan::member_plan::check_options;
 use crate::controller::plan::{Blocker, Facts, Plan, plan};
@@ -60,21 +60,17 @@ fn plan_exit(plan: &Plan) -> u8 {
 /// The plan that `plan` prints and `deploy` carries out, and what it was made of.
 pub(super) fn make_plan(
     cluster: &Cluster,
-    limit: Option<&str>,
-    members: &MemberArgs,
+    options: &DeployOptions,
 ) -> Result<(Plan, Facts), Failure> {
+    let limit = options.limit.as_deref();
     let only = limit.map(|pattern| cluster.inventory.matching(pattern)).transpose()?;
-    let facts = facts_for(cluster, members.options())?;
+    let facts = facts_for(cluster, options.members.clone())?;
     check_options(&cluster.inventory, &facts)?;
     Ok((plan(&cluster.inventory, &facts).limited(only.as_ref()), facts))
 }
 
-pub(super) fn show_plan(
-    cluster: &Cluster,
-    limit: Option<&str>,
-    members: &MemberArgs,
-) -> Result<Reply, Failure> {
-    let (plan, _facts) = make_plan(cluster, limit, members)?;
+pub(super) fn show_plan(cluster: &Cluster, options: &DeployOptions) -> Result<Reply, Failure> {
+    let (plan, _facts) = make_plan(cluster, options)?;
     let name = &cluster.inventory.cluster;
     Ok(Reply { exit: plan_exit(&plan), text: plan_text(&plan, name), json: plan_json(&plan, name) })
 }

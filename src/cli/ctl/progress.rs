@@ -1,7 +1,7 @@
 //! How people and programs see a run while it goes on.
 //!
-//! * On a terminal: [moving lines](super::progress_view) for what is in hand, and a line above them
-//!   for each step that is over, with the time that it took.
+//! * On a terminal: [moving lines](crate::cli::progress_view) for what is in hand, and a line above
+//!   them for each step that is over, with the time that it took.
 //! * Elsewhere: a line for each step as it begins.
 //! * With `-o json`: an object a line. Each step has one when it begins and one when it ends, and
 //!   executables on their way have some; the last of all is the answer, or the failure.
@@ -9,8 +9,8 @@
 //! A process has one standard output and one terminal, and so it reports one run at a time,
 //! whichever thread works on it; a slow reader holds the work up.
 
-use super::progress_view::{self, Foot};
 use crate::cli::output;
+use crate::cli::progress_view::{self, Foot};
 use crate::controller::deploy::journal::short;
 use crate::controller::watch::Watch;
 use crate::wire::failure::{Code, Failure};
@@ -236,6 +236,11 @@ impl Watch for Onlooker {
             run.sent(node, sent, total);
         }
     }
+}
+
+/// Reports a run in this form.
+pub(crate) fn speaker(format: Format) -> Speaker {
+    Speaker::new(format)
 }
 
 #[cfg(test)]

@@ -2,18 +2,18 @@
 //! on with that.
 
 use super::audit::journaled;
-use super::deploy::speaker;
 use super::plan::CHANGES_PENDING;
-use super::{Reply, Whole};
+use super::progress::speaker;
+use super::reply::Reply;
+use super::words::Whole;
 use crate::cli::exit;
 use crate::controller::cluster::{Cluster, Progress};
-use crate::controller::deploy::journal::Run;
-use crate::controller::deploy::revisions::{from_words, to_word};
+use crate::controller::deploy::operation::Operation;
 use crate::controller::host::unit;
 use crate::controller::recover::{
     self, Carried, Recovered, Survivor, SurvivorReport, look_at_survivors,
 };
-use crate::wire::failure::{Code, Failure};
+use crate::wire::failure::Failure;
 use crate::wire::show::report::table;
 use crate::wire::words::request::Format;
 use clap::Args;
@@ -69,29 +69,17 @@ pub(crate) fn recover(
     carry_out(cluster, from, lost, *revision, format)
 }
 
-/// Goes on with a recovery that was cut short.
-pub(crate) fn resume(cluster: &Cluster, run: &Run, format: Format) -> Result<Reply, Failure> {
-    let (revision, words) = from_words(&run.words);
-    match words.split_first() {
-        Some((from, lost)) => carry_out(cluster, from, lost, revision, format),
-        None => {
-            let message = format!("run {} has no list of lost nodes", run.id);
-            let hint = "repeat paxos-ctl recover with the same options to continue";
-            Err(Failure::new(Code::BadSettings, message, hint))
-        }
-    }
-}
-
-fn carry_out(
+pub(super) fn carry_out(
     cluster: &Cluster,
     from: &str,
     lost: &[String],
     revision: Option<u64>,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let words = [&[from.to_owned()], lost, to_word(revision).as_slice()].concat();
+    let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
+    let (verb, words) = (operation.verb(), operation.words());
     let work = |say: Progress<'_>| recover::recover(cluster, from, lost, revision, say);
-    let recovered = journaled(cluster, "recover", &words, &mut speaker(format), work)?;
+    let recovered = journaled(cluster, verb, &words, &mut speaker(format), work)?;
     Ok(told(cluster, lost, &recovered))
 }
 

@@ -1,17 +1,15 @@
 //! `paxos-ctl scale`: has a number of the inventory's nodes vote, by the steps of a deployment.
 
-use super::Reply;
 use super::deploy::{Invocation, carry_out, show};
+use super::reply::Reply;
 use crate::controller::cluster::Cluster;
+use crate::controller::deploy::operation::Operation;
 use crate::controller::plan::gather::facts;
 use crate::controller::plan::plan;
 use crate::controller::plan::scale::{check_voters, save_voters, set_voters};
 use crate::wire::failure::Failure;
 use clap::Args;
 use serde_json::json;
-
-/// The verb; a run of it is continued by giving it again.
-pub(super) const SCALE: &str = "scale";
 
 #[derive(Args)]
 pub(crate) struct VotersOf {
@@ -26,7 +24,14 @@ pub(super) fn scale(
     given: Invocation<'_>,
     words: &[String],
 ) -> Result<Reply, Failure> {
-    let voters = number(words)?;
+    scale_to(cluster, given, number(words)?)
+}
+
+pub(super) fn scale_to(
+    cluster: &Cluster,
+    given: Invocation<'_>,
+    voters: usize,
+) -> Result<Reply, Failure> {
     let mut facts = facts(cluster)?;
     check_voters(&cluster.inventory, &facts, voters)?;
     if let Some(state) = &mut facts.state {
@@ -36,7 +41,7 @@ pub(super) fn scale(
     show(cluster, &plan, given, &heading(voters))?;
     // From here on every deployment comes to the same end.
     save_voters(cluster, voters)?;
-    let mut reply = carry_out(cluster, given, (SCALE, words), &plan, &facts)?;
+    let mut reply = carry_out(cluster, given, &Operation::Scale(voters), &plan, &facts)?;
     reply.json["voters"] = json!(voters);
     Ok(reply)
 }

@@ -1,9 +1,9 @@
 //! `paxos-ctl start`: starts what is stopped, as it is installed. What else `deploy` would do is
 //! left.
 
-use super::Reply;
 use super::audit::journaled;
-use super::deploy::speaker;
+use super::progress::speaker;
+use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::cluster::{Cluster, Progress};
 use crate::controller::deploy::apply;

@@ -2,7 +2,7 @@
 //! over ssh.
 
 use super::time;
-use crate::cli::ctl::Reply;
+use crate::cli::ctl::reply::Reply;
 use crate::cli::exit;
 use crate::controller::cluster::Cluster;
 use crate::transport::pki::diagnosis::{CertificateFacts, Diagnosis, Presented, diagnose as judge};

@@ -1,5 +1,8 @@
-//! `paxos-ctl keys` and `paxos-ctl ssh-config`: issues and revokes keys, and writes the ssh_config
-//! with which OpenSSH uses them.
+//! `paxos-ctl keys` and `paxos-ctl ssh-config`: issues, lists and revokes keys, and writes the
+//! ssh_config with which OpenSSH uses them.
+//!
+//! `rotate`, `renew` and `diagnose` are the commands of those names. `given_key` reads a public key
+//! from the command line, and `passphrase` asks for the passphrase of a CA.
 
 mod diagnose;
 mod given_key;
@@ -7,14 +10,17 @@ pub(crate) mod passphrase;
 mod renew;
 pub(crate) mod rotate;
 
-use super::ctl::{Reply, Whole, Words};
 use super::exit;
 use crate::cli::ctl::audit::journaled;
-use crate::cli::ctl::deploy::speaker;
+use crate::cli::ctl::progress::speaker;
+use crate::cli::ctl::reply::Reply;
+use crate::cli::ctl::words::{Whole, Words};
 use crate::controller::cluster::{Cluster, Progress};
 use crate::controller::keys::issued::{Issued, Target};
-use crate::controller::keys::{ConfigFiles, KeyManager, OPERATOR};
+use crate::controller::keys::{ConfigFiles, OPERATOR};
+use crate::controller::rotation::commands::KeyManager;
 use crate::controller::rotation::delivery::Delivered;
+use crate::controller::rotation::operation::KeyOperation;
 use crate::controller::rotation::rotate::Goal;
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
@@ -229,11 +235,11 @@ pub(super) struct KeysCommand<'a> {
 impl KeysCommand<'_> {
     pub(super) fn run<T>(
         self,
-        verb: &str,
-        words: &[String],
+        operation: &KeyOperation,
         work: impl FnOnce(KeyManager<'_>, Progress<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        journaled(self.cluster, verb, words, &mut speaker(self.format), |say| {
+        let words = operation.words(self.cluster)?;
+        journaled(self.cluster, operation.verb(), &words, &mut speaker(self.format), |say| {
             work(KeyManager::of(self.cluster).leaving_out(self.left_out)?, say)
         })
     }
@@ -421,9 +427,10 @@ impl KeysCommand<'_> {
         reason: &str,
         take_over: bool,
     ) -> Result<Reply, Failure> {
-        let (target, words) = (target(what), [what.to_owned(), reason.to_owned()]);
-        let (revoked, delivered) = self
-            .run("keys revoke", &words, |keys, say| keys.revoke(&target, reason, take_over, say))?;
+        let target = target(what);
+        let operation = KeyOperation::Revoke { target: what.to_owned(), reason: reason.to_owned() };
+        let (revoked, delivered) =
+            self.run(&operation, |keys, say| keys.revoke(&target, reason, take_over, say))?;
         let epoch = revoked.epoch;
         let word = if revoked.changed { "revoked" } else { "was revoked already:" };
         let lines: Vec<String> = revoked.lines.iter().map(|line| revocation_text(line)).collect();

@@ -10,7 +10,8 @@
 //! What must never happen: a terminal that is left without its echo; a passphrase that is shown, or
 //! that is left for the shell to read.
 
-use crate::cli::ctl::{interrupt, progress_view};
+use crate::cli::ctl::interrupt;
+use crate::cli::progress_view;
 use crate::controller::host::child::{Tethered, deaf};
 use crate::controller::keys::signers::{Passphrase, Unasked};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};

@@ -1,12 +1,13 @@
 //! `paxos-ctl keys renew` and `paxos-ctl keys schedule`: renew certificates now, or every day.
 
 use super::{KeysCommand, delivered_reply, time};
-use crate::cli::ctl::Reply;
-use crate::cli::ctl::advice;
+use crate::cli::advice;
+use crate::cli::ctl::reply::Reply;
 use crate::cli::{exit, output};
 use crate::controller::cluster::Cluster;
 use crate::controller::keys::KeysError;
 use crate::controller::kubernetes::ApplicationSecret;
+use crate::controller::rotation::operation::KeyOperation;
 use crate::controller::rotation::renewal::{Renewal, RenewalRequest};
 use crate::controller::rotation::schedule::{Unit, install, units_of};
 use crate::wire::failure::Failure;
@@ -64,7 +65,7 @@ impl KeysCommand<'_> {
         let (wanted, words) = (people.request(nodes), [nodes, &people.words()].concat());
         let mut renewal = None;
         // The journal calls a run failed that missed something.
-        let ran = self.run("keys renew", &words, |keys, say| {
+        let ran = self.run(&KeyOperation::Renew(words), |keys, say| {
             let renewal = renewal.insert(keys.renew(&wanted, say)?);
             renewal.failure().map_or(Ok(()), Err)
         });

@@ -2,19 +2,19 @@
 //! replaced, certificates are renewed, and what was cut short is gone on with.
 
 use super::{KeysCommand, delivered_reply};
-use crate::cli::ctl::Reply;
-use crate::cli::ctl::advice;
+use crate::cli::advice;
 use crate::cli::ctl::plan::steps_text;
+use crate::cli::ctl::reply::Reply;
 use crate::cli::output;
 use crate::controller::cluster::Cluster;
-use crate::controller::deploy::journal::Run;
-use crate::controller::keys::KeyManager;
 use crate::controller::keys::ca_stages::Phase;
+use crate::controller::rotation::commands::KeyManager;
 use crate::controller::rotation::delivery::Reached;
+use crate::controller::rotation::operation::KeyOperation;
 use crate::controller::rotation::rotate::{Goal, Rotated};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::failure::Failure;
 use crate::wire::words::request::Format;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -49,14 +49,8 @@ fn ca_role() -> impl TypedValueParser<Value = CaRole> {
 /// Where a rotation may stop.
 pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
     let names = PossibleValuesParser::new(["learned", "switched"]);
-    names.map(|name| goal_named(&name).expect("it is one of these"))
+    names.map(|name| Goal::named(&name).expect("it is one of these"))
 }
-
-/// In the journal of a run, before the name of a node.
-const NODE_WORD: &str = "--node";
-
-/// In the journal of a run, before a kind of certificates.
-const ALL_WORD: &str = "--all";
 
 impl KeysCommand<'_> {
     pub(super) fn rotate_what(self, what: &What, goal: Goal) -> Result<Reply, Failure> {
@@ -70,8 +64,8 @@ impl KeysCommand<'_> {
     }
 
     fn rotate_node(self, node: &str) -> Result<Reply, Failure> {
-        let words = [NODE_WORD.to_owned(), self.epoch()?.to_string(), node.to_owned()];
-        let work = self.run("keys rotate", &words, |keys, say| keys.rotate_node(node, say));
+        let operation = KeyOperation::RotateNode(node.to_owned());
+        let work = self.run(&operation, |keys, say| keys.rotate_node(node, say));
         let replaced = work?;
         let (key, revoked) = (&replaced.key, &replaced.revoked);
         let lines = revoked.lines.join(", ");
@@ -87,8 +81,8 @@ impl KeysCommand<'_> {
     }
 
     fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
-        let words = [ALL_WORD.to_owned(), String::new(), role.name().to_owned()];
-        let renewed = self.run("keys rotate", &words, |keys, say| keys.renew_all(role, say))?;
+        let operation = KeyOperation::RenewAll(role);
+        let renewed = self.run(&operation, |keys, say| keys.renew_all(role, say))?;
         let text = if renewed.names.is_empty() {
             format!("there are no {role} certificates to renew\n")
         } else {
@@ -103,22 +97,22 @@ impl KeysCommand<'_> {
 
     fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
         self.show_rotation(Some(role), goal)?;
-        // The epoch tells a later `resume` whether this rotation began.
-        let words = [role.name().to_owned(), self.epoch()?.to_string(), goal_name(goal).to_owned()];
-        let rotated = self.run("keys rotate", &words, |keys, say| keys.rotate(role, goal, say))?;
+        let operation = KeyOperation::RotateCa(role, goal);
+        let rotated = self.run(&operation, |keys, say| keys.rotate(role, goal, say))?;
         self.rotated(&rotated)
     }
 
     pub(super) fn roll_back(self) -> Result<Reply, Failure> {
         self.show_rotation(None, Goal::Undone)?;
-        let words = [self.epoch()?.to_string()];
-        let rotated = self.run("keys rollback", &words, |keys, say| keys.roll_back(say))?;
+        let operation = KeyOperation::RollBack;
+        let rotated = self.run(&operation, |keys, say| keys.roll_back(say))?;
         self.rotated(&rotated)
     }
 
     pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
         self.show_rotation(None, goal)?;
-        let work = self.run("keys resume", &[], |keys, say| keys.resume(goal, take_over, say));
+        let work =
+            self.run(&KeyOperation::Resume(goal), |keys, say| keys.resume(goal, take_over, say));
         let (rotated, delivered) = work?;
         if let Some(rotated) = rotated {
             return self.rotated(&rotated);
@@ -137,10 +131,6 @@ impl KeysCommand<'_> {
             }
         }
         Ok(())
-    }
-
-    fn epoch(self) -> Result<u64, Failure> {
-        Ok(self.cluster.existing_keys()?.bundle().epoch)
     }
 
     /// How far a rotation came.
@@ -192,46 +182,22 @@ impl KeysCommand<'_> {
     }
 }
 
-/// Goes on with a run of `keys …` that was cut short.
-pub(crate) fn resume(cluster: &Cluster, run: &Run, format: Format) -> Result<Reply, Failure> {
+/// Carries out what is left of an unfinished run of `keys`.
+pub(crate) fn resume(
+    cluster: &Cluster,
+    operation: KeyOperation,
+    format: Format,
+) -> Result<Reply, Failure> {
     let command = KeysCommand { cluster, left_out: &[], format };
-    let word = |at: usize| run.words.get(at).map(String::as_str).unwrap_or_default();
-    let now = command.epoch()?;
-    let began = |at: usize| word(at).parse().is_ok_and(|before: u64| now > before);
-    match run.verb.as_str() {
-        "keys rotate" if word(0) == ALL_WORD => match CaRole::from_name(word(2)) {
-            Some(role) => command.renew_all(role),
-            None => command.resume(Goal::Done, false),
-        },
-        // Begun, it is noted beside the keys.
-        "keys rotate" if word(0) == NODE_WORD && !began(1) => command.rotate_node(word(2)),
-        "keys rotate" if word(0) != NODE_WORD => {
-            let (Some(goal), Some(role)) = (goal_named(word(2)), CaRole::from_name(word(0))) else {
-                let message = format!("run {} has no record of what it was to rotate", run.id);
-                let hint = "paxos-ctl keys resume continues an unfinished rotation";
-                return Err(Failure::new(Code::BadSettings, message, hint));
-            };
-            if began(1) { command.resume(goal, false) } else { command.rotate(role, goal) }
-        }
-        "keys rollback" if !began(0) => command.roll_back(),
-        // What was revoked already is delivered once more.
-        "keys revoke" => command.revoke(word(0), word(1), false),
-        "keys renew" => command.renew_again(&run.words),
-        _ => command.resume(Goal::Done, false),
+    match operation {
+        KeyOperation::RotateCa(role, goal) => command.rotate(role, goal),
+        KeyOperation::RotateNode(node) => command.rotate_node(&node),
+        KeyOperation::RenewAll(role) => command.renew_all(role),
+        KeyOperation::RollBack => command.roll_back(),
+        KeyOperation::Resume(goal) => command.resume(goal, false),
+        KeyOperation::Revoke { target, reason } => command.revoke(&target, &reason, false),
+        KeyOperation::Renew(words) => command.renew_again(&words),
     }
-}
-
-fn goal_name(goal: Goal) -> &'static str {
-    match goal {
-        Goal::Learned => "learned",
-        Goal::Switched => "switched",
-        Goal::Done => "done",
-        Goal::Undone => "undone",
-    }
-}
-
-fn goal_named(name: &str) -> Option<Goal> {
-    [Goal::Learned, Goal::Switched, Goal::Done].into_iter().find(|goal| goal_name(*goal) == name)
 }
 
 fn phase_name(phase: Phase) -> &'static str {

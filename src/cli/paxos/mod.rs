@@ -14,7 +14,7 @@ mod relay;
 pub(crate) mod snapshot_file;
 
 use super::output;
-use crate::cli::ctl::advice;
+use crate::cli::advice;
 use crate::cli::daemon::supervise;
 use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::SshConfig;

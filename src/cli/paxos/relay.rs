@@ -9,7 +9,7 @@
 //! slow: then nothing is read from the connection either, which holds the node back without any
 //! buffer of ours.
 
-use crate::cli::ctl::advice;
+use crate::cli::advice;
 use crate::cli::{exit, output};
 use crate::client::backoff::Backoff;
 use crate::client::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint, StreamInput};

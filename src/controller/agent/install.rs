@@ -1,15 +1,15 @@
 //! Puts a node's files on this host: its keys, its settings and its executable.
 
 use super::local::failed;
-use super::mount;
 use crate::controller::host::executable::PIECE_BYTES;
-use crate::controller::host::{HostError, Layout, NodePaths, names, started, system};
-use crate::controller::rotation::install::in_keys;
+use crate::controller::host::{
+    HostError, Layout, NodePaths, in_keys, mount, names, started, system,
+};
 use crate::controller::watch::Watched;
-use crate::transport::pki::certify::Certificate;
+use crate::transport::pki::certify::{self, Certificate};
 use crate::transport::pki::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
 use crate::transport::pki::no_follow::{self, Confined};
-use crate::transport::pki::{certify, node_key};
+use crate::transport::pki::node_key;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};

@@ -6,13 +6,12 @@
 //! and has a small supervisor of ours otherwise.
 
 use super::background::start_in_background;
+use super::disk::forget_scratch;
 use super::install::must_run;
 use super::local::failed;
-use super::look;
 use super::ownership::{self, give_back};
 use super::systemd::{Service, Systemd};
-use crate::controller::check::disk::forget_scratch;
-use crate::controller::deploy::destroy::remove_known;
+use crate::controller::host::remove::remove_known;
 use crate::controller::host::{
     Halt, Halted, HostError, Layout, NodePaths, names, process, started, system, unit,
     unless_missing,
@@ -20,10 +19,9 @@ use crate::controller::host::{
 use crate::controller::wait::poll_until;
 use rustix::process::Signal;
 use std::convert::Infallible;
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fs, io};
 
 /// How long a node may take to hand its leadership over and end. A leadership transfer takes
 /// milliseconds, the last fsync of a bad disk seconds.
@@ -138,7 +136,7 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
 /// Has the node reload its keys, and gives its pid, if it runs.
 pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     let identity = paths.identity();
-    let Some(pid) = identity.find().filter(|_| !look::waits(paths)) else { return Ok(None) };
+    let Some(pid) = identity.find().filter(|_| !started::waits(paths)) else { return Ok(None) };
     let ready = || {
         let there = identity.is_process(pid);
         let caught = process::catches_hangup(pid);

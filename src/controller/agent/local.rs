@@ -5,12 +5,11 @@
 //! (see [`process`](crate::controller::host::process)), no file that a node does not make.
 
 use super::ownership::{self, give_back};
-use super::{install, lifecycle, look};
-use crate::controller::check::{probe, test_listener, trial_login};
+use super::remains::remains;
+use super::{install, lifecycle, look, probe, test_listener, trial_login};
 use crate::controller::host::agent_call::{Answer, Call};
 use crate::controller::host::lock::{Busy, Holder, Locks};
 use crate::controller::host::{Host, HostError, Layout, NodePaths, names, system};
-use crate::controller::recover::remains::remains;
 use crate::controller::watch::Watched;
 use std::fmt::Display;
 use std::path::Path;
@@ -137,8 +136,8 @@ pub(crate) fn failed<T, E: Display>(
 mod tests {
     use super::*;
     use crate::controller::host::executable::PIECE_BYTES;
+    use crate::controller::host::found::FileState;
     use crate::controller::host::{HostState, Wanted};
-    use crate::controller::plan::FileState;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;

@@ -5,18 +5,15 @@ use super::ownership;
 use super::ports::held;
 use crate::client::endpoint::NodeEndpoint;
 use crate::controller::host::agent_call::Digest;
+use crate::controller::host::found::FileState;
+use crate::controller::host::node_command::say;
 use crate::controller::host::process::began;
-use crate::controller::host::started::{self, Outdated};
-use crate::controller::host::{
-    HostError, HostState, Layout, NodePaths, executable, names, unless_missing,
-};
-use crate::controller::plan::FileState;
-use crate::controller::status::observe::say;
-use crate::transport::pki::no_follow::Confined;
+use crate::controller::host::started::{self, Outdated, has_log, waits};
+use crate::controller::host::{HostError, HostState, NodePaths, executable, names, unless_missing};
 use crate::transport::pki::node_key;
 use std::collections::VecDeque;
 use std::error::Error;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::time::Duration;
 
@@ -82,27 +79,6 @@ fn unless_hidden<T: Default>(read: io::Result<T>, other_user: Option<&String>) -
     }
 }
 
-/// Whether a node whose process runs waits for its keys and its genesis. Only one that the kubelet
-/// starts runs before it has them.
-pub(crate) fn waits(paths: &NodePaths) -> bool {
-    let has_log = || paths.open().is_ok_and(|directory| has_log(paths, &directory));
-    paths.layout == Layout::Image && !has_log()
-}
-
-/// Whether there is anything in the node's log.
-fn has_log(paths: &NodePaths, directory: &Confined) -> bool {
-    match paths.layout {
-        // The log may be on another disk, behind a link of the user's own.
-        Layout::Own | Layout::Image => {
-            fs::read_dir(paths.path(names::LOG)).is_ok_and(|mut entries| entries.next().is_some())
-        }
-        Layout::System { .. } => {
-            let log = directory.folder(names::LOG).and_then(|log| log.names());
-            log.is_ok_and(|names| !names.is_empty())
-        }
-    }
-}
-
 /// The node's status, as its own JSON.
 pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
     let ask = || -> Result<String, Box<dyn Error>> {
@@ -151,7 +127,7 @@ mod tests {
     fn the_last_lines_are_the_last() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("l");
-        fs::write(&path, "1\n2\n3\n4\n").unwrap();
+        std::fs::write(&path, "1\n2\n3\n4\n").unwrap();
         let tail = |lines| tail(File::open(&path).unwrap(), lines).unwrap();
         assert_eq!(tail(3), ["2", "3", "4"]);
         assert_eq!(tail(9).len(), 4);

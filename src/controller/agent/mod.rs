@@ -1,18 +1,31 @@
-//! The agent on a host: does what the controller asks, as long as the controller is connected.
+//! The code that runs on a node's host, and the loop that serves the controller's calls there.
 //!
-//! Only the controller starts it, over ssh, with the rights of the account that logs in or of root.
-//! It does not authenticate its caller: anyone who can start it can do all of this without it. It
-//! ends with its standard input, and leaves nothing running but the nodes that it started.
+//! Only the controller starts the agent, over SSH, as the login account or as root. It does not
+//! authenticate its caller: anyone who can start it can do the same without it. It exits when its
+//! standard input closes, and leaves only the nodes running.
+//!
+//! * [`local`] answers each call on this machine; the controller also uses it directly.
+//! * `look` reports what is there, `ports` which process holds a port, and [`remains`] what the log
+//!   of a stopped node contains.
+//! * `install` writes files, and `ownership` gives files that root created to the right user.
+//! * [`lifecycle`] starts and stops a node, under [`systemd`] or in the [`background`].
+//! * For `paxos-ctl check`, `probe` measures the host, with its `directory` and `disk`, and
+//!   `trial_login` logs in at the `test_listener` of other hosts.
 
 pub mod background;
+pub(crate) mod directory;
+pub(crate) mod disk;
 pub(crate) mod install;
 pub mod lifecycle;
 pub mod local;
 pub(in crate::controller) mod look;
-pub mod mount;
 pub(in crate::controller) mod ownership;
 pub(in crate::controller) mod ports;
+pub(crate) mod probe;
+pub mod remains;
 pub mod systemd;
+pub(crate) mod test_listener;
+pub(crate) mod trial_login;
 
 use crate::controller::host::agent_call::{Answer, Call, Hello, PROTOCOL};
 use crate::controller::host::lock::RENEW_EVERY;
@@ -25,8 +38,7 @@ use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 
-/// The hidden word that makes the program an agent.
-pub const AGENT: &str = "become-agent";
+pub use crate::controller::host::agent_call::AGENT;
 
 /// Answers calls until there are no more.
 ///

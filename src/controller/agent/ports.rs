@@ -4,9 +4,9 @@
 //! So a node is recognised even if it runs as another account, or was started from another home
 //! directory.
 
+use crate::controller::host::found::{OtherNode, PortHolder};
 use crate::controller::host::process;
 use crate::controller::host::system::user_name;
-use crate::controller::plan::facts::{OtherNode, PortHolder};
 use crate::transport::pki::no_follow;
 use serde::Deserialize;
 use std::fs;

@@ -1,7 +1,7 @@
 //! Whether the clocks of hosts agree: the rows of `clock`.
 
-use super::examine::Examined;
 use super::report::{Grade, Row, span};
+use crate::controller::host::examine::Examined;
 use crate::transport::pki::certify::BACKDATE;
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ pub fn judge_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
 mod tests {
     use super::*;
     use crate::controller::check::machine::tests::probed;
-    use crate::controller::check::probe::Probed;
+    use crate::controller::host::probed::Probed;
 
     const SECOND: i64 = 1_000_000;
 

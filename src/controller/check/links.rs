@@ -4,9 +4,8 @@
 //! logins share a row; each failed one has its own, with the address from which it came.
 
 use super::report::{Grade, Row, span};
-use super::trial_login::{DIAL_LIMIT, Dialled, Outcome};
-
 use crate::controller::host::HostError;
+use crate::controller::host::probed::{DIAL_LIMIT, Dialled, Outcome};
 use crate::controller::inventory::NodeSpec;
 
 /// What became of a host's dials.

@@ -1,12 +1,10 @@
 //! What a host is like: the rows of `reach`, `program`, `look`, `directory`, `mount`, `space`,
 //! `sync`, `files` and `memory`.
 
-use super::directory::DirectoryState;
-use super::disk::Disk;
-use super::examine::{FailedAt, Unexamined};
-use super::probe::Probed;
 use super::report::{Grade, Row, size, span};
-use crate::controller::agent::mount::{Mount, MountKind};
+use crate::controller::host::examine::{FailedAt, Unexamined};
+use crate::controller::host::mount::{Mount, MountKind};
+use crate::controller::host::probed::{DirectoryState, Disk, Probed};
 use crate::controller::inventory::{Connection, NodeSpec};
 use std::time::Duration;
 
@@ -164,7 +162,7 @@ fn judge_open_files(name: &str, limit: Option<u64>) -> Row {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::controller::check::disk::Syncs;
+    use crate::controller::host::probed::Syncs;
     use crate::controller::host::{HostError, HostState, NodePaths};
     use crate::controller::plan::tests::three_nodes;
     use std::path::PathBuf;

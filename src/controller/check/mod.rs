@@ -18,22 +18,14 @@
 //! | `cluster` | another cluster's, or not what this one was formed with | |
 //! | `link` | another host cannot log in there | the server's key cannot be verified |
 //!
-//! [`preflight`] runs the check. It has hosts [`examine`] themselves with [`probe`], which looks at
-//! the [`directory`] and the [`disk`] too, and log in at one another with [`trial_login`]. What
-//! they report is judged by pure functions: [`machine`] judges what a host is like, [`clocks`] its
-//! clock, [`occupied`] what is there already, and [`links`] the logins. Where a figure is a matter
-//! of judgement it is a constant there, with its reason. An unknown fact gets no verdict: its row
-//! is missing, or says so.
+//! [`preflight`] runs the check: the [agent](super::agent) of each host measures it, and logs in at
+//! the other hosts. Pure functions judge the results: [`machine`] the host, [`clocks`] its clock,
+//! [`occupied`] what is already installed, and [`links`] the logins. Each threshold is a constant
+//! there, with its reason. An unknown fact gets no verdict: its row is missing, or says so.
 
 pub(super) mod clocks;
-pub(super) mod directory;
-pub(super) mod disk;
-pub(super) mod examine;
 pub(super) mod links;
 pub(super) mod machine;
 pub(super) mod occupied;
 pub(super) mod preflight;
-pub(super) mod probe;
 pub mod report;
-pub(super) mod test_listener;
-pub(super) mod trial_login;

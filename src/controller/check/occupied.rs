@@ -5,8 +5,8 @@ use crate::controller::agent::ports::SettingsOwner;
 use crate::controller::host::{HostError, HostState};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
-use crate::controller::plan::blocker::Blocker;
-use crate::controller::plan::{Facts, blocker};
+use crate::controller::plan::Facts;
+use crate::controller::plan::blocker::{Blocker, blocker};
 use crate::controller::state::ClusterState;
 use crate::transport::pki::certify::PublicKey;
 
@@ -93,9 +93,9 @@ fn somebody_elses(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -
 mod tests {
     use super::*;
     use crate::controller::host::NodePaths;
+    use crate::controller::host::found::PortHolder;
     use crate::controller::keys::issuer::Issuer;
     use crate::controller::keys::signers::nobody;
-    use crate::controller::plan::PortHolder;
     use crate::controller::plan::tests::three_nodes;
     use crate::paxos::ballot::ClusterId;
     use crate::transport::pki::bundle::CaRole;

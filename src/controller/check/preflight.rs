@@ -8,16 +8,15 @@
 //! them and direction.
 
 use super::clocks::{Offset, judge_clocks};
-use super::disk::Disk;
-use super::examine::{Examined, Unexamined};
 use super::links::{Tried, judge_links};
 use super::machine::{judge_host, judge_unexamined};
 use super::occupied::{KnownCluster, judge_cluster, judge_port};
 use super::report::{Grade, HostReport, Report, Row};
-use super::test_listener::LISTEN_LIMIT;
-use super::trial_login::Dial;
+use crate::controller::agent::test_listener::LISTEN_LIMIT;
 use crate::controller::cluster::{Cluster, Progress};
 use crate::controller::homes::elsewhere;
+use crate::controller::host::examine::{Examined, Unexamined};
+use crate::controller::host::probed::{Dial, Disk};
 use crate::controller::host::{HostError, NodePaths};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::wait::in_parallel;
@@ -206,5 +205,12 @@ fn host_report(node: &NodeSpec, subject: Option<&ExaminedHost<'_>>) -> HostRepor
         memory_bytes: probed.and_then(|probed| probed.memory),
         open_files: probed.and_then(|probed| probed.open_files),
         pid: probed.and_then(|probed| probed.found.running),
+    }
+}
+
+impl Cluster {
+    /// Checks whether every host meets the requirements, and the hosts reach each other.
+    pub fn check(&self, say: Progress<'_>) -> Result<Report, Failure> {
+        check(self, say)
     }
 }

@@ -7,25 +7,19 @@
 
 use super::destroy_check::must_be_meant;
 use super::exclusive::Exclusive;
-use super::journal;
-use super::program;
 use super::stop::halt;
 use crate::controller::cluster::{Cluster, Progress};
-use crate::controller::homes::must_be_here;
+use crate::controller::homes::{key_names, must_be_here};
+use crate::controller::host::remove::remove_known;
 use crate::controller::host::{Halt, NodePaths};
 use crate::controller::inventory::{Connection, NodeSpec};
-use crate::controller::keys::ca_stages::new_ca_file;
-use crate::controller::keys::issued;
-use crate::controller::keys::issuer;
 use crate::controller::keys::{self, KeysError};
-use crate::controller::state::{REMOVED, STATE};
-use crate::transport::pki::bundle::CaRole;
+use crate::controller::state::STATE;
 use crate::transport::pki::identity;
 use crate::transport::pki::no_follow::Confined;
 use crate::wire::failure::{Code, Failure};
-use std::fs::{self, DirEntry};
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The folder for all of the cluster's nodes on this machine, if this node is in it.
 fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
@@ -140,78 +134,4 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
          if it is this one and damaged, remove by hand what you can spare"
     );
     Err(Failure::new(Code::BadSettings, message, hint))
-}
-
-/// All that is made in the keys directory. The files that show which cluster it belongs to come
-/// last, so that an interrupted run can be repeated.
-pub(crate) fn key_names() -> Vec<String> {
-    let mut names: Vec<String> = [
-        "ssh_config",
-        keys::KNOWN_HOSTS,
-        "people",
-        "nodes",
-        journal::RUNS,
-        program::PROGRAMS,
-        issuer::ISSUED,
-        issued::REVOKED,
-        keys::SERIAL,
-        REMOVED,
-    ]
-    .map(str::to_owned)
-    .into();
-    for role in CaRole::ALL.into_iter().filter(|role| *role != CaRole::Root) {
-        for key in [issuer::ca_file(role), new_ca_file(role)] {
-            names.push(format!("{key}.pub"));
-            names.push(key);
-        }
-    }
-    names.extend([issuer::LOCK, STATE].map(str::to_owned));
-    let root = [new_ca_file(CaRole::Root), issuer::ca_file(CaRole::Root)];
-    names.extend(root.clone());
-    names.push(identity::BUNDLE.to_owned());
-    names.extend(root.map(|key| format!("{key}.pub")));
-    names
-}
-
-/// Removes entries of these names from a directory, in this order, and half-written files that were
-/// to become one of them; then the directory, if it is empty. Gives what was left. Links are
-/// removed and not followed.
-pub(crate) fn remove_known(
-    directory: io::Result<Confined>,
-    names: &[&str],
-) -> io::Result<Vec<PathBuf>> {
-    let mut left = Vec::new();
-    let directory = match directory {
-        Ok(directory) => directory,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(left),
-        Err(error) => return Err(error),
-    };
-    let entries = fs::read_dir(directory.held_path())?;
-    let mut ours: Vec<(usize, DirEntry)> = Vec::new();
-    for entry in entries {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        // Half-written files begin with a dot and the name of what they were to become.
-        let becomes = |known: &str| {
-            name.strip_prefix('.').is_some_and(|base| base.starts_with(&format!("{known}.")))
-        };
-        match names.iter().position(|known| *known == name || becomes(known)) {
-            Some(place) => ours.push((place, entry)),
-            None => left.push(directory.path().join(entry.file_name())),
-        }
-    }
-    ours.sort_by_key(|(place, _)| *place);
-    for (_, entry) in ours {
-        if entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?
-        } else {
-            fs::remove_file(entry.path())?
-        }
-    }
-    if left.is_empty() {
-        fs::remove_dir(directory.path())?;
-    }
-    left.sort();
-    Ok(left)
 }

@@ -167,6 +167,13 @@ pub fn runs(keys_dir: &Path) -> io::Result<Vec<Run>> {
 }
 
 impl Run {
+    /// A run that was cut short.
+    #[cfg(test)]
+    pub(in crate::controller) fn in_test(verb: &str, words: &[&str]) -> Run {
+        let words = words.iter().map(|word| (*word).to_owned()).collect();
+        Run { verb: verb.to_owned(), words, ..summary("1".to_owned(), &[]) }
+    }
+
     /// Whether it came to its end and all was well.
     pub fn is_done(&self) -> bool {
         self.outcome == DONE

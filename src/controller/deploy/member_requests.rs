@@ -3,11 +3,12 @@
 //! Any node takes such a request and passes it on to the leader. A request can be repeated: a
 //! change that is in force already is answered as done.
 
+use crate::controller::host::node_command::say;
 use crate::controller::host::run::CommandOutput;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::nodes::NodeManager;
 use crate::controller::status::membership::{Membership, newest};
-use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader, say};
+use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
 use crate::controller::wait::{poll_until, poll_while_advancing};
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::failure::{Code, Failure};

@@ -1,9 +1,17 @@
-//! Carries a plan out, one step after the other. Each step can be done again.
+//! Carries out a plan, one step after the other. Every step can be repeated.
 //!
-//! A controller that dies at any line leaves something that the next one takes up: the state is on
-//! disk before a genesis leaves, a genesis is noted as given before its node starts, and files
-//! appear whole. Nothing waits for a time to pass; what is waited for is looked at, and waiting has
-//! an end.
+//! If the controller dies at any point, the next one can continue: the state is on disk before a
+//! genesis is sent, a genesis is recorded as delivered before its node starts, and files appear
+//! atomically. Every wait polls for a condition and has a deadline.
+//!
+//! * Steps that change members are in `member_steps`, which sends `member_requests`; `moving`
+//!   changes addresses.
+//! * `upgrade` changes the program and `raise` the cluster version. [`restore`] forms a cluster
+//!   from a backup, and `revisions` says where its revisions continue.
+//! * `stop` stops nodes. [`destroy`] deletes the cluster, after `destroy_check` has confirmed that
+//!   it is the right one.
+//! * `exclusive` locks the hosts. `journal` records each run with its `operation`, and `resume`
+//!   finds what is left of one.
 
 pub mod destroy;
 pub(crate) mod destroy_check;
@@ -12,7 +20,7 @@ pub(crate) mod journal;
 mod member_requests;
 mod member_steps;
 pub(crate) mod moving;
-pub(crate) mod program;
+pub(crate) mod operation;
 pub(crate) mod raise;
 pub mod restore;
 pub(crate) mod resume;
@@ -25,17 +33,19 @@ use super::homes::note_directories;
 use super::host::{Layout, NodePaths, names};
 use super::host_notes::note_hosts;
 use super::inventory::NodeSpec;
-use super::keys::{Issuer, KeyManager};
+use super::keys::Issuer;
 use super::nodes::NodeManager;
-use super::plan::{Action, Blocker, Facts, FileState, NodeFacts, Plan, Step};
+use super::plan::{Action, Blocker, Facts, NodeFacts, Plan, Step};
 use super::state::ClusterState;
 use super::wait::in_parallel;
+use crate::controller::host::found::FileState;
+use crate::controller::plan::first_raise::first_version;
 use crate::controller::plan::gather::facts_for;
 use crate::controller::plan::node_settings::settings;
 use crate::controller::plan::step::SETTINGS;
+use crate::controller::rotation::commands::KeyManager;
 use crate::wire::failure::{Code, Failure};
 use exclusive::Exclusive;
-use raise::first_version;
 use rand::RngExt;
 use restore::{can_jump, send_backup};
 use revisions::next_revision;

@@ -7,11 +7,10 @@
 use super::stop::stop_node;
 use super::{Deployer, install_settings};
 use crate::controller::cluster::Cluster;
-use crate::controller::host::NodePaths;
+use crate::controller::host::{NodePaths, in_keys};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::nodes::{NodeManager, takes_part};
 use crate::controller::plan::step::{Action, Step};
-use crate::controller::rotation::install::in_keys;
 use crate::controller::wait::{in_parallel, poll_until};
 use crate::paxos::members::change::MemberChange;
 use crate::transport::peers::routes::ADDRESSES;

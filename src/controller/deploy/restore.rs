@@ -14,25 +14,15 @@ use crate::controller::inventory::NodeSpec;
 use crate::controller::state::{ClusterState, Founder, Handout};
 use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::log::genesis::Restored;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+pub use crate::controller::state::Backup;
 
 /// A part of a backup on its way to a host: well below what a message may hold.
 const PART_BYTES: u64 = 4 << 20;
-
-/// The backup that a cluster is formed from.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Backup {
-    /// Where it lies on this machine.
-    pub file: PathBuf,
-    /// What the nodes have to know of it.
-    pub holds: Restored,
-}
 
 /// Has the next deployment form the cluster from this backup, or go on with forming it. Fails when
 /// the cluster exists.

@@ -1,25 +1,83 @@
-//! Which run to go on with.
+//! Finds an unfinished run, and what is left of it.
 //!
-//! A journal says what a run was to do; how far it came is asked of the hosts. So to go on is to do
-//! the same again, and what is done already is found done. A restart is found nowhere but in the
-//! journal, so there it is looked for.
+//! A journal says what a run was to do; the hosts show how far it came. So resuming repeats the
+//! operation, which skips what is done. Only the progress of a restart is read from the journal,
+//! because no host records it.
 
 use super::journal::{self, Run};
+use super::operation::{DeployOptions, Operation, REPEAT};
+use super::restore::is_begun;
+use super::upgrade::previous;
 use crate::controller::cluster::Cluster;
 use crate::controller::nodes::restart_step;
+use crate::controller::rotation::operation::{KeyOperation, PREFIX, RENEW, epoch};
 use crate::wire::failure::{Code, Failure};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// Verbs whose runs are gone on with; those of `keys` are as well.
-const RESUMED: [&str; 8] =
-    ["deploy", "scale", "restore", "upgrade", "rollback", "restart", "raise", "recover"];
+/// What is left of an unfinished run.
+#[derive(Debug)]
+pub(crate) enum Remaining {
+    /// The cluster's state records the goal already, so a deployment reaches it. The run may have
+    /// ended while it waited for the cluster to serve, so the caller waits afterwards.
+    Deployment(DeployOptions),
+    /// The upgrade to this file had not begun.
+    Upgrade(PathBuf),
+    /// The rollback had not begun.
+    Rollback,
+    Raise(Option<u16>),
+    Scale(usize),
+    /// The nodes that are still to be restarted; there may be none.
+    Restart(Vec<String>),
+    /// The restore had not begun.
+    Restore {
+        file: PathBuf,
+        revision: Option<u64>,
+    },
+    Recover {
+        from: String,
+        lost: Vec<String>,
+        revision: Option<u64>,
+    },
+    Keys(KeyOperation),
+}
 
-/// What a schedule runs every day.
-const RENEWAL: &str = "keys renew";
+/// What is left of the named run, or of the last one. Fails if that run is complete or cannot be
+/// resumed.
+pub(crate) fn remaining(cluster: &Cluster, names: &[String]) -> Result<Remaining, Failure> {
+    let run = unfinished(cluster, names)?;
+    if run.verb.starts_with(PREFIX) {
+        return KeyOperation::completing(&run, epoch(cluster)?).map(Remaining::Keys);
+    }
+    let deployment = Remaining::Deployment(DeployOptions::resumed(&[]));
+    Ok(match Operation::of(&run)? {
+        Operation::Deploy(options) => Remaining::Deployment(options),
+        Operation::Upgrade { program, .. } | Operation::Rollback { program, .. }
+            if is_chosen(cluster, &program) =>
+        {
+            deployment
+        }
+        Operation::Upgrade { binary, .. } => binary.map_or(deployment, Remaining::Upgrade),
+        Operation::Rollback { program, .. } => {
+            let previous = previous(cluster)?.name();
+            if program != previous {
+                let message = format!("run {} was to go back, and not to {previous}", run.id);
+                let hint = "the cluster was upgraded since; look at paxos-ctl audit";
+                return Err(Failure::new(Code::BadSettings, message, hint));
+            }
+            Remaining::Rollback
+        }
+        Operation::Raise(version) => Remaining::Raise(version),
+        Operation::Scale(voters) => Remaining::Scale(voters),
+        Operation::Restart(_) => Remaining::Restart(left_to_restart(cluster, &run)?),
+        Operation::Restore { .. } if is_begun(cluster)? => deployment,
+        Operation::Restore { file, revision } => Remaining::Restore { file, revision },
+        Operation::Recover { from, lost, revision } => Remaining::Recover { from, lost, revision },
+    })
+}
 
-/// Whether a run of this verb can be gone on with. Of the others there is only a note.
+/// Whether a run of this verb can be resumed. Other runs are only recorded.
 fn is_resumed(verb: &str) -> bool {
-    RESUMED.contains(&verb) || verb.starts_with("keys ")
+    Operation::VERBS.contains(&verb) || verb.starts_with(PREFIX)
 }
 
 /// How to go on with a run of this verb, in words.
@@ -28,7 +86,7 @@ pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
     if is_resumed(verb) {
         format!("continue with: paxos-ctl resume {run} -i {}", shell_words::quote(&file))
     } else {
-        "give the same command again".to_owned()
+        REPEAT.to_owned()
     }
 }
 
@@ -42,14 +100,14 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
 fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     let mut is_renewed = false;
     runs.into_iter().find(|run| {
-        let is_renewal = run.verb == RENEWAL;
+        let is_renewal = run.verb == RENEW;
         is_renewed |= is_renewal && run.is_done();
         is_resumed(&run.verb) && !(is_renewal && is_renewed)
     })
 }
 
 /// The run of this name, or the last one that did not come to its end.
-pub fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
+fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     let missing = |message: String| {
         Failure::new(Code::NotFound, message, "paxos-ctl audit lists the runs that are kept")
     };
@@ -75,7 +133,7 @@ pub fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
 }
 
 /// The nodes that a restart did not come to, or not to its end.
-pub fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure> {
+fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure> {
     let lines = journal::lines(&cluster.keys_dir, &run.id);
     let lines =
         lines.map_err(|error| unreadable(&format!("the journal of run {}", run.id), &error))?;
@@ -85,10 +143,10 @@ pub fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Fail
     Ok(left)
 }
 
-/// Whether the cluster is to run the program of this run already.
-pub fn is_chosen(cluster: &Cluster, run: &Run) -> bool {
+/// Whether the cluster's state names this program as the one to run.
+fn is_chosen(cluster: &Cluster, name: &str) -> bool {
     let chosen = cluster.state().ok().flatten().and_then(|state| state.program);
-    chosen.is_some_and(|program| Some(&program.name()) == run.words.first())
+    chosen.is_some_and(|program| program.name() == name)
 }
 
 #[cfg(test)]

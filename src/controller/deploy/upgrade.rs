@@ -1,38 +1,107 @@
-//! Another program for the whole cluster, and the way back.
+//! Upgrades a cluster to another program, and rolls it back.
 //!
-//! What the cluster is to run is written beside the keys first; then it is a deployment like any
-//! other that finds executables that differ: sent to all, taken up one by one, the leader last.
-//! After a controller was killed, another one deploys, or resumes, and comes to the same end.
+//! The program is first recorded in the cluster's state. The rest is an ordinary deployment that
+//! finds different executables: it sends the program to all hosts and restarts the nodes one by
+//! one, the leader last. If the controller is killed, any later deployment finishes the work.
 //!
-//! The cluster version stands in the log. It is raised last (see [`raise`](super::raise)), and from
-//! then on a program that does not know it is refused, here before it is sent and by the node that
-//! would run it. So the way back is open until the version is raised, and `upgrade` does that only
-//! if it is told to.
+//! The cluster version is in the log, and is raised separately (see [`raise`](super::raise)). From
+//! then on the controller and the nodes refuse a program that does not support it. So a rollback
+//! is possible until the version is raised.
 //!
-//! Which way the last step led is written down as well: a way back that failed in the middle is
-//! gone to its end by the next `rollback`.
+//! The state also records the direction of the last change, so that a second `rollback` finishes a
+//! failed one instead of undoing it.
 //!
-//! What must never happen: a program that the cluster could not run is sent to all of it.
+//! What must never happen: a program that the cluster cannot run is sent to its hosts.
 
-use super::program::Program;
+use super::operation::Operation;
 use super::raise::cluster_version;
 use crate::controller::cluster::Cluster;
+use crate::controller::host::found::FileState;
 use crate::controller::nodes::NodeManager;
-use crate::controller::plan::facts::{Facts, FileState};
+use crate::controller::plan::facts::Facts;
+use crate::controller::plan::gather::facts;
+use crate::controller::plan::{Plan, plan};
+use crate::controller::program::Program;
 use crate::wire::failure::{Code, Failure};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// What the cluster would be upgraded to: a program that its members could run together with the
-/// one that they run now.
-pub fn upgradable_to(cluster: &Cluster, file: &Path) -> Result<Program, Failure> {
-    let program = Program::of(file)?;
-    must_run(cluster, &program)?;
-    Ok(program)
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Upgrade,
+    Rollback,
+}
+
+/// An upgrade or a rollback that was checked and planned. Nothing has changed yet.
+pub(crate) struct ProgramChange {
+    direction: Direction,
+    /// The program that the nodes are to run.
+    pub(crate) program: Program,
+    /// Its file on this machine.
+    binary: PathBuf,
+    /// The steps, to show before the operator confirms.
+    pub(crate) preview: Plan,
+    /// Whether it replaces a program of which there is no copy to roll back to.
+    pub(crate) is_irreversible: bool,
+    /// The facts before the change.
+    before: Facts,
+}
+
+impl ProgramChange {
+    /// Plans an upgrade to this file. Fails unless it supports the cluster's version.
+    pub(crate) fn upgrade(cluster: &mut Cluster, binary: &Path) -> Result<Self, Failure> {
+        let binary = std::fs::canonicalize(binary).map_err(|error| {
+            let message = format!("cannot find the program {}: {error}", binary.display());
+            Failure::new(Code::NotFound, message, "give the path of a paxos program: --binary FILE")
+        })?;
+        let program = Program::of(&binary)?;
+        must_run(cluster, &program)?;
+        Self::planned(cluster, Direction::Upgrade, program, binary)
+    }
+
+    /// Plans a rollback to the [`previous`] program.
+    pub(crate) fn rollback(cluster: &mut Cluster) -> Result<Self, Failure> {
+        let program = previous(cluster)?;
+        let binary = program.path(&cluster.keys_dir);
+        Self::planned(cluster, Direction::Rollback, program, binary)
+    }
+
+    fn planned(
+        cluster: &mut Cluster,
+        direction: Direction,
+        program: Program,
+        binary: PathBuf,
+    ) -> Result<Self, Failure> {
+        let before = facts(cluster)?;
+        cluster.binary = Some(binary.clone());
+        let with_program = facts(cluster);
+        cluster.binary = None;
+        let preview = plan(&cluster.inventory, &with_program?);
+        let is_irreversible = !preview.is_empty() && !can_go_back(cluster, &before)?;
+        Ok(ProgramChange { direction, program, binary, preview, is_irreversible, before })
+    }
+
+    /// What the journal records.
+    pub(crate) fn operation(&self) -> Operation {
+        let (program, binary) = (self.program.name(), Some(self.binary.clone()));
+        match self.direction {
+            Direction::Upgrade => Operation::Upgrade { program, binary },
+            Direction::Rollback => Operation::Rollback { program, binary },
+        }
+    }
+
+    /// Records the program in the cluster's state, and returns the deployment that installs it.
+    /// From here on every deployment installs it.
+    pub(crate) fn commit(&self, cluster: &Cluster) -> Result<(Plan, Facts), Failure> {
+        let is_back = self.direction == Direction::Rollback;
+        choose(cluster, &self.program, &self.binary, is_back, &self.before)?;
+        let facts = facts(cluster)?;
+        Ok((plan(&cluster.inventory, &facts), facts))
+    }
 }
 
 /// The program that the cluster ran before its last upgrade; the way back may be under way, or
 /// behind it. Nothing but another upgrade leads forward again.
-pub fn previous(cluster: &Cluster) -> Result<Program, Failure> {
+pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     let state = cluster.formed()?;
     let previous = if state.is_back { state.program } else { state.previous };
     let previous = previous.ok_or_else(|| {
@@ -48,7 +117,7 @@ pub fn previous(cluster: &Cluster) -> Result<Program, Failure> {
 
 /// Whether an upgrade can be undone: there is a copy of the program that the nodes run now. `facts`
 /// are those before the upgrade.
-pub fn can_go_back(cluster: &Cluster, facts: &Facts) -> Result<bool, Failure> {
+fn can_go_back(cluster: &Cluster, facts: &Facts) -> Result<bool, Failure> {
     Ok(cluster.formed()?.program.is_some() || runs_this_program(facts))
 }
 
@@ -83,7 +152,7 @@ fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
 
 /// Writes down that the cluster is to run a program, of which `file` is a copy, and whether that is
 /// the one that it ran before. `facts` are those before. When it fails, nothing has changed.
-pub fn choose(
+fn choose(
     cluster: &Cluster,
     program: &Program,
     file: &Path,

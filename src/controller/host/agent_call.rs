@@ -6,10 +6,9 @@
 //! same program.
 
 use super::lock::{Busy, Holder};
+use super::probed::{Dial, Dialled, Probed};
+use super::remains::Remains;
 use super::{Halt, Halted, HostState, NodePaths};
-use crate::controller::check::probe::Probed;
-use crate::controller::check::trial_login::{Dial, Dialled};
-use crate::controller::recover::remains::Remains;
 use crate::files::home_path;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -175,7 +174,7 @@ impl Call {
 
     /// The same call with whole paths, if those of its node begin with `~/`: agents of the first
     /// release do not resolve them.
-    pub(super) fn resolved(&self, home: &Path) -> Option<Call> {
+    pub(crate) fn resolved(&self, home: &Path) -> Option<Call> {
         let whole = |path: &Path| path.strip_prefix("~").ok().map(|below| home.join(below));
         let directory = whole(&self.subject().0.directory)?;
         let mut call = self.clone();
@@ -215,7 +214,7 @@ impl Call {
     }
 
     /// Whether a person would like to see that it is in progress.
-    pub(super) fn takes_long(&self) -> bool {
+    pub(crate) fn takes_long(&self) -> bool {
         matches!(
             self,
             Call::EnsureNodeKey { .. }
@@ -286,6 +285,9 @@ pub enum Answer {
         hint: String,
     },
 }
+
+/// The hidden word that makes the program an agent.
+pub const AGENT: &str = "become-agent";
 
 #[cfg(test)]
 mod tests {

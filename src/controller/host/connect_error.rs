@@ -7,10 +7,10 @@ use super::{HostError, NodePaths, child};
 use std::io;
 
 /// What to do where there is no `ssh`.
-pub(super) const NO_CLIENT: &str = "install the OpenSSH client, and see that it is on the PATH";
+pub(crate) const NO_CLIENT: &str = "install the OpenSSH client, and see that it is on the PATH";
 
 /// What to do where there is no `kubectl`.
-pub(super) const NO_KUBECTL: &str = "install kubectl, and see that it is on the PATH";
+pub(crate) const NO_KUBECTL: &str = "install kubectl, and see that it is on the PATH";
 
 /// Begins the reason when ssh printed nothing.
 const ENDED: &str = "the connection ended: ";
@@ -41,13 +41,13 @@ impl ConnectError {
     }
 
     /// The same for something that was to be done for a node.
-    pub(super) fn on_host(self, paths: &NodePaths, what: impl Into<String>) -> HostError {
+    pub(crate) fn on_host(self, paths: &NodePaths, what: impl Into<String>) -> HostError {
         HostError::new(paths, what, self.reason, self.hint)
     }
 
     /// From the error output of ssh. After the first answer of the host, which `answered` says,
     /// errors come from commands there and not from ssh.
-    pub(super) fn explain(
+    pub(crate) fn explain(
         login: &Login,
         said: &str,
         error: &io::Error,
@@ -97,7 +97,7 @@ impl ConnectError {
 
     /// From the error output of `kubectl exec` and `kubectl logs`. Its words come from kubectl, the
     /// API server and the container runtime, and differ between versions.
-    pub(super) fn of_pod(pod: &Pod, said: &str, error: &io::Error) -> ConnectError {
+    pub(crate) fn of_pod(pod: &Pod, said: &str, error: &io::Error) -> ConnectError {
         let has = |words: &[&str]| words.iter().any(|words| said.contains(words));
         let container = &pod.container;
         if has(&[&format!("{}{KUBECTL}", child::NOT_FOUND)]) {
@@ -134,7 +134,7 @@ impl ConnectError {
 
     /// If ssh reported no error, the account's login shell may have: what it printed last is the
     /// reason then.
-    pub(super) fn or_by_login_shell(self, printed: &str) -> ConnectError {
+    pub(crate) fn or_by_login_shell(self, printed: &str) -> ConnectError {
         if !self.reason.starts_with(ENDED) || printed.is_empty() {
             return self;
         }

@@ -1,7 +1,7 @@
 //! Tells executables apart: by their checksums, and by the machines that they are for.
 
 use super::agent_call::Digest;
-use crate::controller::plan::FileState;
+use super::found::FileState;
 use crate::wire::build::Build;
 use sha2::{Digest as _, Sha256};
 use std::collections::HashMap;
@@ -23,7 +23,7 @@ type Cache = HashMap<PathBuf, (u64, Option<SystemTime>, Checked)>;
 
 /// Reads an executable that is to be sent. Many hosts get the same one, and it is read once for all
 /// of them.
-pub(super) fn checked(path: &Path) -> io::Result<Checked> {
+pub(crate) fn checked(path: &Path) -> io::Result<Checked> {
     static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
     let metadata = fs::metadata(path)?;
     let (length, modified) = (metadata.len(), metadata.modified().ok());
@@ -81,7 +81,7 @@ pub(in crate::controller) fn hex(bytes: &[u8]) -> String {
 }
 
 /// So much of an executable says which machine it is for.
-pub(super) const ELF_HEADER_BYTES: usize = 20;
+pub(crate) const ELF_HEADER_BYTES: usize = 20;
 
 /// Machines by their names in `uname -m` and their numbers in the ELF header (`e_machine`).
 const MACHINES: [(&str, u16); 6] = [
@@ -94,7 +94,7 @@ const MACHINES: [(&str, u16); 6] = [
 ];
 
 /// Why an executable cannot run on such a machine, as far as its header says.
-pub(super) fn misfit(header: &[u8; ELF_HEADER_BYTES], architecture: &str) -> Option<String> {
+pub(crate) fn misfit(header: &[u8; ELF_HEADER_BYTES], architecture: &str) -> Option<String> {
     if !header.starts_with(b"\x7fELF") {
         return Some("is no program".to_owned());
     }

@@ -1,47 +1,39 @@
-//! The machines on which nodes run, and the interface of the controller to them.
+//! The controller's interface to the machine of a node, and the types that cross it.
 //!
-//! A [`Host`] answers calls: to look at a machine, write a file, start a process and end it.
-//! [`operations`] has a method for each [`Call`](agent_call::Call). This machine answers them with
-//! system calls; for a host over ssh an agent does the same there, and nothing above this interface
-//! has to know.
+//! A [`Host`] answers calls: inspect the machine, write a file, start or stop a process.
+//! [`operations`] has a method for each [`Call`](agent_call::Call). The implementations are in
+//! [`agent`](super::agent) and [`reach`](super::reach); nothing here imports them.
 //!
-//! * [`crate::controller::agent::local`] is this machine. [`crate::controller::agent::look`] tells
-//!   what is there, [`crate::controller::agent::install`] puts files there, with the directories of
-//!   [`system`] where there is root, and [`crate::controller::agent::lifecycle`] starts and ends a
-//!   node: as a [unit](mod@unit) of [`crate::controller::agent::systemd`], or in the
-//!   [`crate::controller::agent::background`]. [`process`] finds the process of a node, and
-//!   [`started`] records with which files it was started. [`executable`] compares programs, `ports`
-//!   finds the ports that another process has, [`crate::controller::agent::mount`] describes the
-//!   file system under a directory, and `ownership` gives a user the files that root makes in their
-//!   directory.
-//! * [`remote`] is the controller's end of a host over ssh, [`crate::controller::agent`] the host's
-//!   end. A `session` is the connection: [`login`] has the arguments of `ssh`, `remote_process`
-//!   runs it, [`bootstrap`] sends the program that becomes the agent, and [`connect_error`] says
-//!   what went wrong. [`run`] runs a command there.
-//! * A host may be a [`pod`] of Kubernetes, where `kubectl` starts the agent. [`pod_host`] has the
-//!   kubelet do what is the kubelet's, and a [`tunnel`] leads to the node's port. [`connection`]
-//!   says how a host is reached, and [`host_pool`] is hosts of all kinds.
-//! * [`lock`] keeps two controllers apart on a host. [`child`] is a child process that a Ctrl-C
-//!   does not end, and `pipe` reads its output.
+//! * What a host reports: [`HostState`] with its parts in `found`; `probed`, `examine` and
+//!   [`mount`] for a check; [`remains`] for a recovery.
+//! * Where a node's files are: [`NodePaths`] and [`names`]. [`system`] and [`unit`](mod@unit) are
+//!   the layout with root and systemd, [`pod`] the layout in Kubernetes.
+//! * A node's files and process: [`executable`] compares programs, [`process`] finds the process,
+//!   [`started`] records the files that it started with, `remove` deletes them, and [`lock`] keeps
+//!   two controllers apart.
+//! * How a host is reached: [`connection`], [`login`] (the arguments of `ssh`), [`tunnel`] (to a
+//!   pod's port) and [`connect_error`]. [`run`] runs a command on a host, `node_command` on a node.
+//! * [`child`] is a child process that survives Ctrl-C, and `pipe` reads its output.
 
 pub mod agent_call;
-pub mod bootstrap;
 pub mod child;
 pub mod connect_error;
 pub mod connection;
+pub(crate) mod examine;
 pub mod executable;
-pub mod host_pool;
+pub(crate) mod found;
 pub mod lock;
 pub mod login;
+pub mod mount;
+pub(crate) mod node_command;
 pub mod operations;
 pub(in crate::controller) mod pipe;
 pub mod pod;
-pub mod pod_host;
+pub(crate) mod probed;
 pub mod process;
-pub mod remote;
-mod remote_process;
+pub mod remains;
+pub(crate) mod remove;
 pub mod run;
-mod session;
 pub mod started;
 pub mod system;
 pub mod tunnel;
@@ -52,17 +44,15 @@ pub use crate::released::controller_host::*;
 
 pub use operations::Host;
 
-use crate::controller::inventory::NodeSpec;
-use crate::controller::plan::{FileState, PortHolder};
 use crate::files::home_path;
 use crate::transport::pki::no_follow::{self, Confined};
 use connection::Connection;
+use found::{FileState, PortHolder};
 use process::Identity;
 use serde::{Deserialize, Serialize};
 use started::Outdated;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 use thiserror::Error;
 
 /// Names in a node's data directory.
@@ -161,18 +151,6 @@ pub struct NodePaths {
 }
 
 impl NodePaths {
-    /// The paths of a node of an inventory.
-    pub fn of(node: &NodeSpec) -> NodePaths {
-        NodePaths {
-            node: node.name.clone(),
-            directory: node.data_dir.clone(),
-            listen: node.listen.clone(),
-            layout: node.layout.clone(),
-            supervised: node.connection != Connection::Local,
-            connection: node.connection.clone(),
-        }
-    }
-
     /// A node of a test in this directory.
     #[cfg(test)]
     pub(in crate::controller) fn in_test(directory: &Path) -> NodePaths {
@@ -351,4 +329,9 @@ impl HostError {
         let (node, what) = (paths.node.clone(), what.into());
         HostError { node, what, reason: reason.into(), hint: hint.into() }
     }
+}
+
+/// Where a key file lies in a node's directory.
+pub(in crate::controller) fn in_keys(name: &str) -> String {
+    format!("{}/{name}", names::KEYS)
 }

@@ -6,12 +6,12 @@
 
 use super::agent_call::{Answer, Call};
 use super::connection::Connection;
+use super::examine::{Examined, Unexamined};
 use super::executable::checked;
 use super::lock::{Busy, Holder};
+use super::probed::{Dial, Dialled};
+use super::remains::Remains;
 use super::{Halt, Halted, HostError, HostState, NodePaths, Wanted};
-use crate::controller::check::examine::{Examined, Unexamined};
-use crate::controller::check::trial_login::{Dial, Dialled};
-use crate::controller::recover::remains::Remains;
 use crate::wire::show::report::StatusReport;
 use std::path::{Path, PathBuf};
 

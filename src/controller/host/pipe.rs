@@ -85,7 +85,7 @@ impl Inlet {
     }
 
     /// A line without its end.
-    pub(super) fn read_line(&mut self, deadline: Instant) -> io::Result<String> {
+    pub(crate) fn read_line(&mut self, deadline: Instant) -> io::Result<String> {
         let mut line = Vec::new();
         loop {
             self.fill(deadline)?;

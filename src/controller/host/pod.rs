@@ -7,8 +7,8 @@
 //! the settings, and the kubelet starts the node: what is left for the controller are the files on
 //! the pod's volume, by the same agent as on a host over ssh.
 
+use super::agent_call::AGENT;
 use super::tunnel::TUNNEL;
-use crate::controller::agent::AGENT;
 use crate::transport::client::config_text::escape_tokens;
 use serde::{Deserialize, Serialize};
 

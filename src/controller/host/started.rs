@@ -11,12 +11,12 @@
 
 use super::executable::hex;
 use super::{Layout, NodePaths, names};
-use crate::controller::agent::look;
 use crate::settings::{Environment, Loaded};
 use crate::transport::pki::certify;
+use crate::transport::pki::no_follow::Confined;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::io;
+use std::{fs, io};
 
 /// Which files there differ from those that the node uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ pub fn note(paths: &NodePaths) -> io::Result<()> {
 /// # Errors
 /// As [`note`].
 pub fn note_first(paths: &NodePaths) -> io::Result<()> {
-    let is_due = paths.layout == Layout::Image && !look::waits(paths);
+    let is_due = paths.layout == Layout::Image && !waits(paths);
     if is_due && Sums::noted(paths)?.is_none() { note(paths) } else { Ok(()) }
 }
 
@@ -120,6 +120,27 @@ fn sum_of(texts: impl IntoIterator<Item = Vec<u8>>) -> String {
         hash.update(text);
     }
     hex(&hash.finalize())
+}
+
+/// Whether a node whose process runs waits for its keys and its genesis. Only one that the kubelet
+/// starts runs before it has them.
+pub(crate) fn waits(paths: &NodePaths) -> bool {
+    let has_log = || paths.open().is_ok_and(|directory| has_log(paths, &directory));
+    paths.layout == Layout::Image && !has_log()
+}
+
+/// Whether there is anything in the node's log.
+pub(crate) fn has_log(paths: &NodePaths, directory: &Confined) -> bool {
+    match paths.layout {
+        // The log may be on another disk, behind a link of the user's own.
+        Layout::Own | Layout::Image => {
+            fs::read_dir(paths.path(names::LOG)).is_ok_and(|mut entries| entries.next().is_some())
+        }
+        Layout::System { .. } => {
+            let log = directory.folder(names::LOG).and_then(|log| log.names());
+            log.is_ok_and(|names| !names.is_empty())
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,16 +1,15 @@
-//! An inventory as a cluster: its nodes, their roles, addresses and quorums, all checked.
+//! Reads an inventory into a checked cluster: its nodes, their roles, addresses and quorums.
 //!
-//! A pure function of the files' texts. All that is wrong is reported at once, with lines. An
-//! inventory describes the cluster that is wanted. Which nodes vote is in the log alone, so nothing
-//! here counts as true of a cluster that was formed.
+//! A pure function of the files' text. All mistakes are reported at once, with line numbers. An
+//! inventory is only the desired cluster: once a cluster is formed, its log says which nodes vote.
 //!
-//! Reading, as Ansible does: `files` finds the files that belong together, [`yaml`] makes a tree of
-//! each, [`groups`] hosts with their variables, by way of `hosts` and `membership`. Meaning:
-//! `values` and `scalars` say what a value can be used for, `access` how a node's host is reached,
-//! with `pods` for those of Kubernetes, `addresses` where the node listens, `people` whose plain
-//! keys are let in, [`tuning`] which settings nodes are given, `limit` some of the nodes.
-//! [`problem`] says what is wrong, [`init`] writes a first inventory, [`settings`] the file of a
-//! node.
+//! * Reading, as Ansible does: [`files`] finds the files, [`yaml`] parses them, and [`groups`]
+//!   builds hosts with their variables, with `hosts`, `membership` and `names`.
+//! * Interpreting: `values` and [`scalars`] convert values; `access` and `pods` say how a host is
+//!   reached, `addresses` where its node listens, `people` which plain keys may log in, and
+//!   [`tuning`] which settings nodes get. `limit` selects nodes by a pattern.
+//! * Writing: [`problem`] describes mistakes, [`init`] writes a first inventory, and [`settings`]
+//!   the settings file of a node.
 
 mod access;
 mod addresses;
@@ -30,6 +29,7 @@ pub mod tuning;
 mod values;
 pub use crate::files::yaml;
 
+use super::host::NodePaths;
 use crate::controller::host::Layout;
 pub use crate::controller::host::connection::Connection;
 use crate::controller::host::system::settings_path;
@@ -523,4 +523,18 @@ impl Checker {
 fn is_ours(host: &Host) -> bool {
     host.variables.keys().any(|name| VARIABLES.contains(&name.as_str()))
         || host.groups.iter().any(|group| GROUPS.contains(&group.as_str()))
+}
+
+impl NodePaths {
+    /// The paths of a node of an inventory.
+    pub fn of(node: &NodeSpec) -> NodePaths {
+        NodePaths {
+            node: node.name.clone(),
+            directory: node.data_dir.clone(),
+            listen: node.listen.clone(),
+            layout: node.layout.clone(),
+            supervised: node.connection != Connection::Local,
+            connection: node.connection.clone(),
+        }
+    }
 }

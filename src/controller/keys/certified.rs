@@ -57,7 +57,10 @@ impl KeyManager<'_> {
 
     /// Renews the certificates that the current CAs did not sign or that expire soon: of nodes,
     /// people and the operator.
-    pub(crate) fn certify_outdated(&self, issuer: &Issuer) -> Result<Certified, Failure> {
+    pub(in crate::controller) fn certify_outdated(
+        &self,
+        issuer: &Issuer,
+    ) -> Result<Certified, Failure> {
         let now = SystemTime::now();
         let key_of = |node: &NodeSpec| self.key_of(node);
         let sign = |node: &NodeSpec, line: &str| issuer.renew_if_due(node, line, now);

@@ -1,4 +1,4 @@
-//! What lies in `keys/CLUSTER/`: the root key, the three CAs, and what they signed.
+//! The directory `keys/CLUSTER/`: the root key, the three CAs, and what they signed.
 //!
 //! ```text
 //! root            root.pub            signs trust bundles, and nothing else; may be moved away
@@ -19,13 +19,13 @@
 //! What must never happen: a private key that other users can read is used; a node's private key is
 //! copied here; a cluster that has a bundle gets a second one with another cluster id.
 //!
-//! Here: [`issuer`] makes the keys of a cluster and signs bundles and the certificates of nodes,
-//! [`people`] those of people, both with the private keys that [`signers`] finds. [`issued`] lists
-//! and revokes, [`ca_stages`] has the stages of a CA rotation, `openssh` the files for the stock
-//! client.
+//! [`issuer`] creates a cluster's keys and signs bundles, `nodes` and `certified` sign certificates
+//! for nodes, and [`people`] for people, all with the private keys that [`signers`] finds.
+//! [`issued`] lists and revokes certificates, and [`ca_stages`] has the stages of a CA rotation.
+//! `openssh` writes the files for the stock client. `files`, `lock`, `ignored` (the `.gitignore`)
+//! and `error` serve them all, and `newer` describes how this directory is out of date.
 //!
-//! `certified` signs for nodes. [`rotation`](super::rotation) changes the keys of a running
-//! cluster.
+//! [`rotation`](super::rotation) changes the keys of a running cluster.
 
 pub mod ca_stages;
 pub(super) mod certified;
@@ -35,6 +35,7 @@ pub(super) mod ignored;
 pub mod issued;
 pub mod issuer;
 mod lock;
+pub(crate) mod newer;
 pub(super) mod nodes;
 mod openssh;
 pub mod people;
@@ -54,7 +55,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub(crate) use crate::controller::rotation::commands::KeyManager;
 use ca_stages::new_ca_file;
 pub use error::KeysError;
 use files::{exists, read_optional, read_public};

@@ -1,8 +1,8 @@
 //! The Kubernetes manifests of a cluster whose hosts are pods.
 //!
 //! They are those in `k8s/base`, with the names, numbers and settings of the inventory. `workload`
-//! finds what all pods have in common, or says why one StatefulSet cannot run them. `secret` is for
-//! applications, and `apply` has Kubernetes hold it.
+//! finds what all pods have in common, or says why one StatefulSet cannot run them. `secret` builds
+//! the Secret for an application, and `apply` sends it to Kubernetes.
 
 mod apply;
 mod secret;

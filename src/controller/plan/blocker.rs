@@ -3,10 +3,12 @@
 //! Each is found by [`crate::controller::plan`]; some stop everything, others concern one node and
 //! leave the rest to be seen to.
 
-use super::PortHolder;
-use super::facts::Facts;
+use super::drift::changed;
+use super::facts::{Facts, NodeFacts};
 use crate::controller::homes::Elsewhere;
-use crate::controller::rotation::newest::Newer;
+use crate::controller::host::found::PortHolder;
+use crate::controller::inventory::NodeSpec;
+use crate::controller::keys::newer::Newer;
 use crate::wire::failure::{Code, Failure};
 use std::fmt;
 
@@ -392,4 +394,34 @@ impl fmt::Display for Blocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.describe().0)
     }
+}
+
+/// Why a node cannot be what the inventory says.
+pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Option<Blocker> {
+    let (name, state) = (node.name.clone(), facts.state.as_ref());
+    if let Some(recovery) = state.and_then(|state| state.lost(&node.name)) {
+        return Some(Blocker::GivenUp { node: name, at: recovery.at.clone() });
+    }
+    if let Some((why, hint)) = &found.out_of_reach {
+        let (why, hint, formed) = (why.clone(), hint.clone(), state.is_some());
+        return Some(Blocker::OutOfReach { node: name, why, hint, formed });
+    }
+    let members = facts.members()?;
+    if let Some(other) = &found.occupant {
+        return Some(Blocker::Occupied(name, other.clone()));
+    }
+    if members.member(&node.name).is_none() && !facts.members_change() {
+        return Some(Blocker::NotAMember(name));
+    }
+    if members.member(&node.name).is_none() && facts.had_id(node.id) {
+        return Some(Blocker::IdUsed(name, node.id.0));
+    }
+    if found.revoked {
+        return Some(Blocker::KeyRevoked(name));
+    }
+    if let Some(what) = changed(node, facts) {
+        return Some(Blocker::Changed(name, what));
+    }
+    let is_lost = facts.has_lost_log(&node.name, found) && !facts.options.replace.contains(&name);
+    is_lost.then_some(Blocker::LogLost(name))
 }

@@ -2,51 +2,13 @@
 
 use crate::controller::homes::Elsewhere;
 use crate::controller::host::HostState;
-use crate::controller::rotation::newest::Newer;
+use crate::controller::host::found::{FileState, PortHolder};
+use crate::controller::keys::newer::Newer;
 use crate::controller::state::{ClusterState, Handout};
 use crate::controller::status::membership::Membership;
 use crate::paxos::ballot::NodeId;
 use crate::wire::build::SNAPSHOTS_VERSION;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-
-/// How a file on a host compares with what it should be.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum FileState {
-    /// There is none.
-    #[default]
-    Absent,
-    /// It is another.
-    Differs,
-    /// As it should be.
-    Same,
-}
-
-/// An address of a node that another process has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PortHolder {
-    /// `ip:port`.
-    pub address: String,
-    /// Its pid and name, as far as we may see them.
-    pub process: Option<(u32, String)>,
-    /// Which node of paxos it is, if it is one.
-    #[serde(default)]
-    pub node: Option<OtherNode>,
-}
-
-/// A node of paxos that runs on a host, by what its process shows.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OtherNode {
-    /// Its cluster.
-    pub cluster: String,
-    /// Its name.
-    pub name: String,
-    /// Its data directory.
-    pub directory: PathBuf,
-    /// The user that it runs as.
-    pub user: String,
-}
 
 /// What was found on a node's host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

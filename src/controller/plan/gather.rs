@@ -1,17 +1,17 @@
 //! Everything that a plan depends on, from the disk here, the hosts and the nodes. Looking changes
 //! nothing.
 
-use super::blocker;
-use super::facts::{Facts, FileState, MemberOptions, NodeFacts};
+use super::blocker::blocker;
+use super::facts::{Facts, MemberOptions, NodeFacts};
 use super::node_settings::{has_fixed_values, knows_settings, settings, settings_wait};
 use crate::controller::agent::ports::SettingsOwner;
 use crate::controller::cluster::Cluster;
 use crate::controller::homes::{elsewhere, must_not_be_elsewhere};
-use crate::controller::host::{HostError, HostState, Layout, NodePaths, Wanted, names};
+use crate::controller::host::found::FileState;
+use crate::controller::host::{HostError, HostState, Layout, NodePaths, Wanted, in_keys, names};
 use crate::controller::host_notes::noted_paths;
 use crate::controller::inventory::{Connection, NodeSpec};
 use crate::controller::keys::{ClusterKeys, SshTarget};
-use crate::controller::rotation::install::in_keys;
 use crate::controller::rotation::newest::{discount, newer};
 use crate::controller::state::ClusterState;
 use crate::controller::status::membership::{Membership, voteless};

@@ -1,12 +1,16 @@
-//! What has to be done to make a cluster what its inventory says: a pure function of facts.
+//! Computes the steps that make a cluster match its inventory: a pure function of `facts`.
 //!
-//! Nothing here touches a host. Two rules stand above all others: a cluster is formed once; and
-//! what the inventory leaves out is taken away only if an operator names it. The steps that change
-//! the members of a cluster that runs are in [`member_plan`](member_plan).
+//! Only [`gather`] touches hosts, and only to read. Two rules come first: a cluster is formed only
+//! once, and a node that the inventory omits is removed only if an operator names it.
+//!
+//! A plan has a `step` for each action and a `blocker` for each obstacle. `drift` finds differences
+//! from the formed cluster, `member_plan` changes members, `scale` chooses voters, `first_raise`
+//! the version of a new cluster, and `node_settings` the settings that a node's program supports.
 
 pub(crate) mod blocker;
 mod drift;
 pub(crate) mod facts;
+pub(crate) mod first_raise;
 pub mod gather;
 pub(crate) mod member_plan;
 pub(crate) mod node_settings;
@@ -15,16 +19,17 @@ pub(crate) mod step;
 
 use super::inventory::{Inventory, NodeSpec};
 use super::state::Handout;
-use crate::controller::deploy::raise::first_raise;
-use blocker::tell_lost_logs_together;
-use drift::{changed, drift, other_quorums};
+use blocker::{blocker, tell_lost_logs_together};
+use drift::{drift, other_quorums};
+use first_raise::first_raise;
 use member_plan::{is_moving, member_blockers, member_steps, notes_on_members};
 use scale::scaled;
 use std::collections::BTreeSet;
-
-pub(crate) use blocker::Blocker;
-pub use facts::{Facts, FileState, MemberOptions, NodeFacts, OtherNode, PortHolder};
 use step::SETTINGS;
+
+pub use crate::controller::host::found::{FileState, OtherNode, PortHolder};
+pub(crate) use blocker::Blocker;
+pub use facts::{Facts, MemberOptions, NodeFacts};
 pub use step::{Action, Step};
 
 /// What to do, in order, and what cannot be done.
@@ -190,42 +195,12 @@ fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     newer.into_iter().chain(unfit).chain(held).collect()
 }
 
-/// Why a node cannot be what the inventory says.
-pub(super) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Option<Blocker> {
-    let (name, state) = (node.name.clone(), facts.state.as_ref());
-    if let Some(recovery) = state.and_then(|state| state.lost(&node.name)) {
-        return Some(Blocker::GivenUp { node: name, at: recovery.at.clone() });
-    }
-    if let Some((why, hint)) = &found.out_of_reach {
-        let (why, hint, formed) = (why.clone(), hint.clone(), state.is_some());
-        return Some(Blocker::OutOfReach { node: name, why, hint, formed });
-    }
-    let members = facts.members()?;
-    if let Some(other) = &found.occupant {
-        return Some(Blocker::Occupied(name, other.clone()));
-    }
-    if members.member(&node.name).is_none() && !facts.members_change() {
-        return Some(Blocker::NotAMember(name));
-    }
-    if members.member(&node.name).is_none() && facts.had_id(node.id) {
-        return Some(Blocker::IdUsed(name, node.id.0));
-    }
-    if found.revoked {
-        return Some(Blocker::KeyRevoked(name));
-    }
-    if let Some(what) = changed(node, facts) {
-        return Some(Blocker::Changed(name, what));
-    }
-    let is_lost = facts.has_lost_log(&node.name, found) && !facts.options.replace.contains(&name);
-    is_lost.then_some(Blocker::LogLost(name))
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
     use crate::controller::homes::{Elsewhere, Location};
     use crate::controller::inventory::groups::Sources;
-    use crate::controller::rotation::newest::Newer;
+    use crate::controller::keys::newer::Newer;
     use crate::controller::state::ClusterState;
     use crate::paxos::ballot::ClusterId;
     use crate::wire::build::Build;

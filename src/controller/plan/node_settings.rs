@@ -1,9 +1,9 @@
 //! Which settings a node gets. A program refuses a file with a key that it does not know, so newer
 //! settings wait until the node runs a program that knows them.
 
-use super::facts::FileState;
 use crate::controller::cluster::Cluster;
 use crate::controller::host::HostState;
+use crate::controller::host::found::FileState;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::inventory::settings::settings_text;
 use crate::controller::state::ClusterState;

@@ -3,7 +3,6 @@
 //! Whatever can be known to be wrong is refused before a survivor is stopped.
 
 use super::look::{Survivors, decide};
-use super::remains::Remains;
 use super::roles::{Extent, Grants, with_store};
 use super::survivors::{Decision, as_logged, by_progress, newest_logged};
 use super::{Begun, Recovery};
@@ -11,11 +10,12 @@ use crate::controller::cluster::Progress;
 use crate::controller::deploy::restore::is_current;
 use crate::controller::deploy::revisions::next_revision;
 use crate::controller::deploy::stop::halt;
+use crate::controller::host::found::FileState;
+use crate::controller::host::remains::Remains;
 use crate::controller::host::{Halt, NodePaths, Wanted};
 use crate::controller::inventory::NodeSpec;
-use crate::controller::keys::KeyManager;
 use crate::controller::nodes::NodeManager;
-use crate::controller::plan::facts::FileState;
+use crate::controller::rotation::commands::KeyManager;
 use crate::controller::state::{ClusterState, RecoveryRecord};
 use crate::controller::status::observe::ASK_LIMIT;
 use crate::controller::wait::in_parallel;

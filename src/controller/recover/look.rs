@@ -1,7 +1,6 @@
 //! Which nodes are lost and which survive, and whether a recovery is needed and can help. Looking
 //! changes nothing.
 
-use super::remains::Remains;
 use super::roles::{Extent, Grants, able_to_serve, is_learner, is_proposer, with_store};
 use super::survivors::{
     Decision, as_logged, by_progress, decide_with, is_quorum, loses_nothing, votes,
@@ -10,6 +9,7 @@ use super::{Recovery, Survivor, SurvivorReport, undecided};
 use crate::controller::cluster::Cluster;
 use crate::controller::homes::must_be_here;
 use crate::controller::host::HostState;
+use crate::controller::host::remains::Remains;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::nodes::{NodeManager, takes_part};
 use crate::controller::plan::blocker::from_backup;

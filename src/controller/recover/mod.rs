@@ -1,43 +1,45 @@
-//! A cluster that lost its quorum for ever goes on with its survivors.
+//! Unsafe recovery: a cluster that lost its quorum for good continues with its survivors.
 //!
 //! ```text
-//! look       which survivors there are, what they hold, what may be lost; nothing is changed
-//! stop       all survivors; only now is it certain what their logs hold
-//! give up    the lost are noted in the state and revoked in a bundle: no survivor lets them in
-//! write      a recovery file for one survivor, which applies it when it starts
-//! start      that one first, then the others, which learn from it as they learn anything
+//! look       find the survivors, what their logs hold and what may be lost; changes nothing
+//! stop       stop all survivors; only now is the content of their logs certain
+//! give up    record the lost nodes in the state and revoke their keys, so survivors refuse them
+//! write      write a recovery file for one survivor, which applies it when it starts
+//! start      start that one, then the others, which catch up from it as usual
 //! ```
 //!
-//! An operator says which nodes are lost, and must be right: nodes that were given up and are
-//! enough for a quorum among themselves go on as before, if they come back, for clients that still
-//! ask them. So a node whose host answers and has its log is not lost, and a client with the new
-//! `known_hosts` no longer trusts the lost nodes.
+//! The operator names the lost nodes, and must be right. If they come back and form a quorum among
+//! themselves, they continue to serve clients that still ask them. So a node whose host answers and
+//! has its log cannot be named, and the new `known_hosts` no longer trusts the lost nodes.
 //!
-//! Where a recovery stands is in the state beside the keys and on the one survivor's host, so that
-//! any operator with the keys can go on with it: typed again it does what is left. Two must never
-//! go on from two logs, therefore what was begun from one is not begun from another.
+//! Progress is recorded in the state and on the chosen survivor's host, so any operator with the
+//! keys can repeat the command to finish it. A recovery that began from one log never continues
+//! from another.
 //!
-//! [`remains`] is what the log of one survivor holds, [`survivors`] from which of them to go on,
-//! and `roles` which roles they get. `look` finds the survivors, `decision` makes what is written,
-//! and `advice` tells `paxos-ctl status` when to name this command.
+//! `look` finds the survivors and their [`Remains`](super::host::remains::Remains). [`survivors`]
+//! chooses the log to continue from, `roles` their new roles, and `decision` builds the recovery
+//! file. `advice` decides when `paxos-ctl status` suggests a recovery.
 
 pub(super) mod advice;
 mod decision;
 mod look;
-pub mod remains;
 mod roles;
 pub mod survivors;
+
+#[doc(hidden)]
+pub use crate::released::controller_recover::*;
 
 use crate::controller::cluster::{Cluster, Progress};
 use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::deploy::install_settings;
 use crate::controller::deploy::moving::send_addresses;
+use crate::controller::host::remains::Remains;
 use crate::controller::host::{NodePaths, Wanted, names};
 use crate::controller::inventory::NodeSpec;
+use crate::controller::keys::Issuer;
 use crate::controller::keys::issued::Target;
-use crate::controller::keys::{Issuer, KeyManager};
 use crate::controller::nodes::NodeManager;
-use crate::controller::rotation::commands::Signing;
+use crate::controller::rotation::commands::{KeyManager, Signing};
 use crate::controller::state::{ClusterState, RecoveryRecord};
 use crate::controller::status::membership::Membership;
 use crate::controller::status::observe::ASK_LIMIT;
@@ -46,7 +48,6 @@ use crate::wire::failure::{Code, Failure};
 use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
 use decision::Decided;
 pub(crate) use look::look_at_survivors;
-use remains::Remains;
 use serde::Serialize;
 use std::fs;
 use std::time::SystemTime;

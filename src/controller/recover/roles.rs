@@ -4,8 +4,8 @@
 //! What must never happen: a node becomes the only learner whose log lacks entries that no store
 //! holds. The cluster would have a leader and never serve.
 
-use super::remains::Remains;
 use super::survivors::votes;
+use crate::controller::host::remains::Remains;
 use crate::controller::state::ClusterState;
 use crate::paxos::ballot::{NodeId, PROPOSERS_PER_COUNTER, ProposerId, VoterGeneration};
 use crate::paxos::configuration::Roles;

@@ -8,8 +8,8 @@
 //! for what is made of them. What must never happen: a survivor's vote or a chosen entry is left
 //! out without a word, or nothing is said to be lost where votes are gone.
 
-use super::remains::{Remains, VOTES_BYTES_MAX};
 use super::roles::Grants;
+use crate::controller::host::remains::{Remains, VOTES_BYTES_MAX};
 use crate::controller::state::ClusterState;
 use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};

@@ -6,9 +6,10 @@
 
 use super::commands::KeyManager;
 use super::delivery::Reached;
-use super::newest::{NEWEST_COPY, Newer, newer};
-use crate::controller::host::{HostError, HostState, NodePaths, Wanted, names};
+use super::newest::{NEWEST_COPY, newer};
+use crate::controller::host::{HostError, HostState, NodePaths, Wanted, in_keys, names};
 use crate::controller::inventory::NodeSpec;
+use crate::controller::keys::newer::Newer;
 use crate::controller::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::controller::wait::poll_until;
 use crate::wire::failure::Failure;
@@ -186,9 +187,4 @@ fn key_in(found: &HostState, node: &NodeSpec) -> Result<Option<String>, HostErro
     let reason = "it is installed, and its key or the public half of it is gone";
     let hint = format!("deploy again: what {} is missing is put back", node.name);
     Err(HostError::new(&NodePaths::of(node), "see which key it has", reason, hint))
-}
-
-/// Where a key file lies in a node's directory.
-pub(in crate::controller) fn in_keys(name: &str) -> String {
-    format!("{}/{name}", names::KEYS)
 }

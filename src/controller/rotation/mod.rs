@@ -1,18 +1,19 @@
 //! Changes to the keys of a running cluster.
 //!
-//! [`commands`] says which CAs each command needs. [`delivery`] brings keys to all nodes and
-//! `install` to one, and `publish` puts the bundle into their log as well. [`newest`] recognises an
-//! old copy of the keys.
+//! [`commands`] says which CAs each command needs, and `operation` how a journal records it.
+//! [`delivery`] sends keys to all nodes and `install` to one; `publish` also writes the bundle to
+//! their log. [`newest`] detects an old copy of the keys, and `clock` a clock that is off.
 //!
-//! The commands are `revoke`, [`renewal`], which [`schedule`] has systemd run, [`rotate`] for a CA,
-//! [`rotate_node`] for the key of a node, and `resume`. `proof` shows that no node needs what is
-//! about to be dropped.
+//! The commands are `revoke`, [`renewal`] (which systemd runs on a [`schedule`]), [`rotate`] for a
+//! CA, [`rotate_node`] for the key of a node, and `resume`. `proof` checks that no node needs a CA
+//! before it is dropped. `test_cluster` is a simulated cluster for their tests.
 
 mod clock;
 pub mod commands;
 pub mod delivery;
 pub(crate) mod install;
 pub mod newest;
+pub(crate) mod operation;
 mod proof;
 mod publish;
 pub mod renewal;

@@ -6,8 +6,8 @@
 //! node dropped it, that node and the leader must exchange messages over new connections.
 
 use super::commands::KeyManager;
-use crate::controller::check::trial_login::{Dial, Outcome};
 use crate::controller::host::NodePaths;
+use crate::controller::host::probed::{Dial, Outcome};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, NodeClient, leader};

@@ -2,25 +2,24 @@
 
 #![cfg(test)]
 
+use super::commands::KeyManager;
 use super::delivery::Delivered;
-use super::install::in_keys;
 use super::renewal::{Renewal, RenewalRequest};
 use super::rotate::Goal;
 use crate::controller::cluster::Cluster;
-use crate::controller::host::Host;
 use crate::controller::host::agent_call::{Answer, Call};
-use crate::controller::host::{HostError, HostState, NodePaths};
+use crate::controller::host::{Host, HostError, HostState, NodePaths, in_keys};
+use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::issued::Target;
 use crate::controller::keys::signers::nobody;
 use crate::controller::keys::tests::{issuer, key_line};
-use crate::controller::keys::{ClusterKeys, KeyManager};
 use crate::controller::plan::tests::three_nodes;
-use crate::transport::pki::certify;
-use crate::transport::pki::identity;
+use crate::transport::pki::{certify, identity};
 use crate::wire::failure::Failure;
-use crate::wire::show::report::StatusReport;
 use crate::wire::show::report::tests::sample;
-use crate::wire::show::report::{BundleReport, CertificateReport, CertificatesReport, JsonId};
+use crate::wire::show::report::{
+    BundleReport, CertificateReport, CertificatesReport, JsonId, StatusReport,
+};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

@@ -1,4 +1,8 @@
-//! How the hosts and nodes of a cluster are. [`overview`](overview) shows it.
+//! `paxos-ctl status`: the state of a cluster's hosts and nodes.
+//!
+//! `observe` asks the nodes, and [`membership`] is the member list that they report. `whereabouts`
+//! finds nodes that are not where the inventory says, and `starting` describes a node that is still
+//! reading its log. `overview` shows the result. `logs` merges the logs of all nodes.
 
 pub(crate) mod logs;
 pub mod membership;

@@ -2,8 +2,9 @@
 //!
 //! A node that does not answer is an answer too: the words of what went wrong.
 
-use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
+use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::Node;
+use crate::controller::host::node_command::say;
 use crate::controller::host::run::CommandOutput;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::{ClusterKeys, OPERATOR};
@@ -23,10 +24,6 @@ pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 
 /// Added to what a command was given, for the way there and back.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_secs(1);
-
-/// A status of a thousand members is below this, and so are all events of a recorder; more than
-/// that is no answer to what was asked.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 /// What a node said of itself, or why it did not.
 pub type NodeAnswer = Result<StatusReport, String>;
@@ -176,40 +173,6 @@ impl NodeClient {
             Some(0) => Ok(()),
             _ => Err(String::from_utf8_lossy(&said.stderr).trim().to_owned()),
         }
-    }
-}
-
-/// One command, to its end.
-pub(crate) async fn say(
-    endpoint: &NodeEndpoint,
-    command: &str,
-    limit: Duration,
-) -> Result<CommandOutput, String> {
-    let stream = async {
-        let stream =
-            endpoint.ask(command.as_bytes(), limit).await.map_err(|error| error.to_string())?;
-        let (mut input, mut output) = (stream.input, stream.output);
-        // A node that is gone already says so when its output is read.
-        let _gone = input.end().await;
-        let mut said = CommandOutput::default();
-        loop {
-            match output.next().await {
-                ChannelEvent::Stdout(bytes) => said.stdout.extend_from_slice(&bytes),
-                ChannelEvent::Stderr(bytes) => said.stderr.extend_from_slice(&bytes),
-                ChannelEvent::Exit(status) => said.exit = Some(status.cast_signed()),
-                ChannelEvent::Closed(reason) => match said.exit {
-                    Some(_) => return Ok(said),
-                    None => return Err(reason),
-                },
-            }
-            if said.stdout.len() + said.stderr.len() > ANSWER_BYTES_MAX {
-                return Err(format!("its answer has more than {ANSWER_BYTES_MAX} bytes"));
-            }
-        }
-    };
-    match tokio::time::timeout(limit, stream).await {
-        Ok(result) => result,
-        Err(_elapsed) => Err(format!("it did not answer within {limit:?}")),
     }
 }
 

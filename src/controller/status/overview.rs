@@ -344,8 +344,8 @@ impl Overview {
 mod tests {
     use super::*;
     use crate::controller::homes::Location;
+    use crate::controller::host::found::{OtherNode, PortHolder};
     use crate::controller::plan::tests::three_nodes;
-    use crate::controller::plan::{OtherNode, PortHolder};
     use crate::wire::show::report::tests::sample;
 
     /// Three nodes with a log each, of which these run.

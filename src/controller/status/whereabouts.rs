@@ -7,10 +7,9 @@
 use super::observe::{ASK_LIMIT, Contact};
 use crate::controller::agent::ports::SettingsOwner;
 use crate::controller::cluster::Cluster;
-use crate::controller::host::{HostError, HostState, NodePaths, Wanted, names};
+use crate::controller::host::{HostError, HostState, NodePaths, Wanted, in_keys, names};
 use crate::controller::host_notes::noted_paths;
 use crate::controller::inventory::Connection;
-use crate::controller::rotation::install::in_keys;
 use crate::controller::state::{Handout, KnownMember};
 use crate::controller::wait::in_parallel;
 use crate::transport::pki::certify::PublicKey;

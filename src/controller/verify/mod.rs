@@ -1,12 +1,12 @@
-//! `paxos-ctl verify`: asks nodes, has them serve requests, has the leader resign, and gives the
-//! verdicts of the eight checks.
+//! `paxos-ctl verify`: queries the nodes, sends them requests, has the leader resign, and gives the
+//! verdicts of eight checks.
 //!
-//! What is asked goes through [`Nodes`], so that a test listener can misbehave in ways in which no
-//! real node can be made to. Nothing is killed; what is written lies under [`PREFIX`] and is
-//! deleted at the end. Every wait has an end, and nodes are asked at once.
+//! All requests go through [`Nodes`], so that tests can supply nodes that misbehave. Nothing is
+//! killed. Keys are written under [`PREFIX`] and deleted at the end. Every wait has a deadline, and
+//! nodes are asked in parallel.
 //!
-//! [`streams`] are the requests and commands meanwhile; [`verdict`], [`transfer`] and [`traces`]
-//! judge what was seen, the last of these what nodes [`recorded`].
+//! `streams` sends the requests. [`verdict`], [`transfer`] and `traces` judge the results, the last
+//! from the protocol events that nodes `recorded`.
 
 mod recorded;
 mod streams;

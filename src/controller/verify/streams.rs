@@ -11,9 +11,10 @@ use crate::client::endpoint::{
     ChannelEvent, CommandStream, NodeEndpoint, StreamInput, StreamOutput,
 };
 use crate::controller::cluster::Cluster;
+use crate::controller::host::node_command::say;
 use crate::controller::host::run::CommandOutput;
 use crate::controller::plan::scale::wanted_members;
-use crate::controller::status::observe::{Contact, NodeClient, ROUND_TRIP, say};
+use crate::controller::status::observe::{Contact, NodeClient, ROUND_TRIP};
 use crate::wire::failure::{Code, Failure};
 use rand::RngExt;
 use serde::Deserialize;

@@ -6,14 +6,14 @@
 //!
 //! What must never happen: it reports that nothing runs on a host that it could not ask.
 
-use super::agent_call::{Answer, Call};
-use super::connect_error::ConnectError;
-use super::lock::Holder;
-use super::operations::unexpected;
 use super::remote_process::Destination;
 use super::session::Session;
-use super::{Halted, Host, HostError, HostState, Layout, NodePaths};
-use crate::controller::check::examine::{Examined, FailedAt, Unexamined};
+use crate::controller::host::agent_call::{Answer, Call};
+use crate::controller::host::connect_error::ConnectError;
+use crate::controller::host::examine::{Examined, FailedAt, Unexamined};
+use crate::controller::host::lock::Holder;
+use crate::controller::host::operations::unexpected;
+use crate::controller::host::{Halted, Host, HostError, HostState, Layout, NodePaths};
 use crate::controller::wait::poll_until;
 use crate::controller::watch::Watched;
 use std::collections::BTreeMap;

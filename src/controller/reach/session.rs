@@ -1,14 +1,14 @@
 //! A connection to a host over ssh, which goes as far as what is installed there allows, or to a
 //! pod, where the image has the program.
 
-use super::agent_call::{Answer, Call, Hello, PROTOCOL};
 use super::bootstrap::{Bootstrap, unreadable};
-use super::connect_error::ConnectError;
-use super::executable::checked;
-use super::login::Login;
-use super::pod::Pod;
 use super::remote_process::{Destination, RemoteProcess};
-use super::{HostError, Layout, NodePaths, system};
+use crate::controller::host::agent_call::{Answer, Call, Hello, PROTOCOL};
+use crate::controller::host::connect_error::ConnectError;
+use crate::controller::host::executable::checked;
+use crate::controller::host::login::Login;
+use crate::controller::host::pod::Pod;
+use crate::controller::host::{HostError, Layout, NodePaths, system};
 use crate::controller::wait::poll_until;
 use crate::controller::watch::Watched;
 use crate::wire::agent_frame::{read_frame, write_frame};
@@ -33,7 +33,7 @@ const CROWD_LIMIT: Duration = Duration::from_secs(5);
 const CROWD_PAUSE: Duration = Duration::from_millis(500);
 
 /// How far the connection has come.
-pub(super) enum Session {
+pub(crate) enum Session {
     /// Nothing of ours was found there.
     Bare(Box<Bootstrap>),
     /// The agent answers.

@@ -7,8 +7,8 @@
 //!
 //! The cost: some fifty megabytes for each of the two.
 
-use crate::controller::host::executable::sha256;
-use crate::controller::told;
+use super::host::executable::sha256;
+use super::told;
 use crate::wire::build::Build;
 use crate::wire::failure::{Code, Failure};
 use serde::{Deserialize, Serialize};

@@ -3,10 +3,10 @@
 //! One file is written for a moment, under a name of its own, and removed again; where its process
 //! was killed, by the next check there.
 
+use crate::controller::host::probed::{Disk, Syncs};
 use crate::transport::pki::no_follow::Confined;
 use rand::RngExt;
 use rustix::fs::statvfs;
-use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -30,32 +30,9 @@ const SCRATCH_IS_LEFT: Duration = Duration::from_secs(600);
 /// What is in the blocks: something that no file system leaves out.
 const PATTERN: u8 = 0x5a;
 
-/// A disk.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Disk {
-    /// The directory by which it was found: the data directory, or the nearest that is there.
-    pub at: PathBuf,
-    /// Bytes that others than root may still write.
-    pub free_bytes: u64,
-    /// Files that others than root may still make, where that has a limit.
-    pub free_files: Option<u64>,
-    /// How fast it makes blocks durable, or why it could not; none if it was not tried, because the
-    /// directory is of no use.
-    pub syncs: Option<Result<Syncs, String>>,
-}
-
-/// How long a disk took to make blocks durable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Syncs {
-    pub count: u64,
-    /// The 99th percentile, in microseconds.
-    pub p99_micros: u64,
-    pub max_micros: u64,
-}
-
 impl Disk {
     /// Of a directory that is there. Its speed is measured only if `is_usable`.
-    pub(super) fn of(directory: PathBuf, is_usable: bool) -> io::Result<Disk> {
+    pub(crate) fn of(directory: PathBuf, is_usable: bool) -> io::Result<Disk> {
         let measured = is_usable.then(|| measure(&directory).map_err(|error| error.to_string()));
         let found = statvfs(&directory)?;
         Ok(Disk {
@@ -147,8 +124,8 @@ fn summary(mut took: Vec<u64>) -> Syncs {
 
 #[cfg(test)]
 mod tests {
+    use super::super::lifecycle::remove;
     use super::*;
-    use crate::controller::agent::lifecycle::remove;
     use crate::controller::host::NodePaths;
     use std::fs;
     use std::os::unix::fs::symlink;

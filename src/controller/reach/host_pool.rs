@@ -12,15 +12,15 @@
 //! The cost: one `ssh` process and one connection for each host and run, and `ssh` on the
 //! operator's machine. For [pods](super::pod_host) the same with `kubectl`.
 
-use super::agent_call::{Answer, Call};
-use super::connection::Connection;
-use super::login;
 use super::pod_host::PodHost;
 use super::remote::RemoteHost;
 use super::remote_process::Destination;
-use super::{Host, HostError, NodePaths};
 use crate::controller::agent::local::LocalHost;
-use crate::controller::check::examine::{Examined, Unexamined};
+use crate::controller::host::agent_call::{Answer, Call};
+use crate::controller::host::connection::Connection;
+use crate::controller::host::examine::{Examined, Unexamined};
+use crate::controller::host::login;
+use crate::controller::host::{Host, HostError, NodePaths};
 use crate::controller::watch::Watched;
 use std::collections::HashMap;
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! The `ssh` or `kubectl` process of a connection to a host.
 
-use super::child::{self, Tethered};
-use super::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL};
-use super::login::{Login, SSH};
-use super::pipe::{Complaints, Inlet};
-use super::pod::{KUBECTL, Pod};
+use crate::controller::host::child::{self, Tethered};
+use crate::controller::host::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL};
+use crate::controller::host::login::{Login, SSH};
+use crate::controller::host::pipe::{Complaints, Inlet};
+use crate::controller::host::pod::{KUBECTL, Pod};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -22,14 +22,14 @@ pub(crate) enum Destination {
 }
 
 /// The process. It ends when this is dropped.
-pub(super) struct RemoteProcess {
+pub(crate) struct RemoteProcess {
     target: Destination,
     child: Tethered,
     input: Option<ChildStdin>,
     pub(crate) output: Inlet,
     complaints: Complaints,
     /// Whether a host over ssh has answered; errors before that are ssh's.
-    pub(super) answered: bool,
+    pub(crate) answered: bool,
     /// The home directory on a host over ssh.
     pub(crate) home: Option<PathBuf>,
 }
@@ -117,7 +117,7 @@ impl RemoteProcess {
     }
 
     /// Ends the process, and says why it failed, in words for people.
-    pub(super) fn explain(&mut self, error: &io::Error) -> ConnectError {
+    pub(crate) fn explain(&mut self, error: &io::Error) -> ConnectError {
         let timed_out = error.kind() == io::ErrorKind::TimedOut;
         self.input = None;
         // A process that hangs or sends garbage would not end by itself.

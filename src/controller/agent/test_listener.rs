@@ -7,7 +7,8 @@
 //!
 //! The cost: one thread on each host, and a port that is open for some seconds.
 
-use super::trial_login::{DIAL_LIMIT, event_loop};
+use super::trial_login::event_loop;
+use crate::controller::host::probed::DIAL_LIMIT;
 use crate::controller::host::{HostError, NodePaths};
 use crate::paxos::ballot::{ClusterId, NodeId};
 use crate::telemetry::watchdog::Watchdog;

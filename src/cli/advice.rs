@@ -4,7 +4,6 @@
 //!
 //! Hints are written where a failure is known; the command line is not known there.
 
-use crate::cli::ctl;
 use crate::wire::words::grammar;
 use std::ffi::OsStr;
 use std::path::Path;
@@ -21,6 +20,7 @@ const CLIENT: &str = "paxos ";
 
 static WAY: OnceLock<String> = OnceLock::new();
 static PROGRAM: OnceLock<String> = OnceLock::new();
+static GRAMMAR: OnceLock<fn() -> clap::Command> = OnceLock::new();
 static CLUSTER: OnceLock<ClusterFlags> = OnceLock::new();
 
 /// Which cluster a command line was about.
@@ -33,7 +33,13 @@ struct ClusterFlags {
     keys_flag: String,
 }
 
-/// The program was started under this name; one that is found by `PATH` is called as in hints.
+/// Sets the commands of `paxos-ctl`, by which a command in a hint is recognised. They are passed in
+/// because the modules that define them use this one.
+pub(super) fn set_grammar(grammar: fn() -> clap::Command) {
+    let _first = GRAMMAR.set(grammar);
+}
+
+/// Records the path by which the program was started. Hints keep the plain name if `PATH` found it.
 pub(super) fn called_as(program: &OsStr) {
     let program = program.to_string_lossy();
     if program.contains('/') {
@@ -57,14 +63,14 @@ pub(super) fn is_about(inventory: &Path, whole: &Path, keys_dir: Option<&Path>) 
 }
 
 /// `paxos` reaches nodes by these flags of its own.
-pub(crate) fn goes_by(flags: &[Vec<u8>]) {
+pub(super) fn goes_by(flags: &[Vec<u8>]) {
     let flags = flags.iter().map(|flag| String::from_utf8_lossy(flag));
     let quoted = flags.map(|flag| format!("{} ", shell_words::quote(&flag)));
     let _first = WAY.set(quoted.collect());
 }
 
 /// A hint of `paxos`, or the lines of a failure that a node sent, with the way to the nodes.
-pub(crate) fn complete_way(text: &str) -> String {
+pub(super) fn complete_way(text: &str) -> String {
     with_way(text, WAY.get().map_or("", String::as_str))
 }
 
@@ -93,7 +99,7 @@ pub(super) fn keys_flag() -> &'static str {
 }
 
 /// The text with its commands completed.
-pub(crate) fn complete(text: &str) -> String {
+pub(super) fn complete(text: &str) -> String {
     let program = PROGRAM.get().map_or(NAME, String::as_str);
     completed(text, program, CLUSTER.get().unwrap_or(&ClusterFlags::default()))
 }
@@ -140,7 +146,7 @@ fn verb_length(text: &str) -> Option<(usize, bool)> {
     if text.starts_with(" --") {
         return Some((0, false));
     }
-    let mut command = ctl::grammar();
+    let mut command = GRAMMAR.get()?();
     let (mut length, mut about_cluster) = (0, true);
     while command.has_subcommands() {
         let word = text[length..].strip_prefix(' ')?;
@@ -171,6 +177,7 @@ mod tests {
 
     #[test]
     fn commands_in_hints_get_the_flags_that_were_given() {
+        set_grammar(super::super::ctl::grammar);
         for (hint, expected) in [
             ("continue: paxos-ctl keys resume", "keys resume -i my.yaml --keys-dir '/k k'"),
             ("paxos-ctl deploy starts it", "deploy -i my.yaml --keys-dir '/k k' starts it"),
@@ -202,6 +209,7 @@ mod tests {
 
     #[test]
     fn what_is_no_command_stays_as_it_is() {
+        set_grammar(super::super::ctl::grammar);
         for text in [
             "another paxos-ctl works with /k now",
             "wait for paxos-ctl",

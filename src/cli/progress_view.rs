@@ -37,7 +37,7 @@ fn shown() -> MutexGuard<'static, Option<MultiProgress>> {
 }
 
 /// Writes something else to the terminal, or to what may be it.
-pub(crate) fn beside<T>(write: impl FnOnce() -> T) -> T {
+pub(super) fn beside<T>(write: impl FnOnce() -> T) -> T {
     let lines = shown().clone();
     match lines {
         Some(lines) => lines.suspend(write),
@@ -61,7 +61,7 @@ pub(super) fn is_wanted() -> bool {
 }
 
 /// The lines of the step in hand.
-pub(crate) struct Foot {
+pub(super) struct Foot {
     lines: MultiProgress,
     looks: Looks,
     /// The step's own line.
@@ -81,7 +81,7 @@ impl Drop for Foot {
 
 impl Foot {
     /// At the foot of the terminal that standard error is.
-    pub(crate) fn on_terminal(names: &[String]) -> Foot {
+    pub(super) fn on_terminal(names: &[String]) -> Foot {
         Foot::on(Box::<Terminal>::default(), names)
     }
 
@@ -94,7 +94,7 @@ impl Foot {
     }
 
     /// Nothing is in hand.
-    pub(crate) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         let nodes = std::mem::take(&mut self.nodes).into_values();
         for line in self.step.take().into_iter().chain(nodes) {
             line.finish_and_clear();
@@ -104,7 +104,7 @@ impl Foot {
     }
 
     /// A step begins, and that before is over.
-    pub(crate) fn step(&mut self, node: Option<&str>, what: &str) {
+    pub(super) fn step(&mut self, node: Option<&str>, what: &str) {
         self.clear();
         let look = if node.is_some() { &self.looks.node } else { &self.looks.step };
         self.step = Some(self.add(look, node.unwrap_or_default(), what));
@@ -119,7 +119,7 @@ impl Foot {
     }
 
     /// Something begins on the host of a node.
-    pub(crate) fn begins(&mut self, node: &str, what: &str) {
+    pub(super) fn begins(&mut self, node: &str, what: &str) {
         if let (Some(line), Some(step)) = (&self.step, self.step_of(node)) {
             line.set_message(format!("{step}: {what}"));
             return;
@@ -138,7 +138,7 @@ impl Foot {
 
     /// What began there is over. Its line stays as it is until the step is over, so that those of
     /// others do not jump.
-    pub(crate) fn ends(&mut self, node: &str) {
+    pub(super) fn ends(&mut self, node: &str) {
         if let (Some(line), Some(step)) = (&self.step, self.step_of(node)) {
             line.set_style(self.looks.node.clone());
             line.set_message(step.to_owned());
@@ -148,7 +148,7 @@ impl Foot {
     }
 
     /// So many bytes of an executable are on their way there.
-    pub(crate) fn sent(&mut self, node: &str, sent: u64, total: u64) {
+    pub(super) fn sent(&mut self, node: &str, sent: u64, total: u64) {
         let own = self.step_of(node).and(self.step.as_ref());
         let Some(line) = own.or_else(|| self.nodes.get(node)) else { return };
         if line.length() != Some(total) {

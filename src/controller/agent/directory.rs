@@ -1,30 +1,18 @@
 //! Whether a node can keep its data in its directory, judged on its host.
 
-use crate::controller::agent::mount;
-use crate::controller::host::{Layout, NodePaths, system, unless_missing};
+use crate::controller::host::probed::DirectoryState;
+use crate::controller::host::{Layout, NodePaths, mount, system, unless_missing};
 use crate::transport::pki::no_follow::Account;
 use rustix::fs::{Access, access};
-use serde::{Deserialize, Serialize};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Whether a node can keep its data where it is to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DirectoryState {
-    /// The directory is the node's.
-    Held,
-    /// It is empty, or missing and can be made.
-    Free,
-    /// It cannot, and why.
-    Unusable(String),
-}
-
 impl DirectoryState {
     /// What a deployment would make of the data directory; `nearest` is the [`nearest`] of it.
-    pub(super) fn of(paths: &NodePaths, nearest: &Path) -> DirectoryState {
+    pub(crate) fn of(paths: &NodePaths, nearest: &Path) -> DirectoryState {
         look(paths, nearest).unwrap_or_else(DirectoryState::Unusable)
     }
 }

@@ -10,21 +10,17 @@
 //!
 //! The cost: a handshake for each pair of hosts and direction.
 
+use crate::controller::host::probed::{DIAL_LIMIT, Dial, Dialled, Outcome};
 use crate::controller::host::{HostError, NodePaths, names};
 use crate::transport::client::{ClientIdentity, DialError, Endpoint, HostCheck, dial};
 use crate::transport::pki::certify::{self, PrivateKey, PublicKey};
 use crate::transport::pki::identity::NodeKeys;
 use crate::transport::settings::Settings;
 use futures::stream::{self, StreamExt};
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
-
-/// How long a dial may take, with handshake and login. Hosts of one cluster are a fraction of a
-/// second apart, so one that is silent for so long will not answer.
-pub const DIAL_LIMIT: Duration = Duration::from_secs(3);
+use std::time::Instant;
 
 /// Dials under way at once on one host: a few hundred hosts are through within one call, and the
 /// handshakes do not wait for the processor for longer than [`DIAL_LIMIT`].
@@ -44,58 +40,6 @@ pub fn caller() -> Result<String, String> {
 
 pub(super) fn event_loop() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
-}
-
-/// A node to dial.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dial {
-    pub node: String,
-    /// Name or address at which the others are to reach it.
-    pub host: String,
-    pub port: u16,
-    /// The name that its host certificate must carry.
-    pub principal: String,
-    /// Public lines of the CAs that may have signed that certificate; none if they are not known.
-    #[serde(rename = "authorities")]
-    pub ca_keys: Vec<String>,
-    /// Whether a test listener stands in for it.
-    #[serde(rename = "stand_in")]
-    pub test_listener: bool,
-}
-
-/// What came of a dial.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dialled {
-    pub node: String,
-    /// The address from which it was dialled, if that could be found: firewalls have rules for it.
-    pub from: Option<IpAddr>,
-    pub micros: u64,
-    pub outcome: Outcome,
-}
-
-/// How far a dial came.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
-    /// The host's certificate is right, and the login succeeded.
-    LoggedIn,
-    /// The host's certificate is right. This host has no keys yet, with which it could log in.
-    Recognised,
-    /// An SSH server answers, but no CA is known here by which to verify it.
-    Answered,
-    /// Nothing listens there, or a firewall rejects the connection.
-    Refused,
-    /// No answer within [`DIAL_LIMIT`].
-    Silent,
-    /// The name has no address here.
-    Unresolved(String),
-    /// The network reports an error.
-    Unreachable(String),
-    /// It answers, but is not the expected host.
-    Stranger(String),
-    /// The host's certificate is right, but the login was rejected.
-    Denied(String),
-    /// It answers, but the login fails.
-    Broken(String),
 }
 
 /// Dials each of them from this host, and gives what came of it in their order. Fails when nothing
@@ -201,8 +145,8 @@ async fn source(host: &str, port: u16) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::test_listener::TestListener;
     use super::*;
-    use crate::controller::check::test_listener::TestListener;
     use crate::transport::pki::identity::host_principal;
     use std::net::TcpListener;
 

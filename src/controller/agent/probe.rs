@@ -1,67 +1,26 @@
 //! What a host is like, gathered on the host itself for `paxos-ctl check`.
 //!
-//! Facts only; what they mean is for [`machine`](super::machine). Nothing is changed, but for a
-//! file that is written for a moment to see how fast the [`disk`](super::disk) is.
+//! Facts only; what they mean is for [`machine`](crate::controller::check::machine). Nothing is
+//! changed, but for a file that is written for a moment to see how fast the [`disk`](super::disk)
+//! is.
 //!
 //! The cost: some two hundred small syncs on that disk, for two seconds at most, which a node that
 //! runs there feels like so many writes more. A disk that hangs in one of them is given up by the
 //! controller, as is any call.
 
-use super::directory::{DirectoryState, nearest};
-use super::disk::Disk;
+use super::directory::nearest;
+use super::lifecycle::is_unit;
+use super::look::find;
 use super::trial_login;
-use crate::controller::agent::lifecycle::is_unit;
-use crate::controller::agent::look::find;
-use crate::controller::agent::mount::Mount;
-use crate::controller::host::{HostError, HostState, NodePaths, names, unit};
+use crate::controller::host::mount::Mount;
+use crate::controller::host::probed::{DirectoryState, Disk, Probed, TELLING, wall_clock};
+use crate::controller::host::{HostError, NodePaths, unit};
 use rustix::process::{Resource, getrlimit};
-use serde::{Deserialize, Serialize};
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The pid of the systemd that runs a host.
 const SYSTEMD: u32 = 1;
-
-/// Files of the node that tell whose it is, in the order of [`HostState::files`].
-pub(super) const TELLING: [&str; 2] = [names::SETTINGS, "keys/root.pub"];
-
-/// The facts about a host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Probed {
-    /// Its wall clock when it began to look, in microseconds since 1970.
-    pub came: i64,
-    /// Its wall clock when it was done.
-    pub left: i64,
-    /// What lies there of a node, with the files of [`TELLING`].
-    pub found: HostState,
-    /// Such as `x86_64`.
-    pub architecture: String,
-    /// Such as `glibc 2.36`, where it can be told.
-    pub libc: Option<String>,
-    /// Bytes of memory that can be had without swapping, where it can be told.
-    pub memory: Option<u64>,
-    /// How many files the node may have open; none for no limit.
-    pub open_files: Option<u64>,
-    /// Where the data lies or will lie.
-    #[serde(rename = "ground")]
-    pub directory: DirectoryState,
-    pub disk: Disk,
-    /// The file system there; none from older versions, and where it cannot be told.
-    #[serde(default)]
-    pub mount: Option<Mount>,
-    /// The key with which the host will log in at others; see [`trial_login`].
-    pub caller: Result<String, String>,
-}
-
-/// This machine's wall clock, in microseconds since 1970, for the comparison of clocks.
-pub(super) fn wall_clock() -> i64 {
-    let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-    match SystemTime::now().duration_since(UNIX_EPOCH) {
-        Ok(since) => micros(since),
-        Err(before) => -micros(before.duration()),
-    }
-}
 
 /// Looks at this machine as the host of a node. Fails when something of the node's is there and
 /// cannot be read.
@@ -153,6 +112,7 @@ fn libc() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::controller::host::names;
     use crate::transport::pki::identity;
     use std::net::TcpListener;
 

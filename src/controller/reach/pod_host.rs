@@ -5,16 +5,16 @@
 //! agent too. So a restart is a signal to process 1, and waiting until an agent answers beside
 //! another process.
 
-use super::agent_call::{Answer, Call};
-use super::connect_error::ConnectError;
-use super::operations::unexpected;
-use super::pod::{PROGRAM, Pod, SETTINGS};
 use super::remote::RemoteHost;
 use super::remote_process::{Destination, RemoteProcess};
-use super::{Halt, Halted, Host, HostError, HostState, NodePaths};
 use crate::controller::agent::lifecycle::STOP_LIMIT;
 use crate::controller::agent::look::last_lines;
-use crate::controller::check::examine::{Examined, Unexamined};
+use crate::controller::host::agent_call::{Answer, Call};
+use crate::controller::host::connect_error::ConnectError;
+use crate::controller::host::examine::{Examined, Unexamined};
+use crate::controller::host::operations::unexpected;
+use crate::controller::host::pod::{PROGRAM, Pod, SETTINGS};
+use crate::controller::host::{Halt, Halted, Host, HostError, HostState, NodePaths};
 use crate::controller::wait::poll_until;
 use crate::controller::watch::Watched;
 use std::io;

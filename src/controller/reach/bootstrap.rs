@@ -9,12 +9,11 @@
 //! arrives beside its place, is compared with its checksum, and appears there whole; one that is
 //! there already is not sent.
 
-use super::agent_call::Digest;
-use super::connect_error::ConnectError;
-use super::executable::{ELF_HEADER_BYTES, hex, misfit};
-use super::login::Login;
 use super::remote_process::RemoteProcess;
-use crate::controller::agent::AGENT;
+use crate::controller::host::agent_call::{AGENT, Digest};
+use crate::controller::host::connect_error::ConnectError;
+use crate::controller::host::executable::{ELF_HEADER_BYTES, hex, misfit};
+use crate::controller::host::login::Login;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};

@@ -4,10 +4,10 @@
 //! put it, which is all that an examination leaves behind. A node's own directory may have another
 //! version already. Then that one answers, for only a deployment replaces it.
 
-use super::probe::{Probed, wall_clock};
-use crate::controller::host::agent_call::{Answer, Call};
-use crate::controller::host::operations::unexpected;
-use crate::controller::host::{HostError, NodePaths};
+use super::agent_call::{Answer, Call};
+use super::operations::unexpected;
+use super::probed::{Probed, wall_clock};
+use super::{HostError, NodePaths};
 
 /// The facts about a host, and when it was asked, by the clock of this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]

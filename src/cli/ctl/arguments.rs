@@ -1,0 +1,342 @@
+//! The commands and flags of `paxos-ctl`. The doc comments here are its `--help`.
+
+use super::backup::{FileOf, RestoreArgs};
+use super::bench::BenchArgs;
+use super::foreign;
+use super::k8s::K8sVerb;
+use super::logs::LogArgs;
+use super::member_args::MemberArgs;
+use super::recover::RecoverArgs;
+use super::reply::Reply;
+use super::scale::VotersOf;
+use super::words::{Runs, Whole, Words};
+use crate::cli::exit;
+use crate::cli::keys::KeysVerb;
+use crate::controller::inventory::init::CLUSTER_DEFAULT;
+use crate::controller::keys::OPERATOR;
+use crate::controller::left_to_kubernetes::Task;
+use crate::wire::failure::Failure;
+use crate::wire::words::request::Format;
+use clap::builder::{OsStr, Resettable};
+use clap::{CommandFactory, Parser, Subcommand};
+use serde_json::json;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+#[derive(Parser)]
+#[command(name = "paxos-ctl", version, about = "Makes and runs Paxos clusters from an inventory")]
+pub(super) struct Arguments {
+    /// The inventory (an Ansible inventory in YAML)
+    #[arg(short, long, global = true, value_name = "FILE", env = "PAXOS_INVENTORY")]
+    pub(super) inventory: Option<PathBuf>,
+    /// Directory of the cluster's keys [default: keys/CLUSTER beside the inventory's folder, or in
+    /// it if that is your home directory]
+    #[arg(long, global = true, value_name = "DIR", env = "PAXOS_KEYS_DIR")]
+    pub(super) keys_dir: Option<PathBuf>,
+    /// A table, or JSON: events of long commands on a line each, then the result
+    #[arg(short, long, global = true, value_name = "FORMAT", default_value = "table")]
+    output: OutputFormat,
+    /// The same as -o json
+    #[arg(long, global = true)]
+    json: bool,
+    /// Does not ask before it changes something
+    #[arg(short, long, global = true)]
+    pub(super) yes: bool,
+    #[command(subcommand)]
+    pub(super) verb: Verb,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum OutputFormat {
+    Table,
+    Json,
+}
+
+#[derive(Subcommand)]
+pub(super) enum Verb {
+    /// Prints a first inventory for these hosts, or for this machine
+    Init {
+        /// As for ssh: USER@HOST:PORT, where user and port may be left out
+        #[arg(value_name = "HOST", required_unless_present = "local", conflicts_with = "local")]
+        hosts: Vec<String>,
+        /// Three nodes on this machine
+        #[arg(long)]
+        local: bool,
+        /// The cluster's name
+        #[arg(long, value_name = "CLUSTER", default_value = CLUSTER_DEFAULT)]
+        cluster: String,
+    },
+    /// Prints a completion script for a shell
+    Completions {
+        /// Which shell
+        shell: clap_complete::Shell,
+    },
+    #[command(flatten)]
+    OfCluster(ClusterVerb),
+}
+
+/// What is done to the cluster of an inventory.
+#[derive(Subcommand)]
+pub(super) enum ClusterVerb {
+    /// Checks whether every host meets the requirements; exit 0 if nothing fails, else 78
+    ///
+    /// Asks each host about its clock, disk, directories, limits and port, and has each log in at
+    /// each other one. It sends the program to hosts over ssh, to the place where deploy puts it,
+    /// and changes nothing else.
+    Check(Whole),
+    /// Shows what deploy would do; exit 2 if there is something
+    Plan(Whole),
+    /// Changes the cluster to match the inventory, and starts stopped nodes
+    Deploy {
+        #[command(flatten)]
+        words: Whole,
+        /// Shows the plan and changes nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Only these nodes: names and groups, as for Ansible (web*,!web3)
+        #[arg(long, value_name = "PATTERN")]
+        limit: Option<String>,
+        #[command(flatten)]
+        members: MemberArgs,
+    },
+    /// Sets how many nodes vote; the others keep the data and can replace a voter
+    ///
+    /// Shows the plan and asks first. For inventories whose groups assign no roles.
+    Scale(VotersOf),
+    /// Installs another program on all nodes, one at a time, the leader last
+    Upgrade {
+        #[command(flatten)]
+        words: Whole,
+        /// The program: a paxos or paxos-ctl built for the hosts
+        #[arg(long, value_name = "FILE", required_unless_present = "raise")]
+        binary: Option<PathBuf>,
+        /// Raises the cluster version by one; there is no way back from it
+        #[arg(long, conflicts_with = "binary")]
+        raise: bool,
+    },
+    /// Returns to the program from before the last upgrade
+    Rollback(Whole),
+    /// Continues an interrupted or failed run: the last, or the one named
+    Resume(Runs),
+    /// Runs a command on the hosts over their own sshd; exit 0 if it was 0 on all of them
+    Exec {
+        #[command(flatten)]
+        words: Whole,
+        /// Only these nodes' hosts: names and groups, as for Ansible (web*,!web3)
+        #[arg(long, value_name = "PATTERN")]
+        limit: Option<String>,
+        /// As root, by sudo without a password
+        #[arg(long)]
+        sudo: bool,
+        /// The command, after "--"; a shell there reads it
+        #[arg(last = true, required = true, value_name = "COMMAND")]
+        command: Vec<String>,
+    },
+    /// Shows the state of the cluster and its nodes; exit 0 healthy, 2 degraded, 69 no quorum
+    Status(Whole),
+    /// Checks each role with eight tests; exit 0 if all pass, else 1
+    Verify {
+        #[command(flatten)]
+        words: Whole,
+        /// Skips the checks that need an election
+        #[arg(long)]
+        passive: bool,
+    },
+    Bench(BenchArgs),
+    /// Starts stopped nodes, all or those named, as they are installed
+    Start(Words),
+    /// Stops all nodes, or those named, cleanly
+    Stop(Words),
+    /// Restarts nodes, all or those named, one at a time, the leader last
+    Restart {
+        #[command(flatten)]
+        words: Words,
+        /// Restart even if the quorum is lost meanwhile
+        #[arg(long)]
+        force: bool,
+    },
+    /// Kills a node (SIGKILL) to simulate a crash; ignores locks
+    Kill {
+        #[command(flatten)]
+        words: Words,
+        /// The current leader
+        #[arg(long)]
+        leader: bool,
+    },
+    /// Shows the last lines of the nodes' logs, or protocol events
+    Logs {
+        #[command(flatten)]
+        words: Words,
+        #[command(flatten)]
+        args: LogArgs,
+    },
+    /// Lists the runs of paxos-ctl on this cluster from here, or shows one
+    Audit(Runs),
+    /// Prints an ssh_config with which OpenSSH reaches every node
+    SshConfig {
+        #[command(flatten)]
+        words: Whole,
+        /// With the key of this person, to whom a certificate was issued
+        #[arg(long, value_name = "NAME", default_value = OPERATOR)]
+        person: String,
+        /// For a machine where known_hosts, the key and the certificate lie in this folder
+        #[arg(long, value_name = "FOLDER")]
+        files_in: Option<String>,
+    },
+    /// Issues, lists, revokes, renews and diagnoses keys
+    #[command(subcommand)]
+    Keys(KeysVerb),
+    /// Prints manifests for Kubernetes
+    #[command(subcommand)]
+    K8s(K8sVerb),
+    /// Saves all keys of the cluster to a file
+    ///
+    /// Writes go on meanwhile. An older backup of that name is replaced once the new one is
+    /// complete and checked.
+    Backup {
+        #[command(flatten)]
+        words: FileOf,
+        /// What one node has, which may lack the newest writes; works without a quorum
+        #[arg(long)]
+        local: bool,
+    },
+    /// Forms a new cluster with the keys of a backup
+    ///
+    /// Keys keep their revisions; new ones continue far above them. Sessions and request ids end.
+    Restore(RestoreArgs),
+    /// Continues with the survivors after a quorum is lost for good
+    ///
+    /// Without --confirm it changes nothing, shows which survivor has the longest log and what may
+    /// be lost, and exits with 2. With --confirm it stops the survivors, removes the lost nodes,
+    /// revokes their keys, and continues from one survivor's log.
+    Recover(RecoverArgs),
+    /// Ends the cluster for good: its processes, its data and its keys
+    Destroy {
+        #[command(flatten)]
+        words: Whole,
+        /// The cluster's name, as a confirmation
+        #[arg(long, value_name = "CLUSTER")]
+        confirm: Option<String>,
+    },
+}
+
+impl ClusterVerb {
+    /// Whether it has its own way with Ctrl-C.
+    pub(super) fn listens_itself(&self) -> bool {
+        use ClusterVerb::{Exec, Logs, Verify};
+        matches!(self, Exec { .. } | Logs { .. } | Verify { .. })
+    }
+
+    /// What it does that Kubernetes does for nodes in pods.
+    pub(super) fn not_for_pods(&self) -> Option<Task> {
+        match self {
+            ClusterVerb::Stop(_) => Some(Task::Stop),
+            ClusterVerb::Kill { .. } => Some(Task::Kill),
+            ClusterVerb::Upgrade { raise: false, .. } | ClusterVerb::Rollback(_) => {
+                Some(Task::Upgrade)
+            }
+            ClusterVerb::Recover(_) => Some(Task::Recover),
+            ClusterVerb::Destroy { .. } => Some(Task::Destroy),
+            _ => None,
+        }
+    }
+
+    /// Whether it answers with words of its own, which may name commands, and not with a file.
+    pub(super) fn advises(&self) -> bool {
+        use ClusterVerb::{Audit, Exec, K8s, Keys, Logs, SshConfig};
+        !matches!(self, Audit(_) | Exec { .. } | K8s(_) | Keys(_) | Logs { .. } | SshConfig { .. })
+    }
+}
+
+/// All commands and flags, for the reference page.
+pub fn grammar() -> clap::Command {
+    Arguments::command()
+}
+
+/// The same for this process. A variable that is set to nothing counts as not set, as for other
+/// programs.
+pub(super) fn command() -> clap::Command {
+    let variables = [("inventory", "PAXOS_INVENTORY"), ("keys_dir", "PAXOS_KEYS_DIR")];
+    let is_empty = |name: &str| std::env::var_os(name).is_some_and(|value| value.is_empty());
+    let empty = variables.into_iter().filter(|(_, variable)| is_empty(variable));
+    empty.fold(Arguments::command(), |command, (argument, _)| {
+        command.mut_arg(argument, |argument| argument.env(Resettable::<OsStr>::Reset))
+    })
+}
+
+/// The form of output that was asked for, for errors that come before the words are understood.
+pub(super) fn wanted_format(args: &[OsString]) -> Format {
+    let words: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
+    let json =
+        words.iter().any(|w| matches!(&**w, "--json" | "-ojson" | "-o=json" | "--output=json"))
+            || words.windows(2).any(|w| matches!(&*w[0], "-o" | "--output") && w[1] == "json");
+    if json { Format::Json } else { Format::Table }
+}
+
+pub(super) fn usage_failure(error: &clap::Error) -> Failure {
+    let text = error.render().to_string();
+    let text = text.trim().trim_start_matches("error: ");
+    let (message, rest) = text.split_once("\n\n").unwrap_or((text, ""));
+    let hint = match (foreign::hint(error), rest.is_empty()) {
+        (Some(hint), _) => hint,
+        (None, true) => "see paxos-ctl --help".to_owned(),
+        (None, false) => rest.replace("\n\n", "\n"),
+    };
+    Failure::usage(message, hint)
+}
+
+/// The words that may name the inventory, nodes or runs.
+pub(super) fn words_of(verb: &ClusterVerb) -> &[String] {
+    match verb {
+        ClusterVerb::Check(Whole { words })
+        | ClusterVerb::Plan(Whole { words })
+        | ClusterVerb::Status(Whole { words })
+        | ClusterVerb::SshConfig { words: Whole { words }, .. }
+        | ClusterVerb::Deploy { words: Whole { words }, .. }
+        | ClusterVerb::Upgrade { words: Whole { words }, .. }
+        | ClusterVerb::Rollback(Whole { words })
+        | ClusterVerb::Exec { words: Whole { words }, .. }
+        | ClusterVerb::Verify { words: Whole { words }, .. }
+        | ClusterVerb::Recover(RecoverArgs { words: Whole { words }, .. })
+        | ClusterVerb::Destroy { words: Whole { words }, .. }
+        | ClusterVerb::Start(Words { words })
+        | ClusterVerb::Stop(Words { words })
+        | ClusterVerb::Audit(Runs { words })
+        | ClusterVerb::Resume(Runs { words })
+        | ClusterVerb::Scale(VotersOf { words })
+        | ClusterVerb::Restart { words: Words { words }, .. }
+        | ClusterVerb::Kill { words: Words { words }, .. }
+        | ClusterVerb::Logs { words: Words { words }, .. } => words,
+        ClusterVerb::Bench(args) => &args.words.words,
+        ClusterVerb::Backup { words, .. } | ClusterVerb::Restore(RestoreArgs { words, .. }) => {
+            words.inventory()
+        }
+        ClusterVerb::Keys(verb) => verb.words(),
+        ClusterVerb::K8s(verb) => verb.words(),
+    }
+}
+
+/// Whether words beside the inventory have a meaning.
+pub(super) fn takes_names(verb: &ClusterVerb) -> bool {
+    match verb {
+        ClusterVerb::Start(_)
+        | ClusterVerb::Stop(_)
+        | ClusterVerb::Bench(_)
+        | ClusterVerb::Audit(_)
+        | ClusterVerb::Resume(_)
+        | ClusterVerb::Scale(_)
+        | ClusterVerb::Restart { .. }
+        | ClusterVerb::Kill { .. }
+        | ClusterVerb::Logs { .. } => true,
+        ClusterVerb::Keys(verb) => verb.takes_names(),
+        _ => false,
+    }
+}
+
+pub(super) fn completions(shell: clap_complete::Shell) -> Reply {
+    let mut text = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "paxos-ctl", &mut text);
+    let text = String::from_utf8_lossy(&text).into_owned();
+    let json = json!({"ok": true, "completions": text});
+    Reply { exit: exit::DONE, text, json }
+}

@@ -1,0 +1,71 @@
+//! Finds the inventory among the arguments, and opens its cluster.
+
+use super::arguments::Arguments;
+use super::other_forms;
+use super::progress::Onlooker;
+use crate::cli::advice;
+use crate::cli::keys::passphrase;
+use crate::controller::cluster::Cluster;
+use crate::controller::inventory::Inventory;
+use crate::controller::keys::default_directory;
+use crate::controller::reach::host_pool::HostPool;
+use crate::controller::watch::Watched;
+use crate::wire::failure::{Code, Failure};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Tells the inventory from the names of nodes: what looks like a path is the inventory, and where
+/// none is given otherwise, what is the name of a file.
+pub(super) fn split(line: &Arguments, words: &[String]) -> Result<(PathBuf, Vec<String>), Failure> {
+    let is_path =
+        |word: &String| word.contains('/') || word.ends_with(".yaml") || word.ends_with(".yml");
+    let is_file = |word: &String| line.inventory.is_none() && Path::new(word).is_file();
+    let mut names = words.to_vec();
+    let place = names.iter().position(is_path).or_else(|| names.iter().position(is_file));
+    let named = place.map(|place| PathBuf::from(names.remove(place)));
+    match named.or_else(|| line.inventory.clone()) {
+        Some(file) => Ok((file, names)),
+        None => {
+            let message = match names.first() {
+                None => "no inventory was given".to_owned(),
+                Some(name) => format!("no inventory was given, and \"{name}\" is no file here"),
+            };
+            let hint = "name it, such as paxos-ctl status inventory/local.yaml; \
+                        or -i FILE, or PAXOS_INVENTORY";
+            Err(Failure::usage(message, hint))
+        }
+    }
+}
+
+pub(super) fn open(line: &Arguments, file: &Path) -> Result<Cluster, Failure> {
+    let inventory = Inventory::load(file)
+        .map_err(|error| other_forms::refusal(file).unwrap_or_else(|| Failure::from(error)))?;
+    let bad = |what: &str, path: &Path, error: std::io::Error| {
+        let message = format!("cannot find {what} {}: {error}", path.display());
+        Failure::new(Code::BadSettings, message, "give a path that exists")
+    };
+    let typed = file;
+    let file = std::fs::canonicalize(file).map_err(|error| bad("the inventory", file, error))?;
+    let absolute = |path: &Path| plain(path).map_err(|error| bad("the keys", path, error));
+    let usual = absolute(&default_directory(&file, &inventory.cluster))?;
+    let keys_dir = line.keys_dir.as_deref().map_or_else(|| Ok(usual.clone()), absolute)?;
+    advice::is_about(typed, &file, (keys_dir != usual).then_some(keys_dir.as_path()));
+    let tool = std::env::current_exe();
+    let tool = tool.map_err(|error| bad("the program itself", Path::new("paxos-ctl"), error))?;
+    let host = Arc::new(HostPool::watched(Watched::by(Arc::new(Onlooker))));
+    let ask = passphrase::ask;
+    Ok(Cluster { inventory, file, keys_dir, tool, binary: None, backup: None, host, ask })
+}
+
+/// The path absolute and without "..", though it may not exist yet.
+fn plain(path: &Path) -> std::io::Result<PathBuf> {
+    use std::path::Component;
+    let mut plain = PathBuf::new();
+    for part in std::path::absolute(path)?.components() {
+        match part {
+            Component::ParentDir => _ = plain.pop(),
+            part => plain.push(part),
+        }
+    }
+    Ok(plain)
+}

@@ -1,0 +1,67 @@
+//! What a command of `paxos-ctl` answers, and how an answer or a failure is printed.
+
+use super::progress::answer;
+use crate::cli::advice;
+use crate::cli::output;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::show::escape::harmless;
+use crate::wire::show::redact::without_private_keys;
+use crate::wire::words::request::Format;
+use serde_json::Value;
+
+/// What a command answers: an exit status, a text for people, an object for programs.
+pub(crate) struct Reply {
+    pub(crate) exit: u8,
+    pub(crate) text: String,
+    pub(crate) json: Value,
+}
+
+pub(crate) fn print(reply: &Reply, format: Format) -> u8 {
+    let text = match format {
+        // Everything was said as it came.
+        Format::Json if reply.json.is_null() => String::new(),
+        Format::Json => format!("{}\n", answer(reply.json.clone())),
+        Format::Table => harmless(&reply.text),
+    };
+    match output::stdout(text.as_bytes()) {
+        output::Written::Failed => Code::Internal.exit(),
+        output::Written::Done | output::Written::Unread => reply.exit,
+    }
+}
+
+pub(crate) fn fail(failure: &Failure, format: Format) -> u8 {
+    let failure = Failure { hint: advice::complete(&failure.hint), ..failure.clone() };
+    match format {
+        Format::Json => output::failure(&failure, format),
+        Format::Table => {
+            let (message, code) = (&failure.message, failure.code.name());
+            let text = format!("paxos-ctl: {message} ({code})\nhint: {}\n", failure.hint);
+            output::stderr(harmless(&text).as_bytes());
+            failure.code.exit()
+        }
+    }
+}
+
+/// Completes the commands that an answer names, and takes private keys out of it.
+pub(crate) fn advised(mut reply: Reply) -> Reply {
+    fn complete(value: &mut Value) {
+        match value {
+            Value::String(text) => *text = without_private_keys(text).into_owned(),
+            Value::Array(items) => items.iter_mut().for_each(complete),
+            Value::Object(fields) => {
+                for (name, field) in fields {
+                    match field {
+                        Value::String(text) if matches!(name.as_str(), "hint" | "next") => {
+                            *text = advice::complete(&without_private_keys(text));
+                        }
+                        field => complete(field),
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    complete(&mut reply.json);
+    reply.text = advice::complete(&without_private_keys(&reply.text));
+    reply
+}

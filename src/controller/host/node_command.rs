@@ -1,0 +1,43 @@
+//! Runs one command on a node and collects its output, within a deadline and a size limit.
+
+use super::run::CommandOutput;
+use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
+use std::time::Duration;
+
+/// A status of a thousand members is below this, and so are all events of a recorder; more than
+/// that is no answer to what was asked.
+const ANSWER_BYTES_MAX: usize = 32 << 20;
+
+/// One command, to its end.
+pub(crate) async fn say(
+    endpoint: &NodeEndpoint,
+    command: &str,
+    limit: Duration,
+) -> Result<CommandOutput, String> {
+    let stream = async {
+        let stream =
+            endpoint.ask(command.as_bytes(), limit).await.map_err(|error| error.to_string())?;
+        let (mut input, mut output) = (stream.input, stream.output);
+        // A node that is gone already says so when its output is read.
+        let _gone = input.end().await;
+        let mut said = CommandOutput::default();
+        loop {
+            match output.next().await {
+                ChannelEvent::Stdout(bytes) => said.stdout.extend_from_slice(&bytes),
+                ChannelEvent::Stderr(bytes) => said.stderr.extend_from_slice(&bytes),
+                ChannelEvent::Exit(status) => said.exit = Some(status.cast_signed()),
+                ChannelEvent::Closed(reason) => match said.exit {
+                    Some(_) => return Ok(said),
+                    None => return Err(reason),
+                },
+            }
+            if said.stdout.len() + said.stderr.len() > ANSWER_BYTES_MAX {
+                return Err(format!("its answer has more than {ANSWER_BYTES_MAX} bytes"));
+            }
+        }
+    };
+    match tokio::time::timeout(limit, stream).await {
+        Ok(result) => result,
+        Err(_elapsed) => Err(format!("it did not answer within {limit:?}")),
+    }
+}

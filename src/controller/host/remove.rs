@@ -1,0 +1,49 @@
+//! Deletes the files that paxos-ctl or a node created in a directory, and no others.
+
+use crate::transport::pki::no_follow::Confined;
+use std::fs::{self, DirEntry};
+use std::io;
+use std::path::PathBuf;
+
+/// Removes entries of these names from a directory, in this order, and half-written files that were
+/// to become one of them; then the directory, if it is empty. Gives what was left. Links are
+/// removed and not followed.
+pub(crate) fn remove_known(
+    directory: io::Result<Confined>,
+    names: &[&str],
+) -> io::Result<Vec<PathBuf>> {
+    let mut left = Vec::new();
+    let directory = match directory {
+        Ok(directory) => directory,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(left),
+        Err(error) => return Err(error),
+    };
+    let entries = fs::read_dir(directory.held_path())?;
+    let mut ours: Vec<(usize, DirEntry)> = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        // Half-written files begin with a dot and the name of what they were to become.
+        let becomes = |known: &str| {
+            name.strip_prefix('.').is_some_and(|base| base.starts_with(&format!("{known}.")))
+        };
+        match names.iter().position(|known| *known == name || becomes(known)) {
+            Some(place) => ours.push((place, entry)),
+            None => left.push(directory.path().join(entry.file_name())),
+        }
+    }
+    ours.sort_by_key(|(place, _)| *place);
+    for (_, entry) in ours {
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?
+        } else {
+            fs::remove_file(entry.path())?
+        }
+    }
+    if left.is_empty() {
+        fs::remove_dir(directory.path())?;
+    }
+    left.sort();
+    Ok(left)
+}

@@ -1,0 +1,98 @@
+//! The cluster version to which a first deployment raises a new cluster.
+
+use super::facts::{Facts, NodeFacts};
+use crate::controller::host::found::FileState;
+use crate::controller::inventory::{Inventory, NodeSpec};
+use crate::controller::state::{Founder, Handout};
+use crate::wire::build::Build;
+
+/// Every cluster is formed at the oldest cluster version. If all nodes of a new one run this very
+/// program, nothing keeps it there, and its first deployment raises it to the newest; or the next
+/// one, if that was cut short.
+pub(crate) fn first_raise(inventory: &Inventory, facts: &Facts) -> Option<u16> {
+    let newest = first_version(inventory)?;
+    let due = facts.state.as_ref().and_then(|state| state.raise_to);
+    let wanted = due.unwrap_or(newest).min(newest);
+    let is_raised = facts.version.is_some_and(|version| version >= wanted);
+    (is_being_formed(facts) && !is_raised).then_some(wanted)
+}
+
+/// The cluster version that a new cluster is raised to; none if it stays at the oldest.
+pub(crate) fn first_version(inventory: &Inventory) -> Option<u16> {
+    let gets_ours = |node: &NodeSpec| node.binary.is_none();
+    let (oldest, newest) = Build::own().cluster_versions;
+    (newest > oldest && inventory.nodes.iter().all(gets_ours)).then_some(newest)
+}
+
+/// Whether the first deployment is still to come, or was cut short before the cluster version was
+/// raised. A cluster that runs another program is not new, whichever nodes are missing in it.
+fn is_being_formed(facts: &Facts) -> bool {
+    let Some(state) = &facts.state else { return true };
+    let is_pending = |node: &Founder| node.genesis == Handout::Pending;
+    let is_ours = |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
+    let is_missing =
+        state.members().any(is_pending) || facts.nodes.values().any(|n| n.genesis_waiting);
+    (is_missing || state.raise_to.is_some())
+        && state.program.is_none()
+        && facts.nodes.values().all(is_ours)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::plan::tests::{at, settled, state, three_nodes};
+    use crate::controller::plan::{Action, Plan, plan};
+
+    fn newest_version() -> u16 {
+        Build::own().cluster_versions.1
+    }
+
+    fn raises(plan: &Plan) -> bool {
+        plan.steps.iter().any(|step| matches!(step.action, Action::Raise(_)))
+    }
+
+    #[test]
+    fn only_a_new_cluster_whose_nodes_all_run_this_program_is_raised() {
+        type Change = fn(&mut Facts);
+        fn due(facts: &mut Facts) {
+            facts.state.as_mut().unwrap().raise_to = Some(newest_version());
+        }
+        let unfinished: Change = |f| {
+            f.state = Some(state(&three_nodes(), &["n1", "n2"]));
+            at(f, "n3").running = None;
+            at(f, "n3").log = false;
+        };
+        let table: Vec<(&str, Change, bool)> = vec![
+            ("a first deployment", |f| *f = Facts::default(), true),
+            ("a first deployment that was cut short", unfinished, true),
+            ("one that was cut short before a start", |f| at(f, "n2").genesis_waiting = true, true),
+            ("a cluster that stands", |f| at(f, "n2").running = None, false),
+            ("one that was cut short before the raise", |f| due(f), true),
+            (
+                "one that was cut short after the raise",
+                |f| {
+                    due(f);
+                    f.version = Some(newest_version());
+                },
+                false,
+            ),
+        ];
+        for (name, change, raised) in table {
+            let facts = settled(change);
+            assert_eq!(raises(&plan(&three_nodes(), &facts)), raised, "{name}");
+        }
+        let older = settled(|f| {
+            unfinished(f);
+            at(f, "n1").executable = FileState::Differs;
+        });
+        assert!(!raises(&plan(&three_nodes(), &older)), "the nodes that run have another program");
+        let mut other_program = three_nodes();
+        other_program.nodes[1].binary = Some("other/paxos".into());
+        assert!(!raises(&plan(&other_program, &Facts::default())));
+        let only = |nodes: &[&str]| nodes.iter().map(|node| (*node).to_owned()).collect();
+        let limited =
+            |nodes: &[&str]| plan(&three_nodes(), &settled(unfinished)).limited(Some(&only(nodes)));
+        assert!(!raises(&limited(&["n1", "n2"])), "n3 was left out");
+        assert!(raises(&limited(&["n3"])), "nothing is left to do for the others");
+    }
+}

@@ -8,7 +8,7 @@ use crate::controller::inventory::NodeSpec;
 use crate::controller::inventory::settings::settings_text;
 use crate::controller::state::ClusterState;
 use crate::settings::{Environment, Loaded};
-use crate::wire::build::{knows_new_settings, knows_newest_settings};
+use crate::wire::build::{Capabilities, Capability};
 use crate::wire::failure::{Code, Failure};
 use std::path::Path;
 
@@ -26,21 +26,26 @@ fn with_first_keys(node: &NodeSpec) -> NodeSpec {
     node
 }
 
-/// A node without the settings that were added last.
-fn without_newest_keys(node: &NodeSpec) -> NodeSpec {
+/// A node with only the settings that a program with these capabilities accepts.
+fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
+    if !program.has(Capability::LiveSettings) {
+        return with_first_keys(node);
+    }
     let mut node = node.clone();
-    node.tuning.retain(|key, _| *key != "store_bytes_max" && !key.starts_with("autopilot."));
+    node.tuning.retain(|key, _| match *key {
+        "store_bytes_max" => program.has(Capability::StoreLimit),
+        key if key.starts_with("autopilot.") => program.has(Capability::Autopilot),
+        _ => true,
+    });
     node
 }
 
-/// A node of which some settings wait, with those only that this program knows.
-fn with_known_keys(cluster: &Cluster, executable: &Path, node: &NodeSpec) -> NodeSpec {
-    let knows_some = knows_settings(cluster, executable);
-    if knows_some && !knows_settings_of(cluster, executable, node) {
-        without_newest_keys(node)
-    } else {
-        with_first_keys(node)
+/// What a program supports; nothing if it cannot be read.
+fn capabilities(cluster: &Cluster, executable: &Path) -> Capabilities {
+    if executable == cluster.tool {
+        return Capabilities::own();
     }
+    std::fs::read(executable).map(|bytes| Capabilities::of(&bytes)).unwrap_or_default()
 }
 
 /// Whether a program that may read a node's settings file next does not know all that the inventory
@@ -51,21 +56,14 @@ pub(crate) fn settings_wait(
     node: &NodeSpec,
     found: &HostState,
 ) -> bool {
-    let knows = || knows_settings_of(cluster, &cluster.executable(state, node), node);
+    let program = || capabilities(cluster, &cluster.executable(state, node));
+    let knows = || with_known_keys(node, &program()) == *node;
     with_first_keys(node) != *node && !(runs_with_new_keys(found) && knows())
 }
 
 /// Whether a program knows more settings than the first release, and reloads them.
 pub(super) fn knows_settings(cluster: &Cluster, executable: &Path) -> bool {
-    let knows = || std::fs::read(executable).is_ok_and(|bytes| knows_new_settings(&bytes));
-    executable == cluster.tool || knows()
-}
-
-/// Whether a program also knows the newest settings, if this node has any of them.
-fn knows_settings_of(cluster: &Cluster, executable: &Path, node: &NodeSpec) -> bool {
-    let knows = || std::fs::read(executable).is_ok_and(|bytes| knows_newest_settings(&bytes));
-    let needs_newest = without_newest_keys(node) != *node && executable != cluster.tool;
-    knows_settings(cluster, executable) && (!needs_newest || knows())
+    capabilities(cluster, executable).has(Capability::LiveSettings)
 }
 
 /// Whether the settings on a node's host differ from these only in values that a node reloads.
@@ -97,7 +95,11 @@ pub(crate) fn settings(
     node: &NodeSpec,
     some_wait: bool,
 ) -> Result<String, Failure> {
-    let known = some_wait.then(|| with_known_keys(cluster, &cluster.executable(state, node), node));
+    let known = some_wait.then(|| {
+        let known = with_known_keys(node, &capabilities(cluster, &cluster.executable(state, node)));
+        // If the next program knows them all, they wait for the one that still runs.
+        if known == *node { with_first_keys(node) } else { known }
+    });
     let written = known.as_ref().unwrap_or(node);
     settings_text(&cluster.inventory, state, written).map_err(|error| {
         let message = format!("the settings of {} cannot be written down: {error}", node.name);
@@ -172,9 +174,9 @@ mod tests {
         node.tuning.insert("log_level", "debug".to_owned());
         node.http = Some("off".to_owned());
         let others = node.clone();
-        assert_eq!(without_newest_keys(&node), others);
+        assert_eq!(with_known_keys(&node, &Capabilities::of(b"paxos-settings/1 http;")), others);
         node.tuning.insert("store_bytes_max", "1GiB".to_owned());
         node.tuning.insert("autopilot.mode", "on".to_owned());
-        assert_eq!(without_newest_keys(&node), others);
+        assert_eq!(with_known_keys(&node, &Capabilities::of(b"paxos-settings/1 http;")), others);
     }
 }

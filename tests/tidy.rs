@@ -1,8 +1,8 @@
-//! The house rules, as tests: who imports whom, what pure code may not touch, how long things get.
+//! The house rules, as tests: allowed imports, banned calls, and size limits.
 //!
-//! Each rule is a function from all files to the violations found, a test that the tree has none,
-//! and a test that the rule sees an offence when there is one. A rule that nobody has seen fail is
-//! not in here. To change a rule, change its table below, and say why in the same commit.
+//! Each rule is a function from all files to its violations, with one test that the tree has none
+//! and one that the rule detects an offence. To change a rule, change its table below, and say why
+//! in the same commit.
 
 #[path = "tidy/arrows.rs"]
 mod arrows;
@@ -21,9 +21,8 @@ use source::Source;
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// A folder of `src/` and those that it may import. What stands nowhere in a right column is
-/// imported by nobody; `paxos` imports nobody, so that it can become a crate of its own by moving
-/// it.
+/// Each folder of `src/`, and the folders that it may import. `paxos` imports none, so that it can
+/// become a crate of its own.
 const TABLE: &[(&str, &[&str])] = &[
     ("paxos", &[]),
     ("gossip", &["paxos"]),
@@ -61,8 +60,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("bin", &["cli"]),
 ];
 
-/// Folders whose code gives the same answer to the same question, for ever, and the crates that
-/// they may use nevertheless: containers, which are functions of what was put in.
+/// Folders whose code must be deterministic, and the container crates that they may still use.
 const PURE: &[(&str, &[&str])] = &[("paxos", &[]), ("gossip", &[]), ("store", &["bytes"])];
 
 /// What pure folders may not call.
@@ -110,7 +108,8 @@ const CALLERS_OF: &[(&str, &str)] = &[("russh", "transport"), ("ssh_key", "trans
 const WAITING: &[&str] = &["tokio", "russh"];
 const NEVER_WAITS: &[&str] = &["tests/sim/", "src/paxos/", "src/gossip/", "src/store/"];
 
-/// Every folder may import these: `files` imports nobody, and `released` holds only old paths.
+/// Every folder may import these: `files` imports no other folder, and `released` holds only old
+/// paths.
 const OPEN_TO_ALL: &[&str] = &["files", "released"];
 
 /// Source files in one folder: what a reader takes in at once.
@@ -185,7 +184,7 @@ fn lines(rule: fn(&[Source]) -> Vec<Violation>, path: &str, text: &str) -> Vec<u
 }
 
 mod arrow_rules {
-    //! Imports.
+    //! Rules on imports.
     use super::*;
 
     #[test]
@@ -251,12 +250,12 @@ mod arrow_rules {
     }
 
     #[test]
-    fn pure_folders_touch_nothing_of_the_world() {
+    fn pure_folders_use_no_clock_io_or_randomness() {
         demand_none(&arrows::purity(tree()));
     }
 
     #[test]
-    fn a_pure_folder_that_touches_the_world_is_seen() {
+    fn an_impure_call_in_a_pure_folder_is_seen() {
         let manifest =
             "[dependencies]\nbytes = \"1\"\ntracing = \"1\"\n[dependencies.tokio-util]\n";
         let judge = |path: &str, text: &str| {
@@ -317,7 +316,7 @@ mod arrow_rules {
     }
 
     #[test]
-    fn what_one_seed_decides_waits_for_nothing_else() {
+    fn simulated_code_uses_no_async_runtime() {
         demand_none(&arrows::waiting(tree()));
         for place in NEVER_WAITS {
             let files = tree().iter().filter(|file| file.path.starts_with(place));
@@ -457,7 +456,7 @@ mod limit_rules {
 }
 
 mod suite_rules {
-    //! Test programs.
+    //! Rules on test programs.
     use super::*;
 
     #[test]

@@ -9,13 +9,13 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// What hints call this program.
+/// The name of this program in hints.
 const NAME: &str = "paxos-ctl";
 
 /// Verbs that are about no cluster.
 const WITHOUT_CLUSTER: [&str; 3] = ["completions", "help", "init"];
 
-/// What hints call the other program.
+/// The name of the client program in hints.
 const CLIENT: &str = "paxos ";
 
 static WAY: OnceLock<String> = OnceLock::new();
@@ -23,7 +23,7 @@ static PROGRAM: OnceLock<String> = OnceLock::new();
 static GRAMMAR: OnceLock<fn() -> clap::Command> = OnceLock::new();
 static CLUSTER: OnceLock<ClusterFlags> = OnceLock::new();
 
-/// Which cluster a command line was about.
+/// The flags that name the cluster of this command line.
 #[derive(Debug, Default)]
 struct ClusterFlags {
     /// The inventory, as it was typed and with its whole path.
@@ -47,7 +47,7 @@ pub(super) fn called_as(program: &OsStr) {
     }
 }
 
-/// The command line is about this inventory, with these keys if they do not lie in the usual place.
+/// Records the inventory of this command line, and its keys directory if that is not the default.
 pub(super) fn is_about(inventory: &Path, whole: &Path, keys_dir: Option<&Path>) {
     let quoted = |path: &Path| shell_words::quote(&path.to_string_lossy()).into_owned();
     let by_environment =
@@ -140,8 +140,8 @@ fn completed(text: &str, program: &str, given: &ClusterFlags) -> String {
     done
 }
 
-/// How long the verb is with which a text goes on, and whether it is about a cluster; none if there
-/// is no command.
+/// The length of the command at the start of a text, and whether it needs a cluster; none if the
+/// text does not start with a command.
 fn verb_length(text: &str) -> Option<(usize, bool)> {
     if text.starts_with(" --") {
         return Some((0, false));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_of_the_client_name_its_way() {
+    fn client_hints_get_the_connection_flags() {
         for (hint, expected) in [
             ("\"paxos list --keys-only\" shows", "\"paxos -F f list --keys-only\" shows"),
             ("put it there: paxos put KEY - < FILE", "put it there: paxos -F f put KEY - < FILE"),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_command_stays_as_it_is() {
+    fn text_that_is_not_a_command_is_unchanged() {
         set_grammar(super::super::ctl::grammar);
         for text in [
             "another paxos-ctl works with /k now",

@@ -3,7 +3,7 @@
 
 use crate::wire::failure::Code;
 
-/// Done.
+/// Success.
 pub const DONE: u8 = 0;
 
 /// The exit status of a command on a node, as this program's own. What does not fit, and 255, which

@@ -1,7 +1,6 @@
-//! What the local program itself writes: its own answers and failures, in the form that was asked
-//! for.
+//! Writes the local program's own answers and failures, in the requested format.
 //!
-//! The reader may be gone (`paxos list | head`): that is no failure of ours.
+//! The reader may be gone (`paxos list | head`); that is not an error.
 
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::{Answer, render_failure};
@@ -31,7 +30,7 @@ pub fn failure(failure: &Failure, format: Format) -> u8 {
     failure.code.exit()
 }
 
-/// What became of a piece of output.
+/// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
     /// It is written.

@@ -20,7 +20,7 @@ const TICK: Duration = Duration::from_millis(120);
 /// How often the lines are drawn at most; a connection that is slow is drawn on as well.
 const DRAWN_PER_SECOND: u8 = 10;
 
-/// What is assumed of a terminal that does not say.
+/// The size that is assumed if the terminal reports none.
 const SIZE_DEFAULT: (u16, u16) = (24, 80);
 
 /// Every terminal shows these; the last one is for a line where nothing is done any more.
@@ -60,7 +60,7 @@ pub(super) fn is_wanted() -> bool {
     io::stderr().is_terminal() && !dumb && set("NO_COLOR").is_none()
 }
 
-/// The lines of the step in hand.
+/// The lines of the current step.
 pub(super) struct Foot {
     lines: MultiProgress,
     looks: Looks,
@@ -93,7 +93,7 @@ impl Foot {
         Foot { lines, looks, step: None, of_node: None, nodes: BTreeMap::new() }
     }
 
-    /// Nothing is in hand.
+    /// Removes the lines of the current step.
     pub(super) fn clear(&mut self) {
         let nodes = std::mem::take(&mut self.nodes).into_values();
         for line in self.step.take().into_iter().chain(nodes) {
@@ -136,8 +136,8 @@ impl Foot {
         }
     }
 
-    /// What began there is over. Its line stays as it is until the step is over, so that those of
-    /// others do not jump.
+    /// Marks a node's work as finished. Its line stays until the step ends, so that other lines do
+    /// not jump.
     pub(super) fn ends(&mut self, node: &str) {
         if let (Some(line), Some(step)) = (&self.step, self.step_of(node)) {
             line.set_style(self.looks.node.clone());
@@ -147,7 +147,7 @@ impl Foot {
         }
     }
 
-    /// So many bytes of an executable are on their way there.
+    /// Shows how many bytes of an executable were sent to a node.
     pub(super) fn sent(&mut self, node: &str, sent: u64, total: u64) {
         let own = self.step_of(node).and(self.step.as_ref());
         let Some(line) = own.or_else(|| self.nodes.get(node)) else { return };
@@ -165,7 +165,7 @@ impl Foot {
     }
 }
 
-/// What lines look like. The first column is for how long, so that it is in its place.
+/// The styles of lines. The elapsed time comes first, so that it stays in one column.
 struct Looks {
     step: ProgressStyle,
     node: ProgressStyle,
@@ -277,7 +277,7 @@ mod tests {
     use super::*;
     use std::sync::Arc;
 
-    /// Keeps the text of what is drawn, and shows none of it.
+    /// Records what is drawn instead of showing it.
     #[derive(Debug, Clone, Default)]
     struct Paper(Arc<Mutex<String>>);
 
@@ -313,7 +313,7 @@ mod tests {
     }
 
     impl Paper {
-        /// What was drawn since the last look; drawing is made to happen.
+        /// Forces a redraw, and returns what was drawn since the last call.
         fn drawn(&self, foot: &Foot) -> String {
             for line in foot.step.iter().chain(foot.nodes.values()) {
                 line.force_draw();

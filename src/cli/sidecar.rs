@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// How long tasks of the runtime may take to end when all requests have.
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
 
-/// What stands below the flags.
+/// The help text below the flags.
 const ENVIRONMENT: &str = "\
 Each setting may also stand in the file of --config, as ssh_config: FILE, or in the environment, \
 as PAXOS_CFG__SSH_CONFIG. Flags win over the environment, and the environment over the file.";

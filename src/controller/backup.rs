@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 /// A node that sends nothing for this long in the middle of a copy is given up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// What a node complains of is a line or two.
+/// A node's error message is a line or two.
 const COMPLAINT_BYTES_MAX: usize = 64 << 10;
 
 /// Writes a copy to `path`, which only its owner may read, and gives the node that it is from. The
@@ -89,7 +89,7 @@ fn sources<'a>(
     (sources.into_iter().map(|(_, node)| node).collect(), failure)
 }
 
-/// Why a copy came to no end.
+/// Why a copy stopped early.
 enum Stopped {
     /// The file cannot be written.
     Here(Failure),

@@ -14,17 +14,17 @@ use std::sync::Arc;
 
 /// A cluster as an inventory wants it, and the means to make it so.
 pub struct Cluster {
-    /// What is wanted.
+    /// The desired cluster.
     pub inventory: Inventory,
     /// The inventory's path, for the commands that messages suggest.
     pub file: PathBuf,
-    /// Where its keys and the controller's state lie; absolute.
+    /// The absolute path of its keys and the controller's state.
     pub keys_dir: PathBuf,
     /// The executable that nodes get unless the inventory names another.
     pub tool: PathBuf,
     /// An executable for all nodes, whatever the inventory or an upgrade says.
     pub binary: Option<PathBuf>,
-    /// What the cluster is to be formed from, if it is not to begin empty.
+    /// The backup to form the cluster from, if any.
     pub backup: Option<Backup>,
     /// Where its nodes run.
     pub host: Arc<dyn Host>,
@@ -70,7 +70,7 @@ impl Cluster {
         self.inventory.nodes.iter().map(target).collect()
     }
 
-    /// Has pods reached by their addresses, for clients inside of Kubernetes.
+    /// Makes these targets reach pods by their addresses, for clients inside Kubernetes.
     pub fn without_kubectl(&self, targets: &mut [SshTarget]) {
         for target in targets {
             let node = self.inventory.node(&target.name);
@@ -100,7 +100,7 @@ impl Cluster {
         Ok(ClusterState::load(&self.keys_dir, &self.inventory.cluster)?)
     }
 
-    /// As [`Cluster::state`], for what takes a cluster that was formed.
+    /// Like [`Cluster::state`], but fails if the cluster was not formed.
     pub(super) fn formed(&self) -> Result<ClusterState, Failure> {
         self.state()?.ok_or_else(|| {
             let message =
@@ -109,8 +109,8 @@ impl Cluster {
         })
     }
 
-    /// Where a node's executable comes from: what this command was told, else the inventory, else
-    /// what the cluster was upgraded to, else this very program.
+    /// The source of a node's executable: this command's argument, else the inventory's, else the
+    /// program of the last upgrade, else this program.
     pub(super) fn executable(&self, state: Option<&ClusterState>, node: &NodeSpec) -> PathBuf {
         let upgraded = state.and_then(|state| state.program.as_ref());
         let upgraded = upgraded.map(|program| program.path(&self.keys_dir));
@@ -118,7 +118,7 @@ impl Cluster {
         given.or(upgraded).unwrap_or_else(|| self.tool.clone())
     }
 
-    /// What lies and runs on the host of a node, without the content of files.
+    /// The state of a node's host, without file contents.
     pub(super) fn look_at(&self, node: &NodeSpec) -> Result<HostState, HostError> {
         self.host.find(&NodePaths::of(node), &Wanted { executable: None, files: &[] })
     }
@@ -129,8 +129,8 @@ impl Cluster {
         Ok(found.running.or(found.waiting).is_some())
     }
 
-    /// How the nodes of the inventory are reached. One whose address is to change still listens
-    /// where it did.
+    /// How the inventory's nodes are reached. A node whose address is about to change is also tried
+    /// at its old one.
     pub(super) fn contacts(&self) -> Vec<Contact> {
         let mut contacts: Vec<Contact> = self.inventory.nodes.iter().map(Contact::of).collect();
         let state = self.state().ok().flatten();

@@ -1,10 +1,9 @@
 //! Whether a cluster's nodes are where this program would act on them.
 //!
-//! A node of this machine keeps its data below the home of the user who deployed it. Under another
-//! HOME, with sudo or from cron, there is no such directory, and that alone does not mean that
-//! there is no such node. So before a node counts as missing, three witnesses are asked: the
-//! process that has the node's address; the note of where the node was deployed, which lies beside
-//! the keys; and whatever answers on the node's address.
+//! A local node keeps its data under the home directory of the user who deployed it. With another
+//! HOME, under sudo or from cron, that directory is not found although the node exists. So before a
+//! node counts as missing, three sources are checked: the process that holds its address, the note
+//! in the keys directory of where it was deployed, and whatever answers on its address.
 //!
 //! What must never happen: something is changed or deleted because a node was looked for in the
 //! wrong place.
@@ -49,25 +48,24 @@ pub enum Location {
         at: PathBuf,
         /// Where it was looked for.
         expected: PathBuf,
-        /// Whose process or directory it is, if that can be told.
+        /// The owner of the process or directory, if known.
         user: Option<String>,
         runs: bool,
     },
     /// Where it should be, and another user's process.
     User(String),
-    /// It answers on its address, and none of the processes that can be seen here is it: it runs
-    /// on another machine or in another container.
+    /// It answers on its address, but is not a process that is visible here: it runs on another
+    /// machine or in another container.
     Unseen,
 }
 
-/// Refuses to go on unless these nodes are where this program would act on them, and may be
-/// touched. A directory that cannot be looked at is no error here: the caller comes to it and
-/// reports it.
+/// Fails unless these nodes are where this program expects them, and may be accessed. An unreadable
+/// directory is not an error here: the caller reports it later.
 pub(super) fn must_be_here(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
     must_be_found(cluster, nodes, |_found| true)
 }
 
-/// As [`must_be_here`], but for nodes that are here and another user's.
+/// Like [`must_be_here`], but accepts nodes that are here and belong to another user.
 pub(super) fn must_not_be_elsewhere(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
     must_be_found(cluster, nodes, |found| found.other_user.is_none())
 }
@@ -85,8 +83,7 @@ fn must_be_found(
     elsewhere(cluster, &seen).first().map_or(Ok(()), |elsewhere| Err(elsewhere.failure()))
 }
 
-/// Those of the nodes on this machine that are not where they were looked for; `seen` is what was
-/// found there.
+/// The local nodes that are not where they were expected; `seen` is what was found there.
 pub(super) fn elsewhere(cluster: &Cluster, seen: &[(&NodeSpec, &HostState)]) -> Vec<Elsewhere> {
     let mut all: Vec<Elsewhere> = Vec::new();
     let mut add = |node: &NodeSpec, place: Location| match all
@@ -137,7 +134,7 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
     Some(Location::Directory { at, expected, user, runs: false })
 }
 
-/// Those of the nodes that answer, with a certificate of this cluster.
+/// The nodes that answer with a certificate of this cluster.
 fn that_answer<'a>(cluster: &Cluster, nodes: &[&'a NodeSpec]) -> Vec<&'a NodeSpec> {
     let keys = if nodes.is_empty() { None } else { cluster.keys().ok().flatten() };
     let client = keys.and_then(|keys| NodeClient::new(&keys, &cluster.inventory.cluster).ok());
@@ -164,8 +161,8 @@ pub fn give_back_keys(cluster: &Cluster) {
     ownership::give_back(&cluster.keys_dir, &names);
 }
 
-/// Where a node is in the home of the user who owns the keys, if what lies there is of this
-/// cluster: for clusters that were deployed before there was a note.
+/// A node's directory in the home of the keys' owner, if it belongs to this cluster. For clusters
+/// that were deployed before the note existed.
 fn usual_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
     let home = ownership::home_of_owner(&cluster.keys_dir)?;
     let below = Path::new(".local/state/paxos").join(&cluster.inventory.cluster).join(node);
@@ -328,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_out_is_the_home_that_the_nodes_were_deployed_with() {
+    fn the_hint_names_the_home_that_the_nodes_were_deployed_with() {
         let variable =
             |at: &str| environment(Path::new(at), Path::new("/h/bob/.local/state/paxos/c"));
         // Which of the two it is depends on where the tests run.
@@ -341,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_one_home_are_told_together() {
+    fn nodes_of_one_home_are_reported_together() {
         let place = Location::Directory {
             at: "/a/paxos/c".into(),
             expected: "/b/paxos/c".into(),

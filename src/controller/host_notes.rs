@@ -18,7 +18,7 @@ const NOTE: &str = "host.yaml";
 #[derive(Serialize, Deserialize)]
 struct HostNote {
     connection: Connection,
-    /// As the inventory has it. That in `paths` is read with the home directory of this machine.
+    /// Verbatim from the inventory. In `paths` it is resolved with this machine's home directory.
     directory: PathBuf,
     paths: NodePaths,
 }
@@ -110,7 +110,7 @@ mod tests {
     use crate::controller::host::login::Login;
 
     #[test]
-    fn a_note_holds_what_leads_to_the_host() {
+    fn a_note_records_how_to_reach_the_host() {
         let folder = tempfile::tempdir().unwrap();
         let mut node = crate::controller::plan::tests::three_nodes().nodes.remove(0);
         node.connection = Connection::Ssh(Login {

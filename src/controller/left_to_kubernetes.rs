@@ -1,6 +1,6 @@
-//! What Kubernetes does for nodes in pods, and `paxos-ctl` for all others: it brings the program,
-//! starts and ends containers, and removes volumes. A command for one of these names that of
-//! `kubectl` which does it.
+//! For nodes in pods, Kubernetes and not `paxos-ctl` installs the program, starts and stops
+//! containers, and removes volumes. A command for such a task is refused, with the `kubectl`
+//! command to use instead.
 
 use super::cluster::Cluster;
 use super::deploy::destroy_check::must_be_meant;

@@ -31,7 +31,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 /// Between two looks at a node that does not answer yet.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// One look may take this long, so that a node that hangs does not hide one that died.
+/// The limit for one status request, so that a hung node does not hide a dead one.
 const LOOK_LIMIT: Duration = Duration::from_secs(2);
 
 /// How many lines of a node's log go into the message about its death.
@@ -73,7 +73,7 @@ pub fn restart(
 /// left no more to do than that.
 pub fn wait_until_it_serves(cluster: &Cluster) -> Result<(), Failure> {
     let mut running = cluster.named(&[])?;
-    // What cannot be looked at was told before.
+    // Unreachable hosts were reported earlier.
     running.retain(|node| cluster.runs(node).unwrap_or(false));
     NodeManager::new(cluster)?.wait(&running)
 }
@@ -89,7 +89,7 @@ impl<'a> NodeManager<'a> {
         Ok(NodeManager { cluster, client: cluster.node_client()? })
     }
 
-    /// What all nodes answer.
+    /// The status of every node.
     pub(super) fn ask_all(&self) -> BTreeMap<String, NodeAnswer> {
         self.client.ask_all(&self.cluster.contacts(), ASK_LIMIT)
     }
@@ -116,7 +116,7 @@ impl<'a> NodeManager<'a> {
         self.wait_caught_up(node)
     }
 
-    /// Has a node load its settings file, with an answer that says whether it did.
+    /// Asks a node to reload its settings file, and checks that it did.
     pub(super) fn reload_settings(&self, node: &NodeSpec) -> Result<(), Failure> {
         self.client.tell(node, "paxos config reload", ASK_LIMIT).map_err(|why| {
             let message = format!("{} did not confirm its new settings: {why}", node.name);
@@ -190,7 +190,8 @@ impl<'a> NodeManager<'a> {
             let hint = "see paxos-ctl status, or restart with --force";
             return Err(Failure::new(Code::NoQuorum, message, hint));
         };
-        // One that answers us may be cut off from the others, and then it is no help to them.
+        // A node that answers us may be cut off from the others, and then does not count for their
+        // quorum.
         let answering = |name: &str| {
             answers.get(name).is_some_and(|answer| answer.as_ref().is_ok_and(takes_part))
         };

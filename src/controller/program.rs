@@ -36,7 +36,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// What a file is. Fails when it cannot be read, or is no program of ours.
+    /// Identifies a file. Fails if it cannot be read, or is not a paxos program.
     pub fn of(file: &Path) -> Result<Program, Failure> {
         let unable = |error: io::Error| {
             let message = format!("cannot read the program {}: {error}", file.display());
@@ -60,13 +60,13 @@ impl Program {
         format!("{}-{}", self.version, self.sum.get(..SUM_CHARS).unwrap_or(&self.sum))
     }
 
-    /// Where its copy lies.
+    /// The path of its copy.
     pub fn path(&self, keys_dir: &Path) -> PathBuf {
         keys_dir.join(PROGRAMS).join(self.name()).join("paxos")
     }
 
-    /// Copies a file, which is this program, to where its copy lies, unless it is there. Fails when
-    /// it cannot be copied; nothing lies there then.
+    /// Stores a copy of this program from `file`, unless there is one. A failure leaves no partial
+    /// copy.
     pub fn keep(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
         let path = self.path(keys_dir);
         let unable = |error: io::Error| {
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_kept_whole_and_others_are_forgotten() {
+    fn a_program_is_copied_whole_and_other_copies_are_removed() {
         let folder = tempfile::tempdir().unwrap();
         let keys = folder.path().join("keys");
         let make = |tail: &str| {

@@ -5,8 +5,8 @@
 //! noted before it is: so no node that ever voted can get one again. A node that joins, or whose
 //! log was lost, gets the same genesis with a voter generation that no configuration ever named.
 //!
-//! What changes later in the cluster (members, quorums) is decided by the cluster's log. Here is a
-//! copy of what a node reported last, for deployments that find no node running.
+//! Later changes (members, quorums) are decided by the cluster's log. This file keeps a copy of the
+//! last report, for deployments that find no node running.
 
 use super::inventory::{Inventory, NodeSpec};
 use super::program::Program;
@@ -30,8 +30,8 @@ pub(super) const REMOVED: &str = "removed-ids";
 /// The one layout there is so far.
 const STATE_VERSION: u32 = 1;
 
-/// α of a new cluster: slots that may be open at once. One command takes one slot, so this bounds
-/// the writes under way; a thousand clients have room, and a new leader takes up what is open
+/// α of a new cluster: how many slots may be open at once. One command takes one slot, so this
+/// bounds the writes in flight. A thousand clients fit, and a new leader finishes the open slots
 /// within a second.
 const WINDOW: u32 = 4096;
 
@@ -57,7 +57,7 @@ pub struct Founder {
     pub address: String,
     /// Under which id it proposes, if it does.
     pub proposer: Option<u64>,
-    /// Which voter it is, 16 hexadecimal digits, if it votes.
+    /// Its voter generation, 16 hexadecimal digits, if it votes.
     pub generation: Option<String>,
     /// Whether it keeps a store.
     pub learner: bool,
@@ -159,7 +159,7 @@ fn role_names(proposer: bool, acceptor: bool, learner: bool) -> Vec<String> {
     roles.into_iter().filter(|(_, has)| *has).map(|(name, _)| name.to_owned()).collect()
 }
 
-/// What a cluster was formed with.
+/// The founding configuration of a cluster, and later notes on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterState {
@@ -173,23 +173,23 @@ pub struct ClusterState {
     phase2: u16,
     /// The nodes, in the order of the inventory.
     pub nodes: Vec<Founder>,
-    /// What the cluster was upgraded to, if it ever was.
+    /// The program of the last upgrade or rollback, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<Program>,
-    /// What it ran before that.
+    /// The program before that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Program>,
-    /// Whether it was taken back to what it is to run.
+    /// Whether the last change of program was a rollback.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_back: bool,
     /// To which cluster version its first deployment has still to raise it. Older programs refuse a
     /// state with a key that they do not know, so it is written only for as long as that is due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raise_to: Option<u16>,
-    /// What it was formed from, if it did not begin empty.
+    /// The backup that it was formed from, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
-    /// When it lost its quorum for ever, and how it went on; the last one last.
+    /// Its unsafe recoveries, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryRecord>,
     /// The members as a node reported them last, once they are others than the cluster was formed
@@ -217,9 +217,9 @@ pub enum StateError {
     File {
         /// What was tried.
         what: &'static str,
-        /// With which.
+        /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         reason: String,
     },
     /// The file does not hold what it should.
@@ -228,18 +228,18 @@ pub enum StateError {
          Do not delete it: it is what keeps a second genesis from being handed out"
     )]
     Malformed {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         reason: String,
     },
-    /// What it holds makes no genesis.
+    /// No valid genesis can be built from it.
     #[error("no genesis can be made of the cluster's nodes: {0}")]
     Genesis(String),
 }
 
 impl Founder {
-    /// Which voter it is, if it votes.
+    /// Its voter generation, if it votes.
     pub fn voter(&self) -> Result<Option<VoterGeneration>, StateError> {
         generation(self)
     }
@@ -342,7 +342,7 @@ impl ClusterState {
         self.recoveries.iter().find(|recovery| recovery.lost.iter().any(|lost| lost == name))
     }
 
-    /// Those of its nodes that were not given up.
+    /// The founding nodes that were not given up.
     pub fn members(&self) -> impl Iterator<Item = &Founder> {
         self.nodes.iter().filter(|node| self.lost(&node.name).is_none())
     }
@@ -441,7 +441,7 @@ impl ClusterState {
         self.note(KnownMembers::from(status))
     }
 
-    /// As [`ClusterState::follow`], for members that are known otherwise.
+    /// Like [`ClusterState::follow`], for members that are known otherwise.
     pub(super) fn note(&mut self, members: KnownMembers) -> bool {
         self.removed.extend(self.known().members.iter().map(|member| member.id));
         self.removed.retain(|id| members.members.iter().all(|member| member.id != *id));
@@ -539,9 +539,9 @@ fn generation(node: &Founder) -> Result<Option<VoterGeneration>, StateError> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Backup {
-    /// Where it lies on this machine.
+    /// Its path on this machine.
     pub file: PathBuf,
-    /// What the nodes have to know of it.
+    /// The description of it that goes into the genesis.
     pub holds: Restored,
 }
 
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_back_as_it_was_and_makes_the_same_genesis() {
+    fn a_saved_state_loads_unchanged_and_gives_the_same_genesis() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(ClusterState::load(folder.path(), "c").unwrap(), None);
         let mut state = formed();
@@ -585,7 +585,7 @@ mod tests {
         state.save(folder.path()).unwrap();
         let mode = std::fs::metadata(folder.path().join(STATE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        // A directory of that name stands in the way of the rename, for root as well.
+        // A directory of that name makes the rename fail, even for root.
         let other = tempfile::tempdir().unwrap();
         std::fs::create_dir(other.path().join(STATE)).unwrap();
         assert!(matches!(state.save(other.path()), Err(StateError::File { what: "write", .. })));

@@ -59,7 +59,7 @@ pub(super) fn poll_while_advancing<P: Ord + Copy>(
 /// that may stand before all of them: sshd begins to turn logins away at ten that are not through.
 const FAN_OUT: usize = 8;
 
-/// Does the same for each of them, several at a time, and gives what came of it in their order.
+/// Calls a function for each item, several at a time, and returns the results in order.
 ///
 /// # Panics
 /// When the work does.
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_are_worked_on_and_keep_their_order() {
+    fn all_items_are_processed_and_keep_their_order() {
         let items: Vec<usize> = (0..100).collect();
         assert_eq!(
             in_parallel(&items, |item| item * 2),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn it_waits_while_there_is_progress_and_bears_a_few_setbacks() {
+    fn waiting_continues_with_progress_and_tolerates_a_few_setbacks() {
         let wait = |steps: &[u32]| {
             let mut steps = steps.iter().copied();
             poll_while_advancing(Duration::ZERO, Duration::ZERO, || steps.next())
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn it_looks_again_until_there_is_something_or_the_end() {
+    fn polling_ends_with_a_result_or_at_the_deadline() {
         let mut looks = 0;
         let mut look = |wanted: u32| {
             looks += 1;

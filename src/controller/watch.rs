@@ -12,10 +12,10 @@ pub trait Watch: Send + Sync {
     /// Something begins on the host of a node.
     fn begins(&self, node: &str, what: &str);
 
-    /// What began there is over, well or not.
+    /// The work on this node has ended, successfully or not.
     fn ends(&self, node: &str);
 
-    /// So many bytes of an executable are on their way to the host of a node.
+    /// Reports how many bytes of an executable were sent to a node's host.
     fn sent(&self, node: &str, sent: u64, total: u64);
 }
 
@@ -42,7 +42,7 @@ impl Watched {
         done
     }
 
-    /// So many bytes of an executable are on their way.
+    /// Reports how many bytes of an executable were sent.
     pub(super) fn sent(&self, node: &str, sent: u64, total: u64) {
         if let Some(watch) = &self.0 {
             watch.sent(node, sent, total);

@@ -1,4 +1,4 @@
-//! Who imports whom, and what pure code may not call.
+//! Rules on imports, and on what pure code may call.
 
 use super::source::{Mention, Source};
 use super::{
@@ -166,7 +166,7 @@ pub fn owners(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// What one seed decides names no crate that waits, nor those that belong to one.
+/// Code that the simulator runs names no async runtime, nor a crate that belongs to one.
 pub fn waiting(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     let is_watched = |file: &&Source| NEVER_WAITS.iter().any(|place| file.path.starts_with(place));

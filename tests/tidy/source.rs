@@ -9,7 +9,7 @@
 use std::fs;
 use std::path::Path;
 
-/// What a token is.
+/// The kind of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A word: identifier or keyword.
@@ -25,7 +25,7 @@ pub enum Kind {
 pub struct Token {
     pub kind: Kind,
     pub text: String,
-    /// From 1.
+    /// The line number, from 1.
     pub line: usize,
     /// Inside an item that only tests compile.
     pub test: bool,

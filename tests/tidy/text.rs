@@ -34,7 +34,7 @@ pub fn assertions(files: &[Source]) -> Vec<Violation> {
     })
 }
 
-/// What came from outside may be wrong, and then an error says so.
+/// Input from outside may be wrong, so it must produce an error and not a panic.
 pub fn unwraps(files: &[Source]) -> Vec<Violation> {
     calls(files, |file, i| {
         let called = i > 0 && file.is(i - 1, ".") && file.is(i + 1, "(");
@@ -133,7 +133,7 @@ pub fn sources(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// Whether `word` stands in `line` with nothing of a word beside it.
+/// Whether `line` contains `word` as a whole word.
 fn has_word(line: &str, word: &str) -> bool {
     let part_of_word = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {

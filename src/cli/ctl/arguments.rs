@@ -75,7 +75,7 @@ pub(super) enum Verb {
     OfCluster(ClusterVerb),
 }
 
-/// What is done to the cluster of an inventory.
+/// The commands that act on the cluster of an inventory.
 #[derive(Subcommand)]
 pub(super) enum ClusterVerb {
     /// Checks whether every host meets the requirements; exit 0 if nothing fails, else 78
@@ -227,7 +227,7 @@ impl ClusterVerb {
         matches!(self, Exec { .. } | Logs { .. } | Verify { .. })
     }
 
-    /// What it does that Kubernetes does for nodes in pods.
+    /// The task of this command, if Kubernetes does it for nodes in pods.
     pub(super) fn not_for_pods(&self) -> Option<Task> {
         match self {
             ClusterVerb::Stop(_) => Some(Task::Stop),

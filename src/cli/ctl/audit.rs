@@ -1,4 +1,4 @@
-//! What `paxos-ctl` did before: a journal for each run, and `paxos-ctl audit`, which shows them.
+//! Writes a journal for each run; `paxos-ctl audit` shows them.
 
 use super::interrupt::Working;
 use super::progress::{Speaker, StepEnd};
@@ -14,8 +14,8 @@ use crate::wire::show::escape::one_line;
 use crate::wire::show::report::table;
 use serde_json::json;
 
-/// Does something, tells of its steps, and notes them in the journal of a run. It may be
-/// interrupted between two of them.
+/// Runs `work`, reports its steps, and records them in a journal. A signal stops it between two
+/// steps.
 pub(crate) fn journaled<T>(
     cluster: &Cluster,
     verb: &str,
@@ -72,8 +72,8 @@ pub(crate) fn noted<T>(
     result
 }
 
-/// Does something and tells of its steps, each of which is noted before it begins. It may be
-/// interrupted between two of them; `go_on` says what to do then.
+/// Runs `work` and reports its steps, calling `note` before each. A signal stops it between two
+/// steps; `go_on` is the hint for that case.
 pub(crate) fn told<T>(
     cluster: &Cluster,
     speaker: &mut Speaker,
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_typed_stays_in_its_line() {
+    fn control_characters_in_a_journal_are_escaped() {
         let begin = |words: &[&str]| {
             shown(&journal::Record::Begin {
                 at: "T".to_owned(),

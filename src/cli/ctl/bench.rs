@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_and_limits_are_not() {
+    fn invalid_values_are_refused_and_boundary_values_accepted() {
         for words in [
             ["--clients", "0"],
             ["--clients", "1001"],

@@ -24,7 +24,7 @@ use std::path::Path;
 pub(crate) struct Invocation<'a> {
     /// The inventory's path.
     pub(crate) file: &'a Path,
-    /// Without asking.
+    /// Do not ask for confirmation.
     pub(crate) yes: bool,
     /// For people or programs.
     pub(crate) format: Format,

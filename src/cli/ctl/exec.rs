@@ -1,4 +1,4 @@
-//! `paxos-ctl exec`: a command on the hosts, and what came of it on each.
+//! `paxos-ctl exec`: runs a command on the hosts and shows each result.
 
 use super::reply::Reply;
 use crate::cli::{exit, output};

@@ -22,7 +22,7 @@ const VERBS: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// What to say to a verb that is known from elsewhere.
+/// The hint for a command that belongs to another tool.
 pub(crate) fn hint(error: &clap::Error) -> Option<String> {
     if error.kind() != ErrorKind::InvalidSubcommand {
         return None;
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn habits_are_answered_and_slips_left_to_clap() {
+    fn commands_of_other_tools_get_a_hint_and_typos_are_left_to_clap() {
         assert!(hint_of(&["up"]).unwrap().contains("deploy"));
         assert!(hint_of(&["get", "k"]).unwrap().contains("paxos help"));
         assert_eq!(hint_of(&["deply"]), None);
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn none_of_them_is_a_verb_of_ours() {
+    fn no_foreign_command_is_also_one_of_ours() {
         for word in VERBS.iter().flat_map(|(words, _)| words.iter()) {
             assert!(ctl::grammar().find_subcommand(word).is_none(), "{word}");
         }

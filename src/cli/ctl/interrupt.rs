@@ -1,13 +1,12 @@
-//! Ctrl-C while `paxos-ctl` changes something, SIGTERM and SIGHUP: the first lets the step in hand
-//! finish, the second ends the program at once, and so does SIGQUIT.
+//! Signal handling. The first SIGINT, SIGTERM or SIGHUP lets the current step finish. A second one,
+//! or SIGQUIT, ends the program at once.
 //!
-//! A step is what stands in the journal as one. A run calls [`Working::may_begin`] before each
-//! step, so it stops between two of them: its locks are released, its journal says that it was
-//! interrupted, and `paxos-ctl resume` goes on. After the second signal everything is as after
-//! SIGKILL, from which `resume` goes on as well. While no run is under way the first signal ends
-//! the program, and the programs that work for it.
+//! A run calls [`Working::may_begin`] before each step of its journal, so it stops between two
+//! steps: its locks are released, its journal says that it was interrupted, and `paxos-ctl resume`
+//! continues it. A second signal has the effect of SIGKILL, after which `resume` works too. Outside
+//! a run the first signal ends the program and its children.
 //!
-//! What must never happen: a second signal that is not heeded, whatever the program hangs in.
+//! What must never happen: a second signal is ignored because the program hangs.
 //!
 //! The cost: a thread, for as long as the program runs.
 //!
@@ -46,7 +45,7 @@ fn work() -> MutexGuard<'static, Option<RunUnderWay>> {
 
 /// While this lives a signal does not end the program.
 pub(crate) struct Working {
-    /// The step in hand.
+    /// The current step.
     step: Option<String>,
 }
 
@@ -57,7 +56,7 @@ impl Drop for Working {
 }
 
 impl Working {
-    /// A run begins; `go_on` says how to go on with it.
+    /// Begins a run; `go_on` is the hint on how to continue it.
     pub(crate) fn begin(go_on: String) -> Working {
         *work() = Some(RunUnderWay { go_on, asked: None });
         Working { step: None }
@@ -85,7 +84,7 @@ pub(crate) fn is_asked_for() -> bool {
     work().as_ref().is_some_and(|work| work.asked.is_some())
 }
 
-/// From now on signals are heeded here; `format` is for the last words. To be called once.
+/// Installs the signal handlers; `format` is that of the final message. Call it once.
 ///
 /// When the system does not let this program handle signals.
 pub(crate) fn listen(format: Format) -> Result<(), Failure> {

@@ -9,7 +9,7 @@ use crate::wire::failure::{Code, Failure};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-/// What is printed.
+/// The subcommands of `paxos-ctl k8s`.
 #[derive(Subcommand)]
 pub(crate) enum K8sVerb {
     /// Prints the Kubernetes manifests of a cluster whose hosts are pods
@@ -58,7 +58,7 @@ pub(super) fn k8s(cluster: &Cluster, verb: &K8sVerb) -> Result<Reply, Failure> {
     Ok(Reply { exit: exit::DONE, text, json: list(objects) })
 }
 
-/// As `kubectl apply` takes several objects in JSON.
+/// Wraps objects in a `List`, which is how `kubectl apply` accepts several in JSON.
 fn list(objects: Vec<Value>) -> Value {
     json!({"apiVersion": "v1", "kind": "List", "items": objects})
 }

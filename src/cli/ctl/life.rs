@@ -1,4 +1,4 @@
-//! What `paxos-ctl` does with a cluster that stands: status, verify, stop, kill, restart, destroy.
+//! Commands for a deployed cluster: status, verify, stop, kill, restart, destroy.
 
 use super::audit::{journaled, noted, told};
 use super::progress::speaker;
@@ -38,7 +38,7 @@ pub(super) fn halt(cluster: &Cluster, names: &[String], how: Halt) -> Result<Rep
     let nodes = cluster.named(names)?;
     let (verb, halted) = match how {
         Halt::Gently => ("stopped", noted(cluster, "stop", names, || stop(cluster, &nodes))?),
-        // Also while another paxos-ctl is at work: that may be the reason to kill nodes.
+        // Ignores locks: a hung paxos-ctl may be the reason to kill nodes.
         Halt::AtOnce => {
             ("killed", noted(cluster, "kill", names, || stop::halt(cluster, &nodes, how))?)
         }

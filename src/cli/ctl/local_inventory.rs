@@ -68,7 +68,7 @@ mod tests {
     use crate::controller::inventory::Connection;
 
     #[test]
-    fn what_is_printed_is_an_inventory_of_this_machine() {
+    fn the_output_is_a_valid_local_inventory() {
         let text = text("mine").unwrap();
         let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
         let inventory = Inventory::from_sources(&sources, Path::new("/state")).unwrap();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_none_is_refused() {
+    fn an_invalid_cluster_name_is_refused() {
         assert_eq!(text("No Name").unwrap_err().code, Code::Usage);
     }
 }

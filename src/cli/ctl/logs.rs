@@ -1,7 +1,7 @@
 //! `paxos-ctl logs`: the last lines that nodes wrote, node by node; or, with `-f` and with
 //! `--protocol`, what all of them say as one story.
 //!
-//! What is followed has no end, so with `-o json` it is one object a line rather than one object.
+//! With `--follow` the output has no end, so `-o json` prints one object per line.
 
 use super::reply::Reply;
 use crate::cli::{exit, output};
@@ -67,7 +67,7 @@ pub(crate) fn logs(
 }
 
 fn files(cluster: &Cluster, names: &[String], query: &LogQuery) -> Result<Reply, Failure> {
-    // What is looked for may lie further back than the last lines.
+    // A match may be older than the last lines.
     let read = if query.grep.is_some() { usize::MAX } else { query.lines };
     let mut logs = last_lines(cluster, names, read)?;
     for (_, lines) in &mut logs {
@@ -115,7 +115,7 @@ impl LineStyle {
     }
 }
 
-/// Of all nodes, as they come.
+/// Prints the lines of all nodes as they arrive.
 fn followed(
     cluster: &Cluster,
     names: &[String],

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plugin_and_a_program_are_told_and_no_command_empties_its_own_input() {
+    fn plugins_and_scripts_are_recognised_and_no_hint_overwrites_its_input() {
         assert_eq!(form("#!/bin/sh\necho '{}'\n"), Some("a program that prints an inventory"));
         let plugin = "# ours\nplugin: amazon.aws.aws_ec2\nregions: [eu]\n";
         assert_eq!(form(plugin), Some("the configuration of an inventory plugin"));

@@ -49,7 +49,7 @@ pub(super) fn plan_json(plan: &Plan, cluster: &str) -> Value {
 }
 
 fn plan_exit(plan: &Plan) -> u8 {
-    // What an operator has to mend in the inventory comes before what may come back by itself.
+    // A mistake in the inventory takes precedence over a failure that may be temporary.
     match (plan.blockers.iter().map(|blocker| blocker.code().exit()).max(), plan.is_empty()) {
         (Some(exit), _) => exit,
         (None, false) => CHANGES_PENDING,

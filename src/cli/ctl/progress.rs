@@ -27,29 +27,29 @@ const BYTES_EVERY: Duration = Duration::from_millis(250);
 /// The run that is reported.
 static RUN: Mutex<Option<ShownRun>> = Mutex::new(None);
 
-/// Whether any event was told.
+/// Whether any event was printed.
 static EVENTS: AtomicBool = AtomicBool::new(false);
 
 fn run() -> MutexGuard<'static, Option<ShownRun>> {
     RUN.lock().expect("no holder of this lock panics")
 }
 
-/// Tells of runs.
+/// Reports the progress of runs.
 pub(crate) struct Speaker {
     format: Format,
 }
 
-/// How the step in hand ended.
+/// How the current step ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StepEnd {
-    /// As it should.
+    /// It succeeded.
     Done,
     /// With a failure.
     Failed,
 }
 
 impl StepEnd {
-    /// An interrupted run had finished the step in hand.
+    /// An interrupted run has finished its current step.
     pub(crate) fn of<T>(result: &Result<T, Failure>) -> StepEnd {
         match result {
             Err(failure) if failure.code != Code::Interrupted => StepEnd::Failed,
@@ -93,7 +93,7 @@ impl Telling {
         }
     }
 
-    /// The run is over, and the step in hand with it.
+    /// Ends the run and its current step.
     pub(crate) fn end(self, ended: StepEnd) {
         if let Some(run) = run().as_mut() {
             run.end(ended);
@@ -144,7 +144,7 @@ struct ShownRun {
     nodes: Vec<String>,
     form: Form,
     step: Option<OpenStep>,
-    /// When bytes on their way to a node were last told of.
+    /// When the progress of each node's upload was last reported.
     told: BTreeMap<String, Instant>,
 }
 
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_of_a_node_is_told_from_one_of_none() {
+    fn steps_with_and_without_a_node_are_distinguished() {
         let nodes = ["n1", "n2"].map(str::to_owned).into();
         let (form, told) = (Form::Lines, BTreeMap::new());
         let run = ShownRun { id: None, nodes, form, step: None, told };

@@ -1,5 +1,5 @@
-//! `paxos-ctl recover`: what is left of a cluster that lost its quorum for ever, and how it goes
-//! on with that.
+//! `paxos-ctl recover`: shows the survivors of a cluster that lost its quorum for good, and
+//! continues with them.
 
 use super::audit::journaled;
 use super::plan::CHANGES_PENDING;
@@ -40,7 +40,7 @@ pub(crate) struct RecoverArgs {
     revision: Option<u64>,
 }
 
-/// What a recovery means below the cluster version at which revisions jump.
+/// The warning for a cluster version at which revisions cannot jump.
 const CANNOT_JUMP: &str = "below cluster version 4 revisions cannot jump: those of lost writes are \
                            given out again, so a condition on an old revision may hold of another \
                            value\n";

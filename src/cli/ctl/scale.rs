@@ -18,7 +18,7 @@ pub(crate) struct VotersOf {
     pub(crate) words: Vec<String>,
 }
 
-/// Has so many nodes vote. The number is the only word.
+/// Sets the number of voters, which is the only argument.
 pub(super) fn scale(
     cluster: &Cluster,
     given: Invocation<'_>,
@@ -39,7 +39,7 @@ pub(super) fn scale_to(
     }
     let plan = plan(&cluster.inventory, &facts);
     show(cluster, &plan, given, &heading(voters))?;
-    // From here on every deployment comes to the same end.
+    // From here on every deployment applies this number.
     save_voters(cluster, voters)?;
     let mut reply = carry_out(cluster, given, &Operation::Scale(voters), &plan, &facts)?;
     reply.json["voters"] = json!(voters);

@@ -1,5 +1,5 @@
-//! `paxos-ctl keys diagnose`: why a key or certificate is let in or refused, which no node tells
-//! over ssh.
+//! `paxos-ctl keys diagnose`: explains why a key or certificate is accepted or refused, which a
+//! node does not reveal over SSH.
 
 use super::time;
 use crate::cli::ctl::reply::Reply;
@@ -38,7 +38,7 @@ pub(super) fn diagnose(
     Ok(Reply { exit, text, json: to_json(&read, &diagnosis) })
 }
 
-/// What ssh would show: with a private key, the certificate that lies beside it.
+/// The file that ssh would present: for a private key, the certificate next to it.
 fn beside(file: &Path) -> PathBuf {
     let mut certificate = file.as_os_str().to_owned();
     certificate.push("-cert.pub");

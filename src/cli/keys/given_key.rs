@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_accepts_is_refused_by_name() {
+    fn an_unsupported_key_is_refused_by_name() {
         let other = KEY.replace("JdD7y3a", "JdD7y3b");
         for (text, part) in [
             (String::new(), "empty"),

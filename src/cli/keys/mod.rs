@@ -161,7 +161,7 @@ pub(super) struct Issue {
     force_command: Option<String>,
 }
 
-/// What is rotated in one stage.
+/// The options of rotations that have a single stage.
 const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
 
 impl KeysVerb {
@@ -315,7 +315,7 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
         source_addresses: wanted.source_address.clone(),
         force_command: wanted.force_command.clone(),
     };
-    // Before anything is signed, for not every path can stand in it.
+    // Checked before anything is signed, because an ssh_config cannot hold every path.
     let private = public_key.as_deref().and_then(private_half);
     let ssh_config =
         issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
@@ -352,7 +352,7 @@ fn private_half(public: &Path) -> Option<PathBuf> {
     let is_public = public.extension().is_some_and(|extension| extension == "pub");
     let private = std::fs::canonicalize(public.with_extension("")).ok()?;
     let text = private.to_str()?;
-    // What ssh_config cannot hold is left for its reader to fill in.
+    // A path that an ssh_config cannot hold is left for the user to fill in.
     let is_writable = !text.contains("${") && !text.contains(char::is_control);
     (is_public && is_writable && private.is_file()).then_some(private)
 }
@@ -458,7 +458,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_to_be_revoked_is_told_by_its_looks() {
+    fn the_target_of_a_revocation_is_recognised_by_its_form() {
         let file = |path: &str| Target::File(PathBuf::from(path));
         assert_eq!(target("17"), Target::Serial(17));
         assert_eq!(target("alice"), Target::Name("alice".to_owned()));

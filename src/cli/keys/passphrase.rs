@@ -31,13 +31,13 @@ use std::process::Stdio;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use zeroize::Zeroizing;
 
-/// As long as OpenSSH takes one.
+/// The same limit as in OpenSSH.
 const PASSPHRASE_BYTES_MAX: usize = 1024;
 
 /// How long a signal may go unnoticed while the user types.
 const LOOK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
-/// What a terminal does not do while the user types a passphrase: show it, edit it, send signals.
+/// The terminal modes that are off while a passphrase is typed: echo, line editing and signals.
 const LOUD: LocalModes = LocalModes::ECHO
     .union(LocalModes::ECHONL)
     .union(LocalModes::ICANON)
@@ -46,7 +46,7 @@ const LOUD: LocalModes = LocalModes::ECHO
 
 /// How the terminal is.
 enum Echo {
-    /// As other programs want it.
+    /// The normal modes.
     On,
     /// Quiet, and how it was before.
     Off(File, Box<Termios>),
@@ -61,7 +61,7 @@ fn echo() -> MutexGuard<'static, Echo> {
     ECHO.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// That the program ends; the error's text is never shown.
+/// The error for a program that is exiting; its text is never shown.
 fn over() -> io::Error {
     io::ErrorKind::Other.into()
 }
@@ -115,7 +115,7 @@ fn by_program(program: &OsString, question: &str) -> Result<Passphrase, Unasked>
     let mut output = output.ok_or_else(|| failed(&"has no output"))?;
     let said = line_of(&mut output, |_| Key::Other, || Ok(()));
     if let Ok(TypedLine::Typed(_)) = said {
-        // What it writes after its first line is ignored, but it may yet fail.
+        // Output after the first line is ignored, but the command may still fail.
         while let Ok(TypedLine::Typed(_)) = line_of(&mut output, |_| Key::Other, || Ok(())) {}
         if interrupt::is_asked_for() {
             return Err(Unasked::Interrupted);
@@ -178,7 +178,7 @@ fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked
     }
 }
 
-/// What is typed is not shown until [`leave_terminal`]. What was typed before is dropped.
+/// Turns the echo off until [`leave_terminal`], and discards pending input.
 fn be_quiet(terminal: &File) -> io::Result<Termios> {
     let mut echo = echo();
     if let Echo::ForGood = *echo {
@@ -196,7 +196,7 @@ fn be_quiet(terminal: &File) -> io::Result<Termios> {
     Ok(quiet)
 }
 
-/// Sets the modes of a terminal and drops what was typed, without waiting for what is to be shown.
+/// Sets the modes of a terminal and discards pending input, without waiting for pending output.
 fn make(terminal: &File, modes: &Termios) -> io::Result<()> {
     tcflush(terminal, QueueSelector::IFlush)?;
     Ok(tcsetattr(terminal, OptionalActions::Now, modes)?)
@@ -222,14 +222,14 @@ fn take_back(next: Echo) -> Option<File> {
         return None;
     }
     let Echo::Off(terminal, before) = std::mem::replace(&mut *echo, next) else { return None };
-    // From the background it would stop the program, and there the terminal is another's anyway.
+    // A background process would be stopped by this, and does not own the terminal anyway.
     if tcgetpgrp(terminal.as_fd()).is_ok_and(|group| group == getpgrp()) {
         let _gone = make(&terminal, &before);
     }
     Some(terminal)
 }
 
-/// What a byte that was typed is for.
+/// The meaning of a typed byte.
 enum Key {
     GiveUp,
     Erase,
@@ -241,7 +241,7 @@ enum Key {
 enum TypedLine {
     Typed(Passphrase),
     GivenUp,
-    /// It ended before there was a line.
+    /// The input ended before a line was complete.
     None,
 }
 
@@ -287,7 +287,7 @@ fn line_of(
             (_, Key::Anew) => length = 0,
             (_, Key::Nothing) => {}
             (byte, Key::Other) => {
-                // One that is too long counts as none, but is read to its end.
+                // A line that is too long is discarded, but read to its end.
                 if let Some(place) = line.get_mut(length) {
                     *place = byte;
                 }

@@ -34,7 +34,7 @@ const PERSON: &str = "--person=";
 const SECRET: &str = "--secret=";
 
 impl PeopleArgs {
-    /// As on a command line, for a journal and for a schedule.
+    /// These arguments as command-line words, for a journal or a schedule.
     fn words(&self) -> Vec<String> {
         let people = self.people.iter().map(|name| format!("{PERSON}{name}"));
         people.chain(self.secrets.iter().map(|secret| format!("{SECRET}{secret}"))).collect()
@@ -76,7 +76,7 @@ impl KeysCommand<'_> {
         }
     }
 
-    /// As [`KeysCommand::renew`], with the words of a journal.
+    /// Like [`KeysCommand::renew`], with the words of a journal.
     pub(super) fn renew_again(self, words: &[String]) -> Result<Reply, Failure> {
         let (nodes, people) = PeopleArgs::split(words);
         self.renew(&nodes, &people)

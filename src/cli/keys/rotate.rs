@@ -1,5 +1,5 @@
-//! `paxos-ctl keys rotate`, `keys rollback` and `keys resume`: a CA or the key of a node is
-//! replaced, certificates are renewed, and what was cut short is gone on with.
+//! `paxos-ctl keys rotate`, `keys rollback` and `keys resume`: replace a CA or a node's key, renew
+//! certificates, and continue an interrupted rotation.
 
 use super::{KeysCommand, delivered_reply};
 use crate::cli::advice;

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 impl DirectoryState {
-    /// What a deployment would make of the data directory; `nearest` is the [`nearest`] of it.
+    /// Whether a deployment could use the data directory; `nearest` is its [`nearest`] existing
+    /// ancestor.
     pub(crate) fn of(paths: &NodePaths, nearest: &Path) -> DirectoryState {
         look(paths, nearest).unwrap_or_else(DirectoryState::Unusable)
     }
@@ -60,7 +61,7 @@ fn look(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> {
 /// Why a node could not be started in its directory, though that can be made and written.
 fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
     match paths.layout {
-        // The program lies in it.
+        // The program is installed in it.
         Layout::Own => mount::noexec(nearest),
         Layout::Image => None,
         Layout::System { .. } => {
@@ -71,7 +72,8 @@ fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
                     system::ACCOUNT
                 ));
             }
-            // What is made below is open, and so is the usual place once a deployment was there.
+            // A deployment makes the directories that it creates accessible, and the default
+            // location too.
             let above = nearest.ancestors().skip(usize::from(nearest == paths.directory));
             let above = above.filter(|path| *path != Path::new(system::STATE));
             let closed = above.into_iter().find(|path| !may_enter(path, account))?;
@@ -107,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_judged_as_a_deployment_would() {
+    fn a_directory_is_judged_like_in_a_deployment() {
         let folder = tempfile::tempdir().unwrap();
         let deep = folder.path().join("a/b/n1");
         assert_eq!(nearest(&deep), folder.path());

@@ -1,7 +1,7 @@
 //! How much room a disk has, and how fast it makes blocks durable.
 //!
-//! One file is written for a moment, under a name of its own, and removed again; where its process
-//! was killed, by the next check there.
+//! A scratch file is written and removed again. If the process is killed, the next check removes
+//! it.
 
 use crate::controller::host::probed::{Disk, Syncs};
 use crate::transport::pki::no_follow::Confined;
@@ -27,11 +27,11 @@ const SYNC_LIMIT: Duration = Duration::from_secs(2);
 /// that hangs now and then.
 const SCRATCH_IS_LEFT: Duration = Duration::from_secs(600);
 
-/// What is in the blocks: something that no file system leaves out.
+/// The content of the blocks: not zeros, which a file system may skip.
 const PATTERN: u8 = 0x5a;
 
 impl Disk {
-    /// Of a directory that is there. Its speed is measured only if `is_usable`.
+    /// Examines an existing directory. Its speed is measured only if `is_usable`.
     pub(crate) fn of(directory: PathBuf, is_usable: bool) -> io::Result<Disk> {
         let measured = is_usable.then(|| measure(&directory).map_err(|error| error.to_string()));
         let found = statvfs(&directory)?;
@@ -47,15 +47,15 @@ impl Disk {
 
 /// A temporary file, which is removed when this is dropped.
 ///
-/// It keeps its name until then: some file systems do not sync what has none. So a check that is
-/// killed leaves it, and the next one on that disk takes it away.
+/// A scratch file, removed on drop. It is not unlinked earlier because some file systems do not
+/// sync unlinked files. So a killed check leaves it behind, and the next check removes it.
 struct Scratch {
     file: File,
     name: String,
     directory: Confined,
 }
 
-/// What its name begins with, before as many hexadecimal digits as a number of 64 bits has.
+/// The prefix of its name; 16 hexadecimal digits follow.
 const SCRATCH: &str = ".paxos-check-";
 
 impl Scratch {
@@ -132,7 +132,7 @@ mod tests {
     use std::time::SystemTime;
 
     #[test]
-    fn the_percentile_is_one_that_was_seen() {
+    fn the_percentile_is_a_measured_value() {
         let summed = |took: &[u64]| {
             let Syncs { count, p99_micros, max_micros } = summary(took.to_vec());
             (count, p99_micros, max_micros)
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_check_left_that_was_killed_goes_with_the_next_one() {
+    fn the_next_check_removes_the_file_of_a_killed_one() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         let (old, young) = (".paxos-check-0123456789abcdef", ".paxos-check-fedcba9876543210");

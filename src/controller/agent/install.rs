@@ -158,7 +158,7 @@ pub(crate) fn receive_executable(
     failed(paths, format!("copy {} to {}", source.display(), target.display()), copy())
 }
 
-/// Makes an executable that lies on the host already the node's.
+/// Makes an executable that is already on the host the node's program.
 pub(crate) fn adopt(paths: &NodePaths, executable: &Path) -> Result<(), HostError> {
     if paths.layout == Layout::Own {
         return Ok(());
@@ -166,7 +166,7 @@ pub(crate) fn adopt(paths: &NodePaths, executable: &Path) -> Result<(), HostErro
     failed(paths, "make it the current version", system::adopt(executable))
 }
 
-/// Checks that programs can be run where the node's is to lie.
+/// Checks that programs can be executed in the directory of the node's program.
 pub(super) fn must_run(paths: &NodePaths, what: &str) -> Result<(), HostError> {
     let directory = paths.directory.ancestors().find(|path| path.is_dir());
     match directory.and_then(mount::noexec) {

@@ -1,9 +1,8 @@
 //! Starts, stops and removes a node on this host, and has it reload its keys.
 //!
-//! What supervises a node is decided here, on its host. A node of this machine's inventory is a
-//! background process of the user who runs the controller, and nothing restarts it by itself. On a
-//! host over ssh it is a unit where [`systemd`](super::systemd) runs the host and root lays it out,
-//! and has a small supervisor of ours otherwise.
+//! The host decides what supervises a node. A local node is a background process of the user who
+//! runs the controller, and is not restarted. On a host over SSH it is a unit if the host has
+//! [`systemd`](super::systemd) and we are root; otherwise it runs under our own small supervisor.
 
 use super::background::start_in_background;
 use super::disk::forget_scratch;
@@ -37,13 +36,13 @@ const HANGUP_LIMIT: Duration = Duration::from_secs(2);
 /// How often it is looked at.
 const HANGUP_LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// What starts a node again that ended and was not told to.
+/// What restarts a node that exited unexpectedly.
 enum Supervisor<'a> {
     /// The host's systemd, of which the node is the unit of this cluster.
     Systemd(Systemd, &'a str),
     /// The small one of ours.
     Ours,
-    /// Nothing.
+    /// It is not restarted.
     Nothing,
 }
 
@@ -65,7 +64,7 @@ pub(in crate::controller) fn is_unit(paths: &NodePaths) -> bool {
     matches!(Supervisor::of(paths), Supervisor::Systemd(..))
 }
 
-/// As [`failed`], for errors of systemd.
+/// Like [`failed`], for errors of systemd.
 fn failed_unit<T>(
     paths: &NodePaths,
     what: &str,
@@ -133,7 +132,7 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
     Ok(if gone { Halted::Stopped(pid) } else { Halted::StillRunning(pid) })
 }
 
-/// Has the node reload its keys, and gives its pid, if it runs.
+/// Signals the node to reload its keys. Returns its pid if it runs.
 pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     let identity = paths.identity();
     let Some(pid) = identity.find().filter(|_| !started::waits(paths)) else { return Ok(None) };

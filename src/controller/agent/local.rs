@@ -14,7 +14,7 @@ use crate::controller::watch::Watched;
 use std::fmt::Display;
 use std::path::Path;
 
-/// This machine.
+/// The host on which this process runs.
 #[derive(Debug, Default)]
 pub struct LocalHost {
     /// The locks that this program holds.
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_received_is_found_again_and_private() {
+    fn received_files_are_private_and_can_be_read_back() {
         let folder = tempfile::tempdir().unwrap();
         let paths = paths(folder.path());
         let source = folder.path().join("program");
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_node_makes_is_removed() {
+    fn only_files_of_the_node_are_removed() {
         let folder = tempfile::tempdir().unwrap();
         let paths = paths(folder.path());
         host().receive(&paths, "keys/bundle", 0o600, b"x").unwrap();
@@ -246,7 +246,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_pipe_in_a_nodes_directory_keeps_nobody_waiting() {
+    fn a_fifo_in_a_nodes_directory_does_not_block() {
         for name in PLANTED {
             let folder = tempfile::tempdir().unwrap();
             let paths = paths(folder.path());
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_a_nodes_directory_leads_nowhere() {
+    fn a_link_in_a_nodes_directory_is_not_followed() {
         for name in PLANTED {
             let folder = tempfile::tempdir().unwrap();
             let paths = paths(folder.path());

@@ -1,4 +1,4 @@
-//! What is on this host of a node. Looking changes nothing.
+//! Inspects a node's files and process on this host, without changing anything.
 
 use super::local::failed;
 use super::ownership;
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_lines_are_the_last() {
+    fn the_tail_of_a_log_is_returned() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("l");
         std::fs::write(&path, "1\n2\n3\n4\n").unwrap();

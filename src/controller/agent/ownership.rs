@@ -4,8 +4,9 @@
 //! and nodes that run as root, would be out of that user's reach from then on. So root starts such
 //! a node as the owner of its directory, and gives the owner what it made there.
 //!
-//! What must never happen: root gives away a file that has a second name or lies behind a link. So
-//! it gives only directories and plain files of one name, through an open descriptor.
+//! What must never happen: root changes the owner of a file that has a second hard link or is
+//! behind a symbolic link. So only directories and regular files with one link are changed, through
+//! an open descriptor.
 
 use crate::controller::host::process::user_of;
 use crate::controller::host::system::{home_of, user_name};
@@ -17,7 +18,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, chown, fchown};
 use std::path::{Path, PathBuf};
 
-/// How deep a node's files lie in its directory, and the controller's in that of its keys.
+/// The greatest depth of files in a node's directory or in the keys directory.
 const DEPTH_MAX: usize = 3;
 
 /// The owner of a directory in which this program works as root. None if this program is not root,
@@ -80,7 +81,7 @@ pub(in crate::controller) fn this_user() -> String {
     user_name(rustix::process::geteuid().as_raw())
 }
 
-/// What to do where a file of a node's may not be touched.
+/// The hint for a node's file that may not be accessed.
 pub(crate) fn hint(paths: &NodePaths) -> Option<String> {
     if rustix::process::geteuid().is_root() || paths.layout != Layout::Own {
         return None;

@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-/// Those of the addresses that a node cannot bind because another process has them.
+/// The addresses that a node cannot bind because another process holds them.
 pub(crate) fn held(listen: &[String], node: &str) -> Vec<PortHolder> {
     let in_use = |address: &SocketAddr| match TcpListener::bind(address) {
         Err(error) if error.kind() == ErrorKind::AddrInUse => true,
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_in_use_is_told_with_its_holder() {
+    fn a_port_in_use_is_reported_with_its_holder() {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap().to_string();
         let found = held(std::slice::from_ref(&address), "n1");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_named_by_its_settings_or_by_where_they_lie() {
+    fn a_node_is_named_by_its_settings_or_their_path() {
         let folder = tempfile::tempdir().unwrap();
         let settings = folder.path().join("paxos/c/n1/config.yaml");
         let is = |cluster: &str, node: &str| Some((cluster.to_owned(), node.to_owned()));

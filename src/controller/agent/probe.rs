@@ -1,4 +1,4 @@
-//! What a host is like, gathered on the host itself for `paxos-ctl check`.
+//! Measures this host for `paxos-ctl check`.
 //!
 //! Facts only; what they mean is for [`machine`](crate::controller::check::machine). Nothing is
 //! changed, but for a file that is written for a moment to see how fast the [`disk`](super::disk)
@@ -51,7 +51,7 @@ pub(in crate::controller) fn probe(paths: &NodePaths) -> Result<Probed, HostErro
     })
 }
 
-/// What can be had without swapping, of `/proc/meminfo`.
+/// The memory that is available without swapping, from `/proc/meminfo`.
 fn available(text: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -68,14 +68,13 @@ fn open_files_of(paths: &NodePaths, running: Option<u32>) -> Option<u64> {
     }
 }
 
-/// As many as the unit says, or the most that systemd itself may allow: in a container it cannot go
-/// above that, and then starts a service with as many.
+/// The unit's limit, capped by systemd's own hard limit, which it cannot exceed in a container.
 fn unit_open_files(of_systemd: Option<Limits>) -> u64 {
     let most = of_systemd.and_then(|limits| limits.at_most).unwrap_or(u64::MAX);
     most.min(unit::FILES_MAX.into())
 }
 
-/// How many files a process may have open, and may allow itself to; none is no limit.
+/// The soft and hard limits on open files; none means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Limits {
     at_first: Option<u64>,
@@ -86,7 +85,7 @@ fn limits_of(pid: u32) -> Option<Limits> {
     open_files(&fs::read_to_string(format!("/proc/{pid}/limits")).ok()?)
 }
 
-/// Of `/proc/PID/limits`.
+/// Parses `/proc/PID/limits`.
 fn open_files(text: &str) -> Option<Limits> {
     let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     let mut numbers = line.split_whitespace().map(|word| match word {
@@ -117,7 +116,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn what_the_kernel_says_is_understood() {
+    fn proc_files_are_parsed() {
         let text = "MemTotal:  8 kB\nMemFree:  2 kB\nMemAvailable:    5 kB\n";
         assert_eq!(available(text), Some(5 * 1024));
         assert_eq!(available("MemAvailable: much\n"), None);
@@ -166,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_that_tell_are_where_nodes_have_them() {
+    fn identifying_files_have_the_paths_that_nodes_use() {
         assert_eq!(TELLING[1], format!("{}/{}", names::KEYS, identity::ROOT));
     }
 }

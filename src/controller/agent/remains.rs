@@ -1,4 +1,4 @@
-//! What the log of a node that does not run holds, for the choice among survivors.
+//! Reads the log of a stopped node, so that a recovery can choose among survivors.
 //!
 //! The node's own program reads it on its host, whole and without changing anything, and with no
 //! more rights than the node's: the account that wrote a log can read it. That takes as long as the
@@ -27,7 +27,7 @@ const END_LIMIT: Duration = Duration::from_secs(5);
 /// Between two looks whether it has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Has the log of the node at a place read. Fails when the node runs, or its log cannot be read.
+/// Runs the node's program to read its log. Fails if the node runs, or the log cannot be read.
 pub(in crate::controller) fn remains(paths: &NodePaths) -> Result<Remains, HostError> {
     let failed = |reason: String| {
         let hint = format!(
@@ -51,7 +51,7 @@ pub(in crate::controller) fn remains(paths: &NodePaths) -> Result<Remains, HostE
     answer(child, READ_LIMIT).map_err(failed)
 }
 
-/// What the program answers within this time, or why it does not. Ends it.
+/// Waits this long for the program's answer, then kills it.
 fn answer(mut child: Child, limit: Duration) -> Result<Remains, String> {
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
         return Err("its program has no pipes".to_owned());
@@ -62,8 +62,7 @@ fn answer(mut child: Child, limit: Duration) -> Result<Remains, String> {
     if told.is_err() {
         complaints.finish();
     }
-    // It has sent all that it will. Its account may be under another user's control, who would have
-    // it go on.
+    // It has sent its answer. Kill it, because its account may be compromised and keep it running.
     let _ended_already = child.kill();
     let _ended_or_hangs = poll_until(END_LIMIT, LOOK_EVERY, || child.try_wait());
     told.map_err(|error| match complaints.text() {

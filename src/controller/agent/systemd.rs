@@ -24,7 +24,7 @@ use std::time::Duration;
 /// This directory is there if systemd runs the host; see sd_booted(3).
 const BOOTED: &str = "/run/systemd/system";
 
-/// Where an operator's units lie, and ours with them.
+/// The directory of the administrator's units, and of ours.
 const UNITS: &str = "/etc/systemd/system";
 
 /// The program that asks systemd.
@@ -43,7 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// From this exit status on, systemd could not start the program; see systemd.exec(5).
 const STATUS_OF_SYSTEMD: u32 = 200;
 
-/// What is asked of a unit.
+/// The properties that are read from a unit.
 const PROPERTIES: &str = "ActiveState,SubState,UnitFileState,NeedDaemonReload,InvocationID,\
                           MainPID,ExecMainPID,ExecMainCode,ExecMainStatus";
 
@@ -83,7 +83,7 @@ pub struct Service<'a> {
     pub directory: &'a Path,
     /// Addresses that it binds.
     pub listen: &'a [String],
-    /// The version that is to run; no link.
+    /// The real path of the version to run, not a link.
     pub executable: &'a Path,
 }
 
@@ -211,12 +211,12 @@ impl Systemd {
         Ok(UnitState::parse(&text))
     }
 
-    /// What systemctl answers. One that does not end in time is ended, and one that fails is
-    /// quoted.
+    /// Runs systemctl and returns its output. It is killed if it takes too long, and quoted if it
+    /// fails.
     fn ask(&self, words: &[&str]) -> io::Result<String> {
         let asked = format!("systemctl {}", words.join(" "));
         let mut command = Command::new(&self.systemctl);
-        // Its messages are quoted, and read by people everywhere.
+        // Its messages are quoted in ours, so they must be in English.
         command.args(words).arg("--no-ask-password").env("LC_ALL", "C");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| {
@@ -382,7 +382,7 @@ esac
             self.folder.path().join(name)
         }
 
-        /// What `show` says from now on.
+        /// Sets the output of `show`.
         fn is(&self, lines: &[&str]) {
             fs::write(self.path("systemctl.state"), format!("{}\n", lines.join("\n"))).unwrap();
         }
@@ -391,7 +391,7 @@ esac
             fs::write(self.path("systemctl.start"), script).unwrap();
         }
 
-        /// What was asked since the last time, without the looks.
+        /// The commands since the last call, except those that only read.
         fn asked(&self) -> Vec<String> {
             let path = self.path("systemctl.calls");
             let text = fs::read_to_string(&path).unwrap_or_default();
@@ -431,7 +431,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
     }
 
     #[test]
-    fn what_lies_there_already_is_loaded_again_only_if_systemd_has_not_read_it() {
+    fn an_unchanged_unit_is_reloaded_only_if_systemd_has_not_read_it() {
         for (stale, asked) in [
             ("no", &["start --no-block paxos@c.service"][..]),
             ("yes", &["daemon-reload", "start --no-block paxos@c.service"][..]),
@@ -447,7 +447,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
     }
 
     #[test]
-    fn a_directory_elsewhere_has_a_drop_in_that_goes_when_it_comes_home() {
+    fn only_a_custom_directory_has_a_drop_in() {
         let host = FakeSystemd::new();
         let path = host.path("units/paxos@c.service.d/10-paxos.conf");
         let ended = "printf 'ActiveState=failed\\nInvocationID=%s\\nExecMainPID=7\\n' $$ > \
@@ -462,7 +462,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
     }
 
     #[test]
-    fn a_program_that_systemd_could_not_run_is_no_node_that_ended() {
+    fn a_failed_exec_is_not_reported_as_an_exited_node() {
         let host = FakeSystemd::new();
         let state = "ActiveState=activating\\nSubState=auto-restart\\nInvocationID=2\\n\
                      ExecMainPID=7\\nExecMainCode=1\\nExecMainStatus=";
@@ -490,7 +490,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
     }
 
     #[test]
-    fn the_end_of_a_cluster_takes_its_own_and_no_more() {
+    fn destroying_a_cluster_removes_only_its_own_units() {
         let host = FakeSystemd::new();
         let drop_ins = host.path("units/paxos@c.service.d");
         fs::create_dir(&drop_ins).unwrap();
@@ -511,7 +511,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
     }
 
     #[test]
-    fn somebody_elses_unit_is_not_touched() {
+    fn a_foreign_unit_is_not_touched() {
         let host = FakeSystemd::new();
         let theirs = "[Service]\nExecStart=/bin/true\n";
         fs::write(host.path("units/paxos@.service"), theirs).unwrap();
@@ -523,7 +523,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
     }
 
     #[test]
-    fn what_systemctl_complains_of_is_quoted() {
+    fn errors_of_systemctl_are_quoted() {
         let host = FakeSystemd::new();
         let error = host.systemd.ask(&["refuse"]).unwrap_err().to_string();
         assert_eq!(error, "systemctl refuse: no such thing");

@@ -1,5 +1,5 @@
-//! Listens where a node is to listen, before nodes run there: the very SSH server that a node has,
-//! with keys that were made for this check.
+//! Listens on a node's addresses before the node exists: the node's own SSH server, with keys that
+//! were created for this check.
 //!
 //! What must never happen: a test listener runs something for a client (clients have no rights, and
 //! their requests are dropped unread); it outlives its purpose (it ends when it is dismissed, with
@@ -124,7 +124,7 @@ fn options(
     let valid = Validity { after: UNIX_EPOCH, before: UNIX_EPOCH + VALID_FOR };
     let (subject, nobody) = (key.public_key(), NodeId(0));
     let host_certificate = certify::host_certificate(&signer, subject, node, cluster, 1, valid)?;
-    // It dials no node, so this certificate is never shown.
+    // The listener dials no node, so this certificate is never presented.
     let peer_certificate = certify::peer_certificate(&signer, subject, nobody, cluster, 1, valid)?;
     let key = Arc::new(key);
     let (host_key, peer_key) = (Arc::clone(&key), key);
@@ -204,7 +204,7 @@ pub(in crate::controller) fn listen(
         HostError::new(paths, "listen for it", reason, hint)
     })?;
     let ca = test_listener.ca().to_owned();
-    // It takes a moment to end, for which no other caller has to wait.
+    // The old listener takes a moment to stop; other callers need not wait for that.
     let older = listeners().insert(paths.node.clone(), test_listener);
     drop(older);
     Ok(ca)

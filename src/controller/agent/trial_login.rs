@@ -22,8 +22,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-/// Dials under way at once on one host: a few hundred hosts are through within one call, and the
-/// handshakes do not wait for the processor for longer than [`DIAL_LIMIT`].
+/// Concurrent dials from one host. A few hundred hosts fit into one call, and no handshake waits
+/// for the processor longer than [`DIAL_LIMIT`].
 const DIALS_AT_ONCE: usize = 32;
 
 /// The key with which this process logs in at test listeners. Never written down, never sent.
@@ -42,8 +42,8 @@ pub(super) fn event_loop() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
-/// Dials each of them from this host, and gives what came of it in their order. Fails when nothing
-/// can be dialled from here at all.
+/// Dials each node from this host, and returns the results in the same order. Fails if this host
+/// cannot dial at all.
 pub fn dial_all(paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostError> {
     let unable = |reason| {
         let hint = "check the limits of open files and threads on that host";
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_expected_logs_in_and_who_is_not_does_not() {
+    fn only_expected_keys_can_log_in() {
         let (address, port) = free_address();
         let listen = std::slice::from_ref(&address);
         let callers = [caller().unwrap()];
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_carried_out_for_who_logs_in() {
+    fn a_logged_in_client_cannot_run_commands() {
         let (address, port) = free_address();
         let key = certify::new_key("").unwrap();
         let callers = [certify::public_line(key.public_key())];
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_is_not_waited_for() {
+    fn a_dial_to_a_silent_host_times_out() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = silent.local_addr().unwrap().port();
         let started = Instant::now();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_that_a_firewall_sees_is_told() {
+    fn the_source_address_is_reported() {
         let source = event_loop().unwrap().block_on(source("127.0.0.1", 9));
         assert_eq!(source, Some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
         let (_, port) = free_address();
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn an_address_of_another_machine_cannot_be_listened_on() {
-        // Of a network that is for documentation only.
+        // An address that is reserved for documentation.
         let listen = ["192.0.2.1:7022".to_owned()];
         assert!(TestListener::open(&listen, "n2", "c", &[]).is_err());
     }

@@ -65,7 +65,7 @@ impl Latencies {
         self.longest
     }
 
-    /// So many percent of all requests took no longer; zero without a request.
+    /// The latency within which this percentage of requests was answered; zero without requests.
     pub fn percentile(&self, percent: f64) -> Duration {
         let rank = (self.count() as f64 * percent / 100.0).ceil().max(1.0) as u64;
         let mut seen = 0;

@@ -7,7 +7,7 @@
 //!   latency counts from when its request was due. So a stall counts for each request that was due
 //!   meanwhile, as it does for users.
 //!
-//! What a [`Client`] speaks is its own matter: `benches/peers` loads other systems with this too.
+//! A [`Client`] may speak any protocol: `benches/peers` uses this for other systems too.
 
 use super::latencies::Latencies;
 use crate::wire::failure::Failure;
@@ -48,7 +48,7 @@ pub trait Client: Send + 'static {
 /// What is sent, and for how long.
 #[derive(Debug, Clone, Copy)]
 pub struct Load {
-    /// So many of a hundred requests are puts.
+    /// The percentage of requests that are puts.
     pub puts_percent: u8,
     /// Keys have numbers below this one.
     pub keys: u64,
@@ -66,12 +66,12 @@ impl Load {
     }
 }
 
-/// What became of the requests of one kind.
+/// The results of the requests of one kind.
 #[derive(Debug, Clone, Default)]
 pub struct Counted {
-    /// Of those that were answered.
+    /// The latencies of answered requests.
     pub latencies: Latencies,
-    /// Those that failed, by the name of the code: how many, and the first failure.
+    /// Failed requests by error code: their count, and the first failure.
     pub failures: BTreeMap<&'static str, (u64, Failure)>,
 }
 
@@ -84,12 +84,12 @@ impl Counted {
     }
 }
 
-/// What became of all requests.
+/// The results of all requests.
 #[derive(Debug, Clone, Default)]
 pub struct Measured {
-    /// Of puts.
+    /// The results of puts.
     pub puts: Counted,
-    /// Of gets.
+    /// The results of gets.
     pub gets: Counted,
     /// Requests of an open loop that were due and not sent, because too many of the same client had
     /// no answer.
@@ -152,7 +152,7 @@ async fn send(mut client: impl Client, (kind, key): (Kind, u64), due: Instant) -
     Ended { kind, due, latency: due.elapsed(), answer }
 }
 
-/// Has each client send its next request when the last one is answered.
+/// Each client sends its next request when the previous one is answered.
 pub async fn closed_loop<C: Client>(clients: Vec<C>, load: Load) -> Measured {
     let run = |(mut client, number): (C, u64)| async move {
         let (mut measured, mut requests) = (Measured::default(), Requests::new(number, load));

@@ -28,10 +28,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 
-/// Under which all keys of all runs lie.
+/// The prefix of all keys of all runs.
 pub const PREFIX: &str = "_bench/";
 
-/// Logins under way: the sshd of a bastion turns some away when ten come at once.
+/// Concurrent logins: the sshd of a bastion rejects some when ten arrive at once.
 const LOGINS_AT_ONCE: usize = 8;
 
 /// Requests are not counted before connections and batches have found their pace.
@@ -55,7 +55,7 @@ const CLEANINGS_MAX: usize = 3;
 pub struct BenchOptions {
     /// How many clients there are; at least one.
     pub clients: usize,
-    /// So many of a hundred requests are puts, the others gets.
+    /// The percentage of requests that are puts; the others are gets.
     pub puts_percent: u8,
     /// Requests due per second; without it, each client sends its next request when the last is
     /// answered.
@@ -161,8 +161,7 @@ pub fn bench(
     }
 }
 
-/// Deletes what killed runs left, and also what others that are under way need. Answers how many
-/// keys there were.
+/// Deletes the keys of all runs, including those still running. Returns their number.
 ///
 /// # Errors
 /// When the cluster cannot be reached or does not delete them.

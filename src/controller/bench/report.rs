@@ -23,7 +23,7 @@ pub struct BenchReport {
     pub clients: u64,
     /// Requests due per second; null if each client sent its next request after the last answer.
     pub rate: Option<u32>,
-    /// Different keys.
+    /// The number of distinct keys.
     pub keys: u64,
     /// Size of each value.
     pub value_bytes: u64,
@@ -69,9 +69,9 @@ pub struct RequestReport {
 pub struct FailedRequests {
     /// As in the table of exit codes.
     pub code: String,
-    /// How many.
+    /// The count.
     pub count: u64,
-    /// Of the first one.
+    /// The message of the first failure.
     pub message: String,
 }
 
@@ -80,14 +80,14 @@ pub struct FailedRequests {
 pub struct HistogramRow {
     /// The longest latency of this row.
     pub up_to_seconds: f64,
-    /// How many.
+    /// The count.
     pub count: u64,
 }
 
 /// Keys that are still in the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct LeftKeys {
-    /// What they start with.
+    /// The prefix of these keys.
     pub prefix: String,
     /// Why they were not deleted.
     pub reason: String,
@@ -132,7 +132,7 @@ impl BenchReport {
         }
     }
 
-    /// For people.
+    /// The report as text.
     pub fn to_text(&self) -> String {
         let pace = match self.rate {
             None => "each client sends its next request when the last is answered".to_owned(),

@@ -27,7 +27,7 @@ pub struct Offset {
 }
 
 impl Offset {
-    /// Of a host that was asked: as if question and answer had taken the same time.
+    /// A host's offset, assuming that request and answer took equally long.
     pub fn of(examined: &Examined) -> Offset {
         let Examined { probed, asked, answered } = examined;
         let ahead =
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_read_in_the_middle_of_the_question() {
+    fn a_clock_is_read_at_the_midpoint_of_the_round_trip() {
         // Asked at 100, answered at 300, and it worked for 100 in between: 50 on each way.
         let quick = Probed { came: 5_150, left: 5_250, ..probed() };
         let examined = Examined { probed: quick, asked: 100, answered: 300 };
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_way_makes_no_clock_wrong() {
+    fn a_slow_connection_does_not_fail_a_clock() {
         let far = Offset { micros: 2 * SECOND, uncertain: 1_600_000 };
         let rows = judge_clocks(&[("n1", offset(0)), ("n2", far), ("n3", offset(0))]);
         assert_eq!(rows[1].verdict, Grade::Pass);

@@ -8,7 +8,7 @@ use crate::controller::host::HostError;
 use crate::controller::host::probed::{DIAL_LIMIT, Dialled, Outcome};
 use crate::controller::inventory::NodeSpec;
 
-/// What became of a host's dials.
+/// The results of a host's dials.
 #[derive(Debug)]
 pub enum Tried {
     /// Each of them.
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_came_through_share_a_row_and_the_others_are_named() {
+    fn successful_logins_share_a_row_and_failed_ones_are_named() {
         let inventory = three_nodes();
         let nodes: Vec<&NodeSpec> = inventory.nodes.iter().collect();
         let tried = [
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_to_fail_is_told_with_what_to_do() {
+    fn each_kind_of_failure_has_a_remedy() {
         let inventory = three_nodes();
         let why = || "why".to_owned();
         let cases = [
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_cannot_dial_is_told() {
+    fn a_host_that_cannot_dial_is_reported() {
         let paths = NodePaths::in_test("/n1".as_ref());
         let error = HostError::new(&paths, "dial the others", "no threads", "raise the limit");
         let rows = judge_links(&[], &[("n1", Tried::Failed(error))]);

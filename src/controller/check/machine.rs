@@ -1,5 +1,5 @@
-//! What a host is like: the rows of `reach`, `program`, `look`, `directory`, `mount`, `space`,
-//! `sync`, `files` and `memory`.
+//! Judges a host: the rows `reach`, `program`, `look`, `directory`, `mount`, `space`, `sync`,
+//! `files` and `memory`.
 
 use super::report::{Grade, Row, size, span};
 use crate::controller::host::examine::{FailedAt, Unexamined};
@@ -29,7 +29,7 @@ pub const FILES_WARN: u64 = 1024;
 /// Peers, the log and a few clients.
 pub const OPEN_FILES_FAIL: u64 = 256;
 
-/// As many connections as a node takes, with as much again for what they do.
+/// A node's limit on connections, and as many again for the files that they use.
 pub const OPEN_FILES_WARN: u64 = 4096;
 
 /// A million small keys take about this much.

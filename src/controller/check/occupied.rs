@@ -1,4 +1,4 @@
-//! What is on a host already: the rows of `port` and `cluster`.
+//! Judges what is already on a host: the rows `port` and `cluster`.
 
 use super::report::{Grade, Row};
 use crate::controller::agent::ports::SettingsOwner;
@@ -28,12 +28,12 @@ pub fn judge_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError
 #[derive(Debug, Clone, Copy)]
 pub struct KnownCluster<'a> {
     pub cluster: &'a str,
-    /// What it was formed with, if it was formed from here.
+    /// The cluster's state, if it was formed from here.
     pub state: Option<&'a ClusterState>,
     pub keys: Option<&'a ClusterKeys>,
 }
 
-/// Whether what lies on the host is this node's, of this cluster, as it was formed.
+/// Whether the files on the host belong to this node of this cluster, and match how it was formed.
 pub fn judge_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -> Row {
     let name = node.name.as_str();
     let row = |verdict, detail: String, remedy: String| {
@@ -102,7 +102,7 @@ mod tests {
     use crate::transport::pki::certify;
 
     #[test]
-    fn a_port_is_the_nodes_or_free_or_somebodys() {
+    fn a_port_is_free_or_held_by_the_node_or_by_another_process() {
         let node = &three_nodes().nodes[0];
         let mut found = HostState::default();
         assert_eq!(judge_port(node, &found, None).verdict, Grade::Pass);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_there_is_this_clusters_or_it_fails() {
+    fn files_of_another_cluster_fail_the_check() {
         let inventory = three_nodes();
         let node = &inventory.nodes[0];
         let folder = tempfile::tempdir().unwrap();

@@ -64,9 +64,8 @@ pub fn check(cluster: &Cluster, say: Progress<'_>) -> Result<Report, Failure> {
     Ok(judge(cluster, &examined, &refused, &tried, known))
 }
 
-/// Has each host log in at each other one. Then ends the test listeners; one that cannot be
-/// reached ends with the agent of its host. Gives the errors of those that could not listen,
-/// too.
+/// Tries a login from each host to each other one, then stops the test listeners; an unreachable
+/// listener ends with its agent. Also returns the errors of listeners that could not start.
 fn try_logins<'a>(
     cluster: &Cluster,
     subjects: &[&ExaminedHost<'a>],

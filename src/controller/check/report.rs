@@ -9,16 +9,16 @@ use std::cmp::Reverse;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Grade {
-    /// As it should be.
+    /// The requirement is met.
     Pass,
-    /// A cluster works there, but an operator should see to it.
+    /// A cluster works there, but an operator should fix it.
     Warn,
     /// A cluster does not work there.
     Fail,
 }
 
 impl Grade {
-    /// Of something that should be small.
+    /// Grades a value that should be small.
     pub(super) fn at_most<T: PartialOrd>(value: T, warn: T, fail: T) -> Grade {
         if value > fail {
             Grade::Fail
@@ -29,7 +29,7 @@ impl Grade {
         }
     }
 
-    /// Of something that should be large.
+    /// Grades a value that should be large.
     pub(super) fn at_least(value: u64, warn: u64, fail: u64) -> Grade {
         Grade::at_most(Reverse(value), Reverse(warn), Reverse(fail))
     }
@@ -44,12 +44,12 @@ impl Grade {
     }
 }
 
-/// One question to one host.
+/// The result of one check on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Row {
     /// The node whose host it is.
     pub node: String,
-    /// What was asked.
+    /// The name of the check.
     pub check: &'static str,
     /// The verdict.
     pub verdict: Grade,
@@ -73,7 +73,7 @@ impl Row {
         remedy: impl Into<String>,
     ) -> Row {
         let (node, detail) = (node.to_owned(), detail.into());
-        // What passed needs no remedy.
+        // A passed check needs no remedy.
         let remedy = (verdict != Grade::Pass).then(|| remedy.into());
         Row { node, check, verdict, detail, remedy }
     }
@@ -89,7 +89,7 @@ impl Row {
 pub struct HostReport {
     /// The node's name.
     pub node: String,
-    /// At which address the others are to reach it.
+    /// The address at which other nodes will reach it.
     pub address: String,
     /// Whether the host could be examined; if not, all else is unknown.
     pub examined: bool,
@@ -118,7 +118,7 @@ pub struct HostReport {
 pub struct Report {
     /// Whether nothing failed.
     pub ok: bool,
-    /// The cluster.
+    /// The cluster's name.
     pub cluster: String,
     /// Every host, in the inventory's order.
     pub hosts: Vec<HostReport>,
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_as_a_person_says_them() {
+    fn figures_are_formatted_for_people() {
         assert_eq!(span(999), "999 us");
         assert_eq!(span(1_500), "1.5 ms");
         assert_eq!(span(2_000_000), "2.0 s");

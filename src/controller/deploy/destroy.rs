@@ -1,9 +1,8 @@
 //! The end of a cluster: its processes, its data and its keys.
 //!
-//! Nothing is removed that a node or this program did not make: in each directory only known names
-//! are removed, whatever else lies there is left and reported, and a directory that cannot be shown
-//! to be this cluster's is refused before anything happens, as is an inventory that does not
-//! describe the cluster; see `destroy_check`.
+//! Only files that a node or this program created are removed. In each directory, unknown files are
+//! left and reported. Before anything is deleted, a directory that cannot be shown to belong to
+//! this cluster is refused, and so is an inventory that does not describe it; see `destroy_check`.
 
 use super::destroy_check::must_be_meant;
 use super::exclusive::Exclusive;
@@ -30,7 +29,7 @@ fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
     is_default.then_some(folder)
 }
 
-/// What a destruction left.
+/// What `destroy` did not remove.
 pub(crate) struct Left {
     /// Files that are not ours.
     pub(crate) files: Vec<PathBuf>,
@@ -50,7 +49,7 @@ pub fn destroy(
     destroy_and_report(cluster, confirm, say).map(|left| left.files)
 }
 
-/// As [`destroy`], and names the nodes that it leaves as well.
+/// Like [`destroy`], and names the nodes that it leaves as well.
 pub(crate) fn destroy_and_report(
     cluster: &Cluster,
     confirm: &str,
@@ -69,7 +68,7 @@ pub(crate) fn destroy_and_report(
     let strays = must_be_meant(cluster, mark)?;
     let _lock = match cluster.keys() {
         Ok(Some(_)) => Some(cluster.open_or_init_keys()?),
-        // Keys that cannot be used any more are no reason to keep them.
+        // Unusable keys are deleted too.
         _ => None,
     };
     let _exclusive = Exclusive::of_all(cluster, "destroy")?;
@@ -99,8 +98,8 @@ pub(crate) fn destroy_and_report(
     Ok(Left { files: left, nodes: strays.iter().map(ToString::to_string).collect() })
 }
 
-/// Nothing of ours may lie in the keys directory, or else the bundle or the state there says
-/// that it is this cluster's.
+/// Fails unless the keys directory has none of our files, or its bundle or state names this
+/// cluster.
 fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
     let name = &cluster.inventory.cluster;
     if let Err(error) = fs::read_dir(&cluster.keys_dir)

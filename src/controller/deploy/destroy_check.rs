@@ -1,8 +1,8 @@
 //! Proves, before a cluster is destroyed, that the inventory describes the cluster whose keys are
 //! deleted with it, and that the directories which it names hold no other cluster's data.
 //!
-//! What is certainly wrong is refused. What cannot be looked at, and a cluster of the same name
-//! whose keys are not here, take a second confirmation: the mark of the root key.
+//! A certain mismatch is refused. If a host cannot be inspected, or has a cluster of the same name
+//! with other keys, the operator must also confirm with the mark of the root key.
 
 use crate::controller::cluster::Cluster;
 use crate::controller::host::NodePaths;
@@ -147,7 +147,7 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     Err(Failure::new(Code::Denied, message, format!("{first}: --confirm {name}:{wanted}")))
 }
 
-/// What tells root keys from others, short enough to be typed.
+/// A fingerprint of these root keys, short enough to type.
 fn mark_of(lines: &BTreeSet<Vec<u8>>) -> String {
     let digest = lines.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
     digest.iter().take(MARK_BYTES).map(|byte| format!("{byte:02x}")).collect()

@@ -6,18 +6,16 @@
 //! of the hosts. A host on which nothing of ours is installed has no lock yet;
 //! [`Exclusive::extend`] takes it once there is.
 //!
-//! All commands that change a cluster's hosts do so, except three: `kill`, which is for when
-//! nothing else helps; `exec`, whose effect is not known here; and `check`, which lays a program
-//! beside others. Keys are revoked in a hurry, and the run that has the hosts may hang: then
-//! `keys revoke` names it (exit 75) and signs nothing, and with `--take-over` it takes the hosts
-//! from that run. It never waits: how long a deployment may take is for a person to judge. The run
-//! that lost the hosts does not get them again; it is gone on with by `resume`, which is another
-//! run.
+//! Every command that changes hosts takes their locks, except `kill`, the last resort; `exec`,
+//! whose effect is unknown; and `check`, which only adds a program. A revocation is urgent, and the
+//! run that holds the locks may hang: then `keys revoke` names it (exit 75) and signs nothing, and
+//! with `--take-over` it takes the locks. It never waits, because a person must judge how long a
+//! deployment may take. A run that lost its locks never gets them back; `resume` continues it as a
+//! new run.
 //!
-//! What must hold: a run that lost a host to another changes nothing there meanwhile. The agent on
-//! a host over ssh sees to that; see [`lock`](crate::controller::host::lock) for the moment that
-//! remains. On this machine nothing does: a controller that was suspended for longer than a lock
-//! lasts goes on.
+//! What must hold: a run that lost a host's lock changes nothing there. The agent enforces this on
+//! hosts over SSH; see [`lock`](crate::controller::host::lock) for the remaining race. On this
+//! machine nothing enforces it: a controller that was suspended beyond the lock's TTL continues.
 
 use super::journal::whoever_it_is;
 use crate::controller::cluster::Cluster;
@@ -52,9 +50,9 @@ impl Exclusive {
         Ok(exclusive)
     }
 
-    /// As [`Exclusive::of_all`], for what is done to nodes that are there: a host without one is
-    /// left alone, and one whose lock cannot be taken, because its disk is full for example, is
-    /// worked on without, for it may have to be stopped for that.
+    /// Like [`Exclusive::of_all`], but only for hosts with an installed node. If a lock cannot be
+    /// written, for example on a full disk, the work continues without it: the node may have to be
+    /// stopped for that very reason.
     ///
     /// With `take_over` they are taken from the run that has them: it changes nothing there any
     /// more while this lives.
@@ -67,7 +65,7 @@ impl Exclusive {
         Exclusive::of_those_here(cluster, what, take_over)
     }
 
-    /// As [`Exclusive::of_installed`], whatever is elsewhere.
+    /// Like [`Exclusive::of_installed`], but accepts that some nodes are elsewhere.
     pub(super) fn of_those_here(
         cluster: &Cluster,
         what: &str,
@@ -102,8 +100,8 @@ impl Exclusive {
         self.take().into_iter().try_for_each(|taken| taken?)
     }
 
-    /// What came of each host: the outer error if it could not be asked, the inner one if another
-    /// run has it.
+    /// The result for each host: the outer error if it is unreachable, the inner one if another run
+    /// holds its lock.
     fn take(&self) -> Vec<Result<Result<(), Failure>, HostError>> {
         let taken = in_parallel(&self.all_paths, |paths| self.host.acquire(paths, &self.holder));
         let judge = |(paths, taken): (&NodePaths, Result<Option<Busy>, HostError>)| {

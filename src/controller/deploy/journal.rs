@@ -1,11 +1,9 @@
-//! What a run of the controller set out to do, and what came of it: a file for each run, a line for
-//! each thing.
+//! The journal of the controller: one file per run, one line per event.
 //!
-//! A step's line is on disk before the step begins, so that after a controller was killed the next
-//! one sees what was in hand. What is to be done next is asked of the hosts, which know better than
-//! a file here, and so a journal that is lost costs a memory, and no more. The exception is a
-//! restart: nothing on a host says why a node was started, so the journal is read for the nodes
-//! that were restarted already.
+//! A step's line is on disk before the step begins, so the journal shows where a killed controller
+//! stopped. The remaining work is derived from the hosts, so losing a journal loses only history.
+//! The exception is a restart: no host records why a node was started, so the journal says which
+//! nodes are done.
 
 use crate::controller::keys::ignored;
 use crate::wire::build::Build;
@@ -27,7 +25,7 @@ const RUNS_KEPT: usize = 400;
 /// Ids begin with the time, down to this; a second run in the same microsecond finds it taken.
 const ID_CHARS: usize = "20261128T221530.123456Z".len();
 
-/// The outcome of a run that came to its end.
+/// The outcome of a successful run.
 const DONE: &str = "done";
 
 /// A line of a journal.
@@ -40,7 +38,7 @@ pub enum Record {
         /// The user and the host, as far as the system says.
         by: String,
         version: String,
-        /// What else `resume` has to know.
+        /// The arguments that `resume` needs.
         #[serde(default)]
         words: Vec<String>,
     },
@@ -55,7 +53,7 @@ pub enum Record {
     End {
         at: String,
         seconds: f64,
-        /// What it failed over, if it did, or after which step it was stopped.
+        /// The error, or the step after which it was interrupted.
         error: Option<String>,
         /// Whether a signal stopped it between two steps.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -103,8 +101,8 @@ impl Journal {
         self.write(&Record::Step { at, what })
     }
 
-    /// The run is over, with this failure if it has one. The step in hand is done unless it failed;
-    /// an interrupted run had finished it.
+    /// Ends the run, with its failure if any. The current step counts as done unless it failed; an
+    /// interrupted run has finished it.
     pub fn end(mut self, failure: Option<&Failure>) -> io::Result<()> {
         let interrupted = failure.is_some_and(|failure| failure.code == Code::Interrupted);
         if failure.is_none() || interrupted {
@@ -141,9 +139,9 @@ pub struct Run {
     /// `done`, `failed`, `interrupted`, `cut short` where it has no end, or `unreadable`.
     pub outcome: &'static str,
     pub seconds: Option<f64>,
-    /// What else `resume` has to know.
+    /// The arguments that `resume` needs.
     pub words: Vec<String>,
-    /// What it failed over, or the step that was in hand when it was cut short.
+    /// The error, or the step during which it was killed.
     pub detail: Option<String>,
 }
 
@@ -153,7 +151,7 @@ pub fn runs(keys_dir: &Path) -> io::Result<Vec<Run>> {
     let mut runs = Vec::new();
     for id in ids(&directory)?.into_iter().rev() {
         let lines = match lines(keys_dir, &id) {
-            // Another user's, as after a sudo; the others can be told all the same.
+            // Another user's journal, as after sudo; the others are still listed.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let detail = Some("this run is another user's".to_owned());
                 runs.push(Run { outcome: "unreadable", detail, ..summary(id, &[]) });
@@ -167,21 +165,20 @@ pub fn runs(keys_dir: &Path) -> io::Result<Vec<Run>> {
 }
 
 impl Run {
-    /// A run that was cut short.
+    /// A run that was interrupted.
     #[cfg(test)]
     pub(in crate::controller) fn in_test(verb: &str, words: &[&str]) -> Run {
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         Run { verb: verb.to_owned(), words, ..summary("1".to_owned(), &[]) }
     }
 
-    /// Whether it came to its end and all was well.
+    /// Whether it ended successfully.
     pub fn is_done(&self) -> bool {
         self.outcome == DONE
     }
 }
 
-/// The lines of one run. What is not a line of ours, as the last of one that was cut short, is
-/// left out.
+/// The lines of one run. Unreadable lines, such as a truncated last one, are skipped.
 pub fn lines(keys_dir: &Path, id: &str) -> io::Result<Vec<Record>> {
     if !is_id(id) {
         return Err(io::ErrorKind::NotFound.into());
@@ -190,7 +187,7 @@ pub fn lines(keys_dir: &Path, id: &str) -> io::Result<Vec<Record>> {
     Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
 }
 
-/// The steps that were done, in their order; the one in hand when a run ended is not among them.
+/// The completed steps, in order.
 pub fn done_steps(lines: &[Record]) -> Vec<&str> {
     let mut done = Vec::new();
     let mut in_hand = None;
@@ -302,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_is_told_as_it_went() {
+    fn a_journal_records_the_steps_and_outcome_of_a_run() {
         let folder = tempfile::tempdir().unwrap();
         let keys = folder.path().join("keys");
         assert!(runs(&keys).unwrap().is_empty());
@@ -346,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn old_runs_are_forgotten() {
+    fn old_journals_are_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path().join(RUNS);
         fs::create_dir(&directory).unwrap();

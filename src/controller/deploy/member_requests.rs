@@ -28,7 +28,7 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 /// node answers and has caught up.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(15);
 
-/// How long a node may get no further with what it lacks. It may be at work on a snapshot of some
+/// How long a node may make no progress in catching up. It may be processing a snapshot of several
 /// gigabytes.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(120);
 
@@ -130,7 +130,7 @@ impl NodeManager<'_> {
         })
     }
 
-    /// As [`NodeManager::change`], but a change that takes long is left to take effect later.
+    /// Like [`NodeManager::change`], but a change that takes long is left to take effect later.
     pub(super) fn change_soon(&self, change: &MemberChange) -> Result<(), Failure> {
         match self.request(change) {
             Err(failure) if !may_pass(&failure, Duration::ZERO) => Err(failure),
@@ -178,7 +178,7 @@ impl NodeManager<'_> {
         nodes.filter(|node| rank(node).is_some()).max_by_key(rank)
     }
 
-    /// Has a node that leads hand over. One that does not is stopped all the same.
+    /// Asks a leader to transfer leadership. If it does not, it is stopped anyway.
     pub(super) fn hand_over(&self, node: &NodeSpec) {
         if leader(&self.ask_all()).as_ref() == Some(&node.name) {
             let _leads_on = self.send(node, "paxos leader resign");
@@ -189,7 +189,7 @@ impl NodeManager<'_> {
     pub(crate) fn remove(&self, node: &str) -> Result<(), Failure> {
         self.let_stores_catch_up(node);
         match self.change(MemberChange::Remove { name: node.to_owned() }) {
-            // An earlier run was cut short after that.
+            // An earlier run did this already.
             Err(failure) if failure.code == Code::NotFound => Ok(()),
             removed => removed.map(|_restart| ()),
         }
@@ -304,7 +304,7 @@ impl NodeManager<'_> {
         Err(Failure::new(Code::Busy, message, hint))
     }
 
-    /// What the learners other than this node lack, if too few of them hold what the logs have
+    /// What the other learners lack, if too few of them hold the entries that the logs have
     /// dropped.
     fn lacking_copies(&self, leaving: &str) -> Option<Lack> {
         match self.ask_members() {
@@ -343,8 +343,8 @@ impl NodeManager<'_> {
         })
     }
 
-    /// Waits until enough acceptors durably hold all that was chosen when this began: some of it
-    /// may have been chosen by votes of a node that is no member any more.
+    /// Waits until enough acceptors durably hold everything chosen so far: some of it may have been
+    /// chosen with the votes of a removed node.
     pub(super) fn wait_until_held(&self) -> Result<(), Failure> {
         let answers = self.ask_all();
         let members = newest(&answers).into_iter().flat_map(|status| &status.members);

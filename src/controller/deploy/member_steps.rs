@@ -1,8 +1,8 @@
 //! Carries out the steps that change the members of a running cluster.
 //!
-//! Each step first asks how things are, so that one which was cut short is done again and comes to
-//! the same end. A step that fails ends the deployment: the cluster keeps what it has, and a later
-//! run goes on from there. No member goes while a node that should have joined is missing.
+//! Each step first checks the current state, so an interrupted step can be repeated. A failed step
+//! ends the deployment, and a later run continues from there. No member is removed while a node
+//! that should have joined is missing.
 
 use super::member_requests::LEARNER;
 use super::stop::stop_node;
@@ -74,7 +74,7 @@ impl Deployer<'_> {
         let found = cluster.look_at(node)?;
         if !found.log && !found.genesis {
             if found.running.is_some() {
-                // What it wrote was deleted, and it goes on writing there.
+                // Its files were deleted, but it still writes to them.
                 stop_node(cluster, &paths)?;
             }
             let state = self.state.as_ref().ok_or_else(|| {
@@ -89,8 +89,8 @@ impl Deployer<'_> {
         start(cluster, node)
     }
 
-    /// Stops a node that is no member any more, once the others can do without its log, and
-    /// deletes its data only once they can do without its store.
+    /// Stops a removed node once the others no longer need its log, and deletes its data only once
+    /// they no longer need its store.
     fn retire(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
         self.manager()?.wait_until_held()?;
         if purge {

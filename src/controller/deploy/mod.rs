@@ -56,7 +56,7 @@ use std::time::SystemTime;
 /// A deployment under way.
 pub struct Deployer<'a> {
     pub(super) cluster: &'a Cluster,
-    /// What the plan was made of.
+    /// The facts from which the plan was computed.
     pub(super) facts: &'a Facts,
     issuer: Issuer,
     pub(super) state: Option<ClusterState>,
@@ -70,10 +70,10 @@ pub struct Deployer<'a> {
     revision: Option<u64>,
 }
 
-/// Carries the plan out, for `what`, and gives the path of the ssh_config. What could not be done
-/// for single nodes is the failure at the end, after the others were seen to. Fails when another
-/// controller is at work or was since the facts were gathered, and then nothing was done; when a
-/// step failed that the others need; or what failed for single nodes.
+/// Carries out the plan for the command `what`, and returns the path of the ssh_config. Fails
+/// without a change if another controller holds the hosts, or changed them since the facts were
+/// gathered. Fails at once if a step fails that others depend on. Failures of single nodes are
+/// reported at the end, after the other nodes are done.
 pub fn apply(
     cluster: &Cluster,
     what: &str,
@@ -176,7 +176,8 @@ impl<'a> Deployer<'a> {
     /// The hosts must be as they were when the plan was made, but for the executables.
     fn must_be_as_planned(&self) -> Result<(), Failure> {
         let now = facts_for(self.cluster, self.facts.options.clone())?;
-        // What nodes do themselves is none of a controller's: to take up a genesis, to run.
+        // Changes that nodes make themselves, such as consuming a genesis or running, do not
+        // indicate another controller.
         let is_same = self.facts.nodes.iter().all(|(name, was)| {
             let same = |is: &NodeFacts| {
                 // Such settings were installed before the program.
@@ -258,8 +259,8 @@ impl<'a> Deployer<'a> {
         Ok(self.manager.insert(manager))
     }
 
-    /// Has each node make its key, and certifies it. Comes before the first file, for each node
-    /// gets the peer certificates of all.
+    /// Creates each node's key on its host, and certifies it. This precedes the first file, because
+    /// each node gets the peer certificates of all.
     fn certify(&self, nodes: &[&NodeSpec]) -> Result<Vec<Result<(), Failure>>, Failure> {
         let (host, now) = (&self.cluster.host, SystemTime::now());
         let mut certified = KeyManager::of(self.cluster).certify_nodes(
@@ -325,8 +326,8 @@ impl<'a> Deployer<'a> {
     }
 }
 
-/// Whether a node may have settings that the program which it is to run does not know. They are
-/// replaced before the program is: a crash in between would keep the node down.
+/// Whether a node may have settings that its next program does not know. They are replaced before
+/// the program is; otherwise a crash in between would keep the node down.
 fn has_settings_too_new(found: &NodeFacts) -> bool {
     found.settings_wait && found.settings == FileState::Differs
 }

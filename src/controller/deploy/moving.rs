@@ -65,7 +65,8 @@ impl Deployer<'_> {
         if nodes.is_empty() || self.manager()?.comes_to_serve() {
             return Ok(());
         }
-        // There is no service to protect, and none comes before they listen at their addresses.
+        // There is no service to protect, and there will be none until they listen at their
+        // addresses.
         nodes.into_iter().try_for_each(|node| self.restart_to_move(node))
     }
 
@@ -81,13 +82,13 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Has a node listen at the address of the inventory, and the log name that address.
+    /// Moves a node to its address in the inventory, and records that address in the log.
     pub(super) fn move_member(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let (name, address) = (node.name.clone(), node.address());
         let change = MemberChange::Address { name, address };
         let found = self.facts.nodes.get(&node.name).cloned().unwrap_or_default();
         if self.facts.begins_anew(&node.name, &found) {
-            // It is not started before.
+            // The node is started only afterwards.
             return self.manager()?.change(change).map(|_restart| ());
         }
         if found.restarts_to_move() && !self.moved.contains(&node.name) {

@@ -1,9 +1,9 @@
 //! The cluster version, and how it is raised.
 //!
-//! It stands in the log. It is raised by one at a time, once every member reports that it runs a
-//! program that knows it; from then on a program that does not know it is refused. A new cluster
-//! has no program to go back to: its first deployment raises the version, or the next one if that
-//! was cut short. After an upgrade an operator does.
+//! The cluster version is in the log. It is raised by one at a time, once every member reports a
+//! program that supports it; from then on other programs are refused. A new cluster has no program
+//! to roll back to, so its first deployment raises the version, or the next one if that was
+//! interrupted. After an upgrade the operator raises it.
 //!
 //! What must never happen: a version is raised that a member does not know.
 

@@ -1,8 +1,8 @@
 //! Forms a cluster from a backup: its nodes begin with the keys of another one.
 //!
-//! The first deployment does it, with one thing more: before a node that keeps a store gets its
-//! genesis, it gets the backup that the genesis names. The state remembers where the backup lies,
-//! so any deployment can go on with one that was cut short.
+//! This is a first deployment with one more step: before a node with a store gets its genesis, it
+//! gets the backup that the genesis names. The state records the backup's path, so any deployment
+//! can continue an interrupted restore.
 //!
 //! What must never happen: a backup is put into a cluster that exists. Its clients would see the
 //! past, and its nodes would vote for what was decided already.
@@ -24,8 +24,8 @@ pub use crate::controller::state::Backup;
 /// A part of a backup on its way to a host: well below what a message may hold.
 const PART_BYTES: u64 = 4 << 20;
 
-/// Has the next deployment form the cluster from this backup, or go on with forming it. Fails when
-/// the cluster exists.
+/// Makes the next deployment form the cluster from this backup, or continue to. Fails if the
+/// cluster exists.
 pub fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
     if let Some(state) = cluster.state()? {
         let is_same = state.backup.as_ref().is_some_and(|before| before.holds == backup.holds);

@@ -80,7 +80,7 @@ fn is_resumed(verb: &str) -> bool {
     Operation::VERBS.contains(&verb) || verb.starts_with(PREFIX)
 }
 
-/// How to go on with a run of this verb, in words.
+/// The hint on how to continue a run of this verb.
 pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
     let file = inventory.to_string_lossy();
     if is_resumed(verb) {
@@ -95,8 +95,8 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
     Failure::new(Code::Internal, format!("cannot read {what}: {error}"), hint)
 }
 
-/// The last of these runs that can be gone on with; the newest comes first. A renewal that is done
-/// continued no run but earlier renewals, so it does not hide a deployment that was cut short.
+/// The newest of these runs that can be resumed; they are sorted newest first. A successful renewal
+/// completes only earlier renewals, so it does not hide an interrupted deployment.
 fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     let mut is_renewed = false;
     runs.into_iter().find(|run| {
@@ -106,7 +106,7 @@ fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     })
 }
 
-/// The run of this name, or the last one that did not come to its end.
+/// The named run, or the last one. Fails if it is complete.
 fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     let missing = |message: String| {
         Failure::new(Code::NotFound, message, "paxos-ctl audit lists the runs that are kept")
@@ -114,7 +114,7 @@ fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     let runs = journal::runs(&cluster.keys_dir);
     let mut runs = runs.map_err(|error| unreadable("the journals", &error))?.into_iter();
     let run = match names {
-        // One that was done since may have gone on with it.
+        // Older unfinished runs are ignored: a later run may have completed their work.
         [] => last(runs).filter(|run| !run.is_done()).ok_or_else(|| {
             missing("the last run is complete; there is nothing to resume".to_owned())
         })?,
@@ -132,7 +132,7 @@ fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     Ok(run)
 }
 
-/// The nodes that a restart did not come to, or not to its end.
+/// The nodes that an interrupted restart did not finish.
 fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure> {
     let lines = journal::lines(&cluster.keys_dir, &run.id);
     let lines =

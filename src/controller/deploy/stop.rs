@@ -8,7 +8,7 @@ use crate::controller::inventory::NodeSpec;
 use crate::controller::wait::in_parallel;
 use crate::wire::failure::{Code, Failure};
 
-/// What became of one node.
+/// The result of halting one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Halting {
     pub node: String,
@@ -23,8 +23,8 @@ pub fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<Halting>, Fail
     halt(cluster, nodes, Halt::Gently)
 }
 
-/// Halts nodes, all at once, even while another run is at work. Fails when one could not be
-/// signalled, still runs or is elsewhere; the others are halted all the same.
+/// Halts nodes in parallel, ignoring locks. Fails if one could not be signalled, still runs or is
+/// elsewhere; the others are still halted.
 pub fn halt(cluster: &Cluster, nodes: &[&NodeSpec], how: Halt) -> Result<Vec<Halting>, Failure> {
     let results = in_parallel(nodes, |node| cluster.host.halt(&NodePaths::of(node), how));
     let (mut halted, mut missing, mut failure) = (Vec::new(), Vec::new(), None);
@@ -53,7 +53,7 @@ pub(crate) fn stop_node(cluster: &Cluster, paths: &NodePaths) -> Result<(), Fail
     }
 }
 
-/// A node that was told to stop and did not.
+/// The failure for a node that did not stop.
 fn still_running(node: &str, pid: u32) -> Failure {
     let message = format!("{node} (pid {pid}) was asked to stop and still runs");
     Failure::new(Code::Internal, message, format!("see its log, or end it: paxos-ctl kill {node}"))

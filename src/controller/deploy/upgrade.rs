@@ -99,8 +99,8 @@ impl ProgramChange {
     }
 }
 
-/// The program that the cluster ran before its last upgrade; the way back may be under way, or
-/// behind it. Nothing but another upgrade leads forward again.
+/// The program that the cluster ran before its last upgrade, also during and after a rollback to
+/// it. Only another upgrade goes forward again.
 pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     let state = cluster.formed()?;
     let previous = if state.is_back { state.program } else { state.previous };
@@ -150,8 +150,8 @@ fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Writes down that the cluster is to run a program, of which `file` is a copy, and whether that is
-/// the one that it ran before. `facts` are those before. When it fails, nothing has changed.
+/// Records the program that the cluster is to run, keeps a copy of `file`, and records whether this
+/// is a rollback. `facts` are those before the change. If it fails, nothing has changed.
 fn choose(
     cluster: &Cluster,
     program: &Program,
@@ -184,7 +184,7 @@ fn choose(
     state.raise_to = None;
     state.save(keys_dir)?;
     let kept: Vec<&Program> = state.program.iter().chain(&state.previous).collect();
-    // What is left over costs space and no more.
+    // Leftover copies only cost space.
     let _left = Program::forget_others(keys_dir, &kept);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a host can be asked to do, and what it answers: each [`Call`] has one [`Answer`].
+//! The agent's protocol: each [`Call`] has one [`Answer`].
 //!
 //! This is also the protocol between the controller and its agent on a host over ssh, in frames of
 //! [`crate::wire::agent_frame`]. The agent begins with a [`Hello`], and answers in order. A
@@ -30,7 +30,7 @@ pub struct Hello {
     pub version: String,
 }
 
-/// What a [`Host`](super::Host) is to do; see [`operations`](super::operations).
+/// A request to a [`Host`](super::Host); see [`operations`](super::operations).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Call {
     /// Look, and change nothing.
@@ -38,7 +38,7 @@ pub enum Call {
         /// The node.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// What its executable should be.
+        /// The checksum that its executable should have.
         executable: Option<Digest>,
         /// Files whose bytes are wanted.
         files: Vec<String>,
@@ -60,7 +60,7 @@ pub enum Call {
         name: String,
         /// Its mode.
         mode: u32,
-        /// What is in it.
+        /// The file's content.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
@@ -73,16 +73,16 @@ pub enum Call {
         name: String,
         /// Where the part begins; the first begins the file anew.
         offset: u64,
-        /// The part.
+        /// The bytes of this part.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Make an executable that lies there already the node's.
+    /// Make an executable that is already on the host the node's program.
     Adopt {
         /// The node.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// Where it lies.
+        /// Its path on the host.
         #[serde(deserialize_with = "home_path::deserialize")]
         executable: PathBuf,
     },
@@ -98,7 +98,7 @@ pub enum Call {
     /// Renew that lock.
     #[serde(rename = "Touch")]
     Renew(NodePaths),
-    /// Let others in.
+    /// Release the host's lock.
     Release(NodePaths),
     /// Remove what it keeps.
     Remove(NodePaths),
@@ -130,7 +130,7 @@ pub enum Call {
     Status(NodePaths),
     /// Read what its log holds, while it does not run.
     Survey(NodePaths),
-    /// Make the key that is to take the place of the node's, unless there is one.
+    /// Create the node's next key, unless it exists.
     NextNodeKey {
         /// The node.
         #[serde(rename = "place")]
@@ -248,12 +248,12 @@ impl Call {
     }
 }
 
-/// What came of a call.
+/// The result of a call.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
     /// It is done.
     Done,
-    /// What was found.
+    /// The state of the host.
     Found(Box<HostState>),
     /// A line of text.
     Line(String),
@@ -265,15 +265,15 @@ pub enum Answer {
     Halted(Halted),
     /// The run that has the host's lock, if it is another one.
     Held(Option<Busy>),
-    /// What was left.
+    /// The files that were not removed.
     Left(Vec<PathBuf>),
-    /// What the host is like.
+    /// The measurements of the host.
     Probed(Box<Probed>),
-    /// What came of each dial.
+    /// The result of each dial.
     Dialled(Vec<Dialled>),
-    /// The pid of the node that was told to reload its keys, if it runs.
+    /// The pid of the node that was signalled to reload its keys, if it runs.
     Told(Option<u32>),
-    /// What the log holds.
+    /// The summary of the log.
     Surveyed(Box<Remains>),
     /// It could not be done.
     Failed {

@@ -1,14 +1,13 @@
 //! Child processes, above all `ssh`, that a Ctrl-C does not end.
 //!
-//! A terminal sends the interrupt to all that runs in its foreground, and so `ssh` would end in the
-//! middle of a step that is to be finished. Therefore children start with that signal ignored,
-//! which lasts across `exec`, and the stock client respects it. A process group of their own would
-//! keep the signal away as well, but also the terminal: `ssh` asks for nothing itself (see
-//! [`login`](super::login)), but the one that it starts for a jump host may, and a security key may
-//! want its PIN. From a group in the background they would be stopped instead.
+//! A terminal sends SIGINT to its whole foreground group, which would end `ssh` in the middle of a
+//! step. So children start with that signal ignored; this survives `exec`, and the stock client
+//! respects it. A separate process group would also block the signal, but would lose the terminal:
+//! our `ssh` never prompts (see [`login`](super::login)), but the one for a jump host may, and a
+//! security key may need its PIN. In a background group they would be stopped.
 //!
-//! What must never happen: a child that goes on when this program has ended. Each ends with its
-//! standard input; [`end_all`] does not wait for that.
+//! What must never happen: a child outlives this program. Each exits when its standard input
+//! closes; [`end_all`] kills them without waiting for that.
 //!
 //! The cost: a shell that turns into the program at once.
 
@@ -20,10 +19,10 @@ use std::process::{Child, Command};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// What the shell does before it becomes the program. Signals that are ignored stay ignored.
+/// The script that ignores SIGINT and then executes the program, which inherits that.
 const DEAF: &str = r#"trap "" INT; exec "$0" "$@""#;
 
-/// What the message of a shell that did not find the program contains before the reason.
+/// The text before the reason in a shell's message that it did not find the program.
 pub(super) const NOT_FOUND: &str = "exec: ";
 
 /// How long a program may take to end that has closed its output.
@@ -32,7 +31,7 @@ const END_LIMIT: Duration = Duration::from_secs(5);
 /// Between two looks whether it has.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Those that run now.
+/// The pids of the running children.
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
 fn running() -> MutexGuard<'static, BTreeSet<u32>> {
@@ -80,7 +79,7 @@ impl Tethered {
         let _ended_already = self.0.wait();
     }
 
-    /// Its number.
+    /// Its pid.
     pub(crate) fn id(&self) -> u32 {
         self.0.id()
     }
@@ -109,7 +108,7 @@ mod tests {
     use std::process::Stdio;
 
     #[test]
-    fn an_interrupt_does_not_end_it_and_its_words_are_its_own() {
+    fn a_child_ignores_sigint_and_keeps_its_arguments() {
         // It would print nothing if the signal ended it.
         let mut command = deaf("sh");
         command.args(["-c", r#"kill -INT $$; printf "%s" "$1""#, "sh", "a b; $c"]);
@@ -118,14 +117,14 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_is_not_there_is_told() {
+    fn a_missing_program_is_reported() {
         let output = deaf("no-such-program").output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(said.contains(NOT_FOUND) && said.contains("no-such-program"), "{said}");
     }
 
     #[test]
-    fn it_ends_when_its_owner_lets_go_of_it() {
+    fn a_child_ends_when_it_is_dropped() {
         let mut child = deaf("cat");
         let mut child = child.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (_input, mut output) = (child.stdin.take(), child.stdout.take().unwrap());

@@ -6,10 +6,10 @@ use super::pod::{KUBECTL, PROGRAM, Pod};
 use super::{HostError, NodePaths, child};
 use std::io;
 
-/// What to do where there is no `ssh`.
+/// The hint for a missing `ssh`.
 pub(crate) const NO_CLIENT: &str = "install the OpenSSH client, and see that it is on the PATH";
 
-/// What to do where there is no `kubectl`.
+/// The hint for a missing `kubectl`.
 pub(crate) const NO_KUBECTL: &str = "install kubectl, and see that it is on the PATH";
 
 /// Begins the reason when ssh printed nothing.
@@ -40,7 +40,7 @@ impl ConnectError {
         ConnectError { reason: reason.into(), hint: hint.into() }
     }
 
-    /// The same for something that was to be done for a node.
+    /// This error as the failure of an action for a node.
     pub(crate) fn on_host(self, paths: &NodePaths, what: impl Into<String>) -> HostError {
         HostError::new(paths, what, self.reason, self.hint)
     }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_login_shell_says_instead_is_told() {
+    fn unexpected_output_of_a_login_shell_is_reported() {
         let error = io::Error::from(io::ErrorKind::UnexpectedEof);
         let silent = || ConnectError::explain(&login(), "", &error, false);
         let told = silent().or_by_login_shell("This account is currently not available.");
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kubectl_says_has_a_remedy() {
+    fn errors_of_kubectl_have_a_remedy() {
         let error = io::Error::from(io::ErrorKind::UnexpectedEof);
         let pod = crate::controller::host::pod::tests::pod();
         for (said, reason, hint) in [

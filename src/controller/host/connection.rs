@@ -41,7 +41,7 @@ impl Connection {
         self.way(Login::proxy_command)
     }
 
-    /// As [`Connection::proxy_command`], over a connection that this program has there already.
+    /// Like [`Connection::proxy_command`], over a connection that this program has there already.
     pub fn shared_proxy_command(&self) -> Option<Vec<String>> {
         self.way(Login::shared_proxy_command)
     }

@@ -29,7 +29,7 @@ pub enum FailedAt {
     Look,
 }
 
-/// An examination that came to nothing.
+/// A failed examination.
 #[derive(Debug)]
 pub struct Unexamined {
     pub failed_at: FailedAt,
@@ -37,7 +37,7 @@ pub struct Unexamined {
 }
 
 impl Examined {
-    /// Has a host look at itself.
+    /// Asks a host to measure itself.
     pub(in crate::controller) fn by(
         call: impl FnOnce(Call) -> Result<Answer, HostError>,
         paths: &NodePaths,

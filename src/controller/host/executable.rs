@@ -56,7 +56,7 @@ pub fn sha256(path: &Path) -> io::Result<Digest> {
     }
 }
 
-/// The executable that lies there, and the one that runs, against the one that is wanted.
+/// Compares the installed executable and the running one with the desired one.
 pub(crate) fn compare(
     installed: &Path,
     running: Option<u32>,
@@ -80,7 +80,7 @@ pub(in crate::controller) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// So much of an executable says which machine it is for.
+/// The bytes at the start of an executable that name its architecture.
 pub(crate) const ELF_HEADER_BYTES: usize = 20;
 
 /// Machines by their names in `uname -m` and their numbers in the ELF header (`e_machine`).
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_is_written_as_by_everybody() {
+    fn a_checksum_is_standard_hexadecimal() {
         assert_eq!(hex(&[0x0a, 0xff, 0]), "0aff00");
     }
 }

@@ -9,9 +9,9 @@ pub enum FileState {
     /// There is none.
     #[default]
     Absent,
-    /// It is another.
+    /// It differs from the desired file.
     Differs,
-    /// As it should be.
+    /// It equals the desired file.
     Same,
 }
 
@@ -22,7 +22,7 @@ pub struct PortHolder {
     pub address: String,
     /// Its pid and name, as far as we may see them.
     pub process: Option<(u32, String)>,
-    /// Which node of paxos it is, if it is one.
+    /// The node, if the process is one of ours.
     #[serde(default)]
     pub node: Option<OtherNode>,
 }

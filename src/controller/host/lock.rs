@@ -1,5 +1,4 @@
-//! Keeps two controllers apart on a host: a lock file that names the run at work on the cluster
-//! there.
+//! Keeps two controllers apart on a host, with a lock file that names the run that holds it.
 //!
 //! The holder renews the lock every [`RENEW_EVERY`]. It expires when it was not renewed for
 //! [`TTL`], or when the holder's process, on this host, has ended. The file is read and written
@@ -72,7 +71,7 @@ pub struct Busy {
     pub took_it: bool,
 }
 
-/// What lies in the file.
+/// The content of the lock file.
 #[derive(Default, Serialize, Deserialize)]
 struct Content {
     /// The holder, if there is one.
@@ -95,7 +94,7 @@ struct LockRecord {
     holder: Holder,
     /// Tells two locks of one run apart: a late release of the first must not release the second.
     token: u64,
-    /// The process that renews it, if it can be told from others.
+    /// The process that renews it, if it can be identified.
     process: Option<Process>,
 }
 
@@ -285,7 +284,7 @@ fn locked(path: &Path, create: bool) -> io::Result<File> {
     Ok(file)
 }
 
-/// A file that is empty or was cut short means that the lock is free.
+/// An empty or truncated file means that the lock is free.
 fn read(file: &mut File) -> Content {
     let mut text = String::new();
     let read = file.rewind().and_then(|()| file.take(LINE_BYTES_MAX).read_to_string(&mut text));
@@ -333,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time() {
+    fn only_one_run_holds_the_lock() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let first = take(&path, "a", 1).unwrap();
@@ -345,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_not_renewed_any_more_is_taken_over_and_its_holder_notices() {
+    fn an_expired_lock_is_taken_over_and_its_holder_notices() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let first = take(&path, "a", 1).unwrap();
@@ -359,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_hangs_is_taken_over_on_purpose_and_by_nobody_after_that() {
+    fn a_live_lock_is_taken_over_only_by_force() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let hangs = take(&path, "a", 1).unwrap();
@@ -373,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_was_passed_by_another_does_not_get_it_again() {
+    fn a_run_that_lost_the_lock_cannot_acquire_it_again() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let again = |run: &str| Holder { comes_again: true, ..holder(run) };
@@ -395,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_program_held_it_comes_for_again() {
+    fn a_program_reacquires_the_locks_that_it_held() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let locks = Locks::default();
@@ -407,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_connects_again_keeps_what_it_has() {
+    fn a_run_that_reconnects_keeps_its_lock() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let before = take(&path, "a", 1).unwrap();
@@ -418,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_line_of_ours_is_nobodys() {
+    fn a_malformed_lock_file_counts_as_free() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         for text in ["", "{\"who\":", "[]", "{}", "{\"last\":null}"] {
@@ -431,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn one_whose_process_has_ended_is_nobodys() {
+    fn the_lock_of_an_exited_process_is_free() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let _held = take(&path, "a", 1).unwrap();

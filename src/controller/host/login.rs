@@ -63,7 +63,7 @@ impl Login {
         self.words_with(&[])
     }
 
-    /// As [`Login::words`], for a connection that others may share: each further login would also
+    /// Like [`Login::words`], for a connection that others may share: each further login would also
     /// be one at the bastion, whose sshd rejects some when ten come at once.
     pub fn words_of_master(&self) -> Vec<OsString> {
         match control_path() {
@@ -72,7 +72,7 @@ impl Login {
         }
     }
 
-    /// As [`Login::words`], with words of ours before the host.
+    /// Like [`Login::words`], with words of ours before the host.
     pub fn words_with(&self, ours: &[&str]) -> Vec<OsString> {
         let mut words: Vec<OsString> = Vec::new();
         for option in ALWAYS {
@@ -114,7 +114,8 @@ impl Login {
         self.forwarding(&[])
     }
 
-    /// As [`Login::proxy_command`], over the connection that this program has there, if it has one.
+    /// Like [`Login::proxy_command`], over the connection that this program has there, if it has
+    /// one.
     pub fn shared_proxy_command(&self) -> Vec<String> {
         match control_path() {
             Some(path) => self.forwarding(&["-o", "ControlMaster=no", "-o", &path]),
@@ -231,7 +232,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn whoever_stands_behind_a_bastion_is_known_by_what_ssh_says() {
+    fn a_host_behind_a_bastion_is_recognised_from_the_ssh_configuration() {
         assert_eq!(login().is_behind_another(), Ok(false));
         let arguments = ["-J", "bastion"].map(str::to_owned).into();
         assert_eq!(Login { arguments, ..login() }.is_behind_another(), Ok(true));
@@ -240,7 +241,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_the_inventory_says_to_ssh_is_for_the_host_and_not_for_the_node() {
+    fn ssh_options_of_the_inventory_apply_to_the_host_and_not_to_the_node() {
         let bastion = "ProxyCommand=ssh -W %h:%p gateway";
         let arguments = ["-o", bastion, "-o", "ControlPath=/x/%C"].map(str::to_owned).into();
         let words = Login { arguments, ..login() }.proxy_command();

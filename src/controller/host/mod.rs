@@ -63,9 +63,9 @@ pub mod names {
     pub const EXECUTABLE: &str = "paxos";
     /// The node's settings.
     pub const SETTINGS: &str = "config.yaml";
-    /// The genesis, until the node takes it up.
+    /// The genesis, until the node has consumed it.
     pub const GENESIS: &str = "genesis.yaml";
-    /// The backup that the node begins with, until the node takes it up.
+    /// The backup that the node starts from, until the node has consumed it.
     pub const BACKUP: &str = crate::wire::log::genesis::BACKUP_FILE;
     /// The file of an unsafe recovery, until the node has applied it.
     pub const UNSAFE_RECOVERY: &str = crate::wire::log::recovery_file::RECOVERY_FILE;
@@ -79,10 +79,10 @@ pub mod names {
     pub const PID: &str = "paxos.pid";
     /// A checksum of what it was last started with; see [`started`](super::started).
     pub const STARTED: &str = "started";
-    /// The lock of the controller that is at work; see [`lock`](crate::controller::host::lock).
+    /// The controller's lock; see [`lock`](crate::controller::host::lock).
     pub const LOCK: &str = "controller.lock";
 
-    /// What lies in [`KEYS`] beside the node's private key: all that a controller delivers.
+    /// The files that a controller delivers to [`KEYS`]: all but the node's private key.
     pub const KEY_FILES: [&str; 6] = [
         identity::ROOT,
         identity::BUNDLE,
@@ -121,7 +121,7 @@ pub mod names {
 pub enum Layout {
     /// Everything in the data directory, of the account that logs in.
     Own,
-    /// As a package would do it; see [`system`].
+    /// In system directories, like a package; see [`system`].
     System {
         /// The settings file is named after it.
         cluster: String,
@@ -141,7 +141,7 @@ pub struct NodePaths {
     pub directory: PathBuf,
     /// Addresses that it binds.
     pub listen: Vec<String>,
-    /// Where things lie.
+    /// The layout of its files.
     pub layout: Layout,
     /// Whether a supervisor starts it again when it ends by itself.
     pub supervised: bool,
@@ -178,7 +178,7 @@ impl NodePaths {
         }
     }
 
-    /// Its data directory, which its own account may have filled with anything.
+    /// Opens its data directory, whose content is untrusted: the node's account can write there.
     ///
     /// # Errors
     /// When it is missing, or a link on a host where root works in it.
@@ -190,7 +190,7 @@ impl NodePaths {
         }
     }
 
-    /// The bytes of a small file of the node's; none where there is no such file.
+    /// Reads a small file of the node; none if it does not exist.
     ///
     /// # Errors
     /// When it cannot be read, or is not a file that a node has there.
@@ -213,7 +213,7 @@ impl NodePaths {
         unless_missing(read()).map(Option::flatten)
     }
 
-    /// What runs when the node is started.
+    /// The path of the node's executable.
     pub fn executable(&self) -> PathBuf {
         match &self.layout {
             Layout::Own => self.directory.join(names::EXECUTABLE),
@@ -222,7 +222,7 @@ impl NodePaths {
         }
     }
 
-    /// What tells the node's process from others.
+    /// The attributes that identify the node's process.
     pub fn identity(&self) -> Identity {
         Identity {
             executable: self.executable(),
@@ -285,7 +285,7 @@ pub struct Wanted<'a> {
     pub files: &'a [String],
 }
 
-/// What a node's host should do to its process.
+/// How to stop a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Halt {
     /// Ask it to hand over and end (SIGTERM).
@@ -331,7 +331,7 @@ impl HostError {
     }
 }
 
-/// Where a key file lies in a node's directory.
+/// The path of a key file, relative to the node's directory.
 pub(in crate::controller) fn in_keys(name: &str) -> String {
     format!("{}/{name}", names::KEYS)
 }

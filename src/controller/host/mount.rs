@@ -1,4 +1,4 @@
-//! What the file system under a directory is, as far as it matters to a node.
+//! The properties of a directory's file system that matter to a node.
 
 use rustix::fs::{StatVfsMountFlags, statfs, statvfs};
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,7 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Of a directory that is there.
+    /// Examines the file system of an existing directory.
     ///
     /// # Errors
     /// When it cannot be looked at.
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_own_file_systems_are_no_disks_of_ours() {
+    fn virtual_file_systems_are_not_treated_as_disks() {
         let proc = Mount::of(Path::new("/proc")).unwrap();
         assert_eq!(
             (proc.name.as_str(), proc.kind),

@@ -4,11 +4,11 @@ use super::run::CommandOutput;
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use std::time::Duration;
 
-/// A status of a thousand members is below this, and so are all events of a recorder; more than
-/// that is no answer to what was asked.
+/// The status of a thousand members is smaller, and so are all events of a recorder. A larger
+/// answer is an error.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// One command, to its end.
+/// Runs one command and returns its output.
 pub(crate) async fn say(
     endpoint: &NodeEndpoint,
     command: &str,

@@ -1,8 +1,8 @@
 //! What the controller does on hosts: the one interface to them, and a method for each [`Call`].
 //!
-//! A host answers calls. This machine and the agent on a host over ssh do so by the same function;
-//! see [`LocalHost`](crate::controller::agent::local::LocalHost). What is no call sends an
-//! executable from a file of this machine, which takes long and is too large for a message.
+//! A host answers calls. This machine and a remote agent use the same function; see
+//! [`LocalHost`](crate::controller::agent::local::LocalHost). Sending an executable is not a call,
+//! because it takes long and is too large for a message.
 
 use super::agent_call::{Answer, Call};
 use super::connection::Connection;
@@ -85,16 +85,15 @@ impl dyn Host + '_ {
         ask!(self, Call::EnsureNodeKey { paths, comment }, Answer::Line(line) => line)
     }
 
-    /// Makes the key that is to take the place of the node's, unless there is one, and gives its
-    /// public line; the node uses it as soon as its certificates are for it. The private half stays
-    /// there.
+    /// Creates the node's next key, unless it exists, and returns its public line. The node uses it
+    /// as soon as its certificates are for that key. The private key stays on the host.
     pub fn next_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
         let (paths, comment) = (paths.clone(), comment.to_owned());
         ask!(self, Call::NextNodeKey { paths, comment }, Answer::Line(line) => line)
     }
 
-    /// Makes the next key, whose certificates lie there, the node's only one; nothing if there is
-    /// none.
+    /// Makes the next key, whose certificates are installed, the node's only key. Does nothing if
+    /// there is no next key.
     pub fn settle_node_key(&self, paths: &NodePaths) -> Result<(), HostError> {
         ask!(self, Call::SettleNodeKey(paths.clone()), Answer::Done => ())
     }
@@ -133,8 +132,8 @@ impl dyn Host + '_ {
         ask!(self, Call::Halt(paths.clone(), how), Answer::Halted(halted) => halted)
     }
 
-    /// Has the node reload its keys directory (SIGHUP). Gives its pid; none if it does not run.
-    /// Whether the node accepts the keys is in its status.
+    /// Signals the node to reload its keys directory (SIGHUP). Returns its pid; none if it does not
+    /// run. Its status shows whether it accepted the keys.
     pub fn reload(&self, paths: &NodePaths) -> Result<Option<u32>, HostError> {
         ask!(self, Call::Reload(paths.clone()), Answer::Told(pid) => pid)
     }
@@ -149,7 +148,7 @@ impl dyn Host + '_ {
         })
     }
 
-    /// What the log of a node that does not run holds.
+    /// Summarises the log of a stopped node.
     pub fn survey(&self, paths: &NodePaths) -> Result<Remains, HostError> {
         ask!(self, Call::Survey(paths.clone()), Answer::Surveyed(remains) => *remains)
     }
@@ -200,7 +199,7 @@ impl dyn Host + '_ {
         ask!(self, Call::Unlisten(paths.clone()), Answer::Done => ())
     }
 
-    /// Dials from this host, and gives what came of it in the same order.
+    /// Dials from this host, and returns the results in the same order.
     pub fn dial(&self, paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostError> {
         let (paths, to) = (paths.clone(), to.to_vec());
         ask!(self, Call::Dial { paths, to }, Answer::Dialled(dialled) => dialled)

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_says_nothing_is_not_waited_for_for_ever() {
+    fn a_read_from_a_silent_pipe_times_out() {
         let (reader, _writer) = io::pipe().unwrap();
         let mut inlet = Inlet::new(reader);
         let now = Instant::now();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn last_words_are_heard_though_somebody_else_keeps_the_pipe_open() {
+    fn final_output_is_read_even_if_another_process_keeps_the_pipe_open() {
         let (reader, mut writer) = io::pipe().unwrap();
         let complaints = Complaints::new(reader);
         writer.write_all(b"it timed out\n").unwrap();

@@ -134,7 +134,8 @@ pub fn is_pod_name(name: &str) -> bool {
     name.len() <= CHARS_MAX && name.split('.').all(is_label)
 }
 
-/// As [`is_pod_name`], for namespaces and containers, which have no dots and 63 characters at most.
+/// Like [`is_pod_name`], for namespaces and containers, which have no dots and 63 characters at
+/// most.
 pub fn is_label(name: &str) -> bool {
     const CHARS_MAX: usize = 63;
     let is_inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
@@ -181,7 +182,7 @@ pub(in crate::controller) mod tests {
     }
 
     #[test]
-    fn the_way_to_the_port_is_for_openssh_too() {
+    fn the_tunnel_works_as_an_openssh_proxy_command() {
         let pod = Pod { context: Some("100%h".to_owned()), ..pod() };
         let words = pod.proxy_command();
         assert_eq!((words[0].as_str(), words.last().map(String::as_str)), ("kubectl", Some("%p")));

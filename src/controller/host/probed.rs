@@ -18,21 +18,21 @@ pub struct Probed {
     pub came: i64,
     /// Its wall clock when it was done.
     pub left: i64,
-    /// What lies there of a node, with the files of [`TELLING`].
+    /// The node's files and process, with the files of [`TELLING`].
     pub found: HostState,
     /// Such as `x86_64`.
     pub architecture: String,
-    /// Such as `glibc 2.36`, where it can be told.
+    /// Such as `glibc 2.36`, if known.
     pub libc: Option<String>,
-    /// Bytes of memory that can be had without swapping, where it can be told.
+    /// Bytes of memory available without swapping, if known.
     pub memory: Option<u64>,
     /// How many files the node may have open; none for no limit.
     pub open_files: Option<u64>,
-    /// Where the data lies or will lie.
+    /// Whether the data directory is usable.
     #[serde(rename = "ground")]
     pub directory: DirectoryState,
     pub disk: Disk,
-    /// The file system there; none from older versions, and where it cannot be told.
+    /// Its file system; none from older agents, or if unknown.
     #[serde(default)]
     pub mount: Option<Mount>,
     /// The key with which the host will log in at others; see [`trial_login`].
@@ -48,18 +48,18 @@ pub(crate) fn wall_clock() -> i64 {
     }
 }
 
-/// Whether a node can keep its data where it is to.
+/// Whether a node can keep its data in its directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirectoryState {
     /// The directory is the node's.
     Held,
     /// It is empty, or missing and can be made.
     Free,
-    /// It cannot, and why.
+    /// It is unusable, for this reason.
     Unusable(String),
 }
 
-/// A disk.
+/// The free space and speed of a disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
     /// The directory by which it was found: the data directory, or the nearest that is there.
@@ -90,7 +90,7 @@ pub const DIAL_LIMIT: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dial {
     pub node: String,
-    /// Name or address at which the others are to reach it.
+    /// The name or address at which other nodes will reach it.
     pub host: String,
     pub port: u16,
     /// The name that its host certificate must carry.
@@ -98,12 +98,12 @@ pub struct Dial {
     /// Public lines of the CAs that may have signed that certificate; none if they are not known.
     #[serde(rename = "authorities")]
     pub ca_keys: Vec<String>,
-    /// Whether a test listener stands in for it.
+    /// Whether a test listener answers instead of the node.
     #[serde(rename = "stand_in")]
     pub test_listener: bool,
 }
 
-/// What came of a dial.
+/// The result of a dial.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dialled {
     pub node: String,

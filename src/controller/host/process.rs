@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The last argument of a supervised node, so that it ends with its supervisor.
 pub const SUPERVISED: &str = "--supervised";
 
-/// How often a process that was told to stop is looked at. Looking more often would gain nothing.
+/// How often a stopping process is polled. Polling more often would gain nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// How long a process may show no words at most. The kernel shows the new executable of a process
@@ -35,7 +35,7 @@ const EXEC_LOOK_EVERY: Duration = Duration::from_millis(1);
 /// The kernel adds this to the name of an executable whose file was replaced.
 const DELETED: &[u8] = b" (deleted)";
 
-/// What tells a node's process from every other.
+/// The attributes that identify a node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The node's executable, or a link to it.
@@ -53,7 +53,7 @@ impl Identity {
     /// The node's process, if it runs: the noted one, else one that is found by looking at all, for
     /// a pid file may be lost while its process lives.
     pub fn find(&self) -> Option<u32> {
-        // Its directory is the node's, which may have put anything there.
+        // The node can write to this directory, so the file is untrusted.
         let noted = no_follow::read(&self.pid_file).ok();
         let noted = noted.and_then(|text| String::from_utf8(text).ok()?.trim().parse().ok());
         noted
@@ -61,8 +61,8 @@ impl Identity {
             .or_else(|| pids()?.find(|pid| self.is_process(*pid)))
     }
 
-    /// As [`Identity::find`], but below a supervisor it finds the node itself. A supervisor has the
-    /// node's arguments as well, and its pid is the one in the pid file.
+    /// Like [`Identity::find`], but below a supervisor it finds the node itself. A supervisor has
+    /// the node's arguments as well, and its pid is the one in the pid file.
     pub fn find_beneath(&self) -> Option<u32> {
         let mut beneath = pids()?.filter(|pid| self.is_process(*pid) && is_supervised(*pid));
         beneath.next().or_else(|| self.find())
@@ -184,8 +184,7 @@ pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
 fn words_of(pid: u32) -> Option<Vec<u8>> {
     let look = || -> io::Result<Option<Vec<u8>>> {
         let words = fs::read(format!("/proc/{pid}/cmdline"))?;
-        // A process that ended shows no words either, for ever, but it has no executable: then this
-        // fails.
+        // An exited process has an empty command line too, but no executable, so this fails for it.
         fs::read_link(format!("/proc/{pid}/exe"))?;
         Ok((!words.is_empty()).then_some(words))
     };
@@ -213,7 +212,7 @@ fn hangup_is_in(pid: u32, mask: &str) -> bool {
     signals.is_some_and(|mask| mask & bit != 0)
 }
 
-/// What the kernel calls a process.
+/// The kernel's name for a process.
 pub(crate) fn name_of(pid: u32) -> String {
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     name.trim().to_owned()
@@ -291,7 +290,7 @@ mod tests {
         assert!(identity.is_process(ours.0.id()), "nobody was signalled");
     }
 
-    /// As deploy does: started, and looked at the next moment.
+    /// Like a deployment: starts the process and inspects it immediately.
     #[test]
     fn a_process_that_becomes_the_node_just_now_is_the_node() {
         let (_folder, identity) = node();
@@ -328,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_told_from_its_supervisor() {
+    fn a_node_is_distinguished_from_its_supervisor() {
         let (folder, identity) = node();
         // A shell takes whatever words it is given.
         copy(Path::new("/bin/sh"), &identity.executable);
@@ -347,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn who_catches_a_hangup_is_told_from_whom_it_would_end() {
+    fn a_handler_for_sighup_is_detected() {
         let sleeps = start(Path::new("/bin/sleep"), "600");
         assert!(!catches_hangup(sleeps.0.id()));
         // A shell that was begun with the signal ignored, as under nohup, cannot trap it.

@@ -22,7 +22,7 @@ pub const VOTES_BYTES_MAX: usize = 8 << 20;
 pub struct Remains {
     /// The cluster that the log is of, 32 hexadecimal digits; none if it never began.
     pub cluster_id: Option<String>,
-    /// Which voter it is.
+    /// Its voter generation.
     pub generation: Option<u64>,
     /// Whether that voter may vote no more.
     pub fenced: bool,
@@ -48,7 +48,7 @@ pub struct Remains {
 }
 
 impl Remains {
-    /// Of a log that was read. When it was written to, the caller knows.
+    /// Summarises a recovered log. The caller sets `idle`.
     pub fn of(recovered: &Recovered<Bytes>) -> Remains {
         let mut held: BTreeMap<Slot, Vote<Bytes>> = recovered.votes.clone();
         let learned = recovered.learned.iter();
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_above_the_chosen_prefix_is_told_and_too_much_is_named() {
+    fn votes_above_the_chosen_prefix_are_reported_and_oversized_ones_listed() {
         let mut recovered = Recovered { chosen: Slot(3), ..Recovered::default() };
         assert_eq!((Remains::of(&recovered).chosen, Remains::of(&recovered).last), (3, 3));
         recovered.votes =
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_slot_that_is_known_to_be_chosen_the_chosen_entry_is_told_and_no_vote() {
+    fn a_chosen_slot_reports_its_entry_instead_of_the_vote() {
         let mut recovered = Recovered { chosen: Slot(3), ..Recovered::default() };
         recovered.votes = [vote(4, 10), vote(5, 10)].into_iter().collect();
         recovered.learned.insert(Slot(5), entry(vec![5]));

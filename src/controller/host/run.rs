@@ -1,8 +1,8 @@
 //! A command on a host, read by a shell there: by the host's own sshd, or here. A pod has no shell:
 //! its command is split into words here, and runs by itself.
 //!
-//! What it prints is kept up to a bound, and read on beyond it, so that it is not held up. It has
-//! no standard input and no time limit: the operator can interrupt it.
+//! Its output is kept up to a bound, and drained beyond it so that the command does not block. It
+//! has no standard input and no time limit: the operator can interrupt it.
 
 use super::connect_error::{ConnectError, NO_KUBECTL, lacks_program};
 use super::connection::Connection;
@@ -14,13 +14,14 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What is kept of each of a command's outputs. Programs whose output is longer write it to a file.
+/// How much of each output is kept. Commands with more should write to a file.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
-/// What ssh ends with when it could not run the command; it says why on standard error.
+/// The exit status of ssh when it could not run the command; the reason is on standard error.
 const SSH_FAILED: i32 = 255;
 
-/// What kubectl ends with when it could not run the command, and with a command that ended so.
+/// The exit status of kubectl when it could not run the command. The command itself may exit with
+/// it too.
 const KUBECTL_FAILED: i32 = 1;
 
 /// The end of what kubectl prints after a command that ended with [`KUBECTL_FAILED`].
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubectl_that_fails_is_told_from_a_command_that_does() {
+    fn a_failure_of_kubectl_is_distinguished_from_one_of_the_command() {
         for (exit, said, expected) in [
             (1, "error: unable to upgrade connection: container not found (\"paxos\")\n", true),
             (1, "Error from server (NotFound): pods \"paxos-0\" not found\n", true),
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_outlives_it_and_keeps_its_error_output_is_not_waited_for() {
+    fn a_background_process_that_keeps_stderr_open_is_not_waited_for() {
         let begun = std::time::Instant::now();
         let ran = run(
             &Connection::Local,

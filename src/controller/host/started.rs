@@ -1,5 +1,6 @@
-//! Records with which files a node was started, and which keys it was told to load since. So a
-//! deployment notices if an earlier one wrote files and was cut short before the node used them.
+//! Records the files with which a node was started, and the keys that it was asked to reload since.
+//! So a deployment notices if an earlier one wrote files and was interrupted before the node used
+//! them.
 //!
 //! The checksums of everything that a node reads at its start are noted before it is started, those
 //! of its keys also when it is told to reload them. If a file there has another checksum now, the

@@ -22,13 +22,13 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Where versions of the program lie.
+/// The directory of the program's versions.
 pub const VERSIONS: &str = "/opt/paxos";
 
 /// The link to the one that runs.
 pub const CURRENT: &str = "/opt/paxos/current";
 
-/// Where settings lie.
+/// The directory of settings files.
 pub const SETTINGS: &str = "/etc/paxos";
 
 /// Where clusters keep what is theirs, unless an inventory says otherwise.
@@ -46,7 +46,7 @@ const PUBLIC: u32 = 0o755;
 /// How many characters of the checksum tell one build of a version from another.
 const SUM_CHARS: usize = 12;
 
-/// Where an executable of this version and checksum lies.
+/// The path of the executable with this version and checksum.
 pub fn version_path(version: &str, digest: &Digest) -> PathBuf {
     let name = format!("{version}-{}", hex(&digest[..SUM_CHARS / 2]));
     Path::new(VERSIONS).join(name).join("paxos")
@@ -109,7 +109,7 @@ pub(crate) fn make_public(directory: &Path) -> io::Result<()> {
     }
     match fs::create_dir(directory) {
         Ok(()) => set_mode(directory, PUBLIC),
-        // Another node's controller may be at work beside this one.
+        // The controller of another node may be doing the same.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),
     }
@@ -213,7 +213,7 @@ pub fn adopt(executable: &Path) -> io::Result<()> {
     replace_link(executable.parent().unwrap_or(executable), Path::new(CURRENT))
 }
 
-/// The version that is to run, and that every account may run.
+/// The current version's executable, made accessible to every account.
 ///
 /// # Errors
 /// When there is none, or its modes cannot be set.
@@ -266,7 +266,7 @@ pub fn remove_shared() -> io::Result<bool> {
     Ok(true)
 }
 
-/// Where the settings of a cluster's node lie.
+/// The path of the settings of a cluster's node.
 pub fn settings_path(cluster: &str) -> PathBuf {
     Path::new(SETTINGS).join(format!("{cluster}.yaml"))
 }
@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_of_the_program_are_told_from_others() {
+    fn paths_of_installed_versions_are_recognised() {
         let path = version_path("0.2.0", &[0xab; 32]);
         assert!(
             path.to_string_lossy().ends_with("/0.2.0-abababababab/paxos"),
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_somebody_elses_is_not_taken() {
+    fn a_directory_of_another_user_is_not_taken_over() {
         let folder = tempfile::tempdir().unwrap();
         let me = fs::metadata(folder.path()).unwrap();
         let account = Account { user: me.uid(), group: me.gid() };
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_appears_over_an_older_one() {
+    fn a_link_replaces_an_older_one() {
         let folder = tempfile::tempdir().unwrap();
         let link = folder.path().join("current");
         for target in ["/a", "/b"] {

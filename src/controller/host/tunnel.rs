@@ -55,7 +55,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn bytes_go_both_ways_and_the_end_does_too() {
+    fn data_and_end_of_file_pass_in_both_directions() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let node = std::thread::spawn(move || {

@@ -63,7 +63,7 @@ pub const FILES_MAX: u32 = 65_536;
 /// Ports below this need a capability.
 const FIRST_FREE_PORT: u16 = 1024;
 
-/// Directories that the template hides from a node, and in which its data directory may lie.
+/// Directories that the template hides from a node, but that may contain its data directory.
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
@@ -72,7 +72,7 @@ pub fn name(cluster: &str) -> String {
     format!("paxos@{cluster}.service")
 }
 
-/// Where the drop-ins of a cluster's unit lie, below the directory of units.
+/// The directory of a cluster's drop-ins, relative to the directory of units.
 pub fn drop_in_folder(cluster: &str) -> String {
     format!("{}.d", name(cluster))
 }
@@ -82,7 +82,7 @@ pub fn program_name(cluster: &str) -> String {
     format!("{cluster}.program")
 }
 
-/// The template.
+/// The text of the template unit.
 pub fn template() -> String {
     let (corrupt, settings) = (Code::Corrupt.exit(), Code::BadSettings.exit());
     let start = start_line(&format!("{STATE}/%i"));
@@ -129,7 +129,7 @@ WantedBy=multi-user.target
     )
 }
 
-/// What a node does without.
+/// The unit's restrictions on a node.
 const HARDENING: &str = "
 NoNewPrivileges=yes
 CapabilityBoundingSet=
@@ -186,7 +186,7 @@ pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<Str
         line("\n[Service]");
         line("StateDirectory=");
         line(&format!("ReadWritePaths={}", quoted(&path)));
-        // What is hidden cannot be opened in part.
+        // A hidden directory cannot be exposed in part.
         if below(&HOMES) {
             line("ProtectHome=read-only");
         }
@@ -211,7 +211,8 @@ pub(crate) fn is_low_port(address: &str) -> bool {
     port.is_some_and(|port: u16| (1..FIRST_FREE_PORT).contains(&port))
 }
 
-/// One word of a unit, whatever is in it. Line breaks cannot be; no inventory lets them in.
+/// Quotes any text as one word of a unit. It cannot contain line breaks: the inventory refuses
+/// them.
 pub(in crate::controller) fn quoted(text: &str) -> String {
     let mut word = String::from("\"");
     for character in text.chars() {
@@ -225,7 +226,7 @@ pub(in crate::controller) fn quoted(text: &str) -> String {
     word
 }
 
-/// Where the link to the version that was started last lies.
+/// The path of the link to the version that was started last.
 pub fn program_path(cluster: &str) -> PathBuf {
     Path::new(SETTINGS).join(program_name(cluster))
 }
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn systemd_is_more_patient_than_the_controller() {
+    fn systemd_times_out_later_than_the_controller() {
         assert!(STOP_TIMEOUT > STOP_LIMIT);
     }
 

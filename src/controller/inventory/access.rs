@@ -30,7 +30,7 @@ const BECOME: [&str; 1] = ["ansible_become"];
 const BECOME_METHOD: [&str; 1] = ["ansible_become_method"];
 const BECOME_USER: [&str; 2] = ["ansible_become_user", "ansible_sudo_user"];
 
-/// What a connection is made by.
+/// The Ansible connection plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Plugin {
     Local,
@@ -105,7 +105,7 @@ impl Checker {
             Some((path, at)) => (path, Some(at)),
             None => (default, None),
         };
-        // That of a pod is its name.
+        // A pod's address is its name.
         let address = address.filter(|_| plugin != Plugin::Kubectl);
         Access { connection, layout, data_dir, directory_at, address }
     }

@@ -89,11 +89,12 @@ impl Checker {
 const HTTP_PORT: u16 = 7023;
 
 impl Checker {
-    /// Where the node serves health and metrics, if the inventory says so. The first release had no
-    /// use for the variable and accepted any text, so what is no address is no error.
+    /// The address of the node's health and metrics endpoint, if the inventory sets it. The first
+    /// release ignored the variable and accepted any text, so text that is not an address is not an
+    /// error.
     pub(super) fn http(&mut self, host: &Host) -> Option<String> {
         let (text, at) = self.text(host, "paxos_http")?;
-        // What YAML's older rules make of "off".
+        // YAML 1.1 reads "off" as false.
         if ["off", "no", "false"].contains(&text.to_ascii_lowercase().as_str()) {
             return Some("off".to_owned());
         }

@@ -16,7 +16,7 @@ use std::path::{Component, Path, PathBuf};
 /// The ends of the names of files with variables, in the order in which they are looked for.
 const EXTENSIONS: [&str; 4] = ["", ".yml", ".yaml", ".json"];
 
-/// How deep folders can lie in a folder of variables. A link to a folder above has no end.
+/// The greatest depth of a folder of variables. It stops a link to a parent from looping.
 pub const FOLDER_DEPTH_MAX: usize = 16;
 
 /// Reads the inventory and the files beside it that belong to it.
@@ -115,7 +115,7 @@ fn collect(folder: &Path, levels: usize, found: &mut Vec<PathBuf>) -> Result<(),
     Ok(())
 }
 
-/// What follows the last point of a name, with the point; none for a hidden file or a backup.
+/// The extension of a name, with its dot; none for a hidden file or a backup.
 fn extension(name: &OsStr) -> Option<String> {
     let name = name.to_string_lossy();
     if name.starts_with('.') || name.ends_with('~') {

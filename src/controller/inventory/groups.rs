@@ -183,7 +183,7 @@ impl Reader {
         self.problem(node.line, fault);
     }
 
-    /// Reports names that stand in a mapping twice, where the second would hide the first.
+    /// Reports duplicate keys in a mapping, where the second would hide the first.
     fn once(&mut self, entries: &[Entry], matters: impl Fn(&str) -> bool) {
         let mut seen = BTreeSet::new();
         for entry in entries {

@@ -103,7 +103,7 @@ fn ranges(pattern: &str) -> Result<Vec<String>, Fault> {
     Ok(middles.iter().flat_map(join).collect())
 }
 
-/// What a range stands for; none when it makes no sense.
+/// Expands a range; none if it is malformed.
 fn middles(range: &str) -> Option<Result<Vec<String>, Fault>> {
     let mut parts = range.split(':');
     let (first, last) = (parts.next()?, parts.next()?);

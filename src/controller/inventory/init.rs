@@ -1,7 +1,7 @@
 //! An inventory from a list of hosts, as one would type them for ssh.
 //!
-//! What is written is read back as an inventory before it is handed out, so that this program never
-//! writes a file that it does not understand itself.
+//! The result is parsed before it is returned, so that this program never writes an inventory that
+//! it cannot read.
 
 use super::groups::Sources;
 use super::yaml::{Form, Scalar};
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_host_is_refused() {
+    fn an_invalid_host_is_refused() {
         for word in
             ["", "-oProxyCommand=x", "a b", "a:ssh", "a:0", "@a", "a@", "[::1", "x'y", "a\nb"]
         {

@@ -20,7 +20,7 @@ impl Inventory {
         let parts = || pattern.split([',', ':']).map(str::trim).filter(|part| !part.is_empty());
         let is_filter = |part: &&str| part.starts_with(['!', '&']);
         let mut chosen = BTreeSet::new();
-        // To take away from nothing is to take away from all.
+        // A pattern with only exclusions and intersections starts from all nodes.
         if parts().all(|part| is_filter(&part)) {
             chosen.extend(self.fitting(ALL)?);
         }

@@ -13,7 +13,7 @@ pub const ALL: &str = "all";
 /// The group of hosts that are in no other.
 pub const UNGROUPED: &str = "ungrouped";
 
-/// How deep groups can lie in groups: as deep as they can be written in one another.
+/// How deeply groups may be nested: as deeply as the YAML allows.
 pub const GROUP_DEPTH_MAX: usize = super::yaml::DEPTH_MAX;
 
 /// Why groups have no order.
@@ -21,7 +21,7 @@ pub const GROUP_DEPTH_MAX: usize = super::yaml::DEPTH_MAX;
 pub enum Disorder {
     /// This group is its own descendant.
     Loop(String),
-    /// This group lies deeper than [`GROUP_DEPTH_MAX`].
+    /// This group is nested deeper than [`GROUP_DEPTH_MAX`].
     TooDeep(String),
 }
 

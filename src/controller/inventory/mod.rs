@@ -51,7 +51,7 @@ use values::At;
 /// The port of a node's SSH server where the inventory says nothing.
 pub const PORT_DEFAULT: u16 = 7022;
 
-/// What makes a node of a host; everything else that begins with `paxos_` is a slip.
+/// The variables of a node. Any other name that begins with `paxos_` is a mistake.
 const VARIABLES: [&str; 15] = [
     "paxos_cluster",
     "paxos_id",
@@ -81,7 +81,7 @@ const GROUPS: [&str; 4] = [PROPOSERS, ACCEPTORS, LEARNERS, CLIENTS];
 pub struct NodeSpec {
     /// Its name in the inventory, in its certificates and for operators.
     pub name: String,
-    /// Its id, for ever.
+    /// Its id, which never changes.
     pub id: NodeId,
     /// Under which id it proposes, if it does.
     pub proposer: Option<ProposerId>,
@@ -93,7 +93,7 @@ pub struct NodeSpec {
     pub host: String,
     /// The port of its SSH server.
     pub port: u16,
-    /// What its SSH server binds.
+    /// The addresses that its SSH server binds.
     pub listen: Vec<String>,
     /// Everything it keeps; absolute.
     pub data_dir: PathBuf,
@@ -148,7 +148,7 @@ pub struct Inventory {
     pub sizes: [Option<u64>; 2],
     /// People and applications with plain keys.
     pub people: Vec<PlainKey>,
-    /// What the operator should know, with files and lines.
+    /// Warnings for the operator, with files and lines.
     pub notes: Vec<String>,
 }
 
@@ -162,7 +162,7 @@ impl Inventory {
         Inventory::from_sources(&sources, &state_directory())
     }
 
-    /// As [`Inventory::load`], from texts. `state_home` holds the directories of local nodes.
+    /// Like [`Inventory::load`], from texts. `state_home` holds the directories of local nodes.
     ///
     /// # Errors
     /// Everything that is wrong with them.
@@ -233,8 +233,7 @@ impl Checker {
         self.problems.push(Problem { file, line, fault });
     }
 
-    /// Tells of something that is no reason to refuse the inventory; once, however many hosts share
-    /// it.
+    /// Records a warning, only once however many hosts share it.
     pub(super) fn note(&mut self, (file, line): At, fault: Fault) {
         let note = Problem { file, line, fault }.to_string();
         if !self.notes.contains(&note) {
@@ -382,7 +381,7 @@ impl Checker {
         self.number(host, "paxos_id", 1..=u64::MAX, "a whole number from 1 on")
     }
 
-    /// A variable that a node needs. It may stand in an encrypted file, which was passed over.
+    /// Reports a missing variable. It may be in an encrypted file, which was skipped.
     fn missing(&mut self, host: &Host, variable: &'static str, hint: &'static str) {
         let hint = if host.is_group {
             "Ansible gives its variables to the group with the same name; rename one"
@@ -440,7 +439,7 @@ impl Checker {
                 let fault = Fault::AddressTwice { address, first, second: second.clone() };
                 self.problem(address_at.clone(), fault);
             }
-            // What is laid out as by a package is there once on a host.
+            // The system layout exists only once on a host.
             let directory = match &node.layout {
                 Layout::Own | Layout::Image => node.data_dir.clone(),
                 Layout::System { cluster } => settings_path(cluster),

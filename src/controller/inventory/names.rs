@@ -1,12 +1,12 @@
 //! Names in an inventory, and what a name that is not quite right was meant to be.
 
-/// What a group holds.
+/// The keys of a group.
 pub const SECTIONS: [&str; 3] = ["hosts", "children", "vars"];
 
-/// What the names of our variables and groups begin with.
+/// The prefix of our variables and groups.
 pub const OURS: &str = "paxos_";
 
-/// What the names of Ansible's own variables begin with.
+/// The prefix of Ansible's own variables.
 const ANSIBLES: &str = "ansible_";
 
 /// Whether a variable is ours or Ansible's, at least when it is read with goodwill.

@@ -11,7 +11,7 @@
 //! Every node gets the same list, and uses it as soon as it was deployed. A person who is taken out
 //! of it is cut off by the next deployment, and one whose key is revoked there and then.
 //!
-//! What must never happen: a list of which a part is not understood is taken for a shorter one.
+//! What must never happen: a list with an unreadable entry is treated as a shorter list.
 
 use super::Checker;
 use super::groups::{Host, Setting};
@@ -22,7 +22,7 @@ use crate::controller::keys::PlainKey;
 use crate::transport::pki::identity::ListedKey;
 use std::path::{Path, PathBuf};
 
-/// The variable.
+/// The variable that lists people.
 pub(super) const PEOPLE: &str = "paxos_people";
 
 impl Checker {
@@ -154,7 +154,7 @@ impl PlainKey {
         }
     }
 
-    /// As the node reads that line.
+    /// Parses this line as a node would.
     ///
     /// # Errors
     /// As [`PlainKey::line`].

@@ -1,7 +1,7 @@
 //! How an inventory says that a node runs in a pod of Kubernetes: by the variables of the
 //! connection plugin `kubernetes.core.kubectl`.
 //!
-//! Its other variables would have kubectl act on another cluster, or as another user. To pass over
+//! The plugin's other variables make kubectl act on another cluster, or as another user. Ignoring
 //! them would reach another pod than Ansible does, so they are refused.
 
 use super::Checker;
@@ -21,7 +21,7 @@ const KUBECONFIG: [&str; 2] = ["ansible_kubectl_kubeconfig", "ansible_kubectl_co
 pub(super) const USED_BY_KUBECTL: [&str; 6] =
     [POD, NAMESPACE, POD_CONTAINER, CONTEXT, KUBECONFIG[0], KUBECONFIG[1]];
 
-/// Those that a kubeconfig takes the place of.
+/// The variables that must be replaced by a kubeconfig.
 const IN_KUBECONFIG: [&str; 17] = [
     "ansible_kubectl_extra_args",
     "ansible_kubectl_local_env_vars",

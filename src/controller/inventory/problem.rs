@@ -7,14 +7,14 @@ use std::fmt;
 use std::path::PathBuf;
 use thiserror::Error;
 
-/// One thing that is wrong.
+/// One mistake in an inventory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// In which file.
     pub file: PathBuf,
     /// On which line, from 1; 0 when it is about the whole file.
     pub line: u64,
-    /// What.
+    /// The kind of mistake.
     pub fault: Fault,
 }
 
@@ -33,10 +33,10 @@ pub enum Fault {
     /// The file cannot be read.
     #[error("cannot read it: {0}; give the path of an inventory file")]
     Unreadable(String),
-    /// The file is no YAML, or exceeds a limit.
+    /// The file is not valid YAML, or exceeds a limit.
     #[error(transparent)]
     Yaml(#[from] YamlFault),
-    /// A name stands in a mapping twice.
+    /// A mapping has a duplicate key.
     #[error("\"{0}\" stands here a second time; remove one")]
     Twice(String),
     /// A limit of size or nesting.
@@ -53,19 +53,19 @@ pub enum Fault {
     /// Something has the wrong shape.
     #[error("{what} is {found}, but must be {wanted}; mend it")]
     Shape {
-        /// Which part.
+        /// The part of the inventory.
         what: String,
-        /// What stands there.
+        /// The kind of value found.
         found: &'static str,
-        /// What should.
+        /// The kind of value expected.
         wanted: &'static str,
     },
     /// A group may hold `hosts`, `children` and `vars` only.
     #[error("group {group} has {key:?}; a group holds hosts, children and vars, nothing else")]
     GroupKey {
-        /// Which group.
+        /// The group's name.
         group: String,
-        /// The word.
+        /// The unknown key.
         key: String,
     },
     /// A group is a child of itself.
@@ -83,9 +83,9 @@ pub enum Fault {
         None => "paxos_* variables are listed in docs/inventory.md".to_owned(),
     })]
     UnknownVariable {
-        /// As written.
+        /// The name as written.
         name: String,
-        /// What may have been meant.
+        /// The most similar known name.
         nearest: Option<String>,
     },
     /// A group that is spelled like ours and is not.
@@ -95,37 +95,37 @@ pub enum Fault {
             .to_owned(),
     })]
     UnknownGroup {
-        /// As written.
+        /// The name as written.
         name: String,
-        /// What may have been meant.
+        /// The most similar known name.
         nearest: Option<String>,
     },
     /// A key that cannot be given to nodes.
     #[error("paxos_people: {name} is not usable: {reason}; mend it")]
     Person {
-        /// Whose.
+        /// The name of the person.
         name: String,
-        /// Why not.
+        /// Why it is refused.
         reason: String,
     },
     /// A value that a variable cannot have.
     #[error("{variable} is {value:?}, but must be {wanted}")]
     Value {
-        /// Which variable.
+        /// The variable's name.
         variable: String,
-        /// As written.
+        /// The value as written.
         value: String,
-        /// What it should be.
+        /// The expected form.
         wanted: &'static str,
     },
     /// A value without effect, of a variable that the first release accepted with any value.
     #[error("{variable} is {value:?}, which has no effect; write {wanted}")]
     NoEffect {
-        /// Which variable.
+        /// The variable's name.
         variable: &'static str,
-        /// As written.
+        /// The value as written.
         value: String,
-        /// What it should be.
+        /// The expected form.
         wanted: &'static str,
     },
     /// A setting of nodes that is not usable.
@@ -134,9 +134,9 @@ pub enum Fault {
     /// A setting that follows from other parts of the inventory.
     #[error("paxos_settings: {key} cannot be set here; use {instead}")]
     SetElsewhere {
-        /// As written.
+        /// The key as written.
         key: String,
-        /// What gives it.
+        /// What to set instead.
         instead: &'static str,
     },
     /// A template, which only Ansible can fill in.
@@ -144,15 +144,15 @@ pub enum Fault {
         "{variable} is the template {value:?}; templates are not filled in here, write the value"
     )]
     Template {
-        /// Which variable.
+        /// The variable's name.
         variable: String,
-        /// As written.
+        /// The value as written.
         value: String,
     },
     /// A value that only Ansible can decrypt.
     #[error("{variable} is encrypted with ansible-vault, which is not read here; write the value")]
     Encrypted {
-        /// Which variable.
+        /// The variable's name.
         variable: String,
     },
     /// A variable of Ansible's kubectl plugin that is left to kubectl's own file.
@@ -161,15 +161,15 @@ pub enum Fault {
          with ansible_kubectl_kubeconfig"
     )]
     NotInKubeconfig {
-        /// Which variable.
+        /// The variable's name.
         variable: &'static str,
     },
     /// A value with a letter in another encoding.
     #[error("{variable} is {value:?}, with a letter that is not UTF-8; save the file as UTF-8")]
     LostLetter {
-        /// Which variable.
+        /// The variable's name.
         variable: String,
-        /// As far as it could be read.
+        /// The value, as far as it could be read.
         value: String,
     },
     /// An encrypted file where a variable is missing.
@@ -178,15 +178,15 @@ pub enum Fault {
          if it has {variable}, write that into a plain file"
     )]
     PassedOver {
-        /// Which variable.
+        /// The variable's name.
         variable: &'static str,
     },
     /// A variable that a node cannot do without.
     #[error("host {host} has no {variable}; {hint}")]
     Missing {
-        /// Which host.
+        /// The host's name.
         host: String,
-        /// Which variable.
+        /// The variable's name.
         variable: &'static str,
         /// What to write.
         hint: &'static str,
@@ -203,13 +203,13 @@ pub enum Fault {
          keep one inventory per cluster"
     )]
     SeveralClusters {
-        /// Which host.
+        /// The host's name.
         host: String,
         /// Its cluster.
         cluster: String,
         /// A host before it.
         other_host: String,
-        /// That one's cluster.
+        /// The other host's cluster.
         other: String,
     },
     /// A name that cannot be part of a certificate's principal and of a path.
@@ -223,9 +223,9 @@ pub enum Fault {
     IdTwice {
         /// The id.
         id: u64,
-        /// One node.
+        /// The first node.
         first: String,
-        /// The other.
+        /// The second node.
         second: String,
     },
     /// A proposer id outside 0 to 99.
@@ -234,7 +234,7 @@ pub enum Fault {
          set paxos_proposer_id to a free one of 0 to 99"
     )]
     ProposerId {
-        /// Which host.
+        /// The host's name.
         host: String,
         /// The id.
         id: u64,
@@ -247,9 +247,9 @@ pub enum Fault {
     ProposerIdTwice {
         /// The id.
         id: u8,
-        /// One node.
+        /// The first node.
         first: String,
-        /// The other.
+        /// The second node.
         second: String,
     },
     /// Two nodes at one address and port.
@@ -257,9 +257,9 @@ pub enum Fault {
     AddressTwice {
         /// `host:port`.
         address: String,
-        /// One node.
+        /// The first node.
         first: String,
-        /// The other.
+        /// The second node.
         second: String,
     },
     /// Two nodes of this machine in one directory.
@@ -269,17 +269,17 @@ pub enum Fault {
     DirectoryTwice {
         /// The directory.
         directory: String,
-        /// One node.
+        /// The first node.
         first: String,
-        /// The other.
+        /// The second node.
         second: String,
     },
     /// Something that is the whole cluster's differs between hosts.
     #[error("host {host} has another {variable} than {other_host}; set it once, under all: vars:")]
     Differs {
-        /// Which host.
+        /// The host's name.
         host: String,
-        /// Which variable.
+        /// The variable's name.
         variable: &'static str,
         /// A host before it.
         other_host: String,

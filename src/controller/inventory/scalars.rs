@@ -6,7 +6,7 @@
 
 use super::yaml::{Form, Scalar};
 
-/// What YAML 1.1 makes of a value without quotes.
+/// The type that YAML 1.1 gives an unquoted value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Plain {
     Truth(bool),
@@ -26,7 +26,7 @@ impl Scalar {
         }
     }
 
-    /// As [`Scalar::whole`], where Python takes true for 1 and false for 0.
+    /// Like [`Scalar::whole`], where Python takes true for 1 and false for 0.
     pub fn whole_or_truth(&self) -> Option<i64> {
         match (self.form, plain(&self.text)) {
             (Form::Plain, Plain::Truth(truth)) => Some(i64::from(truth)),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_what_it_is_used_for() {
+    fn a_value_is_converted_to_the_type_that_is_needed() {
         let value = |text: &str| scalar(text, Form::Plain);
         assert_eq!(
             (value("022").whole(), scalar("022", Form::Quoted).whole()),

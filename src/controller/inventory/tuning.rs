@@ -1,4 +1,4 @@
-//! Settings of nodes that an inventory gives as they stand in a node's own file:
+//! Node settings that an inventory gives in the form of a node's own file:
 //!
 //! ```yaml
 //! all:
@@ -21,7 +21,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The variable.
+/// The variable that holds the settings.
 pub(super) const SETTINGS: &str = "paxos_settings";
 
 /// A setting that has a variable of its own as well.
@@ -31,7 +31,7 @@ const CONNECTIONS: &str = "connections_max";
 const ZONES: &str = "autopilot.zones";
 const AUTOPILOT: &str = "autopilot.mode";
 
-/// What follows from the rest of the inventory, and what to use for it.
+/// Settings that are derived from the rest of the inventory, and what to set instead.
 const ELSEWHERE: [(&str, &str); 10] = [
     ("cluster", "paxos_cluster"),
     ("node", "the host's name"),
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_stand_in_their_sections() {
+    fn settings_are_written_in_their_sections() {
         let tuning = Tuning::from([
             ("log_level", "debug".to_owned()),
             ("ssh.logins_max", "300".to_owned()),

@@ -14,7 +14,7 @@ use std::path::{Component, PathBuf};
 /// A file and a line in it.
 pub(super) type At = (PathBuf, u64);
 
-/// What a letter becomes that the file's encoding does not have.
+/// The replacement for a character that the file's encoding lacks.
 const LOST_LETTER: char = '\u{fffd}';
 
 /// How Jinja's expressions, statements and comments begin.
@@ -66,7 +66,7 @@ impl Checker {
         Some(Given { name, scalar, at })
     }
 
-    /// As [`Checker::option`], for text.
+    /// Like [`Checker::option`], for text.
     pub(super) fn text_option(
         &mut self,
         host: &Host,

@@ -1,10 +1,9 @@
 //! The stages of a CA rotation, as far as they concern the keys here.
 //!
-//! The bundle alone says which CAs nodes accept and which of them signs. The new key lies beside
-//! the old one, as `ROLE-authority.new` (`root.new` for the root key), from the first step to the
-//! last: its public half shows that a rotation is not finished. So there is no moment at which a
-//! crash leaves a bundle whose signer cannot be found, and no file has to be renamed together with
-//! another.
+//! Only the bundle says which CAs nodes accept and which of them signs. The new key is stored next
+//! to the old one, as `ROLE-authority.new` (`root.new` for the root key), throughout the rotation:
+//! its public half shows that the rotation is unfinished. So a crash never leaves a bundle whose
+//! signer cannot be found, and no two files have to be renamed together.
 //!
 //! What must never happen: a key is removed that a bundle names.
 
@@ -136,7 +135,7 @@ impl Issuer {
         })
     }
 
-    /// Has the new CA sign from now on. An error if its private key cannot be found.
+    /// Makes the new CA the signer. Fails if its private key cannot be found.
     pub(in crate::controller) fn switch(&mut self, role: CaRole) -> Result<(), KeysError> {
         self.must_be_able_to_sign(role, CaStage::Next)?;
         // The old key may have got a passphrase since the new one was made.
@@ -175,7 +174,7 @@ impl Issuer {
         })
     }
 
-    /// Has the old CA sign again if the new one does, and otherwise drops the new one.
+    /// Makes the old CA the signer again if the new one signs; otherwise drops the new one.
     pub(in crate::controller) fn go_back(&mut self, role: CaRole) -> Result<(), KeysError> {
         let has_switched = self.keys.at(role, CaStage::Retiring).is_some();
         if has_switched {
@@ -244,7 +243,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn each_stage_is_told_by_the_bundle_and_has_a_signer() {
+    fn each_stage_follows_from_the_bundle_and_has_a_signer() {
         let folder = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
         let mut stages = issuer(folder.path());
@@ -346,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_to_sign_whose_key_is_not_here() {
+    fn a_ca_without_its_private_key_does_not_become_the_signer() {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str| folder.path().join(name);
         let phase = |issuer: &Issuer| issuer.keys().phase(ROLE).unwrap();

@@ -51,7 +51,7 @@ pub enum KeysError {
     Path(PathBuf),
     #[error(transparent)]
     SshConfig(#[from] Unwritable),
-    /// `agent` says what came of asking an ssh-agent.
+    /// `agent` describes the result of asking an ssh-agent.
     #[error(
         "the {role} key {print} is needed to sign, and is in none of {}, and {agent}; \
          put it back for as long as this takes, or into an ssh-agent (ssh-add, SSH_AUTH_SOCK)",

@@ -1,5 +1,5 @@
-//! The `.gitignore` in a keys directory: the inventory may lie in a git repository, and `git add .`
-//! must not take the keys beside it.
+//! The `.gitignore` in a keys directory: the inventory may be in a git repository, and `git add .`
+//! must not add the keys next to it.
 
 use super::KeysError;
 use std::fs::{self, File};
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_comes_and_goes_with_the_keys_and_anothers_stays() {
+    fn our_gitignore_is_removed_with_the_keys_and_a_foreign_one_stays() {
         let root = tempfile::tempdir().unwrap();
         let directory = root.path().join("keys");
         fs::create_dir(&directory).unwrap();

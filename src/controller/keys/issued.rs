@@ -2,7 +2,7 @@
 //!
 //! `issued` has a line for each certificate, `revoked` one for each revocation, with its reason.
 //! Neither decides anything: nodes get only the bundle, which has the revocations. A line that a
-//! crash cut short is skipped; what it records was never handed out.
+//! crash interrupted is skipped; what it records was never handed out.
 
 use super::files::{append, read_certificate, read_key, read_optional};
 use super::issuer::{ISSUED, Issuer};
@@ -43,7 +43,7 @@ pub(crate) struct Issued {
     pub(crate) reason: Option<String>,
 }
 
-/// What is to be revoked.
+/// The subject of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Target {
     /// The certificate with this serial.
@@ -54,7 +54,7 @@ pub(crate) enum Target {
     File(PathBuf),
 }
 
-/// What came of a revocation.
+/// The result of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Revoked {
     /// The lines of the bundle that say so, new or not.
@@ -261,7 +261,7 @@ impl Issuer {
         let path = self.keys.directory.join(REVOKED);
         let at = humantime::format_rfc3339_seconds(now).to_string();
         let note = Note { at, epoch, what: line.to_string(), reason: reason.to_owned() };
-        // A line break first: it ends what a crash may have cut short.
+        // The leading line break ends a line that a crash may have truncated.
         let note = serde_json::to_string(&note).map_err(std::io::Error::other);
         append(&path, &format!("\n{}\n", note.map_err(KeysError::file("write", &path))?))
     }
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_key_is_certified_no_more_and_ones_own_is_made_anew() {
+    fn a_revoked_key_is_not_certified_and_a_generated_one_is_replaced() {
         let folder = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
         let mut issuer = issuer(folder.path());
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_a_crash_cut_short_costs_no_other() {
+    fn a_truncated_line_does_not_damage_the_next() {
         let folder = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
         let issuer = issuer(folder.path());

@@ -157,8 +157,8 @@ impl Issuer {
         write_text(&path, text)
     }
 
-    /// Writes the ssh_config of a person beside their certificate, and gives its absolute path.
-    /// `key` is where their private key lies, if not here.
+    /// Writes a person's ssh_config next to their certificate, and returns its absolute path. `key`
+    /// is the path of their private key, if it is not here.
     pub fn write_ssh_config_of(
         &self,
         name: &str,

@@ -105,7 +105,7 @@ pub struct KeyFile {
     pub name: &'static str,
     /// Its permission bits.
     pub mode: u32,
-    /// What it holds.
+    /// Its content.
     pub text: String,
 }
 
@@ -164,7 +164,7 @@ impl ClusterKeys {
         Ok(())
     }
 
-    /// As [`ClusterKeys::open`], when there must be keys.
+    /// Like [`ClusterKeys::open`], when there must be keys.
     pub fn open_existing(directory: &Path, cluster: &str) -> Result<ClusterKeys, KeysError> {
         ClusterKeys::open(directory, cluster)?.ok_or_else(|| KeysError::Missing {
             cluster: cluster.to_owned(),
@@ -172,7 +172,7 @@ impl ClusterKeys {
         })
     }
 
-    /// Where they lie, as an absolute path.
+    /// The absolute path of the keys directory.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -318,7 +318,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn keys_lie_beside_the_folder_and_at_home_in_it() {
+    fn keys_are_next_to_the_inventory_folder_or_inside_a_home_directory() {
         let root = tempfile::tempdir().unwrap();
         let (home, inventory) = (root.path().join("home"), root.path().join("inventory"));
         fs::create_dir_all(&home).unwrap();

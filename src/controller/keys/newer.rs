@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What is newer than the keys here.
+/// How a host's keys are newer than those here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Newer {
     /// A bundle of a higher epoch, or another one of the same.

@@ -1,4 +1,4 @@
-//! What lies in `nodes/NAME/`: the public half of a node's key, and the node's certificates.
+//! The directory `nodes/NAME/`: a node's public key and its certificates.
 
 use super::files::{
     list, make_directory, parse_public, read_certificate, read_optional, write_text,
@@ -58,7 +58,7 @@ impl ClusterKeys {
         Ok(true)
     }
 
-    /// As [`ClusterKeys::node_is_current`], for the key that the node was certified for last.
+    /// Like [`ClusterKeys::node_is_current`], for the key that the node was certified for last.
     pub(crate) fn is_certified(
         &self,
         name: &str,

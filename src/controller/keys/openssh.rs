@@ -38,7 +38,7 @@ pub struct ConfigFiles {
 }
 
 impl ConfigFiles {
-    /// Those of a person, side by side in one folder.
+    /// The files of a person, all in one folder.
     pub fn in_folder(folder: &Path, person: &str) -> ConfigFiles {
         ConfigFiles {
             known_hosts: folder.join(KNOWN_HOSTS),

@@ -1,4 +1,4 @@
-//! What lies in `people/`: the keys and certificates of people and applications.
+//! The directory `people/`: the keys and certificates of people and applications.
 
 use super::files::{exists, list, parse_public, read_certificate, write_text};
 use super::issuer::{Issuer, ensure_private};
@@ -35,7 +35,7 @@ pub struct IssuedPerson {
     pub serial: u64,
     /// `NAME@CLUSTER/SERIAL`.
     pub key_id: String,
-    /// The private key, if it lies here.
+    /// The private key, if it is stored here.
     pub key: Option<PathBuf>,
     /// The certificate.
     pub certificate: PathBuf,
@@ -53,7 +53,7 @@ impl ClusterKeys {
         Ok((key, certificate.ok_or_else(|| KeysError::malformed(&path, "it is missing"))?))
     }
 
-    /// Whether a certificate of this person lies here.
+    /// Whether a certificate of this person is stored here.
     pub fn has_person(&self, name: &str) -> Result<bool, KeysError> {
         // Before the name becomes part of a path.
         Ok(identity::is_person_name(name)
@@ -117,8 +117,8 @@ impl Issuer {
         self.ensure_operator_has_left(now, OPERATOR_RENEW_LEFT)
     }
 
-    /// As [`Issuer::ensure_operator`], but keeps any certificate that is still valid, however soon
-    /// it expires: for urgent commands such as a revocation.
+    /// Like [`Issuer::ensure_operator`], but keeps any certificate that is still valid, however
+    /// soon it expires: for urgent commands such as a revocation.
     pub(crate) fn ensure_operator_serves(&self, now: SystemTime) -> Result<bool, KeysError> {
         self.ensure_operator_has_left(now, Duration::ZERO)
     }

@@ -27,13 +27,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use zeroize::Zeroizing;
 
-/// As often as OpenSSH asks for a passphrase.
+/// The same number of tries as in OpenSSH.
 const PASSPHRASE_TRIES: u32 = 3;
 
-/// What helps when a key stays locked.
+/// The hint for a key that stays locked.
 const UNLOCK: &str = "add it to an ssh-agent with ssh-add, or do this again on a terminal";
 
-/// What helps when the passphrase itself is needed.
+/// The hint for when the passphrase itself is needed.
 const GIVE_PASSPHRASE: &str = "do this again on a terminal, or with SSH_ASKPASS";
 
 /// Erased from memory when it is dropped.
@@ -45,7 +45,7 @@ pub type AskPassphrase = fn(&Path, bool) -> Result<Passphrase, Unasked>;
 /// Why there is no passphrase.
 #[derive(Debug)]
 pub enum Unasked {
-    /// There is no way to ask; why.
+    /// The user cannot be asked, for this reason.
     Nobody(String),
     /// The operator interrupted the prompt.
     Interrupted,
@@ -60,13 +60,13 @@ pub fn nobody(_path: &Path, _again: bool) -> Result<Passphrase, Unasked> {
 pub(crate) struct Signers {
     directory: PathBuf,
     ask: AskPassphrase,
-    /// What the agent holds, or why that is not known; asked once a run.
+    /// The agent's keys, or why they are unknown; asked once per run.
     agent: OnceLock<Result<Agent, String>>,
     /// The operator's answers in this run.
     answers: Mutex<Answers>,
 }
 
-/// By fingerprint.
+/// Answers to passphrase prompts, by the key's fingerprint.
 #[derive(Default)]
 struct Answers {
     open: BTreeMap<String, Unlocked>,
@@ -128,8 +128,8 @@ impl Signers {
         }
     }
 
-    /// Signs a bundle with each of its root keys: two, while one replaces the other, so that nodes
-    /// that trust either of them accept it. `path` is where it is to lie, for error messages.
+    /// Signs a bundle with each of its root keys: two during a rotation, so that nodes that trust
+    /// either one accept it. `path` is its destination, for error messages.
     pub(crate) fn sign(
         &self,
         bundle: &Bundle,
@@ -242,7 +242,7 @@ impl Signers {
         Err(locked(why))
     }
 
-    /// The passphrase of a key, and the key as it stands in its file; none where it has none.
+    /// The passphrase of a key, and the encrypted key; none if it has no passphrase.
     pub(crate) fn passphrase(
         &self,
         role: CaRole,
@@ -272,8 +272,8 @@ impl Signers {
         Ok(certify::load_key_file(&path)?.public_key().clone())
     }
 
-    /// Protects the successor of a key with that key's passphrase, if it lies in a file without
-    /// one.
+    /// Encrypts the successor of a key with that key's passphrase, if the successor's file has
+    /// none.
     pub(super) fn protect_successor(
         &self,
         role: CaRole,

@@ -1,4 +1,4 @@
-//! Has Kubernetes hold an object, by the stock `kubectl apply`.
+//! Creates or updates an object with the stock `kubectl apply`.
 
 use crate::controller::host::child::{Tethered, deaf};
 use crate::controller::host::pipe::{Complaints, Inlet};
@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 /// after a program that fetches credentials.
 const APPLY_LIMIT: Duration = Duration::from_secs(60);
 
-/// So many characters in a row that a private key has too are a part of it, and no chance.
+/// A match of this many characters with a private key counts as a leak, not as chance.
 const PIECE_CHARS: usize = 8;
 
-/// The reason stands in the last lines of what kubectl prints.
+/// The reason is in the last lines that kubectl prints.
 const REASON_LINES: usize = 3;
 
 /// Creates the object, or changes it to this. `pod` says which cluster of Kubernetes is meant, and
@@ -33,8 +33,8 @@ pub(super) fn apply(
     fed.map_err(|said| reason(&said, object))
 }
 
-/// What kubectl said, without anything of the object. It quotes whole objects and patches, and
-/// so do admission webhooks, as JSON, as values of Go, and in base64.
+/// The error of kubectl, with all content of the object removed. kubectl and admission webhooks
+/// quote whole objects and patches: as JSON, as Go values, and in base64.
 fn reason(said: &str, object: &Value) -> String {
     let values = object["stringData"].as_object().into_iter().flat_map(|files| files.values());
     let keys = values.filter_map(Value::as_str).filter(|text| text.contains("PRIVATE KEY"));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_gets_the_object_or_its_complaint_is_told() {
+    fn kubectl_gets_the_object_and_its_error_is_reported() {
         let run = |script: &str, limit| {
             feed(Command::new("sh").args(["-c", script]), b"{}".to_vec(), limit)
         };

@@ -76,8 +76,8 @@ pub struct ApplicationSecret {
 }
 
 impl ApplicationSecret {
-    /// Has Kubernetes hold the newest key and certificate in this Secret. Sidecars load them as
-    /// soon as the kubelet replaced the files.
+    /// Writes the newest key and certificate to this Secret. Sidecars load them as soon as the
+    /// kubelet has replaced the files.
     pub(in crate::controller) fn put(
         &self,
         keys: &ClusterKeys,

@@ -17,7 +17,7 @@ const NAME_CHARS_MAX: usize = 52;
 /// Why one StatefulSet cannot run the nodes of an inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Misfit {
-    /// A host that is no pod.
+    /// A host that is not a pod.
     #[error("host {0} is not a pod; set ansible_connection: kubernetes.core.kubectl")]
     NoPod(String),
     /// Hosts that are not numbered as the pods of a StatefulSet are.
@@ -46,9 +46,9 @@ pub enum Misfit {
         variable: &'static str,
         /// The host.
         host: String,
-        /// As it is.
+        /// The actual value.
         found: String,
-        /// As it should be.
+        /// The expected value.
         wanted: String,
     },
 }
@@ -62,7 +62,7 @@ impl From<Misfit> for Failure {
 
 /// The nodes of an inventory as the pods of one StatefulSet.
 pub(super) struct Workload<'i> {
-    /// The cluster.
+    /// The cluster's inventory.
     pub(super) inventory: &'i Inventory,
     /// The name of the StatefulSet and of all other objects.
     pub(super) name: &'i str,
@@ -74,7 +74,7 @@ pub(super) struct Workload<'i> {
     pub(super) port: u16,
     /// Where the nodes serve health and metrics.
     pub(super) http: SocketAddr,
-    /// What the nodes' SSH servers bind.
+    /// The addresses that the nodes' SSH servers bind.
     pub(super) listen: &'i [String],
     /// SSH connections at a time, where the inventory limits them.
     pub(super) connections_max: Option<u64>,

@@ -1,7 +1,6 @@
-//! What stands in the way of a plan, in the words of a person, and what to do about it.
+//! The obstacles to a plan, each with a message and a hint.
 //!
-//! Each is found by [`crate::controller::plan`]; some stop everything, others concern one node and
-//! leave the rest to be seen to.
+//! [`crate::controller::plan`] finds them. Some stop the whole deployment; others skip one node.
 
 use super::drift::changed;
 use super::facts::{Facts, NodeFacts};
@@ -12,7 +11,7 @@ use crate::controller::keys::newer::Newer;
 use crate::wire::failure::{Code, Failure};
 use std::fmt;
 
-/// What is left to do without the files of a cluster that was formed.
+/// The hint for a formed cluster whose files are lost.
 const GIVE_UP: &str = "to give up the cluster and its data, destroy it first";
 
 /// Something that cannot be done, and why.
@@ -47,7 +46,7 @@ pub enum Blocker {
     KeysGone,
     /// A node that the cluster was not formed with.
     NotAMember(String),
-    /// A node that is to join with an id that a member had.
+    /// A new node has the id of a former member.
     IdUsed(String, u64),
     /// The inventory names none of these members: no node could be asked to add the others.
     OnlyNewNodes(Vec<String>),
@@ -64,7 +63,7 @@ pub enum Blocker {
     LogLost(String),
     /// An acceptor whose log cannot vote: it is outdated, or began anew.
     NoVote(String),
-    /// A node that is to be where another one is.
+    /// A node's directory belongs to another node.
     Occupied(String, String),
     /// A node whose key is revoked.
     KeyRevoked(String),
@@ -146,7 +145,7 @@ impl Blocker {
         self.describe().1
     }
 
-    /// What stands in the way, and what to do about it.
+    /// The message and the hint.
     fn describe(&self) -> (String, String) {
         let newest_copy = "use the newest copy of the keys directory";
         match self {
@@ -215,8 +214,8 @@ impl Blocker {
     }
 }
 
-/// Of one log that is lost the other nodes can say that the cluster works without it; of all of
-/// them none can.
+/// Merges the blockers if all logs are lost: the hint for a single lost log assumes that the others
+/// still work.
 pub(super) fn tell_lost_logs_together(blockers: &mut Vec<Blocker>, facts: &Facts) {
     let lost = |blocker: &Blocker| match blocker {
         Blocker::LogLost(node) => Some(node.clone()),
@@ -233,7 +232,7 @@ pub(super) fn tell_lost_logs_together(blockers: &mut Vec<Blocker>, facts: &Facts
     }
 }
 
-/// What makes members changeable.
+/// The hint for a cluster version at which members cannot change.
 const RAISE: &str = "upgrade all nodes and raise the cluster version (paxos-ctl upgrade --raise)";
 
 /// When a value of [`Blocker::Changed`] can be another one.
@@ -245,7 +244,7 @@ fn when_it_changes(what: &str) -> String {
     }
 }
 
-/// As [`Blocker::describe`], for [`Blocker::FormedElsewhere`].
+/// The message and hint of [`Blocker::FormedElsewhere`].
 fn describe_formed_elsewhere(nodes: &[String]) -> (String, String) {
     let message = format!(
         "{} already have logs of a cluster that was formed before, and no state.yaml here \
@@ -259,7 +258,7 @@ fn describe_formed_elsewhere(nodes: &[String]) -> (String, String) {
     (message, hint)
 }
 
-/// As [`Blocker::describe`], for [`Blocker::NoVote`].
+/// The message and hint of [`Blocker::NoVote`].
 fn describe_no_vote(node: &str) -> (String, String) {
     let message = format!("{node} has no vote, because its log is outdated or was lost");
     let hint = format!(
@@ -268,7 +267,7 @@ fn describe_no_vote(node: &str) -> (String, String) {
     (message, hint)
 }
 
-/// As [`Blocker::describe`], for [`Blocker::IdUsed`].
+/// The message and hint of [`Blocker::IdUsed`].
 fn describe_used_id(node: &str, id: u64) -> (String, String) {
     let message = format!("{node} is no member, and its id, {id}, is never used again");
     let hint = format!(
@@ -278,7 +277,7 @@ fn describe_used_id(node: &str, id: u64) -> (String, String) {
     (message, hint)
 }
 
-/// As [`Blocker::describe`], for [`Blocker::LogLost`].
+/// The message and hint of [`Blocker::LogLost`].
 fn describe_lost_log(node: &str) -> (String, String) {
     let message = format!(
         "{node} was part of the cluster and its log is gone; it cannot vote again, because its \
@@ -293,7 +292,7 @@ fn describe_lost_log(node: &str) -> (String, String) {
     (message, hint)
 }
 
-/// As [`Blocker::describe`], for [`Blocker::AllLogsLost`].
+/// The message and hint of [`Blocker::AllLogsLost`].
 fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String, String) {
     let hint = if running {
         format!("the nodes that run hold the data in memory only; {}", from_backup(cluster, true))
@@ -324,7 +323,7 @@ pub(crate) fn from_backup(cluster: &str, can_save: bool) -> String {
     }
 }
 
-/// As [`Blocker::describe`], for [`Blocker::Quorums`].
+/// The message and hint of [`Blocker::Quorums`].
 fn describe_quorums(formed: (u16, u16), wanted: (u16, u16)) -> (String, String) {
     let (phase1, phase2) = formed;
     let message = format!(
@@ -339,7 +338,7 @@ fn describe_quorums(formed: (u16, u16), wanted: (u16, u16)) -> (String, String) 
     (message, hint)
 }
 
-/// As [`Blocker::describe`], for [`Blocker::OnlyNewNodes`].
+/// The message and hint of [`Blocker::OnlyNewNodes`].
 fn describe_new_nodes(members: &[String]) -> (String, String) {
     let (names, list) = (members.join(", "), members.join(","));
     let message = format!(
@@ -352,7 +351,7 @@ fn describe_new_nodes(members: &[String]) -> (String, String) {
     (message, hint)
 }
 
-/// As [`Blocker::describe`], for [`Blocker::Occupied`].
+/// The message and hint of [`Blocker::Occupied`].
 fn describe_occupied(node: &str, by: &str) -> (String, String) {
     let message = format!("{node} cannot be installed, because {by} has its place on the host");
     let hint = format!(
@@ -363,7 +362,7 @@ fn describe_occupied(node: &str, by: &str) -> (String, String) {
     (message, hint)
 }
 
-/// As [`Blocker::describe`], for another process that has a node's address.
+/// The message and hint for another process that holds a node's address.
 fn describe_held_port(node: &str, holder: &PortHolder) -> (String, String) {
     let PortHolder { address, process, node: other } = holder;
     let by = match (process, other) {

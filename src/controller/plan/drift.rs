@@ -14,8 +14,8 @@ use crate::controller::inventory::{Inventory, NodeSpec};
 use crate::controller::state::ClusterState;
 use crate::controller::status::membership::Membership;
 
-/// What the inventory says otherwise of a node than the cluster, where a deployment cannot change
-/// it.
+/// A difference between the inventory and the cluster for this node that a deployment cannot
+/// resolve.
 pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<&'static str> {
     let state = facts.state.as_ref()?;
     let known = state.known().members;
@@ -55,7 +55,7 @@ pub(super) fn other_quorums(inventory: &Inventory, state: &ClusterState) -> Opti
     (wanted != formed).then_some(Blocker::Quorums { formed, wanted })
 }
 
-/// Where the running cluster, which `told` describes, is not what the inventory says.
+/// The differences between the inventory and the running cluster, which `told` describes.
 pub(crate) fn drift(
     inventory: &Inventory,
     state: &ClusterState,
@@ -82,7 +82,7 @@ pub(crate) fn drift(
                     format!("in the inventory it is {wanted}, and in the running cluster {found}");
                 (node, what)
             }
-            // One that our notes do not know either is reported as `Blocker::NotAMember`.
+            // A node that our state does not list either is reported as `Blocker::NotAMember`.
             (Some(node), None) if state.members().any(|founder| founder.name == node.name) => {
                 let what = "it is in the inventory, but not a member of the running cluster";
                 (node, what.to_owned())
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_cluster_says_is_compared_both_ways() {
+    fn members_and_inventory_are_compared_both_ways() {
         assert_eq!(words(|_| ()), [""; 0]);
         type Change = fn(&mut Membership);
         let table: [(Change, &str); 4] = [
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_our_own_notes_explain_is_not_told_twice() {
+    fn a_difference_that_the_state_explains_is_reported_once() {
         let inventory = three_nodes();
         let all = ClusterState::form(&inventory, ClusterId(7), || 9);
         let told = Membership::from(&all);

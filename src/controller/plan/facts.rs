@@ -1,4 +1,4 @@
-//! What a plan is made of: what lies on hosts, what runs there, and what the controller remembers.
+//! The input of a plan: the files and processes on the hosts, and the controller's state.
 
 use crate::controller::homes::Elsewhere;
 use crate::controller::host::HostState;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub struct NodeFacts {
     /// Whether it has a log.
     pub log: bool,
-    /// Whether a genesis lies there that it did not take up yet.
+    /// Whether it has a genesis that it has not consumed yet.
     pub genesis_waiting: bool,
     /// Its process, if it runs.
     pub running: Option<u32>,
@@ -37,15 +37,15 @@ pub struct NodeFacts {
     pub revoked: bool,
     /// The epoch of a bundle on its host that is newer than ours, or another one of the same.
     pub newer_bundle: Option<Newer>,
-    /// What the executable that it would get does not fit, in words.
+    /// Why the executable that it would get cannot run in this cluster.
     pub unfit: Option<String>,
     /// Addresses that it needs and that other processes have.
     pub held: Vec<PortHolder>,
-    /// Whether other settings lie there than it runs with, which need a restart.
+    /// Whether its settings file has changes that need a restart.
     pub settings_outdated: bool,
-    /// Whether it uses other keys than lie there.
+    /// Whether it uses older keys than those installed.
     pub keys_outdated: bool,
-    /// The node whose settings lie in its place, if that is another one.
+    /// The other node whose settings are in its directory, if any.
     pub occupant: Option<String>,
     /// Why nothing is known of it, and what to do, when its host could not be looked at.
     pub out_of_reach: Option<(String, String)>,
@@ -68,8 +68,7 @@ impl From<&HostState> for NodeFacts {
 }
 
 impl NodeFacts {
-    /// Whether it runs with another program or other settings than it is to run with, and cannot
-    /// reload these.
+    /// Whether it needs another program, or other settings that it cannot reload.
     pub(crate) fn needs_restart(&self) -> bool {
         let has_settings = self.settings == FileState::Same || self.settings_reload;
         let is_same = self.executable == FileState::Same && has_settings;
@@ -81,28 +80,28 @@ impl NodeFacts {
         self.running.is_some() && self.settings != FileState::Same
     }
 
-    /// Whether it is to run with other settings, and can reload them.
+    /// Whether it needs other settings, and can reload them.
     pub(super) fn needs_settings(&self) -> bool {
         self.running.is_some() && self.settings != FileState::Same && !self.needs_restart()
     }
 
-    /// Whether it only uses other keys than it is to use.
+    /// Whether it only needs to reload its keys.
     pub(super) fn needs_reload(&self) -> bool {
         let is_behind = self.keys != FileState::Same || self.keys_outdated || self.behind;
         self.running.is_some() && is_behind && !self.needs_restart()
     }
 }
 
-/// What an operator asks for that follows from no inventory, because it takes something away.
+/// Destructive changes, which an operator must request explicitly.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MemberOptions {
-    /// Members that are to go. The inventory does not name them any more.
+    /// Members to remove. The inventory no longer names them.
     pub remove: Vec<String>,
     /// Whether their data is deleted.
     pub purge: bool,
-    /// Nodes that are to begin with an empty log, because theirs was lost.
+    /// Nodes that lost their log and start again with an empty one.
     pub replace: Vec<String>,
-    /// Whether an earlier run was to do the same, and may have done some of it.
+    /// Whether this continues an earlier run, which may have done some of it.
     pub is_resumed: bool,
 }
 
@@ -127,10 +126,10 @@ pub struct Facts {
     pub version: Option<u16>,
     /// Nodes that are this cluster's, and not where this program would act on them.
     pub elsewhere: Vec<Elsewhere>,
-    /// What was asked for beside the inventory.
+    /// The operator's explicit requests.
     pub options: MemberOptions,
-    /// What is on the hosts of nodes that are to go, or why that is not known; nothing of a node
-    /// whose host is not known.
+    /// The host state of each node to remove, or why it is unknown. Nodes with an unknown host are
+    /// absent.
     pub leaving: BTreeMap<String, Result<HostState, String>>,
 }
 

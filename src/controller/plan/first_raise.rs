@@ -8,7 +8,7 @@ use crate::wire::build::Build;
 
 /// Every cluster is formed at the oldest cluster version. If all nodes of a new one run this very
 /// program, nothing keeps it there, and its first deployment raises it to the newest; or the next
-/// one, if that was cut short.
+/// one, if that was interrupted.
 pub(crate) fn first_raise(inventory: &Inventory, facts: &Facts) -> Option<u16> {
     let newest = first_version(inventory)?;
     let due = facts.state.as_ref().and_then(|state| state.raise_to);
@@ -24,7 +24,7 @@ pub(crate) fn first_version(inventory: &Inventory) -> Option<u16> {
     (newest > oldest && inventory.nodes.iter().all(gets_ours)).then_some(newest)
 }
 
-/// Whether the first deployment is still to come, or was cut short before the cluster version was
+/// Whether the first deployment is still to come, or was interrupted before the cluster version was
 /// raised. A cluster that runs another program is not new, whichever nodes are missing in it.
 fn is_being_formed(facts: &Facts) -> bool {
     let Some(state) = &facts.state else { return true };

@@ -29,7 +29,7 @@ pub fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
     facts_for(cluster, MemberOptions::default())
 }
 
-/// As [`facts`], for a deployment that does more than the inventory says.
+/// Like [`facts`], for a deployment that does more than the inventory says.
 pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
     let keys = cluster.keys().or_else(|failure| {
         // A user who may not read them may be the wrong one, and then looks in another home.
@@ -67,7 +67,7 @@ pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Fai
                     && found.executable == FileState::Same
                     && knows_settings(cluster, &cluster.executable(facts.state.as_ref(), node));
                 if node.layout == Layout::Image {
-                    // Both come to the pod without us, and another image restarts it.
+                    // Kubernetes delivers both, and restarts the pod for a new image.
                     (of_node.executable, of_node.settings) = (FileState::Same, FileState::Same);
                     (of_node.settings_outdated, of_node.settings_wait) = (false, false);
                 }
@@ -83,13 +83,13 @@ pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Fai
         uncertified.extend((!certified).then_some(node));
         facts.nodes.insert(node.name.clone(), found);
     }
-    // Of those that could be looked at.
+    // Only hosts that could be inspected.
     let looked = facts.nodes.values_mut().filter(|found| found.out_of_reach.is_none());
     discount(looked.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
         ask_running_nodes(cluster, &keys, &mut facts)?;
     }
-    // One that is not seen to gets no certificates either.
+    // A blocked node is skipped, so it gets no certificates either.
     let is_due = |node: &&NodeSpec| blocker(node, &facts.nodes[&node.name], &facts).is_none();
     if uncertified.iter().any(is_due) {
         // Each node gets the peer certificates of all, so a new one changes the files of the
@@ -113,7 +113,7 @@ fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), 
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// What is on the hosts of nodes that are to go, as far as these are known.
+/// Inspects the hosts of the nodes to remove, where they are known.
 fn look_at_leaving(
     cluster: &Cluster,
     options: &MemberOptions,
@@ -133,7 +133,7 @@ fn look_at_leaving(
     known.into_iter().map(|paths| paths.node).zip(found).collect()
 }
 
-/// What lies on each node's host, asked at once: the key files first, then the settings.
+/// Inspects all hosts in parallel. The files are the key files, then the settings.
 fn look(cluster: &Cluster, state: Option<&ClusterState>) -> Vec<Result<HostState, HostError>> {
     let settings = names::SETTINGS.to_owned();
     let files: Vec<String> = names::KEY_FILES.map(in_keys).into_iter().chain([settings]).collect();
@@ -153,7 +153,7 @@ fn compare(found: Option<&Option<Vec<u8>>>, wanted: &str) -> FileState {
     }
 }
 
-/// What a node's host shows, but for its settings, and whether the node's certificates serve.
+/// A node's facts except for its settings, and whether its certificates are valid.
 fn with_keys(
     cluster: &Cluster,
     keys: Option<&ClusterKeys>,
@@ -204,8 +204,8 @@ fn ask_running_nodes(
     Ok(())
 }
 
-/// Notes the nodes that would get a program that does not know the version that the cluster is at.
-/// Programs that cannot be read here are reported when they are to be sent.
+/// Marks the nodes that would get a program that does not support the cluster's version. Unreadable
+/// programs are reported later, when they are sent.
 fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
     let mut known: BTreeMap<PathBuf, Option<Build>> = BTreeMap::new();
     for node in &cluster.inventory.nodes {

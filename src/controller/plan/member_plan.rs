@@ -1,9 +1,9 @@
-//! Which steps make the members of a running cluster those of its inventory: a pure function.
+//! Computes the steps that make the members of a running cluster match its inventory: a pure
+//! function.
 //!
-//! Nodes join before others leave, one at a time, so that the cluster can lose as many nodes in the
-//! middle as before. Each step finds out by itself how much of it is done: a deployment that was
-//! cut short is repeated. What the inventory leaves out stays a member, unless an operator names
-//! it.
+//! Nodes join before others leave, one at a time, so that the cluster tolerates as many failures
+//! throughout as before. Each step detects how much of it is done, so an interrupted deployment can
+//! be repeated. A node that the inventory omits stays a member, unless an operator names it.
 
 use super::blocker::Blocker;
 use super::facts::{Facts, MemberOptions, NodeFacts};
@@ -39,7 +39,7 @@ pub fn check_options(inventory: &Inventory, facts: &Facts) -> Result<(), Failure
         let hint = "take it out of the inventory first: the inventory says which nodes are members";
         return bad(format!("{name} is to be removed, and the inventory names it"), hint);
     }
-    // A run that was cut short may have removed some, with all that was known of them.
+    // An interrupted run may have removed some of them, and all records of them.
     let is_known =
         |name: &String| *is_resumed || is_member(name) || facts.leaving.contains_key(name);
     let stranger = remove.iter().find(|name| !is_known(name));
@@ -82,14 +82,14 @@ fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, "continue with the survivors: paxos-ctl recover"))
 }
 
-/// A node that is to join and cannot now. Until it has, no member goes: the cluster would be left
-/// with fewer nodes than the inventory has.
+/// A new node that cannot join now. Until it has, no member is removed: the cluster would have
+/// fewer nodes than the inventory.
 fn awaited<'a>(inventory: &'a Inventory, now: &Membership, usable: &[&str]) -> Option<&'a str> {
     let mut names = inventory.nodes.iter().map(|node| node.name.as_str());
     names.find(|name| now.member(name).is_none() && !usable.contains(name))
 }
 
-/// What the members lack, in order. Nothing stands in the way of the nodes in `usable`.
+/// The steps for members, in order. The nodes in `usable` have no blocker.
 pub(crate) fn member_steps(inventory: &Inventory, facts: &Facts, usable: &[&str]) -> Vec<Step> {
     let Some(now) = facts.members().filter(|_| facts.members_change()) else { return Vec::new() };
     let may_go = awaited(inventory, &now, usable).is_none();
@@ -176,8 +176,8 @@ fn demotions_out_of_reach(inventory: &Inventory, facts: &Facts, now: &Membership
     inventory.nodes.iter().filter_map(step).collect()
 }
 
-/// What keeps the members from being as they should: acceptors that run and have no vote, and are
-/// not about to get one, or no member at all in the inventory.
+/// The blockers for members: running acceptors that have no vote and are not about to get one, or
+/// an inventory without any member.
 pub(super) fn member_blockers(inventory: &Inventory, facts: &Facts) -> Vec<Blocker> {
     let members = facts.members().map_or_else(Vec::new, |now| now.members);
     let is_strange = |member: &MemberRoles| inventory.node(&member.name).is_none();
@@ -194,7 +194,7 @@ pub(super) fn member_blockers(inventory: &Inventory, facts: &Facts) -> Vec<Block
     facts.voteless.iter().filter(is_left).cloned().map(Blocker::NoVote).collect()
 }
 
-/// What the operator should know of members that the inventory does not name.
+/// Notes on members that the inventory does not name.
 pub(super) fn notes_on_members(
     inventory: &Inventory,
     facts: &Facts,
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_goes_only_if_it_is_named() {
+    fn a_member_is_removed_only_if_it_is_named() {
         let mut facts = five();
         let made = plan(&three_nodes(), &facts);
         assert_eq!((made.steps.len(), made.blockers.len(), made.notes.len()), (0, 0, 2));

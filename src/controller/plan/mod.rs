@@ -37,9 +37,9 @@ pub use step::{Action, Step};
 pub struct Plan {
     /// In the order in which they are done.
     pub steps: Vec<Step>,
-    /// What stands in the way.
+    /// The obstacles.
     pub blockers: Vec<Blocker>,
-    /// What the operator should know.
+    /// Remarks for the operator.
     pub notes: Vec<String>,
 }
 
@@ -126,7 +126,7 @@ pub fn plan(inventory: &Inventory, facts: &Facts) -> Plan {
     plan
 }
 
-/// A node that nothing stands in the way of.
+/// A node without a blocker.
 struct Usable<'a> {
     name: &'a str,
     found: &'a NodeFacts,
@@ -136,7 +136,7 @@ struct Usable<'a> {
     moves: bool,
 }
 
-/// What is done for the cluster and these nodes, in order.
+/// The steps for the cluster and these nodes, in order.
 fn steps(usable: &[Usable<'_>], facts: &Facts) -> Vec<Step> {
     let names = |is_wanted: &dyn Fn(&Usable<'_>) -> bool| -> Vec<String> {
         usable.iter().filter(|node| is_wanted(node)).map(|node| node.name.to_owned()).collect()
@@ -186,7 +186,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts) -> Vec<Step> {
     steps
 }
 
-/// What else is in the way of a node, whatever keeps it from being what the inventory says.
+/// A node's blockers that do not depend on the inventory: old keys, an unfit program, a held port.
 fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     let name = || node.name.clone();
     let newer = facts.newer_bundle.map(|newer| Blocker::OldKeys(name(), newer));
@@ -268,7 +268,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_concerns_one_node_leaves_the_others_to_be_seen_to() {
+    fn a_blocker_of_one_node_does_not_stop_the_others() {
         type Change = fn(&mut NodeFacts);
         let n2 = || "n2".to_owned();
         let (why, hint) = ("down".to_owned(), "start it".to_owned());
@@ -315,7 +315,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_new_cluster_is_formed_before_anybody_gets_a_genesis_or_starts() {
+    fn a_new_cluster_is_formed_before_any_node_gets_a_genesis_or_starts() {
         let each = |what: &str| ["n1", "n2", "n3"].map(|node| format!("{node}: {what}"));
         let mut expected = [
             "make the root key, three CAs and the bundle",
@@ -441,7 +441,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn nobody_goes_on_when_all_logs_are_lost() {
+    fn nothing_is_deployed_when_all_logs_are_lost() {
         for running in [None, Some(7)] {
             let facts = settled(|f| {
                 let lost = NodeFacts { running, ..NodeFacts::default() };
@@ -469,7 +469,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_stops_everything_leaves_no_steps() {
+    fn a_global_blocker_leaves_no_steps() {
         type Change = fn(&mut Facts);
         let table: Vec<(Change, Blocker, &str)> = vec![
             (
@@ -566,7 +566,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn settings_that_have_to_wait_are_told() {
+    fn deferred_settings_are_reported() {
         let made = plan(&three_nodes(), &settled(|f| at(f, "n2").settings_wait = true));
         assert!(made.is_empty() && made.blockers.is_empty());
         assert!(made.notes[0].contains("some settings of n2 wait"), "{:?}", made.notes);

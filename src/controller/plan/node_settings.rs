@@ -48,8 +48,8 @@ fn capabilities(cluster: &Cluster, executable: &Path) -> Capabilities {
     std::fs::read(executable).map(|bytes| Capabilities::of(&bytes)).unwrap_or_default()
 }
 
-/// Whether a program that may read a node's settings file next does not know all that the inventory
-/// gives. It is the one that the node is to run, or, until its restart, the one that it runs.
+/// Whether some of a node's settings must wait, because a program that may read them next does not
+/// know them: its next program or, until its restart, its current one.
 pub(crate) fn settings_wait(
     cluster: &Cluster,
     state: Option<&ClusterState>,

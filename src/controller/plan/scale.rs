@@ -1,10 +1,9 @@
 //! How many nodes vote, where the inventory does not say which: what `paxos-ctl scale` sets.
 //!
-//! Without groups for roles, an inventory gives all roles to all its nodes. An operator can have
-//! only some of them vote; the others are learners, which keep the data and can replace a voter.
-//! The number stands in the controller's state, so every later deployment comes to the same end.
-//! Which nodes vote does not stand there: those that vote go on, whether an earlier deployment, an
-//! operator or the autopilot chose them.
+//! Without groups for roles, an inventory gives all roles to all its nodes. An operator can limit
+//! the number of voters; the others are learners, which keep the data and can replace a voter. The
+//! number is in the controller's state, so later deployments keep it. The choice of nodes is not:
+//! current voters stay, whether a deployment, an operator or the autopilot chose them.
 
 use super::facts::Facts;
 use crate::controller::cluster::Cluster;
@@ -40,8 +39,8 @@ pub fn check_voters(inventory: &Inventory, facts: &Facts, voters: usize) -> Resu
     Ok(())
 }
 
-/// Has so many nodes vote from now on, in the state that is given. All of them is as if no number
-/// had been set, so that nodes which the inventory gets later vote as well.
+/// Sets the number of voters in this state. The number of all nodes clears the limit, so that nodes
+/// added later vote as well.
 pub fn set_voters(state: &mut ClusterState, inventory: &Inventory, voters: usize) {
     let number = u16::try_from(voters).ok();
     state.voters = number.filter(|_| voters < inventory.nodes.len());
@@ -139,7 +138,7 @@ mod tests {
 
     const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
-    /// Five nodes that run, of which these vote; n1 leads. So many are to vote.
+    /// Five running nodes, of which `voting` vote and n1 leads; `voters` is the desired number.
     fn five(voting: &[&str], voters: usize) -> Facts {
         let inventory = some_nodes(5, "");
         let mut told = Membership::from(&inventory);
@@ -212,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_what_to_do() {
+    fn an_impossible_number_of_voters_is_refused_with_a_hint() {
         let inventory = some_nodes(5, "");
         let mut grouped = inventory.clone();
         grouped.nodes[0].groups.insert("paxos_acceptors".to_owned());

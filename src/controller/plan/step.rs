@@ -5,7 +5,7 @@ use crate::paxos::members::change::RoleSet;
 use crate::transport::pki::bundle::CaRole;
 use std::fmt;
 
-/// What a step that installs files calls the settings.
+/// The name of the settings in a step that installs files.
 pub(crate) const SETTINGS: &str = "settings";
 
 /// What a step of a deployment does.
@@ -15,7 +15,7 @@ pub enum Action {
     CreateKeys,
     /// Sends the program to hosts. On a host over ssh it does all the other work.
     SendProgram,
-    /// Has each node make its key, and certifies these keys.
+    /// Creates each node's key on its host, and certifies these keys.
     Certify,
     /// Makes or renews the operator's key and certificate.
     IssueOperator,
@@ -27,9 +27,9 @@ pub enum Action {
     GiveGenesis,
     /// Starts a node that does not run.
     Start,
-    /// Has a running node load the keys that were installed.
+    /// Makes a running node reload its keys.
     Reload,
-    /// Has a running node load the settings that were installed.
+    /// Makes a running node reload its settings.
     ReloadSettings,
     /// Waits until nodes answer and have a leader.
     Wait,
@@ -43,15 +43,15 @@ pub enum Action {
     StartNew,
     /// Gives a member these roles, once it has caught up.
     SetRoles(RoleSet),
-    /// Has an acceptor vote again whose log was lost, as a new voter.
+    /// Readmits an acceptor whose log was lost, as a new voter.
     Replace,
-    /// Has a node listen at this address, and the others reach it there.
+    /// Moves a node to this address.
     Move(String),
     /// Sets how many acceptors make a quorum in phase 1 and 2.
     SetQuorums(u16, u16),
     /// Ends a membership.
     RemoveMember,
-    /// Stops a node that is no member any more.
+    /// Stops a node that is no longer a member.
     Retire {
         /// Whether its data is deleted.
         purge: bool,
@@ -85,24 +85,24 @@ pub enum CaAction {
     Certify,
     /// Brings all nodes the trust bundle of this epoch, and their certificates.
     Deliver(u64),
-    /// Has the new CA sign.
+    /// Makes the new CA the signer.
     Switch(CaRole),
-    /// Has the old CA sign again.
+    /// Makes the old CA the signer again.
     Return(CaRole),
     /// Shows that no node needs the CA that does not sign.
     Prove,
     /// Takes that CA out of the trust bundle.
     Retire(CaRole),
-    /// Has a node drop that CA before the next one does.
+    /// Drops that CA, on one node at a time.
     Drop(CaRole),
     /// Removes the private key that is not used any more.
     Settle(CaRole),
 }
 
-/// One thing to do.
+/// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step<A = Action> {
-    /// What is done.
+    /// The action.
     pub action: A,
     /// The nodes that it is done for; none if it is done for the cluster.
     pub nodes: Vec<String>,

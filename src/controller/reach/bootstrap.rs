@@ -1,7 +1,7 @@
 //! The first exchange with a host: a few lines of POSIX shell that report what machine it is,
 //! receive an executable, and become the agent.
 //!
-//! What must never happen: half an executable lies at its place, or the shell reads its bytes as
+//! What must never happen: a partial executable is installed, or the shell reads its bytes as
 //! commands.
 //!
 //! They run before anything of ours is there, so they use only what every Linux has: `sh`, `uname`,
@@ -124,7 +124,7 @@ pub struct Machine {
 /// A host on which the script waits for a command.
 pub struct Bootstrap {
     ssh: RemoteProcess,
-    /// What machine it is.
+    /// The host's description of itself.
     pub machine: Machine,
     /// The first of the executables that is there.
     pub found: Option<PathBuf>,
@@ -284,7 +284,7 @@ mod tests {
     use std::process::Stdio;
 
     #[test]
-    fn no_login_shell_has_a_view_of_its_own_of_the_script() {
+    fn the_script_has_no_character_that_login_shells_interpret() {
         let script = script();
         assert!(!script.contains(['\'', '!']), "single quotes enclose it, and csh expands !");
         assert!(!script.contains('\n'), "csh ends a word at the end of its line");
@@ -293,7 +293,7 @@ mod tests {
         assert!(SCRIPT.contains(&greeting));
     }
 
-    /// Of those that are installed here; there is always `sh`.
+    /// Tests the shells that are installed here; there is always `sh`.
     #[test]
     fn every_login_shell_hands_the_script_on() {
         let path = PathBuf::from("/bin/sh");

@@ -74,7 +74,7 @@ impl Host for PodHost {
 }
 
 impl PodHost {
-    /// Connects later.
+    /// Does not connect until the first call.
     pub(crate) fn new(pod: Pod, watched: Watched) -> PodHost {
         PodHost { agent: RemoteHost::new(Destination::Pod(pod.clone()), watched), pod }
     }
@@ -87,7 +87,7 @@ impl PodHost {
         }
     }
 
-    /// Has the node end, and waits until the kubelet has started the next one.
+    /// Stops the node, and waits until the kubelet has started its successor.
     fn replace(&self, paths: &NodePaths) -> Result<Halted, HostError> {
         let before = self.look(paths)?;
         let Some(pid) = before.running.or(before.waiting) else { return Ok(Halted::WasNotRunning) };

@@ -72,13 +72,13 @@ impl Host for RemoteHost {
 }
 
 impl RemoteHost {
-    /// Connects later.
+    /// Does not connect until the first call.
     pub(crate) fn new(target: Destination, watched: Watched) -> RemoteHost {
         let (session, holders, failed) = (Mutex::default(), Mutex::default(), Mutex::default());
         RemoteHost { target, watched, session, holders, failed }
     }
 
-    /// Has the next call connect, although the last try failed a moment ago.
+    /// Makes the next call connect, even if the last attempt has just failed.
     pub(super) fn try_again(&self) {
         *self.failed.lock().expect("no holder of this lock panics") = None;
     }
@@ -99,7 +99,7 @@ impl RemoteHost {
         connected
     }
 
-    /// Has the agent answer a call; none where there is no agent.
+    /// Sends a call to the agent; none if there is no agent.
     fn ask(&self, call: &Call) -> Result<Option<Answer>, HostError> {
         let mut session = self.session();
         if session.is_none() {
@@ -204,7 +204,7 @@ impl RemoteHost {
         Ok(none)
     }
 
-    /// What the shell can tell of a host without an agent.
+    /// Inspects a host without an agent, through the shell.
     fn look_bare(&self, paths: &NodePaths) -> Result<HostState, HostError> {
         let mut session = self.session();
         let Some(Session::Bare(bootstrap)) = session.as_mut() else {

@@ -12,7 +12,7 @@ use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-/// What is connected to.
+/// The target of a connection.
 #[derive(Debug, Clone)]
 pub(crate) enum Destination {
     /// A host's sshd.
@@ -36,8 +36,8 @@ pub(crate) struct RemoteProcess {
 
 impl Drop for RemoteProcess {
     fn drop(&mut self) {
-        // What it is connected to ends with its standard input; the process itself may wait for a
-        // host that is gone.
+        // The remote end exits when its standard input closes; the local process may hang on a host
+        // that is gone.
         self.input = None;
         self.child.kill();
         self.child.wait();
@@ -101,7 +101,7 @@ impl RemoteProcess {
         input.flush()
     }
 
-    /// As [`RemoteProcess::send`], but not for longer than this.
+    /// Like [`RemoteProcess::send`], but not for longer than this.
     pub(super) fn send_within(&mut self, bytes: &[u8], limit: Duration) -> io::Result<()> {
         let (begun, _ends) = (Instant::now(), self.ends_within(limit));
         match self.send(bytes) {
@@ -154,7 +154,7 @@ mod tests {
     use crate::controller::host::pod::tests::pod;
 
     #[test]
-    fn a_write_that_is_not_read_has_an_end() {
+    fn a_write_that_is_not_read_times_out() {
         let mut sleep = Command::new("sleep");
         sleep.arg("600");
         let mut process =

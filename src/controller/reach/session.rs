@@ -54,7 +54,7 @@ impl Session {
         }
     }
 
-    /// There is nothing but the agent to answer, so without one there is no session.
+    /// A pod has no bootstrap shell, so a session needs the agent.
     fn in_pod(pod: &Pod) -> Result<Session, ConnectError> {
         Ok(Session::Agent(greet(RemoteProcess::at_pod(pod, &pod.agent())?)??))
     }
@@ -69,8 +69,8 @@ impl Session {
         if let Some(executable) = bootstrap.found.take() {
             match greet(bootstrap.become_agent(&executable)?)? {
                 Ok(agent) => return Ok(Session::Agent(agent)),
-                // A file that cannot be run, for another machine or cut short, is as good as none,
-                // and the next deployment puts another in its place.
+                // A file that cannot run, because it is truncated or for another machine, counts as
+                // missing. The next deployment replaces it.
                 Err(_) => bootstrap = Bootstrap::open(login, private, &[])?,
             }
         }
@@ -113,8 +113,7 @@ impl Session {
         Ok(executable)
     }
 
-    /// Has the agent answer a call; none where there is no agent. A connection that fails is given
-    /// up.
+    /// Sends a call to the agent; none if there is no agent. A failed connection is closed.
     pub(crate) fn ask(
         session: &mut Option<Session>,
         call: &Call,

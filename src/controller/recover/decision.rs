@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// What is to be written, and to which survivor.
+/// The recovery to write, and the survivor that gets it.
 pub(super) struct Decided<'a> {
     pub(super) from: &'a NodeSpec,
     pub(super) decision: Decision,
@@ -39,7 +39,7 @@ pub(super) struct Decided<'a> {
     pub(super) last: u64,
 }
 
-/// What the most advanced store says of itself.
+/// The state of the most advanced store.
 #[derive(Clone, Copy)]
 struct Stored {
     version: u16,
@@ -47,7 +47,8 @@ struct Stored {
 }
 
 impl<'a> Recovery<'a> {
-    /// What to write; none if the log has it, or a recovery file waits for the node to start.
+    /// The recovery to write; none if the log has it already, or a recovery file waits for the node
+    /// to start.
     pub(super) fn decision(
         &self,
         begun: Option<&Begun>,
@@ -185,8 +186,8 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Has the configuration list the ids of the lost nodes and of those that were removed before,
-/// where the cluster version allows it.
+/// Adds the ids of lost and previously removed nodes to the configuration, if the cluster version
+/// allows it.
 fn list_removed(
     decision: &mut Decision,
     state: &ClusterState,

@@ -28,21 +28,22 @@ use std::collections::BTreeMap;
 pub(super) struct Survivors<'a> {
     pub(super) nodes: Vec<&'a NodeSpec>,
     pub(super) running: Vec<String>,
-    /// Those that run and do not answer.
+    /// The nodes that run but do not answer.
     pub(super) silent: Vec<String>,
-    /// Of one that runs it is what it says, and that it is the voter that it should be.
+    /// The log of each survivor. For a running node it is derived from its status, assuming the
+    /// expected voter generation.
     pub(super) held: BTreeMap<String, Remains>,
     pub(super) extents: BTreeMap<String, Extent>,
-    /// What those say that run.
+    /// The status of the running nodes.
     pub(super) answers: BTreeMap<String, NodeAnswer>,
     /// The cluster with the members that logs or nodes name.
     pub(super) state: ClusterState,
 }
 
-/// Looks at the survivors and changes nothing. If no node is named as lost, those are whose hosts
-/// do not answer or have no log. Fails when the cluster was not formed from here, a name is none of
-/// its nodes', a node that is said to be lost is there, a survivor is not, or a recovery is not
-/// needed or cannot help.
+/// Inspects the survivors without changing anything. If no node is named as lost, those count as
+/// lost whose hosts do not answer or have no log. Fails if the cluster was not formed from here, a
+/// name is unknown, a lost node is present, a survivor is absent, or a recovery is not needed or
+/// cannot help.
 pub(crate) fn look_at_survivors(
     cluster: &Cluster,
     lost: &[String],
@@ -192,7 +193,7 @@ impl<'a> Recovery<'a> {
         refuse("the remaining nodes are a quorum and serve; no recovery is needed", hint)
     }
 
-    /// Those that are not lost, and how they look.
+    /// Inspects the nodes that are not lost.
     pub(super) fn see(&self) -> Result<Survivors<'a>, Failure> {
         let (cluster, state) = (self.cluster, &self.state);
         let members: Vec<String> = state.known().members.into_iter().map(|m| m.name).collect();
@@ -277,8 +278,8 @@ impl<'a> Recovery<'a> {
         Ok((survivors, found))
     }
 
-    /// A node whose host answers and has its log may vote again, and so is not lost. For one that
-    /// was given up already there is no way back.
+    /// A node whose host answers and has its log may vote again, and so is not lost. A node that
+    /// was given up already stays lost.
     fn must_be_gone(&self) -> Result<(), Failure> {
         let mut named = Vec::new();
         for name in self.lost.iter().filter(|name| self.state.lost(name).is_none()) {

@@ -53,10 +53,10 @@ use std::fs;
 use std::time::SystemTime;
 use survivors::Decision;
 
-/// What a look at the survivors found.
+/// The result of inspecting the survivors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SurvivorReport {
-    /// Those first from whose logs the cluster should go on.
+    /// The best candidates to continue from come first.
     pub survivors: Vec<Survivor>,
     /// Whether every acknowledged write is among what they hold, by the number of the lost alone.
     pub loses_nothing: bool,
@@ -68,7 +68,7 @@ pub(crate) struct SurvivorReport {
     pub cannot_jump: bool,
 }
 
-/// One that is still there, as in the JSON of `paxos-ctl recover`.
+/// A surviving node, as in the JSON of `paxos-ctl recover`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Survivor {
     pub name: String,
@@ -94,7 +94,7 @@ pub(crate) struct Recovered {
     pub loses_nothing: bool,
     /// Nodes that were given up and of which no key is here, so that none was revoked.
     pub unrevoked: Vec<String>,
-    /// What this run wrote; none if an earlier run that was cut short had written it.
+    /// What this run wrote; none if an earlier, interrupted run had written it.
     pub carried: Option<Carried>,
     /// The roles that this run gave to survivors, in words.
     pub promoted: Vec<String>,
@@ -102,7 +102,7 @@ pub(crate) struct Recovered {
     pub revision: Option<u64>,
 }
 
-/// What became of the log that the survivors go on from.
+/// The changes to the log from which the survivors continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Carried {
     /// Up to which slot it was taken over.
@@ -122,9 +122,9 @@ struct Recovery<'a> {
     revision: Option<u64>,
 }
 
-/// Has the cluster go on from the log of `from`, without the nodes that are `lost`; or goes on with
-/// doing so. It can be called again. Fails as [`look_at_survivors`] does; when `from` is not the
-/// one to go on from; and when a survivor could not be brought as far.
+/// Continues the cluster from the log of `from`, without the `lost` nodes. It can be repeated.
+/// Fails as [`look_at_survivors`] does, if `from` is the wrong survivor, or if a survivor could not
+/// catch up.
 pub(crate) fn recover(
     cluster: &Cluster,
     from: &str,
@@ -212,8 +212,7 @@ impl<'a> Recovery<'a> {
         Ok(self.cluster.host.survey(&NodePaths::of(node))?)
     }
 
-    /// The number of the configuration in a recovery file that lies on the host of the one to go on
-    /// from and was not taken up.
+    /// The configuration number in a recovery file that the node `from` has not applied yet.
     fn waiting_recovery(&self, from: &NodeSpec) -> Result<Option<u64>, Failure> {
         let files = [names::UNSAFE_RECOVERY.to_owned()];
         let wanted = Wanted { executable: None, files: &files };
@@ -313,13 +312,13 @@ impl<'a> Recovery<'a> {
 /// A recovery that was begun and is not done.
 struct Begun {
     recovery: RecoveryRecord,
-    /// Whether this is to go on with it. One that lost another survivor since is given up for a new
-    /// one.
+    /// Whether this run continues it. If another survivor was lost since, a new recovery replaces
+    /// it.
     goes_on: bool,
 }
 
-/// What was begun, if this can go on with it or take its place: two are never gone on from that are
-/// both there.
+/// The unfinished recovery, if this run may continue or replace it. A cluster never continues from
+/// two logs that both still exist.
 fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option<Begun>, Failure> {
     let Some(open) = state.recoveries.iter_mut().find(|recovery| !recovery.done) else {
         return Ok(None);
@@ -416,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_is_gone_on_with_from_the_same_log_and_no_other() {
+    fn an_unfinished_recovery_continues_only_from_the_same_log() {
         let goes_on = |from: &str, lost: &[&str]| {
             let mut state = open();
             let begun = begun(&mut state, from, &names(lost));

@@ -26,7 +26,7 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    /// Of a log that was read.
+    /// The extent of a log that was read.
     pub(super) fn of_log(remains: &Remains) -> Extent {
         let vote =
             remains.members.as_ref().map(|bytes| decode_vote(&Bytes::copy_from_slice(bytes)));
@@ -34,7 +34,7 @@ impl Extent {
         Extent { first, chosen: remains.chosen, has_store: true }
     }
 
-    /// Of a node that runs.
+    /// The extent that a running node reports.
     pub(super) fn of_status(status: &StatusReport) -> Extent {
         let (first, chosen) = (status.log_first_slot, status.chosen_slot);
         Extent { first, chosen, has_store: status.revision.is_some() }

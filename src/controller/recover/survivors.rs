@@ -1,12 +1,12 @@
-//! From whose log a cluster goes on, of which so many acceptors were lost that the others are no
-//! quorum; a pure function of what the survivors' logs hold.
+//! Chooses the log from which a cluster continues after it lost its quorum: a pure function of the
+//! survivors' logs.
 //!
-//! The one must have or get a vote, and be as far as any other in what is known to be chosen: a
-//! survivor that applied more would contradict it. Among those that are, any will do, for the votes
-//! of all survivors are counted: of each slot the entry that a survivor knows to be chosen, else
-//! the vote of the highest ballot, wherever it lies. See [`crate::paxos::members::unsafe_recovery`]
-//! for what is made of them. What must never happen: a survivor's vote or a chosen entry is left
-//! out without a word, or nothing is said to be lost where votes are gone.
+//! The chosen survivor must have or get a vote, and know at least as many chosen slots as any
+//! other: a survivor that applied more would contradict it. Any such survivor will do, because the
+//! votes of all are merged: for each slot, the entry that a survivor knows to be chosen, else the
+//! vote with the highest ballot. [`crate::paxos::members::unsafe_recovery`] applies the result.
+//! What must never happen: a survivor's vote or a chosen entry is dropped silently, or no loss is
+//! reported although votes are gone.
 
 use super::roles::Grants;
 use crate::controller::host::remains::{Remains, VOTES_BYTES_MAX};
@@ -25,7 +25,7 @@ use std::error::Error;
 /// An unsafe recovery, with the numbers to report of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// What the one survivor gets.
+    /// The recovery for the chosen survivor.
     pub recovery: UnsafeRecovery<Bytes>,
     /// Slots above the chosen prefix whose entry is taken over, though no survivor knows it chosen.
     pub taken_over: u64,
@@ -66,7 +66,7 @@ pub fn ranking(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> V
     names.into_iter().map(|(name, _)| name.clone()).collect()
 }
 
-/// As [`ranking`], where a survivor without a vote can get one: what is known to be chosen counts
+/// Like [`ranking`], where a survivor without a vote can get one: what is known to be chosen counts
 /// first.
 pub(super) fn by_progress(
     state: &ClusterState,
@@ -96,7 +96,7 @@ pub fn decide(
     decide_with(state, survivors, from, lost, &Grants::default())
 }
 
-/// As [`decide`], where survivors get roles that they did not have.
+/// Like [`decide`], where survivors get roles that they did not have.
 pub(super) fn decide_with(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -141,7 +141,7 @@ pub(super) fn decide_with(
     })
 }
 
-/// What the one to go on from holds, if it can be that one.
+/// The log of the chosen survivor. Fails if the cluster cannot continue from it.
 fn must_be_the_base<'a>(
     state: &ClusterState,
     survivors: &'a BTreeMap<String, Remains>,
@@ -218,7 +218,7 @@ fn votes_of(remains: &Remains) -> Result<impl Iterator<Item = Vote<Bytes>>, Stri
     Ok(decoded?.into_iter())
 }
 
-/// Of each slot the vote of the highest ballot; an entry that is known to be chosen has it.
+/// For each slot the vote with the highest ballot; an entry that is known to be chosen beats all.
 fn best_votes(
     survivors: &BTreeMap<String, Remains>,
 ) -> Result<BTreeMap<Slot, Vote<Bytes>>, String> {
@@ -262,7 +262,7 @@ fn configuration(
     // Also above one that was begun and that no survivor's log knows: its only copy may be lost.
     let known = survivors.values().map(|remains| remains.configuration);
     let known = known.chain(state.recoveries.iter().map(|recovery| recovery.configuration));
-    // One that was voted on is taken over, and this one follows it.
+    // A configuration that has votes is carried over, and the new one follows it.
     let open = best.values().filter_map(configuration_in).map(|open| open.number.0);
     let known = known.chain(open);
     let number = ConfigurationNumber(known.max().unwrap_or(0).saturating_add(1));
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_cannot_vote_is_no_voter_and_a_strange_one_stops_everything() {
+    fn a_log_without_a_vote_is_not_counted_and_a_foreign_log_is_an_error() {
         let fenced = Remains { fenced: true, ..remains(2, 9, &[]) };
         let ahead = Remains { chosen: 10, last: 10, ..fenced.clone() };
         let furthest = survivors(&[("n1", remains(1, 9, &[])), ("n2", ahead)]);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn whether_anything_is_lost_is_a_matter_of_counting_those_that_can_vote() {
+    fn possible_loss_follows_from_the_number_of_surviving_voters() {
         let state = state();
         let [n1, n2, n3] = [1, 2, 3].map(|generation| remains(generation, 5, &[]));
         let fenced = Remains { fenced: true, ..n2.clone() };

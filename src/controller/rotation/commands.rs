@@ -1,4 +1,4 @@
-//! What commands about keys begin with: the cluster, its keys, and the CAs that will sign.
+//! The context of commands about keys: the cluster, its keys, and the CAs that will sign.
 //!
 //! A person may have to give a passphrase. So each command looks for the private keys that it needs
 //! before it locks a host or writes anything.
@@ -34,7 +34,7 @@ impl<'a> KeyManager<'a> {
         Ok(KeyManager { left_out, ..self })
     }
 
-    /// As [`KeyManager::bundle_issuer`], for a command that may sign certificates.
+    /// Like [`KeyManager::bundle_issuer`], for a command that may sign certificates.
     pub(crate) fn issuer(&self) -> Result<Issuer, Failure> {
         let issuer = self.bundle_issuer()?;
         self.must_agree_on_time()?;
@@ -117,7 +117,7 @@ impl Issuer {
         or_later(self.must_be_able(&[Operator]))
     }
 
-    /// As [`Issuer::prepare`], for all that is unfinished. Everything that is signed already is
+    /// Like [`Issuer::prepare`], for all that is unfinished. Everything that is signed already is
     /// delivered before a missing key is reported.
     pub(super) fn prepare_to_resume(&self) -> Result<(), KeysError> {
         if let Some((role, phase)) = self.keys.rotating()? {
@@ -126,7 +126,7 @@ impl Issuer {
             or_later(self.prepare(signing))?;
         }
         if self.keys.node_directories()?.iter().any(|node| node.join(REPLACED).exists()) {
-            // One that cannot be used does not keep the operator from being asked for the others.
+            // An unusable CA does not stop the prompts for the others.
             for ca in Signing::NodeKey.cas() {
                 or_later(self.must_be_able(&[ca]))?;
             }

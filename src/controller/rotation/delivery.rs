@@ -26,7 +26,7 @@ pub(crate) const RESUME: &str = "then continue: paxos-ctl keys resume";
 pub(crate) enum Reached {
     /// The node reports that it uses them.
     Active,
-    /// They lie there; the node does not run, and loads them when it starts.
+    /// The keys are installed; the node is stopped, and loads them when it starts.
     AtItsStart,
     /// Nothing of the cluster's is on the host yet; `deploy` brings everything.
     NotInstalled,
@@ -73,7 +73,7 @@ impl<'a> KeyManager<'a> {
         self.bring(keys, say)
     }
 
-    /// As [`KeyManager::deliver`], for a step that was reported.
+    /// Like [`KeyManager::deliver`], for a step that was reported.
     pub(super) fn bring(
         &self,
         keys: &ClusterKeys,
@@ -152,7 +152,7 @@ pub(super) fn not_all(epoch: u64, missed: Vec<(String, String)>) -> Failure {
     unfinished(&message, missed, RESUME)
 }
 
-/// As [`not_all`], with another message, and what to do when everything else is done.
+/// Like [`not_all`], with another message, and what to do when everything else is done.
 pub(crate) fn unfinished(message: &str, missed: Vec<(String, String)>, last: &str) -> Failure {
     let (reasons, mut hints): (Vec<String>, Vec<String>) = missed.into_iter().unzip();
     hints.push(last.to_owned());
@@ -173,7 +173,7 @@ mod tests {
     use std::time::SystemTime;
 
     #[test]
-    fn what_is_as_it_should_be_is_left_alone() {
+    fn a_host_with_current_keys_is_not_changed() {
         let scene = TestCluster::new();
         assert_eq!(scene.each(|host| host.reloads), [1, 1, 1]);
         let delivered = scene.resume().unwrap();

@@ -1,5 +1,5 @@
-//! Brings one node the keys from the directory here: writes the files that its host lacks, has the
-//! node load them, and waits until it reports them.
+//! Delivers keys to one node: writes the files that its host lacks, makes the node reload them, and
+//! waits until it reports them.
 //!
 //! Everything goes over the login with which the host was installed, and a node is asked through
 //! the socket on its host: that needs no quorum, and no certificate that is still valid.

@@ -20,7 +20,7 @@ use crate::wire::failure::{Code, Failure};
 
 pub use crate::controller::keys::newer::Newer;
 
-/// What to do with an old copy of the keys.
+/// The hint for an old copy of the keys.
 pub(super) const NEWEST_COPY: &str = "use the newest copy of the keys directory (--keys-dir)";
 
 /// What a host has that is newer than these keys.
@@ -40,8 +40,8 @@ pub(in crate::controller) fn newer(keys: &ClusterKeys, found: &HostState) -> Opt
     (there > here || is_other).then_some(Newer::Bundle { there, here })
 }
 
-/// What came of a look at one host: what is newer there, and whether a bundle that a known root key
-/// signed proves it. Anything else is only a claim, and a compromised node can claim anything.
+/// What is newer on one host, and whether a bundle signed by a known root key proves it. Anything
+/// else is only a claim, and a compromised node can claim anything.
 type Look = Option<(Newer, bool)>;
 
 /// The finding on the keys, from all hosts that could be looked at: what one of them proves, or
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_host_proves_or_more_than_half_say_so() {
+    fn newer_keys_need_one_proof_or_claims_from_a_majority() {
         let proven = Newer::Bundle { there: 3, here: 2 };
         let judged = |looks: Vec<Look>| judge((1..).zip(looks).collect()).map(|(of, _)| of);
         assert_eq!(judged(vec![None, Some((proven, true)), None]), Some(2));

@@ -109,8 +109,8 @@ impl KeyManager<'_> {
     }
 }
 
-/// Which node has received no message from which since a moment, by their reports of now; none if
-/// no message is missing.
+/// A pair of nodes that exchanged no message since a given moment, by their current reports; none
+/// if there is no such pair.
 fn missing_since(
     since: Instant,
     node: &str,
@@ -121,9 +121,9 @@ fn missing_since(
     missing_link(&ask(), node, within)
 }
 
-/// Which node has received no message from which within this time: `node` from the leader or the
-/// leader from it; if `node` leads, it and each other node that answers. Two followers exchange few
-/// messages.
+/// A link that carried no message within this time: between `node` and the leader or, if `node`
+/// leads, between it and any node that answers. Links between followers carry few messages and are
+/// not checked.
 fn missing_link(
     answers: &BTreeMap<String, NodeAnswer>,
     node: &str,
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_and_a_node_must_have_heard_of_each_other_since() {
+    fn the_leader_and_a_node_must_have_exchanged_messages_since() {
         let second = Duration::from_secs(1);
         let all = answers(0.5);
         for node in ["n1", "n2", "n3"] {
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_heard_before_proves_nothing_however_long_the_asking_takes() {
+    fn earlier_messages_prove_nothing_however_long_the_query_takes() {
         let since = Instant::now();
         let slow = |seconds: f64| {
             move || {

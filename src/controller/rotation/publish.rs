@@ -1,9 +1,8 @@
 //! Puts the newest bundle into the cluster's log, for nodes whose hosts no controller reaches.
 //!
-//! It is a second way, and never the only one: it needs a quorum and a certificate that nodes still
-//! accept, and it does not reach a node that is cut off from its peers. So paxos-ctl reports an
-//! unreachable node all the same. It also reports when nothing could be published, but does not
-//! fail.
+//! This is only a second channel: it needs a quorum and a certificate that nodes still accept, and
+//! does not reach a node that is cut off from its peers. So paxos-ctl still reports unreachable
+//! nodes. It also reports when nothing could be published, but does not fail.
 //!
 //! What must never happen: an unreachable node counts as updated because of this.
 //!

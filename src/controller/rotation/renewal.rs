@@ -35,7 +35,7 @@ pub(crate) struct RenewalRequest {
     pub(crate) secrets: Vec<ApplicationSecret>,
 }
 
-/// What came of a [`RenewalRequest`].
+/// The result of a [`RenewalRequest`].
 #[derive(Debug)]
 pub(crate) struct Renewal {
     /// Nodes, people and applications with new certificates.
@@ -47,7 +47,7 @@ pub(crate) struct Renewal {
     pub(crate) next_due: Option<SystemTime>,
 }
 
-/// What came of the renewal of all certificates of a kind.
+/// The result of renewing all certificates of a kind.
 #[derive(Debug)]
 pub(crate) struct Renewed {
     /// Nodes and people with new certificates.
@@ -161,8 +161,8 @@ impl KeyManager<'_> {
         Ok(missed)
     }
 
-    /// Renews every certificate of a kind: the host or the peer certificates of all nodes, or those
-    /// of people that lie in the keys directory and are valid still. What is revoked stays so.
+    /// Renews every certificate of a kind: the host or peer certificates of all nodes, or the valid
+    /// certificates of people in the keys directory. Revoked ones stay revoked.
     pub(crate) fn renew_all(&self, role: CaRole, say: Progress<'_>) -> Result<Renewed, Failure> {
         let issuer = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
@@ -204,7 +204,7 @@ mod tests {
     use crate::wire::failure::Code;
 
     #[test]
-    fn one_whose_key_is_revoked_keeps_no_other_from_being_renewed() {
+    fn a_revoked_key_does_not_block_other_renewals() {
         let scene = TestCluster::new();
         scene.revoke("n1").unwrap();
         std::fs::remove_file(scene.folder.path().join("nodes/n2/host-cert.pub")).unwrap();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreachable_node_keeps_no_other_from_being_renewed() {
+    fn an_unreachable_node_does_not_block_other_renewals() {
         let scene = TestCluster::new();
         let serials = || scene.each(|host| host.active.1);
         let nothing = scene.renew(&[]).unwrap();

@@ -35,8 +35,8 @@ use crate::transport::pki::bundle::CaRole;
 use crate::wire::failure::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
 
-/// How long the test read may take that proves a quorum before a CA is dropped: a few elections, at
-/// a time when nothing else is under way.
+/// The limit for the read that proves a quorum before a CA is dropped: a few elections, on an
+/// otherwise quiet cluster.
 const QUORUM_LIMIT: Duration = Duration::from_secs(10);
 
 /// How far a rotation goes.
@@ -62,7 +62,7 @@ impl Goal {
     }
 }
 
-/// A rotation that came to its goal.
+/// A rotation that reached its goal.
 #[derive(Debug, Clone)]
 pub(crate) struct Rotated {
     pub(crate) role: CaRole,
@@ -109,8 +109,8 @@ fn stage(
     (steps, next)
 }
 
-/// Whether the rotation that is under way keeps one of `role` from beginning or, without a role,
-/// cannot come to this goal any more.
+/// Whether the unfinished rotation prevents a new one for `role` or, without a role, can no longer
+/// reach this goal.
 fn is_refused((other, phase): (CaRole, Phase), role: Option<CaRole>, goal: Goal) -> bool {
     match role {
         Some(role) => phase != Phase::DroppingNew && (other != role || phase == Phase::Returning),
@@ -137,8 +137,8 @@ fn steps(
 }
 
 impl KeyManager<'_> {
-    /// What is left to do of the rotation that is under way, and of one of `role`; nothing where
-    /// the command will be refused.
+    /// The remaining steps of the unfinished rotation, and of a new one for `role`; none if the
+    /// command will be refused.
     pub(crate) fn plan_rotation(
         &self,
         role: Option<CaRole>,
@@ -262,9 +262,9 @@ impl KeyManager<'_> {
         }
     }
 
-    /// Has all running nodes log in with the new certificates, and one of them serve a read, which
-    /// takes a quorum: without one, nothing would show whether the CA that is dropped next was
-    /// still needed.
+    /// Checks that all running nodes can log in with the new certificates, and that one of them
+    /// serves a read. The read needs a quorum: without one, nothing would show whether the CA that
+    /// is dropped next was still needed.
     fn prove(&self, keys: &ClusterKeys, delivered: &[Delivered]) -> Result<(), Failure> {
         let running = self.active(delivered);
         if running.is_empty() {
@@ -311,8 +311,8 @@ impl KeyManager<'_> {
         Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
     }
 
-    /// Has a node drop the CA that the bundle no longer names, and waits until it is connected
-    /// again.
+    /// Makes a node drop the CA that the bundle no longer names, and waits until it has
+    /// reconnected.
     fn drop_at(&self, keys: &ClusterKeys, names: &[String]) -> Result<(), Failure> {
         for node in self.cluster.named(names)? {
             // A node that got the bundle but does not report it may be cut off now. Stop here, so
@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_away_when_certificates_were_made_is_waited_for() {
+    fn a_rotation_waits_for_a_node_that_missed_its_certificates() {
         let scene = TestCluster::new();
         let mut say = |step: &str| {
             if step.contains("peer CA sign") {

@@ -12,11 +12,11 @@
 //! until the last step cuts them, and are then made again. The new key is proven before the old one
 //! is revoked, because a revocation cannot be undone.
 //!
-//! The record here says that a replacement is under way. How far it came, the node's host says: by
-//! which of its keys the certificates there are for (see
-//! [`node_key`](crate::transport::pki::node_key)). Anyone who has the cluster's keys can repeat
-//! each step. Any other command that certifies the node meanwhile certifies the key that its
-//! certificates on the host are for, and undoes at most what is repeated.
+//! The keys directory records that a replacement has begun. The node's host shows how far it came:
+//! its certificates are for either the old or the new key (see
+//! [`node_key`](crate::transport::pki::node_key)). Anyone with the cluster's keys can repeat each
+//! step. Another command that certifies the node meanwhile uses the key of the host's current
+//! certificates, and undoes only steps that are repeated.
 //!
 //! What must never happen: the new key leaves its host; a key is revoked that its node still uses.
 
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_of_a_node_is_replaced_wherever_it_was_cut_short() {
+    fn the_key_of_a_node_is_replaced_after_an_interruption_at_any_step() {
         let mut step = 1;
         loop {
             let scene = TestCluster::new();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_revoked_while_its_key_is_replaced_keeps_neither() {
+    fn a_node_revoked_during_its_rotation_loses_both_keys() {
         let scene = TestCluster::new();
         scene.at("n2", |host| host.running = false);
         let old = scene.at("n2", |host| host.key.clone()).unwrap();

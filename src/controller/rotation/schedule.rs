@@ -25,7 +25,7 @@ const DELAY_MAX: Duration = Duration::from_secs(6 * 3600);
 pub struct Unit {
     /// Its name.
     pub name: String,
-    /// What it holds.
+    /// Its content.
     pub text: String,
 }
 

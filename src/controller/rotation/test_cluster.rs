@@ -29,7 +29,7 @@ use std::time::SystemTime;
 #[derive(Clone, Default)]
 pub(crate) struct TestHost {
     pub(crate) key: Option<String>,
-    /// The key that is to take its place.
+    /// Its next key.
     pub(crate) next: Option<String>,
     pub(crate) files: BTreeMap<String, Vec<u8>>,
     pub(super) running: bool,

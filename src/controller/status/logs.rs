@@ -34,13 +34,13 @@ const QUEUE_LINES: usize = 1024;
 /// The pause before a node that went away is asked again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-/// The longest line of a node; more is no line of a log.
+/// The longest line that is accepted from a node.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// What to show.
 #[derive(Debug, Clone, Copy)]
 pub struct LogRequest {
-    /// So many of the last lines of each node.
+    /// How many of each node's last lines to show.
     pub lines: usize,
     /// The protocol's events instead of log files.
     pub protocol: bool,
@@ -48,7 +48,7 @@ pub struct LogRequest {
     pub follow: bool,
 }
 
-/// What one line holds.
+/// The content of one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
     Line(String),
@@ -64,7 +64,7 @@ pub struct NodeLine {
     pub body: Body,
 }
 
-/// What comes out, in order.
+/// An item of the output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shown {
     Line(NodeLine),
@@ -183,13 +183,13 @@ impl LastShown {
     }
 }
 
-/// What is left out of what a node sends again: up to the last line that was shown, and no line
-/// more, for a node's last lines before it died are what a person looks for.
+/// What to skip when a node sends its lines again: exactly those already shown, because a node's
+/// last lines before a crash matter most.
 #[derive(Debug)]
 enum Skip {
     /// Up to this.
     Until(LastShown),
-    /// So many lines without a time of their own.
+    /// This many lines without a timestamp.
     Untimed(usize),
     Nothing,
 }
@@ -230,7 +230,7 @@ struct Source {
 }
 
 impl Source {
-    /// Reads to the end, or for ever; answers why not, if the node could not be asked.
+    /// Reads to the end, or follows; returns the reason if the node could not be asked.
     async fn run(mut self) -> Option<String> {
         loop {
             let trouble = match self.read().await {
@@ -259,7 +259,7 @@ impl Source {
 
     fn command(&self) -> String {
         let LogRequest { lines, protocol, follow } = self.request;
-        // What happened while the node could not be asked is wanted, too.
+        // Also fetch the lines from while the node was unreachable.
         let lines = if self.seen.last.is_some() { LOG_LINES_MAX } else { lines };
         let protocol = if protocol { " --protocol" } else { "" };
         let follow = if follow { " --follow" } else { "" };
@@ -325,7 +325,7 @@ impl Source {
     }
 }
 
-/// What a line of a node's answer holds: an event, or a line of its log; and when, if it tells.
+/// Parses a line of a node's answer into an event or a log line, with its time if it has one.
 fn understood(line: &[u8]) -> Result<(Option<Moment>, Body), String> {
     if let Ok(event) = serde_json::from_slice::<ProtocolEvent>(line) {
         return Ok((Some(event.at), Body::Event(Box::new(event))));
@@ -363,7 +363,7 @@ impl Held {
         self.lines.insert((line.at, self.count), (line, now));
     }
 
-    /// Those that were held for long enough, and all that happened before them.
+    /// Removes and returns the lines that were held long enough, and all earlier ones.
     fn ripe(&mut self, now: Instant) -> Vec<NodeLine> {
         let ripe = self.lines.iter().rev().find(|(_, (_, came))| now.duration_since(*came) >= HOLD);
         let mut last = ripe.map(|(key, _)| *key);
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_line_of_a_log_is_an_error() {
+    fn a_malformed_log_line_is_an_error() {
         let text = understood(b"{\"line\":\"panicked\"}").unwrap();
         assert_eq!(text, (None, Body::Line("panicked".to_owned())));
         let denied = b"{\"ok\":false,\"error\":{\"code\":\"denied\",\"message\":\"may not\"}}";
@@ -460,7 +460,7 @@ mod tests {
         assert!(understood(b"hello").is_err());
     }
 
-    /// What is shown of lines that a node tells, each with its time or none.
+    /// Which of these lines from a node are shown; each has a time or none.
     fn shown(seen: &mut LastShown, told: &[(Option<u64>, &str)]) -> Vec<String> {
         let mut skip = if seen.last.is_some() { Skip::Until(seen.clone()) } else { Skip::Nothing };
         let mut shown = Vec::new();
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_words_of_a_node_that_crashed_are_shown_once() {
+    fn the_last_lines_of_a_crashed_node_are_shown_once() {
         let mut seen = LastShown::default();
         let alive = [(Some(1), "one"), (Some(2), "two")];
         assert_eq!(shown(&mut seen, &alive), ["one", "two"]);

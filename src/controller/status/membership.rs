@@ -34,7 +34,7 @@ impl MemberRoles {
         }
     }
 
-    /// Its roles for people.
+    /// Its roles as text.
     pub(crate) fn roles_text(&self, separator: &str) -> String {
         if self.roles.is_empty() { "client".to_owned() } else { self.roles.join(separator) }
     }
@@ -51,7 +51,7 @@ pub struct Membership {
     pub members: Vec<MemberRoles>,
 }
 
-/// As wanted.
+/// The members that the inventory wants.
 impl From<&Inventory> for Membership {
     fn from(inventory: &Inventory) -> Membership {
         let member = |node: &NodeSpec| MemberRoles {
@@ -67,7 +67,7 @@ impl From<&Inventory> for Membership {
     }
 }
 
-/// As remembered.
+/// The members that the state records.
 impl From<&ClusterState> for Membership {
     fn from(state: &ClusterState) -> Membership {
         let KnownMembers { phase1, phase2, members } = state.known();
@@ -115,13 +115,13 @@ pub(crate) fn voteless(
 pub(crate) type Difference<'a> = (Option<&'a MemberRoles>, Option<&'a MemberRoles>);
 
 impl Membership {
-    /// As the nodes have it that answered: of two that differ, the one that knows more of the log.
-    /// None if no node reports members.
+    /// The members as reported by the node that knows most of the log. None if no node reports
+    /// members.
     pub fn told(answers: &BTreeMap<String, NodeAnswer>) -> Option<Membership> {
         newest(answers).map(Membership::from)
     }
 
-    /// One of the members.
+    /// The member of this name.
     pub(crate) fn member(&self, name: &str) -> Option<&MemberRoles> {
         self.members.iter().find(|member| member.name == name)
     }
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_believed_before_the_state_and_those_with_more_of_the_log_first() {
+    fn the_most_advanced_node_overrides_other_nodes_and_the_state() {
         let mut old = sample();
         (old.chosen_slot, old.quorum.phase1, old.members[0].id) = (1, 9, JsonId(9));
         let blank = StatusReport { members: Vec::new(), ..sample() };

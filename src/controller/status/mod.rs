@@ -108,7 +108,7 @@ pub fn is_known(cluster: &Cluster) -> bool {
     exists(cluster, &look(cluster))
 }
 
-/// One that cannot be looked at may have something.
+/// A host that cannot be inspected may have a node.
 fn exists(cluster: &Cluster, found: &HostStates) -> bool {
     let is_on = |found: &HostState| {
         let others = found.held.iter().filter_map(|holder| holder.node.as_ref());
@@ -134,7 +134,7 @@ fn unable_to_ask(cluster: &Cluster, failure: Failure) -> Failure {
     Failure::new(Code::BadSettings, message, "name the directory of its keys with --keys-dir")
 }
 
-/// What a deployment would say about hosts that look like this.
+/// The blockers that a deployment would find on these hosts.
 fn blockers(cluster: &Cluster, seen: &Observed) -> Result<Vec<Blocker>, Failure> {
     let (state, keys) = (cluster.state()?, cluster.keys()?.is_some());
     let nodes = seen.found.iter().map(|(name, found)| {

@@ -25,7 +25,7 @@ pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 /// Added to what a command was given, for the way there and back.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_secs(1);
 
-/// What a node said of itself, or why it did not.
+/// A node's status, or why it gave none.
 pub type NodeAnswer = Result<StatusReport, String>;
 
 /// A node that can be asked.
@@ -145,8 +145,8 @@ impl NodeClient {
         self.ask_all(&contacts, limit)
     }
 
-    /// As [`NodeClient::ask`], for nodes that no inventory has to name. Of two contacts of one name
-    /// that both answer, either's answer is kept; an answer counts more than none.
+    /// Like [`NodeClient::ask`], for nodes that no inventory has to name. Of two contacts of one
+    /// name that both answer, either's answer is kept; an answer counts more than none.
     pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeAnswer> {
         let ask = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
@@ -194,7 +194,7 @@ pub fn leader(answers: &BTreeMap<String, NodeAnswer>) -> Option<String> {
             *vote = (vote.0 + 1, vote.1.max(status.ballot.number.0));
         }
     }
-    // Of two that are named, the one of the higher ballot is the newer.
+    // If two leaders are named, the one with the higher ballot is newer.
     let newest = votes.into_iter().max_by_key(|(_, (count, ballot))| (*ballot, *count));
     newest.map(|(name, _)| name.to_owned())
 }
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_taken_apart() {
+    fn addresses_are_split_into_host_and_port() {
         let parts = |address| Contact::at("n", address).map(|c| (c.host, c.port));
         assert_eq!(parts("127.0.0.1:7101"), Some(("127.0.0.1".to_owned(), 7101)));
         assert_eq!(parts("[::1]:7022"), Some(("::1".to_owned(), 7022)));

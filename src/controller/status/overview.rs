@@ -12,7 +12,7 @@ use crate::wire::show::report::{JsonId, StatusReport, status_exit, table};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// One node.
+/// One node in the output of `status`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct NodeOverview {
     /// Its name.
@@ -45,11 +45,12 @@ pub struct NodeOverview {
     pub starting: bool,
     /// Whether its process waits for the keys that `deploy` brings.
     pub waiting: bool,
-    /// Whether it is another user's, or in another home, and this program does not act on it.
+    /// Whether it belongs to another user or home directory, so that this program does not act on
+    /// it.
     pub elsewhere: bool,
 }
 
-/// The cluster.
+/// The output of `status`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Overview {
     /// Its name.
@@ -60,7 +61,7 @@ pub struct Overview {
     pub health: String,
     /// Why it is not healthy.
     pub why: String,
-    /// What to do about it.
+    /// The suggested next command.
     pub next: String,
     /// Whether anything is known of the cluster, here or on its hosts.
     pub exists: bool,
@@ -68,10 +69,10 @@ pub struct Overview {
     pub nodes: Vec<NodeOverview>,
 }
 
-/// What a look at the hosts and the nodes' own answers came to, by name.
+/// The state of the hosts and the nodes' answers, by name.
 #[derive(Debug, Default)]
 pub struct Observed {
-    /// What lies and runs on each host, or why that is not known.
+    /// The state of each host, or why it is unknown.
     pub found: BTreeMap<String, Result<HostState, String>>,
     /// What each node said.
     pub answers: BTreeMap<String, NodeAnswer>,
@@ -81,18 +82,18 @@ pub struct Observed {
     pub elsewhere: Vec<Elsewhere>,
     /// Whether anything is known of the cluster, here or on its hosts.
     pub exists: bool,
-    /// What stands in the way of a deployment.
+    /// The blockers of a deployment.
     pub blockers: Vec<Blocker>,
     /// Why a deployment would fail before it has a plan.
     pub failure: Option<Failure>,
 }
 
-/// How a node is, with what stands in the way of a healthy cluster first.
+/// The condition of a node, the unhealthy ones first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Condition {
     /// Not where this program would act on it.
     Elsewhere,
-    /// It runs, and what it wrote was deleted.
+    /// It runs, but its log was deleted.
     WithoutLog,
     Starting,
     Silent,
@@ -110,7 +111,7 @@ impl Observed {
         self.answers.get(node)?.as_ref().ok()
     }
 
-    /// What keeps a deployment from starting this node in particular.
+    /// The blocker that keeps a deployment from starting this node.
     fn blocker(&self, node: &str) -> Option<&Blocker> {
         self.blockers.iter().find(|blocker| blocker.concerns(node))
     }
@@ -187,7 +188,7 @@ pub fn overview(inventory: &Inventory, seen: &Observed) -> Overview {
     Overview { cluster, leader, health, why, next, exists, nodes }
 }
 
-/// What to do about a cluster of which nothing is known.
+/// The advice for an unknown cluster.
 const NEVER_DEPLOYED: &str = "paxos-ctl deploy creates it; if it exists, name the directory of its \
                               keys with --keys-dir";
 
@@ -264,7 +265,7 @@ fn is_are(names: &[&str]) -> String {
     }
 }
 
-/// What to do about nodes that do not answer: never something that `deploy` would refuse.
+/// The advice for nodes that do not answer: never something that `deploy` would refuse.
 fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if let Some(elsewhere) = seen.elsewhere.first() {
         return elsewhere.hint();
@@ -376,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn health_is_what_somebody_can_still_serve() {
+    fn health_follows_from_what_the_nodes_can_still_serve() {
         let silent = || Err("it did not answer within 5s".to_owned());
         let table = [
             ([answer("healthy"), answer("healthy"), answer("healthy")], "healthy", 0),

@@ -10,8 +10,8 @@ pub(super) const LINES: usize = 400;
 const BEGINS: &str = " starts node=";
 const LISTENS: &str = " ready node=";
 
-/// What stands before the share that is done of each part of a start, and the words around that
-/// share for people.
+/// For each phase of a start: the log text before its percentage, and the words that are shown
+/// around it.
 const PARTS: [(&str, &str, &str); 3] = [
     ("reading the log, ", "", " read"),
     ("reading the snapshot, ", "log read, snapshot ", " read"),
@@ -23,10 +23,10 @@ pub(crate) fn is_progress(line: &str) -> bool {
     PARTS.iter().any(|(part, ..)| line.contains(part))
 }
 
-/// Where a node's last start is, in words; none if it came to its end, or nothing tells of one.
+/// Describes the progress of a node's last start; none if it finished, or the lines show no start.
 pub(crate) fn progress(lines: &[String]) -> Option<String> {
     let begun = lines.iter().rposition(|line| line.contains(BEGINS));
-    // One that takes long may have begun before these lines.
+    // A long start may have begun before these lines.
     let since = &lines[begun.or_else(|| lines.iter().position(|line| is_progress(line)))?..];
     if since.iter().any(|line| line.contains(LISTENS)) {
         return None;
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_word_about_the_last_start_counts() {
+    fn the_newest_line_of_the_last_start_counts() {
         let lines = |texts: &[&str]| -> Vec<String> {
             texts
                 .iter()

@@ -16,7 +16,7 @@ use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity;
 use std::fmt;
 
-/// To whom the files in a node's directory belong.
+/// The owner of the files in a node's directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Owner {
     /// To that node of this cluster, or to no node.
@@ -29,7 +29,7 @@ pub(crate) enum Owner {
     OtherRoot(Vec<u8>),
 }
 
-/// What lies in a node's directory, and whose it is.
+/// Inspects a node's directory, and finds its owner.
 pub(crate) fn owner(cluster: &Cluster, paths: &NodePaths) -> Result<(HostState, Owner), HostError> {
     let files = [in_keys(identity::ROOT), names::SETTINGS.to_owned()];
     let found = cluster.host.find(paths, &Wanted { executable: None, files: &files })?;
@@ -74,7 +74,7 @@ pub(crate) struct Stray {
     place: String,
 }
 
-/// What was seen of a [`Stray`].
+/// The evidence for a [`Stray`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Evidence {
     Runs,

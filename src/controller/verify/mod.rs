@@ -31,13 +31,13 @@ use verdict::{
     client_request, leader_knows, proposer_reachable,
 };
 
-/// Under which all keys lie that are written here.
+/// The prefix of all keys that `verify` writes.
 pub const PREFIX: &str = "_verify/";
 
-/// How often leadership is moved at most until a request was under way meanwhile.
+/// How often leadership is transferred at most, until a request was in flight during a transfer.
 const TRANSFERS_MAX: usize = 8;
 
-/// What a request is given: longer than a few elections, so that one that waits is answered.
+/// The deadline of a request: longer than a few elections, so that a waiting request is answered.
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
 /// Between two looks.
@@ -51,7 +51,7 @@ pub struct Pace {
     /// Nodes have so long to agree on a winner, to record and to learn, after the answer that we
     /// got: slow disks and links, not slow people.
     pub settle: Duration,
-    /// So long the leader is watched.
+    /// How long the leader is watched.
     pub watch: Duration,
 }
 
@@ -70,7 +70,7 @@ impl Default for Pace {
 /// Events of each recorder that are read at first; where these do not reach back far enough, more.
 const EVENTS_FIRST: usize = 1024;
 
-/// So many times more then, up to all that a node keeps.
+/// The factor by which the number of requested events grows, up to all that a node keeps.
 const EVENTS_MORE: usize = 8;
 
 /// Shows a node's recorder.
@@ -95,7 +95,7 @@ const ELECTIONS: &str = "paxos_elections_started_total";
 /// A command for a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ask {
-    /// Which node.
+    /// The node's name.
     pub node: String,
     /// The command line.
     pub command: String,
@@ -110,20 +110,20 @@ impl Ask {
 /// Requests that keep coming at a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stream {
-    /// Which node.
+    /// The node's name.
     pub node: String,
     /// The key that they write and read.
     pub key: String,
 }
 
-/// What came of a command while requests kept coming.
+/// The results of a command and of the requests that ran during it.
 #[derive(Debug, Clone, Default)]
 pub struct Meanwhile {
-    /// Of the command.
+    /// The result of the command.
     pub asked: NodeCommand,
     /// When it was sent and answered, counted from the same moment as the requests.
     pub span: (Duration, Duration),
-    /// Of the requests, by node.
+    /// The results of the requests, by node.
     pub requests: BTreeMap<String, Vec<Timed>>,
     /// Nodes to which no request could be sent, and why not.
     pub unreached: BTreeMap<String, String>,
@@ -168,7 +168,7 @@ struct Checks<'a> {
     roster: &'a Membership,
     run: &'a str,
     pace: Pace,
-    /// What was written and is to be deleted.
+    /// The keys to delete at the end.
     keys: RefCell<BTreeSet<String>>,
 }
 
@@ -281,7 +281,7 @@ impl Checks<'_> {
         }
     }
 
-    /// What recorders keep of phase 1 and of leaders.
+    /// The recorded events of phase 1 and of leader changes.
     fn histories(&self, names: &[&str]) -> BTreeMap<String, Recording> {
         let mut histories: BTreeMap<String, Recording> = BTreeMap::new();
         for word in HISTORY {
@@ -301,7 +301,7 @@ impl Checks<'_> {
         histories
     }
 
-    /// Where each recorder ends now; none of those that cannot be read.
+    /// The current end of each recorder that can be read.
     fn marks(&self, names: &[&str]) -> BTreeMap<String, Option<Mark>> {
         let asked = self.each(names, &format!("{RECORDER} --lines 1"));
         let mark = |asked: &NodeCommand| recording(asked).and_then(|events| mark(&events)).ok();
@@ -364,12 +364,12 @@ impl Checks<'_> {
         poll_until(self.pace.leader, LOOK_EVERY, look).unwrap_or_default()
     }
 
-    /// Moves leadership while requests are under way at other nodes. Where it moves within a
-    /// millisecond, none may happen to be just then, and nothing is shown: it is moved again.
+    /// Transfers leadership while requests are in flight at other nodes. A transfer within a
+    /// millisecond may miss all of them and prove nothing; then it is repeated.
     fn transfer_leadership(&self) -> JudgedTransfer {
         for _ in 1..TRANSFERS_MAX {
             let moved = self.transfer_once();
-            // What went wrong once is not tried again until it does not.
+            // A failure is final: it is not retried until it passes.
             if moved.is_telling || !moved.elected.pass || self.nodes.interrupted() {
                 return moved;
             }
@@ -382,7 +382,7 @@ impl Checks<'_> {
         let only = self.roster.sole_proposer();
         let marks = match only {
             None => self.marks(&self.proposers()),
-            // Its one election is all that there is to see.
+            // Only its one election can be observed.
             Some(_) => BTreeMap::new(),
         };
         if let Some(before) = transfer.before.clone() {
@@ -500,8 +500,8 @@ impl Checks<'_> {
         };
         let Some(leader) = probe.leader.clone() else { return self.judge(&probe) };
         let key = self.key("probe", &leader);
-        // What others have under way may lie on both sides of a mark. The slots after this write's
-        // were proposed after all marks.
+        // Other clients' requests may straddle a mark. The slots after this write's were proposed
+        // after all marks.
         probe.write = self.request(&leader, &format!("put {key} marked-{}", self.run));
         if !probe.write.done() {
             return self.judge(&probe);
@@ -557,7 +557,7 @@ impl Checks<'_> {
         let command = format!("paxos list {PREFIX} --keys-only --limit {EARLIER_MAX}");
         let listed = self.each(&self.proposers(), &command);
         let lines = listed.values().find(|asked| asked.done()).map_or("", |asked| &*asked.stdout);
-        // What a shell or a terminal would not take as it is was not written here.
+        // A key that is unsafe for a shell or a terminal was not written by `verify`.
         let plain = |c: char| c.is_ascii_alphanumeric() || "_/.-".contains(c);
         let keys = lines.lines().filter(|key| key.starts_with(PREFIX) && key.chars().all(plain));
         self.keys.borrow_mut().extend(keys.map(str::to_owned));

@@ -1,11 +1,11 @@
-//! What a node's recorder kept of the protocol, as `paxos logs --protocol -o json` tells it.
+//! The protocol events that a node recorded, as `paxos logs --protocol -o json` prints them.
 //!
 //! Which event is newer is decided by the numbers that each recorder gives its events, and by no
 //! clock.
 
 use crate::wire::show::event::{Moment, ProtocolEvent};
 
-/// So much of a line that cannot be read is shown.
+/// How much of an unreadable line is shown.
 const LINE_SHOWN: usize = 160;
 
 /// A recorder's events in their order, or why they could not be had.
@@ -46,8 +46,8 @@ fn unnumbered() -> String {
     "its recorder does not number its events; deploy a newer version there".to_owned()
 }
 
-/// What was recorded after the mark. Numbers begin again when a process does: then all is new.
-/// Fails when what came right after the mark is not among these events any more.
+/// The events after the mark. Numbers restart with the process; then all events are new. Fails if
+/// the events right after the mark were already dropped.
 pub fn after(events: &[ProtocolEvent], mark: Mark) -> Recording {
     let numbers: Vec<u64> =
         events.iter().map(|event| event.seq.ok_or_else(unnumbered)).collect::<Result<_, _>>()?;
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_line_by_line_is_read_again() {
+    fn events_are_parsed_from_json_lines() {
         let events = [learned(1, 8, 10), learned(2, 11, 11)];
         let text: String =
             events.iter().map(|event| serde_json::to_string(event).unwrap() + "\n\n").collect();
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_after_a_mark_is_newer() {
+    fn only_events_after_a_mark_are_returned() {
         let events = [learned(1, 1, 1), learned(2, 2, 2), learned(3, 3, 3)];
         let after = |events, marked| after(events, mark(marked).unwrap());
         assert_eq!(after(&events, &events[..2]).unwrap(), events[2..], "clocks may run backwards");
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_restart_all_is_new() {
+    fn after_a_restart_all_events_are_new() {
         let before = [learned(1, 1, 1), learned(2, 2, 2)];
         let again = |at| ProtocolEvent { at: Moment(200 + at), ..learned(at, 1, 1) };
         let restarted = [again(1), again(2), again(3)];
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_covered_by_runs_in_any_order() {
+    fn slots_are_covered_by_batches_in_any_order() {
         let runs = [learned(1, 7, 9), learned(2, 1, 5), learned(3, 4, 6)];
         assert_eq!(uncovered(runs.iter(), 2, 9), None);
         assert_eq!(uncovered(runs.iter(), 2, 11), Some(10));

@@ -26,8 +26,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
-/// Requests of one stream that are under way at all times, a write and a read: the next goes out
-/// when one is answered. So some are, however short an election is.
+/// The requests that a stream keeps in flight: a write and a read, each replaced when it is
+/// answered. So some are in flight however short an election is.
 const OPEN_MAX: usize = 2;
 
 /// Requests of one stream: as many as go through in the time that a leadership transfer may take.
@@ -43,10 +43,10 @@ const WINDOW: usize = OPEN_MAX + TOPS + 1;
 /// A node that did not answer once is not waited for longer than this again.
 const SILENT_LIMIT: Duration = Duration::from_secs(1);
 
-/// So long streams may take to begin, before the command goes out without those that did not.
+/// How long streams may take to start, before the command is sent without the late ones.
 const BEGIN_LIMIT: Duration = Duration::from_secs(5);
 
-/// So long streams may take to send these.
+/// How long streams may take to send these.
 const TOP_LIMIT: Duration = Duration::from_secs(1);
 
 /// The eight checks of the roles of a cluster, in their order; with `passive` only those that leave
@@ -204,7 +204,7 @@ async fn over(stream: Result<CommandStream, String>, ask: &Ask, limit: Duration)
     let line = async {
         let CommandStream { mut input, mut output } = stream?;
         let words = ask.command.strip_prefix("paxos ").unwrap_or(&ask.command);
-        // What the other side says tells more.
+        // The node's own error says more.
         let _gone = input.send(format!("@0 {words}\n").into_bytes().into()).await;
         let mut said = Vec::new();
         loop {
@@ -256,15 +256,15 @@ enum CommandStage {
 /// The requests of one stream.
 struct Flow {
     begun: Instant,
-    /// So long the way to the node may take.
+    /// The limit for connecting to the node.
     begin: Duration,
-    /// What each may take.
+    /// The limit for each request.
     limit: Duration,
     stages: watch::Receiver<CommandStage>,
     sent: RefCell<Vec<Timed>>,
     /// How many of them are not answered.
     open: Cell<usize>,
-    /// Told of each answer.
+    /// Notified of each answer.
     room: Notify,
 }
 
@@ -308,7 +308,7 @@ impl Flow {
         Ok(requests)
     }
 
-    /// Keeps requests under way until the command is answered, and sends one more then.
+    /// Keeps requests in flight until the command is answered, then sends one more.
     async fn send(&self, input: &mut StreamInput, key: &str, topped: mpsc::Sender<()>) {
         let (mut topped, mut left) = (Some(topped), TOPS);
         for number in 0..REQUESTS_MAX {
@@ -335,7 +335,7 @@ impl Flow {
                 CommandStage::Over => break,
             }
         }
-        // What the other side says tells more.
+        // The node's own error says more.
         let _gone = input.end().await;
     }
 

@@ -1,9 +1,9 @@
 //! Judging what nodes recorded of the protocol: an election, both phases, what acceptors received
 //! and what learners learned. Pure functions, as in [`super::verdict`].
 //!
-//! A leader that votes sends its own acceptor nothing over the network, so there are no questions
-//! of that kind in any recorder; its own promises and acceptances are, once they are durable, and
-//! count like those of others. Nothing is taken as given.
+//! A leader that votes sends its own acceptor nothing over the network, so no recorder has those
+//! requests. Its own promises and acceptances are recorded once they are durable, and count like
+//! those of others. Nothing is assumed without a record.
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
@@ -23,7 +23,7 @@ fn with(event: &ProtocolEvent, peer: &str) -> bool {
     event.peers.iter().any(|name| name == peer)
 }
 
-/// Whether the slot lies in its run.
+/// Whether the event's batch contains the slot.
 fn covers(event: &ProtocolEvent, slot: u64) -> bool {
     matches!((event.first, event.last), (Some(first), Some(last)) if first <= slot && slot <= last)
 }
@@ -197,7 +197,7 @@ impl Probe {
         }
     }
 
-    /// What the node still has of phase 1 and of leaders, and what it recorded since.
+    /// The node's recorded events of phase 1 and of leader changes, and all events since the mark.
     fn both(
         &self,
         node: &str,
@@ -305,8 +305,8 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
     findings.verdict(Check::ProposerAcceptor)
 }
 
-/// What is missing of a question and its answer; of the answer only where an acceptor leads, which
-/// asks itself without a message.
+/// Which records of a request and its answer are missing. For an acceptor that leads only the
+/// answer counts, because it asks itself without a message.
 fn phase(
     leader: (&str, &[ProtocolEvent]),
     acceptor: (&str, &[ProtocolEvent]),
@@ -337,7 +337,8 @@ pub fn acceptor_receives(roster: &Membership, probe: &Probe) -> Verdict {
     for name in roster.having("acceptor") {
         let Some(events) = findings.read(name, probe.since(name)) else { continue };
         let mut heard: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-        // What else a proposer sends, it sends to learners as well, and votes answer an acceptor.
+        // A proposer sends its other messages to learners too, and votes are answers to an
+        // acceptor.
         let asks = |event: &&ProtocolEvent| {
             event.event == Direction::Received && matches!(event.what, What::Prepare | What::Accept)
         };
@@ -366,7 +367,7 @@ pub fn acceptor_receives(roster: &Membership, probe: &Probe) -> Verdict {
     findings.verdict(Check::AcceptorReceives)
 }
 
-/// What was accepted is learned by each learner.
+/// Checks that every learner learns what was accepted.
 pub fn acceptor_learner(roster: &Membership, probe: &Probe) -> Verdict {
     let mut findings = Findings::default();
     let Some((_, (first, last))) = probe.basis(roster, &mut findings) else {

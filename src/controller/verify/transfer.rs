@@ -1,9 +1,9 @@
-//! Judging a leadership transfer: requests that were under way while leadership moved wait and are
-//! answered. Pure functions, as in [`super::verdict`].
+//! Judges a leadership transfer: requests that were in flight during it must wait and be answered.
+//! Pure functions, as in [`super::verdict`].
 //!
-//! The moment without a leader is a few milliseconds or less, and lies somewhere between the
-//! request to resign and its answer. So a transfer shows something only if at each instant of that
-//! time at least one request was under way. All times are of the clock of this program.
+//! The gap without a leader lasts a few milliseconds at most, somewhere between the request to
+//! resign and its answer. So a transfer is conclusive only if at least one request was in flight
+//! throughout that time. All times are from this program's clock.
 
 use super::verdict::{Check, FAILED_SHOWN, Findings, NodeCommand, Verdict, ms};
 use crate::controller::status::membership::Membership;

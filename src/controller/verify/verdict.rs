@@ -1,5 +1,5 @@
-//! The eight checks of `verify`, what each comes to, and the judging of those that need no
-//! recorder: from observed facts to verdicts with evidence, a pure function each.
+//! The eight checks of `verify` and their verdicts. Those that need no recorder are judged here,
+//! each by a pure function from observations to a verdict with evidence.
 //!
 //! A line of evidence says what was seen and at which node; one that speaks against the cluster
 //! begins with "wrong: ". A check passes when no line does.
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Lines of requests that failed which are shown of each node; the rest are counted.
 pub(super) const FAILED_SHOWN: usize = 3;
 
-/// So much of what a node said goes into a line of evidence.
+/// How much of a node's output goes into a line of evidence.
 const SAID_SHOWN: usize = 240;
 
 /// One of the fixed checks.
@@ -36,7 +36,7 @@ pub enum Check {
     LeaderKnows,
     /// Each acceptor receives messages of a proposer.
     AcceptorReceives,
-    /// What was accepted is learned by each learner.
+    /// Every learner learns what was accepted.
     AcceptorLearner,
 }
 
@@ -73,7 +73,7 @@ impl Check {
     }
 }
 
-/// What a check came to.
+/// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     /// The check's name.
@@ -140,7 +140,7 @@ impl Findings {
         self.evidence.push(format!("wrong: {}", text.as_ref()));
     }
 
-    /// What was read of a node's recorder, if it could be.
+    /// The content of a node's recorder, if it could be read.
     pub(super) fn read<T>(&mut self, node: &str, read: Result<T, impl Display>) -> Option<T> {
         let unread = |error| self.wrong(format!("{node}: its recorder was not read: {error}"));
         read.map_err(unread).ok()
@@ -176,10 +176,10 @@ struct FailureAnswer {
     error: Failure,
 }
 
-/// A command that a node was asked to carry out, and what came of it.
+/// A command that was sent to a node, and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeCommand {
-    /// Which node.
+    /// The node's name.
     pub node: String,
     /// The command.
     pub command: String,
@@ -227,7 +227,7 @@ pub(super) fn ms(span: Duration) -> String {
     format!("{:.1} ms", span.as_secs_f64() * 1e3)
 }
 
-/// What a proposer said when it was asked for all that it tells.
+/// A proposer's answers to the commands that query it.
 #[derive(Debug, Clone)]
 pub(super) struct ProposerAnswers {
     pub node: String,
@@ -339,7 +339,7 @@ pub(super) fn client_request(exchanges: &[Exchange]) -> Verdict {
     findings.verdict(Check::ClientRequest)
 }
 
-/// What a proposer counts and says, at one moment of the watch.
+/// A proposer's counter at one moment of the watch.
 pub(super) type Counted = Result<u64, String>;
 
 /// A node's state and the leader that it named, or why it did not answer.
@@ -387,14 +387,14 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
             Some(Err(error)) if node == leader => {
                 findings.wrong(format!("{node}: no status: {error}"));
             }
-            // One that is silent is the business of the check that reaches for it.
+            // The reachability check reports a silent node.
             Some(Err(error)) => findings.saw(format!("{node}: nothing is known of it: {error}")),
         }
     }
     for (node, counts) in &watch.elections {
         let known: Vec<u64> = counts.iter().flatten().copied().collect();
         let error = counts.iter().find_map(|count| count.as_ref().err());
-        // One that is silent now and then still shows what it counted in between.
+        // A node that is sometimes silent still shows its counts in between.
         match (known.first(), known.last()) {
             (Some(first), Some(last)) if first == last => {
                 findings.saw(format!("{node}: elections_started stays at {first}"));

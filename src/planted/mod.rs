@@ -7,7 +7,7 @@
 //! together. So no build of a program holds a planted bug.
 //!
 //! What must hold of each: the simulator's ordinary seeds, or its checks of liveness and of numbers
-//! for those that harm nothing else, find it. `scripts/sim --planted all` keeps the score.
+//! for those that harm nothing else, find it. `scripts/sim --hunt all` keeps the score.
 //!
 //! The cost is a word of test in the line of production. It stands there so that a person who
 //! changes the line sees which mistake is known to be found.

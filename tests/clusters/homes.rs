@@ -2,6 +2,7 @@
 
 use crate::beside_others;
 use crate::harness::{CLUSTER, Cluster, NODES, Ran, free_port, paxos_ctl, poll_until, run};
+use crate::skip::skip;
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -145,7 +146,7 @@ fn a_node_whose_process_cannot_be_seen_is_not_called_stopped() {
     let hidden = ["--pid", "--fork", "--mount-proc"];
     let works = Command::new("unshare").args(hidden).arg("true").output();
     if !works.is_ok_and(|output| output.status.success()) {
-        println!("NOT RUN: the kernel makes no namespaces of processes here");
+        skip("PID namespaces cannot be created here");
         return;
     }
     let _share = beside_others();
@@ -178,7 +179,7 @@ fn as_nobody(cluster: &Cluster, words: &[&str]) -> Ran {
 #[test]
 fn what_root_does_to_a_users_cluster_leaves_it_that_users() {
     if !rustix::process::geteuid().is_root() {
-        println!("NOT RUN: this is not root");
+        skip("it needs root");
         return;
     }
     let _share = beside_others();

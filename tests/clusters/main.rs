@@ -28,6 +28,8 @@ mod random;
 mod recovery;
 mod reload;
 mod sidecar;
+#[path = "../programs/skip.rs"]
+mod skip;
 mod slow_readers;
 mod terminal;
 mod threads;

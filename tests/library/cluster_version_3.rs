@@ -7,7 +7,7 @@
 //! found a change of a format. A new format gets a sample of its own, beside this one:
 //!
 //! ```sh
-//! WRITE_SAMPLES=1 cargo test --release --test library a_sample_is_written_once
+//! WRITE_SAMPLES=1 cargo test --release --test library a_sample_is_written_once -- --ignored
 //! ```
 //!
 //! The story: node1 was one of three voters. Its log was fenced, then it went on from a snapshot of
@@ -15,6 +15,7 @@
 //! registered, and accepted one more entry.
 
 use crate::disk_fixture::owner;
+use crate::skip::skip;
 use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, delete, put, with_pattern, without_pattern};
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
@@ -260,9 +261,10 @@ fn directories() -> [TempDir; 2] {
 }
 
 #[test]
+#[ignore = "it writes the sample of a new format"]
 fn a_sample_is_written_once() {
     if std::env::var_os("WRITE_SAMPLES").is_none() {
-        return;
+        return skip("WRITE_SAMPLES is not set");
     }
     let sample = sample();
     assert!(

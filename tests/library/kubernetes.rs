@@ -4,6 +4,7 @@
 
 mod rules;
 
+use crate::skip::skip;
 use paxos_ssh::controller::inventory::Inventory;
 use paxos_ssh::controller::inventory::groups::Sources;
 use paxos_ssh::controller::keys::issuer::Issuer;
@@ -87,8 +88,11 @@ fn the_base_and_the_examples_hold_what_schemas_miss() {
 }
 
 #[test]
+#[ignore = "scripts/manifests runs it on what Kustomize and helm render"]
 fn what_kustomize_and_helm_make_holds_it_too() {
-    let Some(folder) = std::env::var_os("PAXOS_MANIFESTS").map(PathBuf::from) else { return };
+    let Some(folder) = std::env::var_os("PAXOS_MANIFESTS").map(PathBuf::from) else {
+        return skip("PAXOS_MANIFESTS is not set; run scripts/manifests");
+    };
     let of = |name: &str| parsed(&read(&folder.join(name)));
     for file in files(&folder) {
         demand_none(&file.display().to_string(), &parsed(&read(&file)));

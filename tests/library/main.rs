@@ -22,6 +22,8 @@ mod monitoring;
 mod node;
 mod released_paths;
 mod settings;
+#[path = "../programs/skip.rs"]
+mod skip;
 mod storage;
 mod stored_node;
 mod verdicts;

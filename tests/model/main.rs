@@ -3,7 +3,7 @@
 //! Three acceptors, two proposers with a value each, and a network that loses, repeats and reorders
 //! as it likes. In some runs the members change. Each run visits every state within its [`Bounds`],
 //! and prints how many there are.
-//! `MODEL_DEEP=1` adds runs that take minutes, and gigabytes of memory.
+//! The ignored test `deep` takes minutes, and gigabytes of memory.
 //!
 //! With the feature `planted`, which makes the core wrong, `planted` is the only test.
 
@@ -160,7 +160,7 @@ const CHANGES: &[(&str, Bounds)] = &[
     ("quorum sizes change", Bounds { change: Some(Change::Quorums), ..CHANGING }),
 ];
 
-/// Transitions of each of these, which take some seconds; `MODEL_DEEP=1` goes further.
+/// Transitions of each of these, which take some seconds; `deep` goes further.
 const TRANSITIONS_MAX: usize = 1_000_000;
 
 /// Runs that take minutes.
@@ -202,12 +202,8 @@ fn changing_members() {
     check(CHANGES, Some(TRANSITIONS_MAX));
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[cfg_attr(not(feature = "planted"), test, ignore = "it takes minutes, and gigabytes of memory")]
 fn deep() {
-    if std::env::var_os("MODEL_DEEP").is_none_or(|deep| deep != "1") {
-        println!("deeper runs are left out; MODEL_DEEP=1 adds them");
-        return;
-    }
     check(DEEP, None);
     check(CHANGES, Some(DEEP_TRANSITIONS_MAX));
     check(DEEP_CHANGES, Some(DEEP_TRANSITIONS_MAX));

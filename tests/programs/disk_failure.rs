@@ -1,6 +1,7 @@
 //! A disk that fails: the process must end, at once and for good.
 
 use crate::disk_fixture::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
+use crate::skip::skip;
 use paxos_ssh::disk::files::{Handle, Kernel};
 use paxos_ssh::disk::log::open_with;
 use paxos_ssh::disk::{Log, LogEvent};
@@ -44,10 +45,10 @@ impl Faults for Broken {
 
 const CHILD: &str = "PAXOS_TEST_BROKEN_DISK";
 
-/// Not a test by itself: the process that the next one watches die.
 #[test]
+#[ignore = "the child process of the next test"]
 fn broken_disk_child() {
-    let Ok(what) = std::env::var(CHILD) else { return };
+    let Ok(what) = std::env::var(CHILD) else { return skip("only its parent test runs it") };
     let (what, directory) = what.split_once(':').unwrap();
     let disk = Arc::new(Broken { writes: what == "write", broken: AtomicBool::new(false) });
     let (sender, events) = channel();
@@ -79,7 +80,7 @@ fn a_failed_sync_or_write_ends_the_process() {
     for (what, words) in [("sync", "could not sync"), ("write", "could not write to")] {
         let directory = tempfile::tempdir().unwrap();
         let child = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "disk_failure::broken_disk_child", "--nocapture"])
+            .args(["--exact", "disk_failure::broken_disk_child", "--ignored", "--nocapture"])
             .env(CHILD, format!("{what}:{}", directory.path().display()))
             .output()
             .unwrap();

@@ -4,6 +4,7 @@
 //! program of tests anew. So they are never older than the library, and no cargo runs inside tests.
 
 use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, free_port, run};
+use crate::skip::skip;
 use paxos_ssh::client::Error;
 use paxos_ssh::client::blocking::Client;
 use rustix::process::Signal;
@@ -24,15 +25,16 @@ const EXAMPLE: &str = "PAXOS_EXAMPLE";
 
 const FRUIT: &str = "fruit/apple is red\nfruit/banana is yellow\nfruit/lime is green\n";
 
-/// Nothing, unless [`rust`] started the process.
+/// [`rust`] starts it.
 #[test]
+#[ignore = "the child process of other tests"]
 fn as_a_process() {
     let example = std::env::var(EXAMPLE).unwrap_or_default();
     let ended = match example.as_str() {
         "counter" => counter::main(),
         "list" => list::main(),
         "put_get" => put_get::main(),
-        _ => return,
+        _ => return skip("only its parent tests run it"),
     };
     ended.unwrap();
 }
@@ -40,7 +42,8 @@ fn as_a_process() {
 /// An example in Rust, still to be started.
 fn rust(name: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "examples::as_a_process", "--nocapture"]).env(EXAMPLE, name);
+    command.args(["--exact", "examples::as_a_process", "--ignored", "--nocapture"]);
+    command.env(EXAMPLE, name);
     command
 }
 
@@ -62,7 +65,7 @@ fn has_python() -> bool {
     };
     let has = is_there("python3", "--version") && is_there("ssh", "-V");
     if !has {
-        eprintln!("skipped: the examples in Python, for want of python3 or ssh");
+        skip("python3 or ssh is not installed");
     }
     has
 }

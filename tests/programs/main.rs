@@ -23,6 +23,7 @@ mod notify;
 mod openssh;
 mod program;
 mod renewal;
+mod skip;
 mod ssh;
 mod ssh_config;
 mod supervisor;

@@ -3,6 +3,7 @@
 //! No test sleeps for a condition; each waits for it and fails when it does not come in time. The
 //! floods take a few seconds each, or `PAXOS_FLOOD_SECONDS`.
 
+use crate::skip::skip;
 use crate::transport_fixture::*;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -318,7 +319,7 @@ async fn a_taken_port_is_named() {
 fn has_ipv6() -> bool {
     let has = std::net::TcpListener::bind("[::1]:0").is_ok();
     if !has {
-        println!("NOT RUN: this machine has no IPv6");
+        skip("this machine has no IPv6");
     }
     has
 }

@@ -1,6 +1,7 @@
 //! Nodes that have nothing but a transport, each on a runtime of its own so that it can die like a
 //! process.
 
+use crate::skip::skip;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
@@ -805,7 +806,7 @@ impl Stock {
     /// As [`Stock::new`], for a node with these settings.
     pub(crate) async fn with(settings: Settings) -> Option<Stock> {
         if std::process::Command::new("ssh").arg("-V").stderr(Stdio::null()).status().is_err() {
-            eprintln!("skipped: no ssh on this machine");
+            skip("ssh is not installed");
             return None;
         }
         let cluster = Cluster::new();

@@ -2,8 +2,9 @@
 //! little about what it exposes. The units that renew certificates are judged as well.
 //!
 //! No systemd needs to run for that, but `systemd-analyze` must be there and know `--root`;
-//! elsewhere this says that it was not run.
+//! elsewhere these tests are skipped.
 
+use crate::skip::skip;
 use paxos_ssh::controller::host::unit;
 use paxos_ssh::controller::rotation::schedule::units;
 use std::fs;
@@ -97,7 +98,7 @@ fn exposure(host: &Path) -> String {
 #[test]
 fn systemd_has_nothing_to_say_against_a_node_wherever_its_data_lie() {
     if let Some(why) = missing() {
-        println!("NOT RUN: {why}");
+        skip(&why);
         return;
     }
     for (directory, address) in [
@@ -118,7 +119,7 @@ fn systemd_has_nothing_to_say_against_a_node_wherever_its_data_lie() {
 #[test]
 fn systemd_has_nothing_to_say_against_a_schedule() {
     if let Some(why) = missing() {
-        println!("NOT RUN: {why}");
+        skip(&why);
         return;
     }
     let host = host();
@@ -135,7 +136,7 @@ fn systemd_has_nothing_to_say_against_a_schedule() {
 #[test]
 fn a_unit_that_systemd_does_not_understand_is_seen() {
     if let Some(why) = missing() {
-        println!("NOT RUN: {why}");
+        skip(&why);
         return;
     }
     let host = host();

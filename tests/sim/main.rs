@@ -1,23 +1,18 @@
-//! A whole cluster in one thread: the same driver, core, store and codecs as in production, over a
-//! network, disks and clocks that do what they should not. One seed is one history, the same every
-//! time.
+//! `paxos-sim`: a whole cluster in one thread. It runs the production driver, core, store and
+//! codecs over a faulty network, faulty disks and drifting clocks. A seed gives the same history
+//! every time.
 //!
-//! Each seed runs in two phases. First faults, of the kinds that the seed drew. Then everything is
-//! healed, and the cluster must come back to life within a bound. What must hold throughout is in
-//! `checks/`, one file for each property.
+//! `world` is the simulated cluster, `checks` has one file for each property that must hold, and
+//! `scenarios` has what is run. `scripts/sim` builds the program and runs it.
 //!
-//! `scripts/sim --seeds N` runs more seeds than the tests do; a failure names its seed, tells its
-//! story in the words of the protocol, and says how to replay it.
-//!
-//! With the feature `planted`, which makes the program wrong, the hunts of `planted` are the only
-//! tests that run worlds.
+//! To Cargo this is a test target with a `main` of its own. So `cargo install` leaves it out, and
+//! one build serves both the command line and `cargo test` (see `harness`).
 
-#![cfg_attr(
-    feature = "planted",
-    allow(dead_code, reason = "what only the tests of the sound program use")
-)]
-
+mod catalog;
 mod checks;
+mod command_line;
+mod finished;
+mod harness;
 #[cfg(feature = "planted")]
 mod planted;
 mod random;
@@ -29,199 +24,132 @@ mod stats;
 mod tape;
 mod world;
 
-use random::Random;
-use runner::{for_each_seed, run, seeds};
-use stats::{Stats, distribution, percentile};
-use std::time::Instant;
-use tape::Tape;
-use world::World;
-use world::shape::Shape;
+use clap::Parser as _;
+use command_line::Options;
+use finished::Finished;
+use runner::{FailedSeeds, Runner};
+use std::ops::Range;
+use std::process::ExitCode;
+use std::sync::atomic::Ordering;
 
 /// With the allocator of the C library, an eighth of a history's time goes to it.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Seeds that every run of the tests covers.
-const SEEDS: u64 = 1_000;
+/// The exit status for wrong input.
+const USAGE: u8 = 64;
 
-/// Of the smaller tests.
-const FEWER_SEEDS: u64 = 200;
-
-/// One in so many acceptors that forgot is fenced: not those of which nobody saw what they forgot,
-/// and not those of nodes whose links or peers were gone.
-const FENCED_OF: u64 = 4;
-
-/// One history: faults, healing, and everything that can be said of it.
-fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
-    let is_cloned = shape.cloned.is_some();
-    let mut world = World::new(seed, shape, tape);
-    world.run_faults();
-    world.heal_and_check();
-    let checks = &world.checks;
-    Stats {
-        seeds: 1,
-        acknowledged: checks.acknowledged.count(),
-        reads: checks.acknowledged.reads(),
-        repeated: checks.sessions.repeated,
-        confirmed: checks.sessions.confirmed,
-        operations: checks.registers.operations,
-        unknown: checks.registers.unknown,
-        given_up: checks.registers.given_up,
-        simulated: world.now(),
-        delivered: world.network.delivered,
-        lost: world.network.lost,
-        doubled: world.network.doubled,
-        clashes: if is_cloned { world.clashes } else { 0 },
-        false_clashes: if is_cloned { 0 } else { world.clashes },
-        clones: u64::from(is_cloned),
-        at_newest_version: u64::from(checks.time.has_marks()),
-        void: checks.time.void,
-        joined: world.joined(),
-        deepest: checks.queues.deepest(),
-        ..world.stats
+fn main() -> ExitCode {
+    if !command_line::is_for_the_program() {
+        return harness::run();
     }
-}
-
-#[cfg_attr(not(feature = "planted"), test)]
-fn safe_under_faults_and_live_after_healing() {
-    let began = Instant::now();
-    let total = run("safe_under_faults", seeds(SEEDS), |seed, tape| {
-        history(seed, Shape::draw(&mut Random::new(seed)), tape)
-    });
-    total.print(began.elapsed());
-    assert!(total.acknowledged >= total.seeds, "the clients hardly got anything done");
-    assert!(total.given_up * 1_000 <= total.seeds, "the search of histories gives up too often");
-    let forgot = total.voters_forgot;
-    println!("{forgot} acceptors lost memory unnoticed, and {} were fenced", total.fenced);
-    let Stats { at_newest_version, void, joined, left_lagging, .. } = total;
-    println!(
-        "{at_newest_version} histories reached the newest version; {void} entries were void, \
-         {joined} new nodes vote, {left_lagging} nodes lagged until the load ended"
-    );
-    // A few histories say little of one in a hundred.
-    if total.seeds >= SEEDS {
-        let median = percentile(&total.campaigns_after_healing, 500);
-        let p99 = percentile(&total.campaigns_after_healing, 990);
-        // Rivals that do not draw their waits at random, or never give way, make 8 of the latter.
-        assert!(median <= 1, "[elections] {median} ballots after healing, in the median");
-        assert!(p99 <= 5, "[elections] {p99} ballots after healing, in one of a hundred seeds");
-        // Nobody runs twice there; a node that has just restarted met a ballot of its last life.
-        let are_few = total.false_clashes * 100 <= total.seeds;
-        assert!(are_few, "[ballots] {} proposers clashed with nobody", total.false_clashes);
-        let is_noticed = total.fenced * FENCED_OF >= forgot;
-        assert!(is_noticed, "[fence] of {forgot} acceptors {} were fenced", total.fenced);
-        assert!(
-            total.at_newest_version * 2 > total.seeds,
-            "few histories reach the newest version"
-        );
-        assert!(total.joined > 0, "no node joined");
-        assert!(total.confirmed >= total.seeds, "hardly anybody repeats what was answered");
-    }
-}
-
-#[cfg_attr(not(feature = "planted"), test)]
-fn one_seed_is_one_history() {
-    let tell = |seed| {
-        let tape = Tape::raw();
-        history(seed, Shape::draw(&mut Random::new(seed)), &tape);
-        tape.text()
+    let options = match Options::try_parse() {
+        Ok(options) => options,
+        Err(error) => {
+            let _ = error.print();
+            return ExitCode::from(if error.use_stderr() { USAGE } else { 0 });
+        }
     };
-    let range = seeds(10);
-    let range = range.start..range.end.min(range.start + 10);
-    for_each_seed("one_seed_is_one_history", range, |seed, _| {
-        let (first, second) = (tell(seed), tell(seed));
-        let differs = first.lines().zip(second.lines()).find(|(a, b)| a != b);
-        assert!(first == second, "seed {seed} differed between two runs: {differs:?}");
-    });
-    assert_ne!(tell(1), tell(2), "the tape says nothing");
+    match run(&options) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(why) => {
+            eprintln!("paxos-sim: {why}");
+            ExitCode::from(USAGE)
+        }
+    }
 }
 
-/// What a person reads of a failure is written while the history is the same.
-#[cfg_attr(not(feature = "planted"), test)]
-fn writing_a_story_changes_nothing() {
-    let shape = |seed| Shape::draw(&mut Random::new(seed));
-    for_each_seed("writing_a_story", 0..5, |seed, _| {
-        let told = Tape::told();
-        let with = history(seed, shape(seed), &told);
-        let without = history(seed, shape(seed), &Tape::off());
-        assert_eq!((with.events, with.acknowledged), (without.events, without.acknowledged));
-        let text = told.text();
-        assert!(text.contains("Accept") && text.lines().count() > 100, "{text}");
-    });
+/// Returns whether the run passed, or why it could not begin.
+fn run(options: &Options) -> Result<bool, String> {
+    tape::PRINTS_NOTES.store(options.notes, Ordering::Relaxed);
+    let (seeds, threads) = (options.seeds()?, options.threads());
+    if options.list {
+        for scenario in catalog::SCENARIOS {
+            println!("{}", scenario.name);
+        }
+        for bug in planted::names() {
+            println!("bug {bug}");
+        }
+        return Ok(true);
+    }
+    if !options.hunt.is_empty() {
+        return planted::hunt_named(&options.hunt, options.hunts, seeds, threads);
+    }
+    if let Some(bug) = &options.plant {
+        planted::plant_named(bug)?;
+    }
+    let finished = match &seeds {
+        Some(seeds) if seeds.end - seeds.start > 1 && options.plant.is_none() => {
+            Some(Finished::beside_the_program(options.scenario().name, options.resume)?)
+        }
+        _ => None,
+    };
+    let runner = Runner { seeds, threads, keep_going: options.keep_going, finished, replayed: 1 };
+    Ok(run_scenario(options, &runner))
 }
 
-/// Damage that nothing keeps within what the quorums bear: no log that is not as it was written is
-/// ever opened, and whoever still runs says nothing wrong.
-#[cfg_attr(not(feature = "planted"), test)]
-fn damage_to_every_copy_is_noticed() {
-    let began = Instant::now();
-    let total = run("damage_to_every_copy", seeds(FEWER_SEEDS), |seed, tape| {
-        history(seed, Shape::damaged(&mut Random::new(seed)), tape)
-    });
-    total.print(began.elapsed());
-    let is_hard = total.lost_machines > total.seeds;
-    assert!(total.seeds < 100 || is_hard, "hardly anything was damaged");
+fn run_scenario(options: &Options, runner: &Runner) -> bool {
+    let scenario = options.scenario();
+    let record = runner.finished.as_ref().zip(runner.seeds.as_ref());
+    if let Some((finished, seeds)) = record {
+        if finished.has_passed(seeds) {
+            println!("seeds {seeds:?} all passed before in this build; nothing was run");
+            return true;
+        }
+        if finished.is_clean(seeds) {
+            eprintln!(
+                "each of these seeds was clean before, but the checks of their totals failed or \
+                 were made for another range; run it without --resume"
+            );
+            return false;
+        }
+    }
+    let ended = std::thread::scope(|scope| runner::spawn(scope, || (scenario.run)(runner)).join());
+    match ended {
+        Ok(()) => {
+            if let Some((finished, seeds)) = record {
+                finished.add_passed(seeds);
+            }
+            true
+        }
+        Err(panic) => {
+            // Any other panic comes from a check of all seeds together.
+            let failed = panic.downcast_ref::<FailedSeeds>().map(|failed| &failed.replay);
+            print_replay(options, failed.or(runner.seeds.as_ref()));
+            false
+        }
+    }
 }
 
-/// A directory that was copied and runs twice. What is promised of it is in `docs/protocol.md`,
-/// "Genesis and lives": proposers with one id issue different ballots, so nothing goes wrong, and
-/// one of them notices. (Of a copied *acceptor* nothing can be promised.)
-#[cfg_attr(not(feature = "planted"), test)]
-fn a_proposer_that_runs_twice_is_safe_and_noticed() {
-    let began = Instant::now();
-    let total = run("a_proposer_that_runs_twice", seeds(FEWER_SEEDS), |seed, tape| {
-        let shape = Shape::cloned_proposer(&mut Random::new(seed));
-        let mut stats = history(seed, shape, tape);
-        stats.clashes = stats.clashes.min(1);
-        stats
-    });
-    total.print(began.elapsed());
-    println!("{} of {} seeds noticed the clash", total.clashes, total.seeds);
-    // Often only one of the two ever tries to lead, and nothing clashes.
-    let is_noticed = total.clashes * 5 > total.seeds;
-    assert!(total.seeds < 100 || is_noticed, "a clash of proposers is hardly ever noticed");
+fn print_replay(options: &Options, seeds: Option<&Range<u64>>) {
+    let seeds = seeds.map(|seeds| format!(" --seeds {seeds:?}")).unwrap_or_default();
+    let bug = options.plant.as_ref().map(|bug| format!(" --plant {bug}")).unwrap_or_default();
+    let flags = format!("--scenario {}{seeds}{bug}", options.scenario().name);
+    eprintln!("replay it with\n  scripts/sim {flags}");
+    if let Ok(program) = std::env::current_exe() {
+        let program = program.to_string_lossy();
+        eprintln!("or, without building,\n  {} {flags}", shell_words::quote(&program));
+    }
 }
 
-/// A node that builds or drops its store while it serves clients executes no write twice.
-#[cfg_attr(not(feature = "planted"), test)]
-fn learners_come_and_go() {
-    let began = Instant::now();
-    let total = run("learners_come_and_go", seeds(FEWER_SEEDS / 2), |seed, tape| {
-        history(seed, Shape::changing_learners(&mut Random::new(seed)), tape)
-    });
-    total.print(began.elapsed());
-    assert!(total.seeds < 100 || total.changes > total.seeds, "the learners hardly changed");
-}
+/// Takes the place of `planted.rs` in a build without planted bugs.
+#[cfg(not(feature = "planted"))]
+mod planted {
+    use std::ops::Range;
 
-/// A node that drops its store for that of a peer comes to one again, whatever happens meanwhile.
-#[cfg_attr(not(feature = "planted"), test)]
-fn large_stores_make_room() {
-    let began = Instant::now();
-    let total = run("large_stores_make_room", seeds(FEWER_SEEDS / 4), |seed, tape| {
-        history(seed, Shape::with_large_stores(&mut Random::new(seed)), tape)
-    });
-    total.print(began.elapsed());
-    assert!(total.seeds < 50 || total.installed * 10 > total.seeds, "hardly any transfers");
-}
+    const MISSING: &str = "this build has no planted bugs; give the same flags to scripts/sim, \
+                           which builds with the feature `planted`";
 
-/// Five proposers whose clocks start together: the case in which rivals could duel for ever.
-#[cfg_attr(not(feature = "planted"), test)]
-fn an_election_among_five_settles_soon() {
-    let results = for_each_seed("an_election_among_five", seeds(SEEDS), |seed, tape| {
-        let mut world = World::new(seed, Shape::calm(5), tape);
-        let wait = world.run_until_stable_leader();
-        (world.checks.elections.campaigns(), wait.as_millis() as u64)
-    });
-    let (ballots, waits): (Vec<u64>, Vec<u64>) = results.into_iter().unzip();
-    println!("{} elections among five", ballots.len());
-    println!("ballots until a stable leader: {}", distribution(&ballots));
-    println!("milliseconds until a stable leader: {}", distribution(&waits));
-    check_elections(&ballots);
-}
+    pub fn names() -> Vec<&'static str> {
+        Vec::new()
+    }
 
-/// Elections are few, if this is how many ballots each of many needed.
-fn check_elections(ballots: &[u64]) {
-    let (median, most) = (percentile(ballots, 500), percentile(ballots, 1_000));
-    assert!(median <= 2, "[elections] a storm of elections: {median} ballots in the median");
-    assert!(most <= 5, "[elections] a storm of elections: {most} ballots at worst");
+    pub fn plant_named(_: &str) -> Result<(), String> {
+        Err(MISSING.to_owned())
+    }
+
+    pub fn hunt_named(_: &[String], _: u64, _: Option<Range<u64>>, _: u64) -> Result<bool, String> {
+        Err(MISSING.to_owned())
+    }
 }

@@ -1,27 +1,18 @@
-//! Planted bugs: each wrong variant of the program (`src/planted`) must be found by seeds like
-//! any others, or by the checks of liveness and of numbers.
+//! Hunts for planted bugs: the simulator must find each wrong variant of the program
+//! (`src/planted`).
 //!
-//! A hunt begins with the schedule that was written for its bug, if there is one. It goes through
-//! the first of the histories that every test run goes through; then through elections among five,
-//! which must stay few; through partitions in which a node can still lead; through old logs that
-//! are put back; and then through more histories. It ends with the first finding. Each bug is
-//! hunted from several starting points, and the score says how many seeds it took in the median.
+//! A hunt begins with the schedule that was written for its bug, if there is one. Then come a few
+//! random histories, elections among five nodes, partitions, restored old logs, and more random
+//! histories. It ends at the first finding. Each bug is hunted from several starting seeds, and the
+//! score is the median number of seeds that it took.
 //!
-//! A finding that the program makes without the bug as well is none: whatever ended a hunt is gone
-//! through once more with the bug taken out, and must be clean then. That waits until all hunts for
-//! the bug are over, for a bug is in force in the whole process. For the same reason a build with
-//! the feature `planted` has no other tests that run worlds.
-//!
-//! | variable | default | |
-//! |---|---|---|
-//! | `SIM_PLANTED` | `all` | the name of one bug, or all |
-//! | `SIM_SEEDS` | 10,000 | histories of a hunt at most; some bugs need a rare coincidence |
-//! | `SIM_HUNTS` | 3 | hunts for each bug |
+//! A finding counts only if the same seed is clean without the bug. That control runs after all
+//! hunts for the bug, because a bug is in force in the whole process.
 
-use crate::history;
 use crate::random::Random;
-use crate::runner::{for_each_seed, setting};
+use crate::runner::{in_parallel, panic_text};
 use crate::scenarios::elections::connectivity;
+use crate::scenarios::histories::{check_elections, history};
 use crate::scenarios::members::amnesia;
 use crate::schedules;
 use crate::stats::percentile;
@@ -31,11 +22,15 @@ use crate::world::shape::Shape;
 use paxos_ssh::planted::{Bug, plant};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 
 /// Bugs that are known to be missed, and why that is so for now. Whoever makes one of them found
 /// takes its row out; any other that is missed fails the test.
 const EXPECTED_MISSED: &[(Bug, &str)] = &[];
+
+/// Histories of a hunt at most, by default. Some bugs need a rare coincidence.
+const HISTORIES: u64 = 10_000;
 
 /// Hunts begin so many seeds apart.
 const APART: u64 = 1_000_000;
@@ -115,7 +110,7 @@ impl Place {
             Place::Election(seed) => drop(elect(seed)),
             Place::Elections(first) => {
                 let ballots: Vec<u64> = (first..first + ELECTIONS).map(elect).collect();
-                crate::check_elections(&ballots);
+                check_elections(&ballots);
             }
             Place::Partitions(seed) => connectivity::recover_all(seed, &Tape::off()),
             Place::Amnesia(seed) => drop(amnesia::forget(seed, 5, &Tape::off())),
@@ -126,10 +121,7 @@ impl Place {
     /// What is wrong there, if anything is.
     fn finding(self) -> Option<Finding> {
         let panic = catch_unwind(AssertUnwindSafe(|| self.visit())).err()?;
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        let text = text.unwrap_or_else(|| "a panic without words".to_owned());
-        Some(Finding::new(&text, &PANICKED_IN.take()))
+        Some(Finding::new(&panic_text(&*panic), &PANICKED_IN.take()))
     }
 }
 
@@ -184,14 +176,14 @@ struct Score {
 }
 
 impl Score {
-    fn of(bug: Bug, hunts: u64, histories: u64) -> Score {
+    fn of(bug: Bug, hunts: u64, seeds: &Range<u64>, threads: u64) -> Score {
         plant(Some(bug));
-        let caught =
-            for_each_seed("hunts", 0..hunts, |hunter, _| hunt(bug, hunter * APART, histories));
+        let one = |nth: u64| hunt(bug, seeds.start + nth * APART, seeds.end - seeds.start);
+        let caught = in_parallel(threads, 0..hunts, |nth| Some(one(nth)));
         plant(None);
         let caught: Vec<Catch> = caught.into_iter().flatten().collect();
-        let control = |at: u64, _: &Tape| caught[at as usize].place.finding();
-        let controls = for_each_seed("controls", 0..caught.len() as u64, control);
+        let control = |at: u64| Some(caught[at as usize].place.finding());
+        let controls = in_parallel(threads, 0..caught.len() as u64, control);
         let mut score = Score { bug, hunts, caught: Vec::new(), unsound: Vec::new() };
         for (catch, control) in caught.into_iter().zip(controls) {
             let Some(Finding { check, what }) = control else {
@@ -280,18 +272,37 @@ fn keep_place(panic: &PanicHookInfo<'_>) {
     PANICKED_IN.set(file.to_owned());
 }
 
-#[test]
-fn planted_bugs_are_found() {
-    let wanted = std::env::var("SIM_PLANTED").unwrap_or_else(|_| "all".to_owned());
-    let (histories, hunts) = (setting("SIM_SEEDS", 10_000), setting("SIM_HUNTS", 3).max(1));
-    let is_wanted = |bug: &Bug| wanted == "all" || bug.name() == wanted;
-    let bugs: Vec<Bug> = Bug::ALL.iter().copied().filter(is_wanted).collect();
-    let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
-    assert!(!bugs.is_empty(), "no bug is named {wanted}; there are: {}", names.join(", "));
+/// The names of all bugs.
+pub fn names() -> Vec<&'static str> {
+    Bug::ALL.iter().map(|bug| bug.name()).collect()
+}
+
+fn named(name: &str) -> Result<Bug, String> {
+    let found = Bug::ALL.iter().copied().find(|bug| bug.name() == name);
+    found.ok_or_else(|| format!("no bug is named {name}; there are: {}", names().join(", ")))
+}
+
+/// Puts the bug with this name in force.
+pub fn plant_named(name: &str) -> Result<(), String> {
+    named(name).map(|bug| plant(Some(bug)))
+}
+
+/// Hunts these bugs, prints the score, and returns whether all were found. Fails on a wrong name.
+pub fn hunt_named(
+    names: &[String],
+    hunts: u64,
+    seeds: Option<Range<u64>>,
+    threads: u64,
+) -> Result<bool, String> {
+    let bugs: Vec<Bug> = match names {
+        [only] if only == "all" => Bug::ALL.to_vec(),
+        _ => names.iter().map(|name| named(name)).collect::<Result<_, _>>()?,
+    };
+    let seeds = seeds.unwrap_or(0..HISTORIES);
     std::panic::set_hook(Box::new(keep_place));
     let mut scores = Vec::new();
     for bug in bugs {
-        let score = Score::of(bug, hunts, histories);
+        let score = Score::of(bug, hunts, &seeds, threads);
         println!("{}", score.line());
         score.unsound.iter().for_each(|what| println!("  {what}"));
         scores.push(score);
@@ -306,5 +317,8 @@ fn planted_bugs_are_found() {
         EXPECTED_MISSED.len()
     );
     let complaints: Vec<String> = scores.iter().flat_map(Score::complaints).collect();
-    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+    for complaint in &complaints {
+        eprintln!("{complaint}");
+    }
+    Ok(complaints.is_empty())
 }

@@ -1,173 +1,189 @@
-//! Runs seeds on a few threads, one world on one thread, and says of a failure how to see it again.
-//!
-//! | variable | meaning |
-//! |---|---|
-//! | `SIM_SEEDS` | so many seeds |
-//! | `SIM_START` | the first one |
-//! | `SIM_THREADS` | so many threads; the machine's cores by default |
-//! | `SIM_NOTES` | if set: what is done to nodes is written to standard error at once |
-//! | `SIM_FINISHED` | a file: ranges that are done are added to it, and those in it are not run |
-//! | `SIM_BUILD` | what the ranges in that file are good for: another build makes other histories |
-//! | `SIM_TEST` | the test's full name; other tests have ranges of their own in that file |
-//!
-//! `scripts/sim` sets them, and adds to that file what passed as a whole.
+//! Runs seeds on several threads, one world on each, and reports those that fail.
 
+use crate::finished::Finished;
 use crate::stats::Stats;
 use crate::tape::Tape;
-use std::io::Write as _;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
+use std::any::Any;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{Scope, ScopedJoinHandle};
 
-/// Seeds in a range that is noted as done.
-const RANGE: u64 = 500;
+/// Seeds that are recorded as finished together.
+const BATCH: u64 = 500;
 
 /// Stack of a thread; the search of histories goes as deep as they are long.
-pub const STACK_BYTES: usize = 64 << 20;
+const STACK_BYTES: usize = 64 << 20;
 
-pub fn setting(name: &str, default: u64) -> u64 {
-    let Ok(text) = std::env::var(name) else { return default };
-    text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number"))
+/// How a scenario is to be run.
+#[derive(Clone)]
+pub struct Runner {
+    /// Without these, each scenario has its own default.
+    pub seeds: Option<Range<u64>>,
+    pub threads: u64,
+    /// Whether the remaining seeds still run after one has failed.
+    pub keep_going: bool,
+    pub finished: Option<Finished>,
+    /// How many seeds, from the failing one on, are needed to replay a failure.
+    pub replayed: u64,
 }
 
-/// The seeds to run; `default` so many.
-pub fn seeds(default: u64) -> std::ops::Range<u64> {
-    let start = setting("SIM_START", 0);
-    start..start + setting("SIM_SEEDS", default)
+/// What a scenario unwinds with once its failing seeds have been reported.
+pub struct FailedSeeds {
+    pub replay: Range<u64>,
 }
 
-pub fn threads() -> u64 {
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    setting("SIM_THREADS", cores).max(1)
+/// A seed and the message of its panic.
+type Failure = (u64, String);
+
+impl Runner {
+    /// The seeds that were asked for, or the first `default` ones.
+    pub fn seeds(&self, default: u64) -> Range<u64> {
+        self.seeds.clone().unwrap_or(0..default)
+    }
+
+    /// Runs `each` for every seed and returns the results in order. If a seed panics, this reports
+    /// it and ends the scenario.
+    pub fn for_each_seed<T: Send>(
+        &self,
+        default: u64,
+        each: impl Fn(u64, &Tape) -> T + Sync,
+    ) -> Vec<T> {
+        let (results, failures) = self.try_seeds(self.seeds(default), &each);
+        self.end_if_failed(&failures, &|seed, tape| drop(each(seed, tape)));
+        results
+    }
+
+    /// Like [`Runner::for_each_seed`], but adds up the statistics, and can be resumed.
+    pub fn add_up(&self, default: u64, each: impl Fn(u64, &Tape) -> Stats + Sync) -> Stats {
+        let seeds = self.seeds(default);
+        let (mut total, mut failures) = (Stats::default(), Vec::new());
+        for first in seeds.clone().step_by(BATCH as usize) {
+            let batch = first..seeds.end.min(first + BATCH);
+            if self.finished.as_ref().is_some_and(|finished| finished.is_clean(&batch)) {
+                println!("seeds {batch:?} were clean before");
+                continue;
+            }
+            let (results, failed) = self.try_seeds(batch.clone(), &each);
+            for stats in &results {
+                total.add(stats);
+            }
+            if let Some(finished) = self.finished.as_ref().filter(|_| failed.is_empty()) {
+                finished.add_clean(&batch);
+            }
+            for (seed, _) in failed.iter().filter(|_| self.keep_going) {
+                eprintln!("seed {seed} failed; going on");
+            }
+            failures.extend(failed);
+            if !failures.is_empty() && !self.keep_going {
+                break;
+            }
+        }
+        self.end_if_failed(&failures, &|seed, tape| drop(each(seed, tape)));
+        total
+    }
+
+    fn try_seeds<T: Send>(
+        &self,
+        seeds: Range<u64>,
+        each: &(dyn Fn(u64, &Tape) -> T + Sync),
+    ) -> (Vec<T>, Vec<Failure>) {
+        let failures = Mutex::new(Vec::new());
+        let results = in_parallel(self.threads, seeds, |seed| {
+            match catch_unwind(AssertUnwindSafe(|| each(seed, &Tape::off()))) {
+                Ok(result) => Some(Some(result)),
+                Err(panic) => {
+                    failures.lock().unwrap().push((seed, panic_text(&*panic)));
+                    self.keep_going.then_some(None)
+                }
+            }
+        });
+        let mut failures = failures.into_inner().unwrap();
+        failures.sort();
+        (results.into_iter().flatten().collect(), failures)
+    }
+
+    /// Runs the first failing seed again to print its last events, lists all, and unwinds.
+    fn end_if_failed(&self, failures: &[Failure], each: &dyn Fn(u64, &Tape)) {
+        let Some(&(first, ref what)) = failures.first() else { return };
+        let tape = Tape::told();
+        let again = catch_unwind(AssertUnwindSafe(|| each(first, &tape)));
+        eprintln!("\nthe last events of seed {first}:\n{}", tape.text());
+        if again.is_ok() {
+            eprintln!("it did not fail a second time: the simulation is not deterministic");
+        }
+        eprintln!("seed {first} failed: {what}");
+        for (seed, what) in &failures[1..] {
+            eprintln!("seed {seed} failed: {}", what.lines().next().unwrap_or_default());
+        }
+        resume_unwind(Box::new(FailedSeeds { replay: first..first + self.replayed }));
+    }
 }
 
-/// Runs `each` for every seed and answers what it answered, in order. A seed that panics is run
-/// again with its story written down, and named.
-pub fn for_each_seed<T: Send>(
-    name: &str,
-    seeds: std::ops::Range<u64>,
-    each: impl Fn(u64, &Tape) -> T + Sync,
+/// Calls `each` for every number and returns the results in order. Once a call returns `None`, no
+/// further call begins.
+pub fn in_parallel<T: Send>(
+    threads: u64,
+    numbers: Range<u64>,
+    each: impl Fn(u64) -> Option<T> + Sync,
 ) -> Vec<T> {
-    let next = AtomicU64::new(seeds.start);
-    let stop = AtomicBool::new(false);
-    let results: Mutex<Vec<(u64, T)>> = Mutex::new(Vec::new());
-    let failed: Mutex<Option<u64>> = Mutex::new(None);
+    let (next, stop) = (AtomicU64::new(numbers.start), AtomicBool::new(false));
+    let results = Mutex::new(Vec::new());
     let work = || {
         while !stop.load(Ordering::Relaxed) {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            if number >= numbers.end {
                 return;
             }
-            match catch_unwind(AssertUnwindSafe(|| each(seed, &Tape::off()))) {
-                Ok(result) => results.lock().unwrap().push((seed, result)),
-                Err(_) => {
-                    stop.store(true, Ordering::Relaxed);
-                    let mut failed = failed.lock().unwrap();
-                    *failed = Some(failed.map_or(seed, |other| other.min(seed)));
-                }
+            match each(number) {
+                Some(result) => results.lock().unwrap().push((number, result)),
+                None => stop.store(true, Ordering::Relaxed),
             }
         }
     };
     std::thread::scope(|scope| {
-        for _ in 0..threads() {
-            let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-            thread.spawn_scoped(scope, work).expect("a thread");
+        for _ in 0..threads {
+            spawn(scope, work);
         }
     });
-    if let Some(seed) = *failed.lock().unwrap() {
-        tell_failure(name, seed, &each);
-    }
     let mut results = results.into_inner().unwrap();
-    results.sort_by_key(|(seed, _)| *seed);
+    results.sort_by_key(|(number, _)| *number);
     results.into_iter().map(|(_, result)| result).collect()
 }
 
-fn tell_failure<T>(name: &str, seed: u64, each: impl Fn(u64, &Tape) -> T) -> ! {
-    let tape = Tape::told();
-    let again = catch_unwind(AssertUnwindSafe(|| drop(each(seed, &tape))));
-    let what = match again {
-        Ok(()) => "it did not fail a second time: the simulation is not deterministic".to_owned(),
-        Err(panic) => panic
-            .downcast_ref::<String>()
-            .cloned()
-            .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
-            .unwrap_or_default(),
-    };
-    eprintln!(
-        "\nthe end of the story of seed {seed}:\n{}\nseed {seed} failed: \
-         {what}\nreplay it with\n  SIM_START={seed} SIM_SEEDS=1 cargo test --release --test sim \
-         {name} -- --nocapture",
-        tape.text()
-    );
-    panic!("seed {seed}: {what}");
+/// Starts a thread whose stack is large enough for a world.
+pub fn spawn<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    work: impl FnOnce() + Send + 'scope,
+) -> ScopedJoinHandle<'scope, ()> {
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    thread.spawn_scoped(scope, work).expect("a thread can be started")
 }
 
-/// Runs seeds range by range, adds up their statistics, and remembers what is done.
-pub fn run(
-    name: &str,
-    seeds: std::ops::Range<u64>,
-    each: impl Fn(u64, &Tape) -> Stats + Sync,
-) -> Stats {
-    let finished = Finished::from_settings(name);
-    let mut total = Stats::default();
-    let mut first = seeds.start;
-    while first < seeds.end {
-        let end = (first + RANGE).min(seeds.end);
-        if finished.as_ref().is_some_and(|finished| finished.has(first, end)) {
-            println!("seeds {first}..{end} were clean before");
-        } else {
-            for stats in for_each_seed(name, first..end, &each) {
-                total.add(&stats);
-            }
-            if let Some(finished) = &finished {
-                finished.add(first, end);
-            }
-        }
-        first = end;
-    }
-    total
+pub fn panic_text(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+    text.unwrap_or("a panic without a message").to_owned()
 }
 
-/// The file of ranges that are done: a line for each, `BUILD TEST FIRST END`.
-struct Finished {
-    path: PathBuf,
-    /// What the lines of this run begin with.
-    key: String,
-    done: Vec<(u64, u64)>,
-}
+/// Listed in `catalog`.
+pub mod tests {
+    use super::*;
 
-impl Finished {
-    fn from_settings(name: &str) -> Option<Finished> {
-        let path = PathBuf::from(std::env::var_os("SIM_FINISHED")?);
-        let build = std::env::var("SIM_BUILD").unwrap_or_else(|_| "unknown".to_owned());
-        let test = std::env::var("SIM_TEST").unwrap_or_else(|_| name.to_owned());
-        let key = format!("{build} {test} ");
-        let text = std::fs::read_to_string(&path).unwrap_or_default();
-        let parse = |line: &str| {
-            let (first, end) = line.strip_prefix(&key)?.split_once(' ')?;
-            Some((first.parse().ok()?, end.parse().ok()?))
+    pub fn keep_going_reports_every_failing_seed() {
+        let failing = |keep_going| {
+            let runner =
+                Runner { seeds: None, threads: 1, keep_going, finished: None, replayed: 1 };
+            let each = |seed, _: &Tape| match seed {
+                // Unlike `panic!`, this prints nothing.
+                2 | 5 => resume_unwind(Box::new("on purpose")),
+                _ => seed,
+            };
+            let (clean, failures) = runner.try_seeds(0..7, &each);
+            (clean, failures.into_iter().map(|(seed, _)| seed).collect::<Vec<u64>>())
         };
-        let mut done: Vec<(u64, u64)> = text.lines().filter_map(parse).collect();
-        done.sort_unstable();
-        Some(Finished { path, key, done })
-    }
-
-    /// Whether ranges that are done cover this one.
-    fn has(&self, first: u64, end: u64) -> bool {
-        let mut at = first;
-        for (from, to) in &self.done {
-            if *from <= at {
-                at = at.max(*to);
-            }
-        }
-        at >= end
-    }
-
-    fn add(&self, first: u64, end: u64) {
-        let file = std::fs::OpenOptions::new().create(true).append(true).open(&self.path);
-        let line = format!("{}{first} {end}\n", self.key);
-        let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
-        written.unwrap_or_else(|error| panic!("cannot add to {}: {error}", self.path.display()));
+        assert_eq!(failing(false), (vec![0, 1], vec![2]));
+        assert_eq!(failing(true), (vec![0, 1, 3, 4, 6], vec![2, 5]));
     }
 }

@@ -7,13 +7,15 @@ use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::wire::show::event::{Columns, Moment};
 use std::collections::VecDeque;
 use std::fmt::Write as _;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Lines for people that are kept: the last ones before the failure.
 const TOLD_MAX: usize = 400;
 
-static IS_WATCHED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("SIM_NOTES").is_some());
+/// Set by `--notes`.
+pub static PRINTS_NOTES: AtomicBool = AtomicBool::new(false);
 
 enum Reel {
     Raw(String),
@@ -50,9 +52,9 @@ impl Tape {
         self.0.as_ref().is_some_and(|reel| matches!(*reel.lock().unwrap(), Reel::Raw(_)))
     }
 
-    /// What was done to the nodes. With `SIM_NOTES` set, standard error has it at once.
+    /// What was done to the nodes. With `--notes` it also goes to standard error.
     pub fn note(&self, micros: u64, line: &str) {
-        if *IS_WATCHED {
+        if PRINTS_NOTES.load(Ordering::Relaxed) {
             eprintln!("{micros:>9} {line}");
         }
         let Some(reel) = &self.0 else { return };

@@ -78,7 +78,9 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_passed_over() {
-        let Ok(_taken) = TcpListener::bind((Ipv4Addr::LOCALHOST, FIRST_PORT)) else { return };
+        // Other tests hold the port for a moment. If a process keeps it, that serves as well.
+        let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, FIRST_PORT)).ok();
+        let _taken = (0..100_000).find_map(bind);
         assert!(!text("mine").unwrap().contains(&format!("paxos_port: {FIRST_PORT}\n")));
     }
 

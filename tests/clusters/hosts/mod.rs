@@ -2,8 +2,8 @@
 //! half of it here, with the clients that write and read meanwhile, and the check of what they were
 //! told. And a node's life as a unit of a real systemd, on three hosts which that runs.
 //!
-//! It makes namespaces and mounts, so it needs root and a kernel that lets it; elsewhere it says
-//! that it was not run. The script runs the two tests that are ignored here:
+//! It makes namespaces and mounts, so it needs root and a kernel that lets it; elsewhere it is
+//! skipped. The script runs the two tests that are ignored here:
 //!
 //! | variable | |
 //! |---|---|
@@ -16,6 +16,7 @@ mod record;
 mod ways;
 
 use self::clients::Clients;
+use crate::skip::skip;
 use crate::{beside_others, linearizable};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -26,7 +27,7 @@ const SYSTEMD: &str = "/lib/systemd/systemd";
 /// What keeps the test bed from being made here.
 fn missing() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
-        return Some("this is not root".to_owned());
+        return Some("it needs root".to_owned());
     }
     let on_path = |tool: &str| {
         ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"]
@@ -83,7 +84,7 @@ fn testbed(words: &[&str]) -> String {
 #[test]
 fn a_cluster_lives_on_hosts_over_their_own_sshd() {
     if let Some(why) = missing() {
-        println!("NOT RUN: {why}");
+        skip(&why);
         return;
     }
     let stdout = testbed(&["slice"]);
@@ -93,7 +94,7 @@ fn a_cluster_lives_on_hosts_over_their_own_sshd() {
 #[test]
 fn a_node_is_a_unit_of_a_systemd_that_runs() {
     if let Some(why) = missing().or_else(systemd_missing) {
-        println!("NOT RUN: {why}");
+        skip(&why);
         return;
     }
     let stdout = testbed(&["systemd", "slice"]);

@@ -7,6 +7,7 @@
 
 use crate::beside_others;
 use crate::harness::{CLUSTER, Cluster, Guarded, Ran, free_port, paxos_ctl, poll_until, run};
+use crate::skip::skip;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs;
@@ -39,7 +40,7 @@ impl Pods {
     /// Three pods, whose nodes wait for their keys; none where this machine has no namespaces.
     fn started() -> Option<Pods> {
         if !are_possible() {
-            println!("skipped: no namespaces can be made here, or there is no nsenter");
+            skip("no namespaces can be made here, or there is no nsenter");
             return None;
         }
         let mut pods = Pods { kubelets: Vec::new(), cluster: Cluster::planned(PODS.into()) };

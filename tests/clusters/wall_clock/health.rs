@@ -8,6 +8,7 @@ use crate::faults::Pauses;
 use crate::harness::{
     ALL_ROLES, CLUSTER, Cluster, Guarded, NODES, PATIENCE, Quorums, pause, poll_until, run,
 };
+use crate::skip::skip;
 use paxos_ssh::cli::daemon;
 use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::disk::files::Handle;
@@ -168,10 +169,12 @@ impl Faults for Disk {
     }
 }
 
-/// Not a test by itself: the node that the next one starts.
 #[test]
+#[ignore = "the child process of the next test"]
 fn node_on_a_faulty_disk() {
-    let Some(config) = std::env::var_os(CHILD).map(PathBuf::from) else { return };
+    let Some(config) = std::env::var_os(CHILD).map(PathBuf::from) else {
+        return skip("only its parent test runs it");
+    };
     let disk = Disk(config.parent().expect("it is in a directory").to_owned());
     assert_eq!(daemon::run_on(&config, false, faulty(Arc::new(disk))), 0);
 }
@@ -191,7 +194,8 @@ impl<'a> Faulty<'a> {
             fs::write(directory.join(fault), "").expect("the directory is writable");
         }
         let mut command = Command::new(std::env::current_exe().expect("this very program"));
-        command.args(["--exact", "wall_clock::health::node_on_a_faulty_disk", "--nocapture"]);
+        command.args(["--exact", "wall_clock::health::node_on_a_faulty_disk"]);
+        command.args(["--ignored", "--nocapture"]);
         command.env(CHILD, directory.join("config.yaml"));
         let log = fs::OpenOptions::new().append(true).open(directory.join("paxos.log"));
         let log = log.expect("it has a log");

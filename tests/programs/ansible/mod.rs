@@ -5,6 +5,7 @@
 
 mod made;
 
+use crate::skip::skip;
 use made::Made;
 use paxos_ssh::controller::inventory::files::gather;
 use paxos_ssh::controller::inventory::groups::{self, Host};
@@ -36,7 +37,7 @@ fn python_of_ansible() -> Option<PathBuf> {
 #[test]
 fn inventories_mean_what_they_mean_to_ansible() {
     let Some(python) = python_of_ansible() else {
-        println!("skipped: there is no ansible-inventory on the PATH; scripts/ansible installs it");
+        skip("there is no ansible-inventory on the PATH; scripts/ansible installs it");
         return;
     };
     let place = tempfile::tempdir().unwrap();

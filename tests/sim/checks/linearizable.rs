@@ -247,8 +247,8 @@ impl Search {
     }
 }
 
-#[cfg(test)]
-mod tests {
+/// Listed in `catalog`.
+pub mod tests {
     use super::*;
     use Operation::{Delete, DeleteIf, Read, Write, WriteIf};
 
@@ -261,8 +261,7 @@ mod tests {
         assert_eq!(search(events), Some(expected), "{events:?}");
     }
 
-    #[test]
-    fn a_stale_read_has_no_order() {
+    pub fn a_stale_read_has_no_order() {
         let writes = [event(1, 2, Write(1)), event(3, 4, Write(2))];
         judge(true, &[writes[0], writes[1], event(5, 6, Read(Some(2)))]);
         judge(false, &[writes[0], writes[1], event(5, 6, Read(Some(1)))]);
@@ -270,8 +269,7 @@ mod tests {
         judge(false, &[event(1, 2, Read(Some(7)))]);
     }
 
-    #[test]
-    fn what_overlaps_has_either_order_but_one() {
+    pub fn what_overlaps_has_either_order_but_one() {
         let both = [event(1, 9, Write(1)), event(1, 9, Write(2))];
         let reads = |a, b| [event(10, 11, Read(Some(a))), event(12, 13, Read(Some(b)))];
         judge(true, &[both.to_vec(), reads(1, 1).to_vec()].concat());
@@ -279,8 +277,7 @@ mod tests {
         judge(false, &[both.to_vec(), reads(1, 2).to_vec()].concat());
     }
 
-    #[test]
-    fn what_is_unknown_happens_late_or_never_but_once() {
+    pub fn what_is_unknown_happens_late_or_never_but_once() {
         let known = [event(1, 2, Write(1)), event(3, 0, Write(2))];
         let reads = |seen: [u64; 3]| {
             let reads = [5, 7, 9].into_iter().zip(seen);
@@ -293,8 +290,7 @@ mod tests {
         judge(false, &reads([1, 2, 1]));
     }
 
-    #[test]
-    fn conditions_and_deletes_told_what_was_there() {
+    pub fn conditions_and_deletes_told_what_was_there() {
         let put = event(1, 2, Write(1));
         let put_if = |holds, told| WriteIf { holds, value: 2, told: Some(told) };
         judge(true, &[put, event(3, 4, put_if(Some(1), true)), event(5, 6, Read(Some(2)))]);
@@ -310,8 +306,7 @@ mod tests {
         judge(true, &[put, event(3, 0, Delete { told: None }), event(5, 6, put_if(None, true))]);
     }
 
-    #[test]
-    fn many_unknown_writes_do_not_make_the_search_long() {
+    pub fn many_unknown_writes_do_not_make_the_search_long() {
         let mut events: Vec<Event> = (0..40).map(|n| event(1 + n, 0, Write(100 + n))).collect();
         events.push(event(50, 51, Write(1)));
         events.push(event(52, 53, Read(Some(2))));

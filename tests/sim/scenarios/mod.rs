@@ -1,6 +1,8 @@
-//! Scenarios: situations that are set up on purpose, because random faults rarely produce them.
+//! What the simulator runs: histories under random faults, and situations that are set up on
+//! purpose because random faults rarely produce them. `catalog` lists them all.
 
 pub mod elections;
+pub mod histories;
 pub mod links;
 pub mod members;
 pub mod requests;

@@ -271,8 +271,8 @@ impl Network {
     }
 }
 
-#[cfg(test)]
-mod tests {
+/// Listed in `catalog`.
+pub mod tests {
     use super::*;
 
     fn reaches(partition: Partition, count: u64) -> Vec<usize> {
@@ -282,8 +282,7 @@ mod tests {
         order.iter().map(|a| order.iter().filter(|b| linked(*a, **b)).count()).collect()
     }
 
-    #[test]
-    fn the_named_cases_leave_somebody_who_reaches_a_quorum() {
+    pub fn the_named_cases_leave_somebody_who_reaches_a_quorum() {
         for count in [3, 5, 7] {
             let quorum = count as usize / 2 + 1;
             let loss = reaches(Partition::QuorumLoss, count);

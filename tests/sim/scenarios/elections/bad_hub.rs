@@ -3,6 +3,7 @@
 //! The others' disks are a quorum, so it serves on; and no other node could be elected, for each
 //! reaches only the one with the bad disk. To hand over would cost a pause each time, for nothing.
 
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
@@ -57,10 +58,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(bad >= due, "[liveness] {bad} writes beside a bad disk, and {due} were due");
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_hub_with_a_bad_disk_serves_on() {
-    use crate::runner::{for_each_seed, seeds};
+pub fn a_hub_with_a_bad_disk_serves_on(runner: &Runner) {
     const SEEDS: u64 = 6;
-    for_each_seed("a_hub_with_a_bad_disk", seeds(SEEDS), schedule);
+    runner.for_each_seed(SEEDS, schedule);
 }

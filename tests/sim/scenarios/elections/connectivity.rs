@@ -14,7 +14,7 @@
 //! while afterwards, and the ballots since the cuts must be few. Among three, two of the cases
 //! leave the leader its quorum; there it must stay, and nobody may issue a ballot at all.
 
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::stats::{distribution, percentile};
 use crate::tape::Tape;
 use crate::world::World;
@@ -200,13 +200,10 @@ fn complaints(cell: Cell, results: &[Recovery]) -> Vec<String> {
     complaints
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
-fn partial_connectivity_is_recovered_from() {
+pub fn partial_connectivity_is_recovered_from(runner: &Runner) {
     let mut wrong = Vec::new();
     for cell in Cell::all() {
-        let results = for_each_seed("partial_connectivity", seeds(SEEDS), |seed, tape: &Tape| {
-            recover(seed, cell, tape)
-        });
+        let results = runner.for_each_seed(SEEDS, |seed, tape: &Tape| recover(seed, cell, tape));
         let of = |value: fn(&Recovery) -> u64| {
             distribution(&results.iter().map(value).collect::<Vec<u64>>())
         };
@@ -229,8 +226,7 @@ fn partial_connectivity_is_recovered_from() {
 }
 
 /// A case that asked nothing of the leader would be passed by any program.
-#[test]
-fn only_among_three_the_leader_keeps_its_quorum() {
+pub fn only_among_three_the_leader_keeps_its_quorum() {
     let kept = Cell::all().filter(|cell| cell.leaves_the_leader_a_quorum());
     let kept: Vec<(Partition, u64)> = kept.map(|cell| (cell.partition, cell.count)).collect();
     assert_eq!(kept, [(Partition::QuorumLoss, 3), (Partition::Chained, 3)]);

@@ -1,7 +1,7 @@
 //! Nodes that are farther apart than the least timeouts bear. Nothing is measured yet when they
 //! start, and nobody leads who could measure it: the questions of those who would like to must do.
 
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::stats::distribution;
 use crate::tape::Tape;
 use crate::world::World;
@@ -37,12 +37,9 @@ fn elect(seed: u64, delay_max_micros: u64, tape: &Tape) -> u64 {
     took.as_millis() as u64
 }
 
-#[test]
-fn nodes_far_apart_elect_their_first_leader() {
+pub fn nodes_far_apart_elect_their_first_leader(runner: &Runner) {
     for distance in DISTANCES_MICROS {
-        let took = for_each_seed("nodes_far_apart", seeds(SEEDS), |seed, tape| {
-            elect(seed, distance, tape)
-        });
+        let took = runner.for_each_seed(SEEDS, |seed, tape| elect(seed, distance, tape));
         println!("{distance} µs each way at most, milliseconds: {}", distribution(&took));
     }
 }

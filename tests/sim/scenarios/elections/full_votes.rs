@@ -5,6 +5,7 @@
 //! it no room, for it voted there before; were they refused, nothing would ever be chosen again,
 //! and a restart would load the same votes.
 
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
@@ -74,10 +75,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(served, "[liveness] a majority that can talk stands still: {:?}", world.statuses());
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn an_acceptor_full_of_votes_votes_for_them_again() {
-    use crate::runner::{for_each_seed, seeds};
+pub fn an_acceptor_full_of_votes_votes_for_them_again(runner: &Runner) {
     const SEEDS: u64 = 20;
-    for_each_seed("an_acceptor_full_of_votes", seeds(SEEDS), schedule);
+    runner.for_each_seed(SEEDS, schedule);
 }

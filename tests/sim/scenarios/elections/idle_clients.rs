@@ -1,7 +1,7 @@
 //! Members without a role get few heartbeats. While nothing goes wrong they may never miss their
 //! leader, and the leader may never take one of them for silent.
 
-use crate::runner::for_each_seed;
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::{Mix, Shape};
@@ -43,7 +43,6 @@ fn watch(seed: u64, tape: &Tape) {
     assert!(world.clients.done(1) > 0, "nothing was written through a node without a role");
 }
 
-#[test]
-fn a_quiet_leader_and_quiet_clients_are_not_lost() {
-    for_each_seed("a_quiet_leader_and_quiet_clients", 0..SEEDS, watch);
+pub fn a_quiet_leader_and_quiet_clients_are_not_lost(runner: &Runner) {
+    runner.for_each_seed(SEEDS, watch);
 }

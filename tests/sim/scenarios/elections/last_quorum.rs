@@ -4,7 +4,7 @@
 //! promised a rival. Here it cannot, so what rivals and stale news cost shows nowhere better. The
 //! time counts from the loss of the leader to the first write that was asked after it.
 
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::scenarios::elections::connectivity::ELECTION_TIMEOUT_MICROS;
 use crate::stats::{distribution, percentile};
 use crate::tape::Tape;
@@ -73,15 +73,14 @@ fn lose(seed: u64, count: u64, loss: Loss, delay_max_micros: u64, tape: &Tape) -
     world.micros() - at
 }
 
-#[test]
-fn exactly_a_quorum_elects_soon() {
+pub fn exactly_a_quorum_elects_soon(runner: &Runner) {
     for (count, delay_max_micros, most) in [
         (3, NEAR_MICROS, NEAR_HUNDREDTHS_MAX),
         (5, NEAR_MICROS, NEAR_HUNDREDTHS_MAX),
         (5, FAR_MICROS, FAR_HUNDREDTHS_MAX),
     ] {
         for loss in [Loss::Killed, Loss::Silent] {
-            let took = for_each_seed("exactly_a_quorum", seeds(SEEDS), |seed, tape: &Tape| {
+            let took = runner.for_each_seed(SEEDS, |seed, tape: &Tape| {
                 let micros = lose(seed, count, loss, delay_max_micros, tape);
                 micros * 100 / ELECTION_TIMEOUT_MICROS
             });

@@ -4,6 +4,7 @@
 //! for that disk's promise, and nobody may outbid it meanwhile; then a write takes as long as the
 //! syncs that it needs, and no longer.
 
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
@@ -90,34 +91,25 @@ fn check(seed: u64, sync: Duration, tape: &Tape) -> u64 {
     took.as_millis() as u64
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_slow_disk_delays_a_leader_and_prevents_none() {
-    check_seeds("a_slow_disk_delays", &[10, 100, 250, 400, 2_000]);
+pub fn a_slow_disk_delays_a_leader_and_prevents_none(runner: &Runner) {
+    check_seeds(runner, &[10, 100, 250, 400, 2_000]);
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn syncs_of_a_second_delay_a_write_by_five_at_most() {
-    check_seeds("syncs_of_a_second", &[1_000]);
+pub fn syncs_of_a_second_delay_a_write_by_five_at_most(runner: &Runner) {
+    check_seeds(runner, &[1_000]);
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn requests_for_a_session_do_not_fill_a_slow_log() {
-    use crate::runner::{for_each_seed, seeds};
-    for_each_seed("requests_for_a_session", seeds(12), a_session_is_opened_once);
+pub fn requests_for_a_session_do_not_fill_a_slow_log(runner: &Runner) {
+    runner.for_each_seed(12, a_session_is_opened_once);
 }
 
-#[cfg(not(feature = "planted"))]
-fn check_seeds(name: &str, sync_millis: &[u64]) {
-    use crate::runner::{for_each_seed, seeds};
+fn check_seeds(runner: &Runner, sync_millis: &[u64]) {
     use crate::stats::distribution;
     /// For each speed.
     const SEEDS: u64 = 12;
     for &millis in sync_millis {
         let sync = Duration::from_millis(millis);
-        let took = for_each_seed(name, seeds(SEEDS), |seed, tape| check(seed, sync, tape));
+        let took = runner.for_each_seed(SEEDS, |seed, tape| check(seed, sync, tape));
         println!("syncs of {sync:?}, milliseconds until a write: {}", distribution(&took));
     }
 }

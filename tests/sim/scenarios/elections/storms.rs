@@ -7,7 +7,7 @@
 //! how long nothing is chosen while clients go on asking, and how often another node leads.
 
 use crate::random::Random;
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::tape::Tape;
 use paxos_ssh::paxos::ballot::{ClusterId, Incarnation, NodeId, ProposerId, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
@@ -26,7 +26,7 @@ const TICK_MICROS: u64 = 10_000;
 const TICKS: u64 = 60_000;
 const SHORT_TICKS: u64 = 6_000;
 
-/// Seeds of a run over whole histories, by `SIM_SEEDS`; fewer are the short slice of all tests.
+/// A run of at least this many seeds uses the long histories.
 const WHOLE_FROM: u64 = 20;
 const FEW_SEEDS: u64 = 4;
 
@@ -255,17 +255,18 @@ impl Storm {
     }
 }
 
-#[test]
-fn elections_do_not_storm() {
-    let seeds = seeds(FEW_SEEDS);
+pub fn elections_do_not_storm(runner: &Runner) {
+    let seeds = runner.seeds(FEW_SEEDS);
     let is_whole = seeds.end - seeds.start >= WHOLE_FROM;
     let ticks = if is_whole { TICKS } else { SHORT_TICKS };
+    // One seed alone would get the short history.
+    let runner = Runner { replayed: if is_whole { WHOLE_FROM } else { 1 }, ..runner.clone() };
     let mut wrong = Vec::new();
     for links in [Links::Flap, Links::Long] {
         for count in [3, 5, 7] {
             let sum = |policy| {
                 let run = |seed, _: &Tape| Storm::new(seed, count, links, policy).run(ticks);
-                let outcomes = for_each_seed("elections_do_not_storm", seeds.clone(), run);
+                let outcomes = runner.for_each_seed(FEW_SEEDS, run);
                 outcomes.iter().fold(Outcome::default(), |sum, one| Outcome {
                     missing: sum.missing + one.missing,
                     leaders: sum.leaders + one.leaders,

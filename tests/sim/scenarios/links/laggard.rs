@@ -1,6 +1,7 @@
 //! A node that returns far behind, over a line that is half full of new values. It gets level only
 //! if the rest of the line is left for what it misses.
 
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
@@ -49,10 +50,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(level, "[liveness] {laggard} never gets level: {:?}", world.statuses());
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_laggard_gets_level_while_others_write() {
-    use crate::runner::{for_each_seed, seeds};
+pub fn a_laggard_gets_level_while_others_write(runner: &Runner) {
     const SEEDS: u64 = 3;
-    for_each_seed("a_laggard_gets_level", seeds(SEEDS), schedule);
+    runner.for_each_seed(SEEDS, schedule);
 }

@@ -1,6 +1,7 @@
 //! Links that lose messages without breaking. What a lost message waited for says nothing about the
 //! speed of an acceptor: a leader that takes it for that waits twice as long after each loss.
 
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
@@ -37,8 +38,6 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(writes >= WRITES_MIN, "[liveness] {writes} writes in {WRITING:?} over lossy links");
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn lost_messages_do_not_slow_a_leader_down() {
-    crate::runner::for_each_seed("lost_messages", crate::runner::seeds(10), schedule);
+pub fn lost_messages_do_not_slow_a_leader_down(runner: &Runner) {
+    runner.for_each_seed(10, schedule);
 }

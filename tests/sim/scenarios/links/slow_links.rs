@@ -1,6 +1,7 @@
 //! Values of a megabyte over links of 30 Mbit/s: the line is full, and nobody may take that for the
 //! loss of a leader, or fill it with what is on its way already.
 
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
@@ -57,13 +58,10 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(percent >= CARRIED_PERCENT, "[liveness] values take {percent} % of a full line");
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn large_values_fill_a_narrow_line_and_cost_no_leader() {
-    use crate::runner::{for_each_seed, seeds};
+pub fn large_values_fill_a_narrow_line_and_cost_no_leader(runner: &Runner) {
     use crate::stats::distribution;
     const SEEDS: u64 = 4;
-    let percent = for_each_seed("large_values_fill", seeds(SEEDS), |seed, tape| {
+    let percent = runner.for_each_seed(SEEDS, |seed, tape| {
         let percent = write(seed, tape);
         assert!(percent >= CARRIED_PERCENT, "[liveness] values take {percent} % of a full line");
         percent

@@ -3,6 +3,7 @@
 //! A node listens at its name, with any port. Messages arrive whatever the log says, as links fall
 //! back to the addresses in the settings; a cluster must not come to depend on that.
 
+use crate::runner::Runner;
 use crate::scenarios::members::voters::{name, shape};
 use crate::tape::Tape;
 use crate::world::World;
@@ -65,10 +66,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     world.change_and_wait(leader, MemberChange::Address { name, address });
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn no_change_of_an_address_takes_the_quorum_away() {
-    use crate::runner::{for_each_seed, seeds};
+pub fn no_change_of_an_address_takes_the_quorum_away(runner: &Runner) {
     const SEEDS: u64 = 5;
-    for_each_seed("no_change_of_an_address", seeds(SEEDS), schedule);
+    runner.for_each_seed(SEEDS, schedule);
 }

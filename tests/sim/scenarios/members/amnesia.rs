@@ -8,7 +8,7 @@
 //! Where the one who saw is cut off, others may ask it first, and it answers. That is noticed
 //! later, but it is noticed, whatever it has pledged meanwhile.
 
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::stats::distribution;
 use crate::tape::Tape;
 use crate::world::shape::Shape;
@@ -152,26 +152,21 @@ fn forget_and_vote(seed: u64, tape: &Tape) {
     old.run_until_fenced();
 }
 
-#[test]
-fn an_old_log_is_fenced() {
+pub fn an_old_log_is_fenced(runner: &Runner) {
     for count in [3, 5] {
-        let took = for_each_seed("an_old_log_is_fenced", seeds(SEEDS), |seed, tape| {
-            forget(seed, count, tape)
-        });
+        let took = runner.for_each_seed(SEEDS, |seed, tape| forget(seed, count, tape));
         println!("{count} nodes, micros until an old log is fenced: {}", distribution(&took));
     }
 }
 
-#[test]
-fn an_old_log_of_the_leader_is_fenced() {
-    for_each_seed("an_old_log_of_the_leader", seeds(SEEDS / 5), |seed, tape| {
+pub fn an_old_log_of_the_leader_is_fenced(runner: &Runner) {
+    runner.for_each_seed(SEEDS / 5, |seed, tape| {
         let mut old = Old::put_back_at(seed, 3, tape, true);
         old.start();
         old.run_until_fenced();
     });
 }
 
-#[test]
-fn an_old_log_that_voted_meanwhile_is_fenced() {
-    for_each_seed("an_old_log_that_voted", seeds(SEEDS), forget_and_vote);
+pub fn an_old_log_that_voted_meanwhile_is_fenced(runner: &Runner) {
+    runner.for_each_seed(SEEDS, forget_and_vote);
 }

@@ -1,6 +1,7 @@
 //! Changes of the members that meet another change, a new leader, or a read. Random faults hardly
 //! ever fall into the few round trips that a change takes.
 
+use crate::runner::Runner;
 use crate::scenarios::members::voters::{name, shape};
 use crate::scenarios::requests::lost_proposal::{
     FOREVER_MICROS, MOMENT, Reader, read, rest, write,
@@ -132,10 +133,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     a_read_waits_for_the_next_ballot(seed, tape);
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn changes_of_members_meet_other_changes_leaders_and_reads() {
-    use crate::runner::{for_each_seed, seeds};
+pub fn changes_of_members_meet_other_changes_leaders_and_reads(runner: &Runner) {
     const SEEDS: u64 = 10;
-    for_each_seed("changes_of_members_meet", seeds(SEEDS), schedule);
+    runner.for_each_seed(SEEDS, schedule);
 }

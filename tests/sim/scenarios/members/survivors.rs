@@ -12,7 +12,7 @@
 
 use crate::checks::violated;
 use crate::random::Random;
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::disk::SimDisk;
@@ -258,16 +258,14 @@ pub fn schedule(seed: u64, tape: &Tape) {
     lose_too_few_to_choose(seed, tape);
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
-fn what_a_survivor_knows_to_be_chosen_stays_chosen() {
-    let beyond = for_each_seed("what_a_survivor_knows", seeds(SEEDS), lose_while_catching_up);
+pub fn what_a_survivor_knows_to_be_chosen_stays_chosen(runner: &Runner) {
+    let beyond = runner.for_each_seed(SEEDS, lose_while_catching_up);
     let lagged = beyond.iter().filter(|slots| **slots > 0).count();
     let most = beyond.iter().max().copied().unwrap_or_default();
     println!("{lagged} of {} survivors knew up to {most} slots more", beyond.len());
     assert!(beyond.len() < 10 || lagged * 2 > beyond.len(), "hardly any log knows more");
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
-fn survivors_of_too_few_losses_hold_every_acknowledged_write() {
-    for_each_seed("survivors_of_too_few", seeds(SEEDS), lose_too_few_to_choose);
+pub fn survivors_of_too_few_losses_hold_every_acknowledged_write(runner: &Runner) {
+    runner.for_each_seed(SEEDS, lose_too_few_to_choose);
 }

@@ -3,6 +3,7 @@
 //! One disk is slow in most of these clusters: votes that do not count would be quicker than those
 //! that do, and a slot would be taken for chosen before it is.
 
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::node::LOG;
@@ -159,10 +160,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     a_promise_outlives_its_segment(seed, tape);
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn votes_count_while_voters_come_and_go() {
-    use crate::runner::{for_each_seed, seeds};
+pub fn votes_count_while_voters_come_and_go(runner: &Runner) {
     const SEEDS: u64 = 5;
-    for_each_seed("votes_count_while_voters", seeds(SEEDS), schedule);
+    runner.for_each_seed(SEEDS, schedule);
 }

@@ -11,8 +11,7 @@ use std::time::Duration;
 /// More wishes than may wait.
 const WISHES: usize = 100;
 
-#[test]
-fn wishes_for_another_leader_do_not_pile_up() {
+pub fn wishes_for_another_leader_do_not_pile_up() {
     let mut world = World::new(1, Shape::calm(3), &Tape::off());
     let node = NodeId(1);
     // Alone it finds no leader, so every wish waits.

@@ -5,7 +5,7 @@
 //! slow make nodes wrong about how old a session is.
 
 use crate::random::Random;
-use crate::runner::for_each_seed;
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::shape::Shape;
 use crate::world::{Action, World};
@@ -52,9 +52,8 @@ fn come_back(seed: u64, tape: &Tape) -> u64 {
     opened
 }
 
-#[test]
-fn sessions_that_ended_by_age_are_opened_again() {
-    let opened = for_each_seed("sessions_that_ended_by_age", 0..SEEDS, come_back);
+pub fn sessions_that_ended_by_age_are_opened_again(runner: &Runner) {
+    let opened = runner.for_each_seed(SEEDS, come_back);
     println!("sessions opened after {AWAY:?} of silence, in each seed: {opened:?}");
     assert!(opened.iter().all(|opened| *opened > 0), "a session outlived its age");
 }

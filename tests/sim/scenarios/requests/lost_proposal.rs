@@ -8,22 +8,19 @@
 //! Writes wait, too, and are handed to the successor. Those with a request id may not wait for
 //! long, for the store does not remember their ids for ever.
 
-#[cfg(not(feature = "planted"))]
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::{Mix, Shape};
 use bytes::Bytes;
 use paxos_ssh::node::state::event::{Event, Lookup, Read, RequestError, Write};
 use paxos_ssh::paxos::ballot::NodeId;
-#[cfg(not(feature = "planted"))]
 use paxos_ssh::store::command::Outcome;
 use paxos_ssh::store::command::{Condition, Operation};
 use paxos_ssh::wire::peer::store_call::Query;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-#[cfg(not(feature = "planted"))]
 const SEEDS: u64 = 30;
 
 /// Writes that get lost: more than the slot that the next leader fills by itself.
@@ -131,27 +128,21 @@ pub fn schedule(seed: u64, tape: &Tape) {
     }
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_read_does_not_wait_for_a_slot_that_was_lost() {
-    for_each_seed("a_read_does_not_wait", seeds(SEEDS), schedule);
+pub fn a_read_does_not_wait_for_a_slot_that_was_lost(runner: &Runner) {
+    runner.for_each_seed(SEEDS, schedule);
 }
 
 /// How long the waiting writes would like to wait.
-#[cfg(not(feature = "planted"))]
 const PATIENCE: Duration = Duration::from_secs(150);
 
 /// After so long no write with a request id is proposed any more.
-#[cfg(not(feature = "planted"))]
 const TOO_OLD: Duration = Duration::from_secs(61);
 
 /// What became of a write.
-#[cfg(not(feature = "planted"))]
 type Written = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
 
 /// A node that reaches nobody, or is not heard by anybody, for longer than a request id is good
 /// for. It is given two writes, one of them with a request id.
-#[cfg(not(feature = "planted"))]
 fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
     let mut world = World::new(seed, Shape::calm(3), tape);
     world.run_until_stable_leader();
@@ -202,10 +193,8 @@ fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
     assert!(view.expect("it is a learner").get(b"named").is_none(), "[sessions] it came too late");
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_write_with_a_request_id_is_not_proposed_late() {
-    for_each_seed("a_write_with_a_request_id", 0..3, |seed, tape| {
+pub fn a_write_with_a_request_id_is_not_proposed_late(runner: &Runner) {
+    runner.for_each_seed(3, |seed, tape| {
         wait_too_long(seed, true, tape);
         wait_too_long(seed, false, tape);
     });

@@ -1,8 +1,6 @@
 //! Client requests: overload, retries, sessions and replicated time.
 
-#[cfg(not(feature = "planted"))]
 pub mod bounds;
-#[cfg(not(feature = "planted"))]
 pub mod expiry;
 pub mod lost_proposal;
 pub mod old_writes;

@@ -2,6 +2,7 @@
 //! fewer slots. When the old leader leads again, phase 1 finds its votes, and they are chosen.
 
 use crate::checks::violated;
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::put;
@@ -44,9 +45,6 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(world.checks.time.void > 0, "phase 1 found no old vote");
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_write_of_an_old_leader_does_not_replace_a_newer_one() {
-    use crate::runner::{for_each_seed, seeds};
-    for_each_seed("a_write_of_an_old_leader", seeds(10), schedule);
+pub fn a_write_of_an_old_leader_does_not_replace_a_newer_one(runner: &Runner) {
+    runner.for_each_seed(10, schedule);
 }

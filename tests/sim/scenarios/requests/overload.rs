@@ -4,6 +4,7 @@
 //! also while its members change. A node that cannot keep up must be reported.
 
 use crate::checks::{Machine, violated};
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
@@ -156,30 +157,21 @@ pub fn with_a_slow_follower(seed: u64, tape: &Tape) {
     assert!(!says_so(&world), "[overload] a node that has caught up is said to lag");
 }
 
-#[cfg(not(feature = "planted"))]
-mod tests {
-    use crate::runner::{for_each_seed, seeds};
+/// Each writes some hundred megabytes.
+const SEEDS: u64 = 2;
 
-    /// Each writes some hundred megabytes.
-    const SEEDS: u64 = 2;
+pub fn writes_that_cannot_be_served_in_time_are_refused(runner: &Runner) {
+    runner.for_each_seed(SEEDS, at_one_node);
+}
 
-    #[test]
-    fn writes_that_cannot_be_served_in_time_are_refused() {
-        for_each_seed("overload_at_one_node", seeds(SEEDS), super::at_one_node);
-    }
+pub fn the_leader_proposes_no_write_whose_client_has_given_up(runner: &Runner) {
+    runner.for_each_seed(SEEDS, at_all_nodes);
+}
 
-    #[test]
-    fn the_leader_proposes_no_write_whose_client_has_given_up() {
-        for_each_seed("overload_at_all_nodes", seeds(SEEDS), super::at_all_nodes);
-    }
+pub fn large_writes_do_not_hold_up_a_change_of_the_members(runner: &Runner) {
+    runner.for_each_seed(SEEDS, during_a_change);
+}
 
-    #[test]
-    fn large_writes_do_not_hold_up_a_change_of_the_members() {
-        for_each_seed("overload_during_a_change", seeds(SEEDS), super::during_a_change);
-    }
-
-    #[test]
-    fn a_follower_that_is_slower_than_the_writes_is_reported() {
-        for_each_seed("overload_with_a_slow_follower", seeds(1), super::with_a_slow_follower);
-    }
+pub fn a_follower_that_is_slower_than_the_writes_is_reported(runner: &Runner) {
+    runner.for_each_seed(1, with_a_slow_follower);
 }

@@ -5,8 +5,7 @@
 //! for too long, and one in which it jumps drops them too early.
 
 use crate::checks::Machine;
-#[cfg(not(feature = "planted"))]
-use crate::runner::for_each_seed;
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::{TIMEOUT, put};
@@ -14,7 +13,6 @@ use crate::world::shape::{Mix, Shape};
 use std::time::Duration;
 
 /// Each has more than two simulated minutes, ten seconds of them under load.
-#[cfg(not(feature = "planted"))]
 const SEEDS: u64 = 4;
 
 /// How long clients write without a pause.
@@ -163,20 +161,14 @@ pub fn found_stamp(seed: u64, tape: &Tape) {
     }
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_new_leader_continues_from_the_stamps_that_phase_1_finds() {
-    for_each_seed("a_new_leader_continues", 0..SEEDS, found_stamp);
+pub fn a_new_leader_continues_from_the_stamps_that_phase_1_finds(runner: &Runner) {
+    runner.for_each_seed(SEEDS, found_stamp);
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn restarts_neither_lose_replicated_time_nor_make_it_jump() {
-    for_each_seed("restarts_neither_lose", 0..SEEDS, restarts);
+pub fn restarts_neither_lose_replicated_time_nor_make_it_jump(runner: &Runner) {
+    runner.for_each_seed(SEEDS, restarts);
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn replicated_time_keeps_up_with_real_time() {
-    for_each_seed("replicated_time_keeps_up", 0..SEEDS, schedule);
+pub fn replicated_time_keeps_up_with_real_time(runner: &Runner) {
+    runner.for_each_seed(SEEDS, schedule);
 }

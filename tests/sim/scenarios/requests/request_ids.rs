@@ -8,7 +8,7 @@
 //! the rule of version 1.
 
 use crate::checks::{Machine, violated};
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::stats::distribution;
 use crate::tape::Tape;
 use crate::world::World;
@@ -133,9 +133,8 @@ pub fn schedule(seed: u64, tape: &Tape) {
     repeat_late(seed, tape);
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
-fn a_retry_after_many_other_ids_is_not_executed_again() {
-    let late = for_each_seed("a_retry_after_many_other_ids", seeds(SEEDS), repeat_late);
+pub fn a_retry_after_many_other_ids_is_not_executed_again(runner: &Runner) {
+    let late = runner.for_each_seed(SEEDS, repeat_late);
     let late: Vec<u64> = late.iter().map(|late| late.as_millis() as u64).collect();
     println!("simulated milliseconds until the retry: {}", distribution(&late));
 }

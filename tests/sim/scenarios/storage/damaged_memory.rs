@@ -7,6 +7,7 @@
 //! majority decides, an operator discards the damaged stores in the way that `paxos status` names.
 
 use crate::checks::{Machine, violated};
+use crate::runner::Runner;
 use crate::world::World;
 use crate::world::faults::Kind;
 use crate::world::requests::TIMEOUT;
@@ -137,15 +138,12 @@ impl World {
     }
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn damaged_memory_never_outvotes_a_sound_store() {
+pub fn damaged_memory_never_outvotes_a_sound_store(runner: &Runner) {
     use crate::random::Random;
-    use crate::runner::{run, seeds};
     use crate::world::shape::Shape;
     const SEEDS: u64 = 100;
     let began = std::time::Instant::now();
-    let total = run("damaged_memory", seeds(SEEDS), |seed, tape| {
+    let total = runner.add_up(SEEDS, |seed, tape| {
         let mut random = Random::new(seed);
         let has_stores = |shape: &Shape| shape.roles.iter().filter(|mix| mix.learns).count() > 1;
         let mut drawn = std::iter::repeat_with(|| Shape::draw(&mut random));
@@ -153,7 +151,7 @@ fn damaged_memory_never_outvotes_a_sound_store() {
         shape.kinds.retain(|kind| !matches!(kind, Kind::Damage | Kind::Forget));
         shape.kinds.extend([Kind::Memory; 6]);
         (shape.version, shape.raised_after_millis) = (NOTES_VERSION, 0);
-        crate::history(seed, shape, tape)
+        crate::scenarios::histories::history(seed, shape, tape)
     });
     total.print(began.elapsed());
     let damaged = total.faults.get(Kind::Memory.name()).copied().unwrap_or(0);

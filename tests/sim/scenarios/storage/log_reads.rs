@@ -3,8 +3,7 @@
 //! They are no longer in its memory, so somebody has to wait for the disk. If that were the node's
 //! own thread, the leader could neither answer anybody nor hand over.
 
-#[cfg(not(feature = "planted"))]
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
@@ -14,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-#[cfg(not(feature = "planted"))]
 const SEEDS: u64 = 20;
 
 /// How long clients write while one node is down.
@@ -102,8 +100,6 @@ pub fn schedule(seed: u64, tape: &Tape) {
     world.heal_and_check();
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_leader_whose_disk_hangs_goes_on_ticking() {
-    for_each_seed("a_leader_whose_disk_hangs", seeds(SEEDS), schedule);
+pub fn a_leader_whose_disk_hangs_goes_on_ticking(runner: &Runner) {
+    runner.for_each_seed(SEEDS, schedule);
 }

@@ -3,7 +3,7 @@
 //! Without a snapshot no log gets shorter. So nodes take no more data once their logs cannot grow,
 //! and reads and deletions go on in what is left. When there is room again, everything does.
 
-use crate::runner::{for_each_seed, seeds};
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
@@ -104,7 +104,6 @@ fn schedule(seed: u64, tape: &Tape) {
     panic!("[liveness] no snapshot is written although there is room");
 }
 
-#[test]
-fn nodes_without_room_for_a_snapshot_take_deletions() {
-    for_each_seed("nodes_without_room", seeds(SEEDS), schedule);
+pub fn nodes_without_room_for_a_snapshot_take_deletions(runner: &Runner) {
+    runner.for_each_seed(SEEDS, schedule);
 }

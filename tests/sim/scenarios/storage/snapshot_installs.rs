@@ -11,6 +11,7 @@
 //!   are lost.
 //! * All snapshots that peers hold are damaged. They write new ones from memory.
 
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::{Mix, Shape};
@@ -265,10 +266,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     a_damaged_snapshot_is_replaced(seed, tape);
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn a_node_goes_on_from_a_snapshot_of_a_peer() {
-    use crate::runner::{for_each_seed, seeds};
+pub fn a_node_goes_on_from_a_snapshot_of_a_peer(runner: &Runner) {
     const SEEDS: u64 = 5;
-    for_each_seed("a_node_goes_on_from_a_snapshot", seeds(SEEDS), schedule);
+    runner.for_each_seed(SEEDS, schedule);
 }

@@ -4,10 +4,10 @@
 //! again once the old ones are two minutes old.
 
 use crate::checks::{Machine, violated};
+use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::{TIMEOUT, put};
-#[cfg(not(feature = "planted"))]
 use crate::world::shape::Mix;
 use crate::world::shape::Shape;
 use paxos_ssh::node::state::event::RequestError;
@@ -57,9 +57,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(keys * 4096 > LIMIT * 7 / 8, "[space] the data gets {keys} keys of its limit");
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
+pub fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
     let roles = vec![Mix::ALL, Mix::CLIENT];
     let shape = Shape { roles, store_limit: Some(LIMIT), ..Shape::calm(1) };
     let mut world = World::new(0, shape, &Tape::off());
@@ -70,9 +68,6 @@ fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
     assert!(taken > 0 && world.write_at(leader, put("key", "value")).is_ok());
 }
 
-#[cfg(not(feature = "planted"))]
-#[test]
-fn request_ids_stay_within_their_budget_and_keep_no_data_out() {
-    use crate::runner::{for_each_seed, seeds};
-    for_each_seed("request_ids_stay_within", seeds(2), schedule);
+pub fn request_ids_stay_within_their_budget_and_keep_no_data_out(runner: &Runner) {
+    runner.for_each_seed(2, schedule);
 }

@@ -2,6 +2,7 @@
 //! would drop entries, a learner that leaves, memory that changes a value, and files that are
 //! damaged at rest.
 
+use crate::runner::Runner;
 use crate::scenarios::storage::damaged_memory::{DAMAGED, NO_MAJORITY, SOUND};
 use crate::tape::Tape;
 use crate::world::World;
@@ -247,7 +248,6 @@ pub fn a_copy_outvotes_no_store(seed: u64, tape: &Tape) {
 }
 
 /// No client writes.
-#[cfg(not(feature = "planted"))]
 fn a_quiet_cluster_compares_its_stores(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
     world.write_until_snapshot(B);
@@ -312,63 +312,40 @@ fn a_node_starts_over_a_damaged_snapshot(seed: u64, tape: &Tape) {
     world.write_until_snapshot(B);
 }
 
-#[cfg(not(feature = "planted"))]
-mod tests {
-    use super::*;
-    use crate::runner::{for_each_seed, seeds};
+const SEEDS: u64 = 5;
 
-    const SEEDS: u64 = 5;
+pub fn a_witness_drops_entries_only_when_two_stores_hold_them(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_witness_keeps_the_second_copy);
+}
 
-    #[test]
-    fn a_witness_drops_entries_only_when_two_stores_hold_them() {
-        for_each_seed("a_witness_drops_entries", seeds(SEEDS), a_witness_keeps_the_second_copy);
-    }
+pub fn a_witness_without_room_drops_entries_and_raises_an_alarm(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_full_witness_goes_on_with_one_copy);
+}
 
-    #[test]
-    fn a_witness_without_room_drops_entries_and_raises_an_alarm() {
-        for_each_seed("a_witness_without_room", seeds(SEEDS), a_full_witness_goes_on_with_one_copy);
-    }
+pub fn a_learner_leaves_only_when_enough_others_hold_its_data(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_learner_stays_until_others_hold_its_data);
+}
 
-    #[test]
-    fn a_learner_leaves_only_when_enough_others_hold_its_data() {
-        for_each_seed("a_learner_leaves", seeds(SEEDS), a_learner_stays_until_others_hold_its_data);
-    }
+pub fn a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_dispute_lasts_until_an_operator_ends_it);
+}
 
-    #[test]
-    fn a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute() {
-        for_each_seed(
-            "a_disputed_snapshot",
-            seeds(SEEDS),
-            a_dispute_lasts_until_an_operator_ends_it,
-        );
-    }
+pub fn a_copied_store_is_no_second_opinion(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_copy_outvotes_no_store);
+}
 
-    #[test]
-    fn a_copied_store_is_no_second_opinion() {
-        for_each_seed("a_copied_store", seeds(SEEDS), a_copy_outvotes_no_store);
-    }
+pub fn damaged_stores_are_found_within_an_hour(runner: &Runner) {
+    runner.for_each_seed(1, a_quiet_cluster_compares_its_stores);
+}
 
-    #[test]
-    fn damaged_stores_are_found_within_an_hour() {
-        for_each_seed("found_within_an_hour", 0..1, a_quiet_cluster_compares_its_stores);
-    }
+pub fn a_snapshot_takes_the_place_of_an_unreadable_entry(runner: &Runner) {
+    runner.for_each_seed(SEEDS, an_unreadable_entry_is_replaced);
+}
 
-    #[test]
-    fn a_snapshot_takes_the_place_of_an_unreadable_entry() {
-        for_each_seed("an_unreadable_entry", seeds(SEEDS), an_unreadable_entry_is_replaced);
-    }
+pub fn damaged_files_are_found_and_replaced_before_the_next_start(runner: &Runner) {
+    runner.for_each_seed(SEEDS, files_at_rest_are_replaced);
+}
 
-    #[test]
-    fn damaged_files_are_found_and_replaced_before_the_next_start() {
-        for_each_seed("damaged_files_are_found", seeds(SEEDS), files_at_rest_are_replaced);
-    }
-
-    #[test]
-    fn a_node_with_a_damaged_snapshot_starts_and_votes() {
-        for_each_seed(
-            "with_a_damaged_snapshot",
-            seeds(SEEDS),
-            a_node_starts_over_a_damaged_snapshot,
-        );
-    }
+pub fn a_node_with_a_damaged_snapshot_starts_and_votes(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_node_starts_over_a_damaged_snapshot);
 }

@@ -1,0 +1,116 @@
+//! Everything that can be run, by name. To add a scenario, write a function and list it here.
+
+use crate::runner::Runner;
+use crate::scenarios::{elections, histories, links, members, requests, storage};
+use crate::{checks, command_line, finished, harness, runner, world};
+
+/// A function and its path. It panics if it finds something wrong.
+pub struct Named<F> {
+    pub name: &'static str,
+    pub run: F,
+}
+
+/// Runs once for each seed.
+pub type Scenario = Named<fn(&Runner)>;
+
+macro_rules! named {
+    ($($first:ident $(:: $rest:ident)*,)*) => {
+        &[$(Named {
+            name: concat!(stringify!($first) $(, "::", stringify!($rest))*),
+            run: $first $(:: $rest)*,
+        }),*]
+    };
+}
+
+/// The first one is the default.
+pub const SCENARIOS: &[Scenario] = named![
+    histories::safe_under_faults_and_live_after_healing,
+    histories::one_seed_is_one_history,
+    histories::writing_a_story_changes_nothing,
+    histories::damage_to_every_copy_is_noticed,
+    histories::a_proposer_that_runs_twice_is_safe_and_noticed,
+    histories::learners_come_and_go,
+    histories::large_stores_make_room,
+    histories::an_election_among_five_settles_soon,
+    elections::bad_hub::a_hub_with_a_bad_disk_serves_on,
+    elections::connectivity::partial_connectivity_is_recovered_from,
+    elections::far_apart::nodes_far_apart_elect_their_first_leader,
+    elections::full_votes::an_acceptor_full_of_votes_votes_for_them_again,
+    elections::idle_clients::a_quiet_leader_and_quiet_clients_are_not_lost,
+    elections::last_quorum::exactly_a_quorum_elects_soon,
+    elections::slow_disk::a_slow_disk_delays_a_leader_and_prevents_none,
+    elections::slow_disk::syncs_of_a_second_delay_a_write_by_five_at_most,
+    elections::slow_disk::requests_for_a_session_do_not_fill_a_slow_log,
+    elections::storms::elections_do_not_storm,
+    links::laggard::a_laggard_gets_level_while_others_write,
+    links::lossy_links::lost_messages_do_not_slow_a_leader_down,
+    links::slow_links::large_values_fill_a_narrow_line_and_cost_no_leader,
+    members::addresses::no_change_of_an_address_takes_the_quorum_away,
+    members::amnesia::an_old_log_is_fenced,
+    members::amnesia::an_old_log_of_the_leader_is_fenced,
+    members::amnesia::an_old_log_that_voted_meanwhile_is_fenced,
+    members::changes::changes_of_members_meet_other_changes_leaders_and_reads,
+    members::survivors::what_a_survivor_knows_to_be_chosen_stays_chosen,
+    members::survivors::survivors_of_too_few_losses_hold_every_acknowledged_write,
+    members::voters::votes_count_while_voters_come_and_go,
+    requests::expiry::sessions_that_ended_by_age_are_opened_again,
+    requests::lost_proposal::a_read_does_not_wait_for_a_slot_that_was_lost,
+    requests::lost_proposal::a_write_with_a_request_id_is_not_proposed_late,
+    requests::old_writes::a_write_of_an_old_leader_does_not_replace_a_newer_one,
+    requests::overload::writes_that_cannot_be_served_in_time_are_refused,
+    requests::overload::the_leader_proposes_no_write_whose_client_has_given_up,
+    requests::overload::large_writes_do_not_hold_up_a_change_of_the_members,
+    requests::overload::a_follower_that_is_slower_than_the_writes_is_reported,
+    requests::replicated_time::a_new_leader_continues_from_the_stamps_that_phase_1_finds,
+    requests::replicated_time::restarts_neither_lose_replicated_time_nor_make_it_jump,
+    requests::replicated_time::replicated_time_keeps_up_with_real_time,
+    requests::request_ids::a_retry_after_many_other_ids_is_not_executed_again,
+    storage::damaged_memory::damaged_memory_never_outvotes_a_sound_store,
+    storage::log_reads::a_leader_whose_disk_hangs_goes_on_ticking,
+    storage::no_room::nodes_without_room_for_a_snapshot_take_deletions,
+    storage::snapshot_installs::a_node_goes_on_from_a_snapshot_of_a_peer,
+    storage::store_limit::request_ids_stay_within_their_budget_and_keep_no_data_out,
+    storage::stores::a_witness_drops_entries_only_when_two_stores_hold_them,
+    storage::stores::a_witness_without_room_drops_entries_and_raises_an_alarm,
+    storage::stores::a_learner_leaves_only_when_enough_others_hold_its_data,
+    storage::stores::a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute,
+    storage::stores::a_copied_store_is_no_second_opinion,
+    storage::stores::damaged_stores_are_found_within_an_hour,
+    storage::stores::a_snapshot_takes_the_place_of_an_unreadable_entry,
+    storage::stores::damaged_files_are_found_and_replaced_before_the_next_start,
+    storage::stores::a_node_with_a_damaged_snapshot_starts_and_votes,
+];
+
+/// Tests that take no seeds, most of them of the simulator itself. Only `cargo test` runs them.
+pub const TESTS: &[Named<fn()>] = named![
+    elections::connectivity::only_among_three_the_leader_keeps_its_quorum,
+    requests::bounds::wishes_for_another_leader_do_not_pile_up,
+    storage::store_limit::the_leader_holds_back_the_ids_of_a_node_without_a_store,
+    checks::linearizable::tests::a_stale_read_has_no_order,
+    checks::linearizable::tests::what_overlaps_has_either_order_but_one,
+    checks::linearizable::tests::what_is_unknown_happens_late_or_never_but_once,
+    checks::linearizable::tests::conditions_and_deletes_told_what_was_there,
+    checks::linearizable::tests::many_unknown_writes_do_not_make_the_search_long,
+    world::network::tests::the_named_cases_leave_somebody_who_reaches_a_quorum,
+    command_line::tests::seeds_are_a_range_or_a_count,
+    command_line::tests::wrong_input_is_refused,
+    finished::tests::ranges_count_only_for_their_build_and_scenario,
+    runner::tests::keep_going_reports_every_failing_seed,
+    harness::no_test_is_hidden_behind_an_attribute,
+];
+
+/// The scenario with this name, or the only one whose name contains it.
+pub fn scenario(name: &str) -> Result<&'static Scenario, String> {
+    let matching: Vec<&Scenario> = SCENARIOS.iter().filter(|one| one.name.contains(name)).collect();
+    if let Some(exact) = matching.iter().find(|one| one.name == name) {
+        return Ok(exact);
+    }
+    match matching[..] {
+        [only] => Ok(only),
+        [] => Err("no scenario has that in its name; --list shows them".to_owned()),
+        _ => {
+            let names: Vec<&str> = matching.iter().map(|one| one.name).collect();
+            Err(format!("several scenarios match; choose one:\n  {}", names.join("\n  ")))
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The record of seeds that are done, which `--resume` reads.
+//!
+//! A line is `BUILD SCENARIO FIRST END`: each of these seeds was clean. With `whole` after it, the
+//! checks of their totals passed too. `BUILD` is a hash of the executable, because another build
+//! may make other histories.
+
+use sha2::{Digest as _, Sha256};
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The record of one build and one scenario.
+#[derive(Clone)]
+pub struct Finished {
+    file: Arc<File>,
+    /// What its lines begin with.
+    key: String,
+    /// Ranges of earlier runs by their first seed, and whether each passed as a whole.
+    earlier: Vec<(Range<u64>, bool)>,
+}
+
+impl Finished {
+    /// Opens the file `finished` in the program's folder. Earlier runs count only with `resume`.
+    pub fn beside_the_program(scenario: &str, resume: bool) -> Result<Finished, String> {
+        let unreadable = |error| format!("cannot read this program to identify its build: {error}");
+        let program = std::env::current_exe().map_err(unreadable)?;
+        let hash = Sha256::digest(std::fs::read(&program).map_err(unreadable)?);
+        let build: String = hash[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+        let path = program.with_file_name("finished");
+        Finished::open(&path, format!("{build} {scenario} "), resume).map_err(|error| {
+            format!("cannot open {}: {error}; run a copy in a folder of yours", path.display())
+        })
+    }
+
+    fn open(path: &Path, key: String, resume: bool) -> io::Result<Finished> {
+        let mut file = File::options().create(true).read(true).append(true).open(path)?;
+        let mut text = String::new();
+        if resume {
+            file.read_to_string(&mut text)?;
+        }
+        let parse = |line: &str| {
+            let mut words = line.strip_prefix(&key)?.split(' ');
+            let range = words.next()?.parse().ok()?..words.next()?.parse().ok()?;
+            Some((range, words.next() == Some("whole")))
+        };
+        let mut earlier: Vec<(Range<u64>, bool)> = text.lines().filter_map(parse).collect();
+        earlier.sort_by_key(|(range, _)| range.start);
+        Ok(Finished { file: Arc::new(file), key, earlier })
+    }
+
+    /// Whether each of these seeds was clean in an earlier run.
+    pub fn is_clean(&self, seeds: &Range<u64>) -> bool {
+        covers(self.earlier.iter().map(|(range, _)| range), seeds)
+    }
+
+    /// Whether all these seeds were in earlier runs that passed as a whole.
+    pub fn has_passed(&self, seeds: &Range<u64>) -> bool {
+        covers(self.earlier.iter().filter(|(_, whole)| *whole).map(|(range, _)| range), seeds)
+    }
+
+    pub fn add_clean(&self, seeds: &Range<u64>) {
+        self.add(seeds, "");
+    }
+
+    pub fn add_passed(&self, seeds: &Range<u64>) {
+        self.add(seeds, " whole");
+    }
+
+    fn add(&self, seeds: &Range<u64>, suffix: &str) {
+        let line = format!("{}{} {}{suffix}\n", self.key, seeds.start, seeds.end);
+        if let Err(error) = (&*self.file).write_all(line.as_bytes()) {
+            eprintln!("cannot record seeds {seeds:?}, so --resume will repeat them: {error}");
+        }
+    }
+}
+
+fn covers<'a>(sorted: impl Iterator<Item = &'a Range<u64>>, seeds: &Range<u64>) -> bool {
+    let extend = |at: u64, range: &Range<u64>| if range.contains(&at) { range.end } else { at };
+    sorted.fold(seeds.start, extend) >= seeds.end
+}
+
+/// Listed in `catalog`.
+pub mod tests {
+    use super::*;
+
+    pub fn ranges_count_only_for_their_build_and_scenario() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("finished");
+        let open = |key: &str, resume| Finished::open(&path, key.to_owned(), resume).unwrap();
+        let first = open("a x ", false);
+        first.add_clean(&(30..40));
+        first.add_clean(&(10..20));
+        first.add_passed(&(0..10));
+        let resumed = open("a x ", true);
+        assert!(resumed.is_clean(&(5..20)) && !resumed.is_clean(&(5..35)));
+        assert!(resumed.has_passed(&(0..10)) && !resumed.has_passed(&(0..11)));
+        for other in [open("b x ", true), open("a y ", true), open("a x ", false)] {
+            assert!(!other.is_clean(&(0..1)));
+        }
+    }
+}

@@ -517,7 +517,7 @@ fn send(pid: u32, signal: Signal) {
     let _gone = kill_process(pid, signal);
 }
 
-/// Without what would make our programs or ssh look at somebody's own settings.
+/// Removes the variables that would make our programs or ssh read the user's own settings.
 fn clean(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();

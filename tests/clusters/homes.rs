@@ -9,14 +9,14 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::process::Command;
 
-/// `paxos-ctl WORDS…` as somebody runs it whose programs keep their state in `state`.
+/// `paxos-ctl WORDS…`, run by a user whose programs keep their state in `state`.
 #[track_caller]
 fn from_home(cluster: &Cluster, state: &str, words: &[&str]) -> Ran {
     run(cluster.ctl_command(words).env("XDG_STATE_HOME", cluster.path(state)), b"")
 }
 
 #[test]
-fn no_verb_takes_the_nodes_of_another_home_for_none() {
+fn no_command_treats_nodes_under_another_home_as_absent() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let pids = || NODES.map(|node| cluster.pid(node));
@@ -86,7 +86,7 @@ fn a_cluster_that_runs_with_other_keys_is_not_destroyed_by_its_name() {
 }
 
 #[test]
-fn a_node_whose_directory_is_deleted_is_not_healthy_and_nobody_goes_on_without_any() {
+fn deleted_directories_make_nodes_unhealthy_and_fail_status_and_plan() {
     let _share = beside_others();
     let cluster = Cluster::found();
     fs::remove_dir_all(cluster.directory("node2")).unwrap();
@@ -105,7 +105,7 @@ fn a_node_whose_directory_is_deleted_is_not_healthy_and_nobody_goes_on_without_a
 }
 
 #[test]
-fn stop_and_kill_are_in_the_audit_and_change_nothing_about_what_is_resumed() {
+fn stop_and_kill_are_audited_and_do_not_affect_resume() {
     let _share = beside_others();
     let cluster = Cluster::found();
     cluster.ctl(&["kill", "node3"]).expect(0);
@@ -126,7 +126,7 @@ fn stop_and_kill_are_in_the_audit_and_change_nothing_about_what_is_resumed() {
 }
 
 #[test]
-fn a_cluster_that_never_was_is_unknown() {
+fn a_cluster_that_was_never_deployed_is_unknown() {
     let _share = beside_others();
     let cluster = Cluster::planned(vec!["node1"]);
     let text = format!(
@@ -177,7 +177,7 @@ fn as_nobody(cluster: &Cluster, words: &[&str]) -> Ran {
 }
 
 #[test]
-fn what_root_does_to_a_users_cluster_leaves_it_that_users() {
+fn a_user_still_owns_a_cluster_after_root_operated_on_it() {
     if !rustix::process::geteuid().is_root() {
         skip("it needs root");
         return;

@@ -66,7 +66,7 @@ fn kill_at(cluster: &Cluster, keys: &Path, words: &[&str], step: usize) -> bool 
 }
 
 #[test]
-fn a_first_deployment_that_was_killed_before_the_raise_leaves_it_to_the_next_one() {
+fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
     let _share = beside_others();
     for (turn, next) in ["deploy", "resume"].into_iter().enumerate() {
         let cluster = Cluster::planned(NODES.to_vec());
@@ -141,7 +141,7 @@ fn is_settled(cluster: &Cluster, keys: &Path, version: &str) {
     }
 }
 
-/// From now on `ssh` goes by these keys.
+/// From now on `ssh` uses these keys.
 fn log_in_with(cluster: &Cluster, keys: &Path) {
     let config = ctl_now(cluster, keys, &["ssh-config"]).expect(0);
     fs::write(cluster.ssh_config(), &config.stdout).unwrap();
@@ -193,7 +193,7 @@ const FIRST_DEPLOYMENT: &str = include_str!("first_release/deployment.jsonl");
 const FIRST_RESTART: &str = include_str!("first_release/restart.jsonl");
 
 #[test]
-fn what_a_controller_of_the_first_release_was_killed_in_is_resumed() {
+fn interrupted_runs_of_the_first_release_are_resumed() {
     let _share = beside_others();
     let cluster = Cluster::planned(NODES.to_vec());
     write_inventory(&cluster);
@@ -252,7 +252,7 @@ fn second_version(cluster: &Cluster) -> PathBuf {
 }
 
 #[test]
-fn an_upgrade_that_was_killed_is_resumed_and_taken_back() {
+fn a_killed_upgrade_is_resumed_and_rolled_back() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let mut keys = cluster.path("keys");
@@ -288,7 +288,7 @@ fn wait_until_nodes_rest(cluster: &Cluster) {
 }
 
 #[test]
-fn a_rollback_that_is_given_again_is_finished_and_never_goes_forward() {
+fn a_repeated_rollback_finishes_and_never_upgrades() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
@@ -441,7 +441,7 @@ fn a_node_whose_key_was_being_replaced_ends_with_one() {
 }
 
 #[test]
-fn the_way_back_is_open_until_the_version_is_raised() {
+fn rollback_is_possible_until_the_version_is_raised() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
@@ -465,7 +465,7 @@ fn the_way_back_is_open_until_the_version_is_raised() {
     let closed = ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(78);
     assert!(closed.said().contains("rollback is no longer possible"), "{}", closed.said());
     assert_eq!(cluster.ssh("node1", "paxos get k").expect(0).out(), "before\n");
-    // Whoever starts the old program by hand is told.
+    // Starting the old program by hand gives an error.
     ctl_now(&cluster, &keys, &["stop", "node3"]).expect(0);
     let mut old = Command::new(env!("CARGO_BIN_EXE_paxos"));
     old.arg("node").arg("--config").arg(cluster.directory("node3").join("config.yaml"));
@@ -493,7 +493,7 @@ fn an_upgrade_without_a_copy_of_the_old_program_says_so_first() {
     }
 }
 
-/// Of the bundle that node2 goes by.
+/// The epoch of node2's active bundle.
 fn epoch(cluster: &Cluster) -> Option<u64> {
     cluster.status("node2").expect("it answers")["bundle"]["epoch"].as_u64()
 }
@@ -505,7 +505,7 @@ fn held_by(lock: &Path) -> Value {
 }
 
 #[test]
-fn two_controllers_at_once_do_not_meet() {
+fn two_controllers_exclude_each_other() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
@@ -529,10 +529,10 @@ fn two_controllers_at_once_do_not_meet() {
     assert_eq!(epoch(&cluster), Some(1), "nothing was signed");
     ctl_now(&cluster, &keys, &["keys", "revoke", "nobody", "--take-over"]).expect(3);
     assert_eq!(fs::read_to_string(&lock).unwrap(), line, "not for a name that was mistyped");
-    // Whoever hangs with the hosts keeps nobody from revoking a key, nor from the last resort.
+    // A hung controller that holds the host locks blocks neither a revocation nor the last resort.
     ctl_now(&cluster, &keys, &["keys", "revoke", "alice", "--take-over"]).expect(0);
     assert_eq!(epoch(&cluster), Some(2));
-    // Nobody has it, and whom it was taken from can tell that it was.
+    // The lock is free, and its former holder can detect that it lost it.
     assert_eq!(held_by(&lock), Value::Null);
     assert!(fs::read_to_string(&lock).unwrap().contains("keys revoke"));
     fs::write(&lock, line).unwrap();
@@ -542,7 +542,7 @@ fn two_controllers_at_once_do_not_meet() {
     ctl_now(&cluster, &keys, &["keys", "resume", "--take-over"]).expect(0);
     ctl_now(&cluster, &keys, &["deploy", "--yes"]).expect(0);
     fs::write(&lock, line).unwrap();
-    // Nobody has touched it for longer than any controller is silent.
+    // The lock was not renewed for longer than a live controller would wait.
     let stale = std::time::SystemTime::now() - Duration::from_secs(31);
     fs::File::options().write(true).open(&lock).unwrap().set_modified(stale).unwrap();
     ctl_now(&cluster, &keys, &["restart", "node2"]).expect(0);
@@ -598,7 +598,7 @@ fn last_line(keys: &Path) -> Value {
 }
 
 #[test]
-fn an_interrupt_ends_a_run_after_the_step_in_hand_and_it_is_resumed() {
+fn an_interrupt_ends_a_run_after_the_current_step_and_it_is_resumed() {
     let _share = beside_others();
     for signal in [Signal::INT, Signal::TERM] {
         let cluster = Cluster::found();

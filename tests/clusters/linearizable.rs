@@ -33,7 +33,7 @@ pub struct Event {
     pub key: String,
     pub operation: Operation,
     pub begun: Instant,
-    /// None if nobody knows what became of it.
+    /// None if the outcome is unknown.
     pub ended: Option<Instant>,
 }
 
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_client_does_after_another_has_one_order() {
+    fn sequential_operations_keep_their_order() {
         good(&[
             event(1, 2, read("")),
             event(3, 4, write("a")),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_overlaps_may_have_either_order_but_only_one() {
+    fn overlapping_operations_may_have_either_order_but_only_one() {
         let writes = [event(1, 9, write("a")), event(1, 9, write("b"))];
         let with = |seen: [&str; 2]| {
             let reads = [event(10, 11, read(seen[0])), event(12, 13, read(seen[1]))];
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_held_held() {
+    fn the_result_of_a_condition_must_match_the_value() {
         let put = event(1, 2, write("a"));
         good(&[put.clone(), event(3, 4, write_if("a", "b", Some(true))), event(5, 6, read("b"))]);
         good(&[put.clone(), event(3, 4, write_if("", "b", Some(false))), event(5, 6, read("a"))]);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_may_happen_late_or_never_but_once() {
+    fn a_write_of_unknown_outcome_applies_late_or_never_and_at_most_once() {
         let put = event(1, 2, write("a"));
         let perhaps = event(3, 0, write("b"));
         let with = |seen: [&str; 3]| {
@@ -246,7 +246,7 @@ mod tests {
         good(&with(["a", "b", "b"]));
         bad(&with(["a", "b", "a"]));
         bad(&[event(1, 2, read("b")), perhaps.clone()]);
-        // Nobody saw it, and nothing else explains that the condition did not hold.
+        // No read saw it, but only it explains why the condition failed.
         let unseen = event(5, 6, write_if("a", "c", Some(false)));
         good(&[put.clone(), perhaps.clone(), unseen.clone()]);
         bad(&[put.clone(), unseen]);

@@ -42,7 +42,7 @@ fn ends(events: &[Value]) -> Vec<String> {
 }
 
 #[test]
-fn a_program_is_told_of_each_step_and_last_of_the_answer() {
+fn events_report_each_step_and_then_the_result() {
     let _share = beside_others();
     let cluster = planned();
     let events = cluster.ctl(&["deploy", "--yes", "-o", "json"]).expect(0).events();
@@ -72,7 +72,7 @@ fn a_program_is_told_of_each_step_and_last_of_the_answer() {
 }
 
 #[test]
-fn the_step_that_failed_is_told_and_last_the_failure() {
+fn events_report_the_failed_step_and_then_the_error() {
     let _share = beside_others();
     let cluster = Cluster::found();
     cluster.kill("node1");
@@ -114,7 +114,7 @@ fn restarted_on_a_terminal(cluster: &Cluster, environment: &[(&str, &str)]) -> R
 }
 
 #[test]
-fn on_a_terminal_lines_move_unless_somebody_wants_none() {
+fn progress_is_animated_on_a_terminal_unless_turned_off() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let shown = restarted_on_a_terminal(&cluster, &[]).out();

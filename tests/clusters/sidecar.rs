@@ -323,7 +323,7 @@ fn a_key_is_the_same_over_http_and_by_the_program() {
 }
 
 #[test]
-fn tcp_takes_the_token_of_the_moment() {
+fn tcp_requires_the_current_token() {
     let _turn = beside_others();
     let cluster = one_node();
     let (api, health) = (free_port(), free_port());
@@ -485,7 +485,7 @@ pub fn without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers() {
 }
 
 #[test]
-fn what_cannot_start_says_why() {
+fn a_sidecar_that_cannot_start_says_why() {
     let folder = tempfile::tempdir().unwrap();
     let sidecar = |words: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));

@@ -197,9 +197,9 @@ fn a_key_that_may_not_read_logs_verifies_nothing() {
     }
 }
 
-/// With quorums of 4 and 2 a leader goes on writing where nobody could be elected in its place.
+/// With quorums of 4 and 2 a leader keeps writing although no successor could be elected.
 #[test]
-fn no_cluster_is_taken_down_that_could_elect_nobody() {
+fn verify_keeps_the_leader_if_no_other_could_be_elected() {
     let _beside_others = beside_others();
     const FIVE: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
     let quorums = Quorums::Sizes { phase1: 4, phase2: 2 };

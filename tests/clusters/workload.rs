@@ -48,7 +48,7 @@ pub enum Told {
     Unknown,
     /// It was certainly not applied.
     NotApplied,
-    /// What nobody should be told here.
+    /// Errors that no client should get here.
     Nonsense(String),
 }
 

@@ -308,7 +308,7 @@ async fn a_request_id_serves_one_request() {
 }
 
 #[tokio::test]
-async fn rights_are_asked_before_anything_is_proposed() {
+async fn rights_are_checked_before_anything_is_proposed() {
     let fake = Fake::new();
     fake.set(b"/app1/k", b"v");
     fake.set(b"/app10/k", b"secret");
@@ -515,7 +515,7 @@ async fn leaders() {
 }
 
 #[tokio::test]
-async fn members_change_on_an_admins_word() {
+async fn an_admin_can_change_the_members() {
     let fake = Fake::new();
     let got = ask(&fake, "paxos members remove node3").await;
     assert_eq!(got, said("configuration 2\nrestart node4: it keeps a store from then on\n"));
@@ -687,7 +687,7 @@ async fn without_a_window_each_line_sees_the_one_before() {
     assert_eq!(fake.running_most(), 1);
 }
 
-/// Somebody types: each answer comes before the next line is sent.
+/// Interactive use: each answer comes before the next line is sent.
 #[tokio::test]
 async fn a_batch_answers_while_its_input_is_open() {
     let fake = Fake::new();
@@ -856,7 +856,7 @@ async fn programs_get_failures_as_answers() {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_none_ends_with_65() {
+async fn a_malformed_stream_ends_with_65() {
     let fake = Fake::new();
     for garbage in
         [&b"GET / HTTP/1.1\r\n"[..], b"\0\0\0\x05\x01\x02abc", b"\0\0\0\x05\x01\x03\x01\x01\xc1"]
@@ -930,7 +930,7 @@ async fn read_until(far: &mut Attachment, expected: &str) {
 }
 
 #[tokio::test]
-async fn what_is_followed_goes_on_until_an_interrupt() {
+async fn following_continues_until_an_interrupt() {
     let fake = Fake::new();
     (1..=3).for_each(|first| fake.record(recorded(first)));
     let (mut far, _serving) = open_command(&fake, "paxos logs --protocol -f --lines 1");

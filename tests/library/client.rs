@@ -224,7 +224,7 @@ async fn a_write_with_a_request_id_is_sent_again_and_applied_once() {
 }
 
 #[tokio::test]
-async fn what_was_certainly_not_applied_is_tried_until_the_deadline() {
+async fn a_call_that_was_not_applied_is_retried_until_the_deadline() {
     let fake = Fake::new();
     fake.mood(Mood::NoQuorum);
     let cluster = Arc::new(Cluster::new(vec![Node::new("one", &fake), Node::new("two", &fake)]));
@@ -287,7 +287,7 @@ impl Opens for Gone {
 /// A handshake that is begun to be given up a moment later helps nobody, and keeps a busy node
 /// busy. A call that has no more time from the start may try once all the same.
 #[tokio::test]
-async fn a_call_at_its_end_begins_no_handshake() {
+async fn a_call_near_its_deadline_begins_no_handshake() {
     let enough = Duration::from_millis(500);
     let gone = Gone::default();
     let cluster = Cluster::new(vec![gone.clone()]);

@@ -209,7 +209,7 @@ fn nodes_that_cannot_be_asked_are_not_said_to_lack_a_quorum() {
 }
 
 #[test]
-fn a_restart_is_refused_while_nobody_says_who_the_members_are() {
+fn a_restart_is_refused_while_no_node_reports_the_members() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = staged(folder.path(), Stage { running: Some(7), last_words: "" });
     let failure = restart(&cluster, &[], false, &mut |_| Ok(())).unwrap_err();
@@ -246,7 +246,7 @@ fn a_signing_key_that_others_can_read_is_refused_by_a_plan() {
 }
 
 #[test]
-fn a_lost_key_is_made_anew_and_told_to_all_but_a_lost_log_concerns_nobody_else() {
+fn a_lost_key_changes_all_nodes_but_a_lost_log_only_its_own() {
     let folder = tempfile::tempdir().unwrap();
     let text = "all:\n  vars: {paxos_cluster: c, ansible_connection: local}\n  hosts:\n    \
                 n1: {paxos_id: 1, paxos_port: 1}\n    n2: {paxos_id: 2, paxos_port: 2}\n";

@@ -28,7 +28,7 @@ fn list(node: &StoredNode) -> String {
 }
 
 #[test]
-fn the_log_of_the_first_release_is_opened_whole_and_gone_on_with() {
+fn a_log_of_the_first_release_opens_whole_and_can_be_continued() {
     let directory = tempfile::tempdir().unwrap();
     let log = directory.path().join(LOG);
     fs::create_dir(&log).unwrap();

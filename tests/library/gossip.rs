@@ -75,7 +75,7 @@ impl World {
     }
 
     fn round(&mut self) {
-        // Each number once, in an order that has nothing to do with who knows whom.
+        // Each number once, in an order that is unrelated to which nodes know each other.
         let size = self.nodes.len();
         for at in (0..size).map(|turn| turn * 7 % size) {
             let Node { gossip, health, runs, .. } = &mut self.nodes[at];

@@ -357,7 +357,7 @@ fn words_of_other_tools_are_answered_with_ours() {
 }
 
 #[test]
-fn signs_that_look_like_others_are_named() {
+fn lookalike_characters_are_named() {
     for (line, sign) in [
         ("put\u{a0}k v", "U+00A0"),
         ("put k “two words”", "U+201C"),
@@ -370,7 +370,7 @@ fn signs_that_look_like_others_are_named() {
 }
 
 #[test]
-fn a_verb_to_come_is_told_from_a_slip() {
+fn a_planned_verb_is_distinguished_from_a_typo() {
     for word in ["watch", "lock", "txn", "lease", "elect", "top"] {
         let failure = parse(&format!("{word} k")).unwrap_err();
         assert_eq!(failure.code, Code::Usage, "{word}");
@@ -380,7 +380,7 @@ fn a_verb_to_come_is_told_from_a_slip() {
 }
 
 #[test]
-fn what_is_over_a_limit_is_too_large() {
+fn input_over_a_limit_is_too_large() {
     let key = "k".repeat(4097);
     let failure = parse(&format!("get {key}")).unwrap_err();
     assert_eq!((failure.code, failure.code.exit()), (Code::TooLarge, 64));

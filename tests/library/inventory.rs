@@ -63,7 +63,7 @@ fn shipped(name: &str) -> Inventory {
 }
 
 #[test]
-fn each_one_that_comes_with_the_project_is_tested_here() {
+fn every_example_inventory_is_tested_here() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventory");
     let names = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name());
     let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
@@ -122,7 +122,7 @@ fn nine_nodes_with_a_role_each_and_the_genesis_made_of_them() {
         assert_eq!(proposer, (role == "p").then_some(id.0), "{}", member.name);
         assert_eq!(roles.acceptor.is_some(), role == "a", "{}", member.name);
         assert_eq!(roles.learner, role == "l", "{}", member.name);
-        // Each is told in its own file whether it votes, and as whom.
+        // Each node's own file says whether it votes, and as which voter.
         let file = decode_genesis(&state.genesis_file(&member.name).unwrap()).unwrap();
         assert_eq!((file.generation, &file.genesis), (roles.acceptor, &genesis));
     }
@@ -207,7 +207,7 @@ db:
 }
 
 #[test]
-fn each_slip_is_named_with_its_line() {
+fn each_mistake_is_reported_with_its_line() {
     let none = ["", "", ""];
     let table: Vec<(&str, String, u64, &str)> = vec![
         ("duplicate id", three("", ["", "      paxos_id: 1\n", ""]), 11, "both have paxos_id 1"),
@@ -343,7 +343,7 @@ fn each_slip_is_named_with_its_line() {
 }
 
 #[test]
-fn all_slips_are_told_at_once_in_the_order_of_the_file() {
+fn all_mistakes_are_reported_at_once_in_file_order() {
     let text = three(
         "    paxos_prot: 1\n    paxos_quorum_phase2: 9\n",
         ["", "      paxos_id: 1\n", "      paxos_proposer_id: 500\n"],
@@ -426,7 +426,7 @@ fn people_with_plain_keys_are_one_list_for_the_cluster() {
 }
 
 #[test]
-fn what_stands_there_twice_is_named_with_its_line() {
+fn a_duplicate_is_reported_with_its_line() {
     let error = load(&three("", ["", "      paxos_port: 1\n", ""])).expect_err("a port twice");
     let problem = &error.problems[0];
     assert_eq!(problem.line, 12, "{error}");

@@ -154,7 +154,7 @@ fn mistakes_are_named_with_their_line_and_what_is_meant() {
 }
 
 #[test]
-fn what_is_missing_or_no_settings_is_named_as_such() {
+fn missing_settings_and_files_of_another_kind_are_reported() {
     for (text, part) in [
         ("", "f: the file is empty, or was not written to its end"),
         ("# cluster: c\n", "the file is empty"),

@@ -14,7 +14,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Nobody here needs time; the leader is looked at three times and more.
+/// The fake nodes answer at once; the leader is checked at least three times.
 const PACE: Pace =
     Pace { leader: Duration::ZERO, settle: Duration::ZERO, watch: Duration::from_millis(400) };
 
@@ -45,11 +45,11 @@ enum Fault {
     LeadsToo(&'static str),
     /// It campaigns and neither wins nor gives up.
     KeepsTrying(&'static str),
-    /// It names somebody else as the leader.
+    /// It reports another node as the leader.
     Follows(&'static str, &'static str),
     /// It leads and calls itself a follower.
     DoesNotKnow,
-    /// It campaigns while somebody leads.
+    /// It campaigns although there is a leader.
     Campaigns(&'static str),
     /// It leads and campaigns.
     LeaderCampaigns,
@@ -63,9 +63,9 @@ enum Fault {
     Lags(&'static str),
     /// It keeps another value.
     Corrupts(&'static str),
-    /// Nobody's fault: others write all the time, and learners learn a moment later.
+    /// Not a fault: other clients write all the time, and learners learn a moment later.
     Busy,
-    /// So few acceptors are reached that nobody could be elected.
+    /// Too few acceptors are reachable to elect a leader.
     FewReached,
     /// No request happens to be in flight when leadership moves.
     NothingUnderWay,
@@ -73,7 +73,7 @@ enum Fault {
     Unreachable(&'static str),
     /// It is elected again.
     WinsAgain,
-    /// It resigns, and nobody leads then.
+    /// It resigns, and no node takes over.
     NobodyWins,
     /// It wins and does not record that it leads.
     WinsUnseen,
@@ -83,7 +83,7 @@ enum Fault {
     HearsOnlyChosen(&'static str),
     /// Only the first acceptor accepts.
     FewAccept,
-    /// It campaigns while somebody leads, and does not always show its metrics.
+    /// It campaigns although there is a leader, and does not always show its metrics.
     CampaignsInSecret(&'static str),
     /// Quorums are larger than the inventory says.
     OtherQuorums,
@@ -567,7 +567,7 @@ fn no_leader_fails_when_requests_do_not_wait() {
 }
 
 #[test]
-fn no_leader_shows_nothing_where_no_request_was_under_way() {
+fn no_leader_is_inconclusive_if_no_request_was_in_flight() {
     let nothing: &[&str] = &["no request was in flight"];
     let commands = demand_red_of(apart(), Fault::NothingUnderWay, &[(Check::NoLeader, nothing)]);
     let resigned = commands.iter().filter(|command| command.contains("resign"));
@@ -575,7 +575,7 @@ fn no_leader_shows_nothing_where_no_request_was_under_way() {
 }
 
 #[test]
-fn nobody_is_asked_to_resign_where_nobody_could_be_elected() {
+fn the_leader_is_not_asked_to_resign_if_no_other_could_be_elected() {
     let why: &[&str] = &["p1 was not asked to resign", "reaches 1 of 3", "promises of 2"];
     let expected = [(Check::NoLeader, why), (Check::Election, why)];
     let commands = demand_red_of(apart(), Fault::FewReached, &expected);
@@ -583,7 +583,7 @@ fn nobody_is_asked_to_resign_where_nobody_could_be_elected() {
 }
 
 #[test]
-fn an_election_that_nobody_wins_or_the_same_one_again_is_no_transfer() {
+fn an_election_without_a_new_leader_is_no_transfer() {
     let again: &[(Check, &[&str])] = &[
         (Check::NoLeader, &["p1 was asked to resign, and still leads"]),
         (Check::Election, &["p1 resigned and won again"]),
@@ -616,7 +616,7 @@ fn proposer_reachable_fails_for_a_cluster_that_is_not_the_inventory_s() {
 }
 
 #[test]
-fn a_leader_that_votes_is_not_taken_to_have_voted() {
+fn the_vote_of_a_leader_is_checked_and_not_assumed() {
     let two = || roster(&[("p1", "pal"), ("p2", "pal")]);
     demand_green(&run(two(), Fault::None, false).0);
     let expected: &[(Check, &[&str])] = &[
@@ -676,7 +676,7 @@ fn an_interrupted_run_has_no_verdicts_and_cleans_up() {
 }
 
 #[test]
-fn what_an_earlier_run_left_is_deleted() {
+fn keys_left_by_an_earlier_run_are_deleted() {
     let stand = Stand::new(apart(), Fault::None);
     for key in ["_verify/0/probe/p1", "theirs", "_verify/a b"] {
         stand.state.borrow_mut().values.insert(key.to_owned(), "x".to_owned());

@@ -1,4 +1,4 @@
-//! What must hold whatever happens, and what must be seen to happen lest nothing was checked.
+//! Invariants, and the events that must occur for a run to have checked anything.
 
 use super::atlas::EnvelopeNumber;
 use super::node::{Fault, Value};

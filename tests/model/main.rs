@@ -139,7 +139,7 @@ const MAJORITIES: &[(&str, Bounds)] = &[
 /// Runs with a crash, with majorities.
 const CRASHES: &[(&str, Bounds)] = &[
     ("a crash", Bounds { crashes: (1, 0), ..DEAF }),
-    // One slot would be too few for a value: the first is the no-op of whoever leads.
+    // One slot would be too few for a value: the first holds the leader's no-op.
     ("learning, one proposer, a crash", Bounds { crashes: (1, 0), campaigns: [1, 0], ..TOGETHER }),
     ("roles apart, a crash", Bounds { crashes: (1, 0), refusals: false, ..APART }),
     ("roles apart, the only proposer starts over", Bounds { campaigns: [2, 0], ..FORGETFUL }),

@@ -66,13 +66,13 @@ pub enum Fault {
     Pledged(Ballot, Ballot),
     /// It pledged so much, and stands below.
     Forgot(Ballot),
-    /// Somebody proposed two values under one ballot.
+    /// Two values were proposed under one ballot.
     Contradiction,
-    /// Somebody proposed under this ballot for a slot of other members than those that elected it.
+    /// This ballot proposed in a slot of another configuration than the one that elected it.
     Elsewhere(Ballot, Slot),
     /// Quorums voted for two values of one slot.
     Disagreement(Slot),
-    /// A quorum voted for what nobody may propose.
+    /// A quorum voted for a value that no proposer may propose.
     Invalid(Slot, Value),
 }
 
@@ -197,7 +197,7 @@ impl Node {
                 turn.said.extend(self.release());
             }
             if !self.unsynced.is_empty() {
-                // No news; but whoever took it for news would be found out.
+                // This is old information; a node that took it for new would be detected.
                 self.replica.persisted(durable, &mut turn.effects);
                 self.replica.reseed(SEED);
                 self.collect(turn);

@@ -49,7 +49,7 @@ pub struct Bounds {
     /// Values are proposed at any time after the campaign, so that slots fill one by one; otherwise
     /// with the campaign, and travel in one run with what it found.
     pub late: bool,
-    /// Whether votes reach learners. Otherwise nobody finds out what is chosen, though it is.
+    /// Whether votes reach learners. If not, values are chosen but never learned.
     pub learning: bool,
     /// Whether proposers hear that acceptors promised more; otherwise such answers are lost.
     pub refusals: bool,

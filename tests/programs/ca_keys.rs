@@ -155,7 +155,7 @@ fn the_root_key_may_live_in_an_agent() {
 }
 
 #[test]
-fn the_other_cas_may_as_well() {
+fn the_other_cas_may_live_in_an_agent() {
     let scene = Scene::made();
     let agent = Agent::start(scene.folder.path());
     let with = [("SSH_AUTH_SOCK", agent.socket.as_path())];
@@ -178,7 +178,7 @@ fn the_other_cas_may_as_well() {
 }
 
 #[test]
-fn an_agent_may_hold_odd_keys_and_be_told_no() {
+fn an_agent_may_hold_unusual_keys_and_decline_to_sign() {
     let scene = Scene::made();
     let agent = Agent::start(scene.folder.path());
     let with = [("SSH_AUTH_SOCK", agent.socket.as_path())];
@@ -206,7 +206,7 @@ fn a_rotation_goes_on_with_the_old_ca_in_an_agent() {
     fs::remove_file(&ca).unwrap();
     let rotate = ["rotate", "--authority", "host"];
     scene.ctl(&["rotate", "--authority", "host", "--until", "switched"], &with, 0);
-    // Back to one that nobody has any more.
+    // Back to a CA whose key is gone.
     let before = scene.epoch();
     let said = scene.ctl(&["rollback"], &[], 78);
     assert!(said.contains("the host key"), "{said}");
@@ -252,7 +252,7 @@ fn a_ca_may_have_a_passphrase() {
     assert!(scene.opens("operator-authority", PASSPHRASE));
     assert!(!scene.opens("operator-authority", ""));
 
-    // Nobody is asked for what an agent holds.
+    // There is no prompt for a key that an agent holds.
     let agent = Agent::start(scene.folder.path());
     let mut add = Command::new("ssh-add");
     add.arg(scene.path("operator-authority")).env("SSH_AUTH_SOCK", &agent.socket);
@@ -263,9 +263,9 @@ fn a_ca_may_have_a_passphrase() {
 }
 
 #[test]
-fn no_key_without_a_passphrase_takes_the_place_of_one_with() {
+fn a_key_with_a_passphrase_is_not_replaced_by_one_without() {
     let scene = Scene::made();
-    // One that got its passphrase when its successor lay there already.
+    // A key that got its passphrase after its successor was created.
     scene.ctl(&["rotate", "--authority", "host", "--until", "learned"], &[], 0);
     scene.protect("host-authority");
     let rotate = ["rotate", "--authority", "host"];
@@ -278,7 +278,7 @@ fn no_key_without_a_passphrase_takes_the_place_of_one_with() {
 }
 
 #[test]
-fn whoever_cannot_sign_changes_nothing() {
+fn a_command_that_cannot_sign_changes_nothing() {
     let scene = Scene::made();
     scene.ctl(&["issue", "alice", "--role", "read"], &[], 0);
     scene.protect("root");
@@ -293,7 +293,7 @@ fn whoever_cannot_sign_changes_nothing() {
 }
 
 #[test]
-fn a_missing_key_keeps_nobody_from_being_asked_for_the_others() {
+fn a_missing_key_does_not_prevent_prompts_for_the_others() {
     let scene = Scene::made();
     scene.protect("root");
     // As if the replacement of the node's key had been cut short.
@@ -364,7 +364,7 @@ fn a_renewal_gets_a_passphrase_from_a_program() {
 }
 
 #[test]
-fn cas_that_an_operator_made_are_taken_up() {
+fn cas_that_an_operator_made_are_imported() {
     let scene = Scene::new();
     fs::create_dir(&scene.keys).unwrap();
     fs::set_permissions(&scene.keys, fs::Permissions::from_mode(0o700)).unwrap();
@@ -392,7 +392,7 @@ fn cas_that_an_operator_made_are_taken_up() {
 }
 
 #[test]
-fn cas_that_make_no_sense_are_not_taken_up() {
+fn invalid_cas_are_not_imported() {
     let scene = Scene::new();
     fs::create_dir(&scene.keys).unwrap();
     let init = |reason: &str| {
@@ -426,7 +426,7 @@ fn cas_that_make_no_sense_are_not_taken_up() {
 }
 
 #[test]
-fn a_root_key_that_is_told_no_notes_nothing() {
+fn a_revocation_is_not_recorded_if_the_agent_declines_to_sign() {
     let scene = Scene::made();
     let agent = Agent::start(scene.folder.path());
     scene.ctl(&["issue", "alice", "--role", "read"], &[], 0);
@@ -440,7 +440,7 @@ fn a_root_key_that_is_told_no_notes_nothing() {
 }
 
 #[test]
-fn an_answer_of_a_program_that_failed_is_none() {
+fn the_output_of_a_failed_passphrase_program_is_ignored() {
     let scene = Scene::made();
     scene.protect("operator-authority");
     let program = scene.askpass(PASSPHRASE);
@@ -452,7 +452,7 @@ fn an_answer_of_a_program_that_failed_is_none() {
     assert_eq!(scene.asked().len(), 1);
 }
 
-/// A terminal at which somebody is asked for the passphrase of the operator CA.
+/// A terminal that prompts for the passphrase of the operator CA.
 fn asked(scene: &Scene) -> (AtTerminal, String) {
     let words = ["issue", "alice", "--role", "read"];
     let shown = AtTerminal::start(scene.command(&["--ctty"], &words, &[]));
@@ -509,12 +509,12 @@ fn a_program_that_was_stopped_asks_anew_and_shows_nothing() {
 }
 
 #[test]
-fn what_is_too_long_is_no_passphrase_and_is_left_to_nobody() {
+fn an_overlong_passphrase_is_refused_and_discarded() {
     let scene = Scene::made();
     scene.protect("operator-authority");
     let (mut shown, _pid) = asked(&scene);
     for tries in 1..=3 {
-        // What is typed before somebody is asked is dropped.
+        // Input that is typed before the prompt is dropped.
         poll_until("it is asked for", || {
             (shown.screen().matches("Passphrase of ").count() == tries).then_some(())
         });

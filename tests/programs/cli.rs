@@ -151,7 +151,7 @@ fn mistakes_cost_no_connection() {
 }
 
 #[test]
-fn help_and_version_ask_nobody() {
+fn help_and_version_need_no_node() {
     let output = paxos().args(["--to", "nobody", "help"]).output().unwrap();
     assert_eq!(code(&output), 0);
     assert!(text(&output.stdout).contains("--socket PATH"));
@@ -183,7 +183,7 @@ fn a_bad_ssh_config_is_bad_settings() {
 }
 
 #[test]
-fn no_node_there_is_certainly_not_applied() {
+fn an_absent_node_means_certainly_not_applied() {
     let socket = ["--socket", "/nonexistent/paxos.sock"];
     let output = paxos().args(socket).args(["put", "k", "v", "--timeout", "300ms"]).output();
     let output = output.unwrap();
@@ -192,7 +192,7 @@ fn no_node_there_is_certainly_not_applied() {
 }
 
 #[test]
-fn whoever_wants_keys_waits_for_a_node_and_who_asks_how_it_is_does_not() {
+fn data_commands_wait_for_a_node_and_status_commands_do_not() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("paxos.sock");
     let ask = |words: &[&str]| {
@@ -266,7 +266,7 @@ fn a_batch_goes_through() {
     assert!(lines[4999].starts_with("{\"id\":\"id4999\",\"ok\":true,\"key\":\"k4999\","));
 }
 
-/// Each answer is there before the next question, as somebody at a terminal expects.
+/// Each answer comes before the next request, as a user at a terminal expects.
 #[test]
 fn a_batch_is_a_conversation() {
     let node = Node::start();

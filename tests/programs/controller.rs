@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 #[test]
-fn who_asks_shows_the_plan_first_and_an_answer_says_that_it_is_one() {
+fn the_plan_is_shown_before_confirmation_and_marked_as_a_plan() {
     let folder = tempfile::tempdir().unwrap();
     let inventory = folder.path().join("i.yaml");
     let text = "all:\n  vars: {paxos_cluster: c, ansible_connection: local}\n  hosts:\n    \
@@ -37,7 +37,7 @@ fn who_asks_shows_the_plan_first_and_an_answer_says_that_it_is_one() {
     assert_eq!((status.status.code(), &json["ok"]), (Some(69), &serde_json::json!(true)));
 }
 
-/// Ports on which nobody listens, as far as that can be.
+/// Ports that are free, as far as that can be known.
 fn free_ports() -> [u16; 2] {
     [free_port(), free_port()]
 }

@@ -88,7 +88,7 @@ async fn a_change_that_takes_nothing_away_ends_no_connection() {
     assert_eq!(node.counters.disowned.value(), 0);
 }
 
-/// A certificate is for logging in. Whoever is in when it runs out stays, whatever else changes.
+/// A certificate is checked at login. A connection outlives its expiry, whatever else changes.
 #[tokio::test]
 async fn time_that_passes_ends_no_connection() {
     let cluster = Cluster::new();
@@ -108,7 +108,7 @@ async fn time_that_passes_ends_no_connection() {
 }
 
 #[tokio::test]
-async fn a_ca_that_is_believed_no_more_takes_its_own_along() {
+async fn removing_a_ca_closes_the_connections_of_its_certificates() {
     let cluster = Cluster::new();
     let node = cluster.node(1, Settings::default()).await;
     let carol = cluster.listed_key("carol");

@@ -198,7 +198,7 @@ fn each_ca_vouches_for_its_own_kind_only() {
     let person = ["person:local:eve", "right:local:admin"];
     let person = forge(&cluster.peer, subject, CertType::User, &person, &[]);
     assert!(matches!(refusal(&trust, &person), Refusal::WrongPrincipal { .. }));
-    // The host CA lets nobody in.
+    // A certificate of the host CA does not allow a login.
     let node = forge(&cluster.host, subject, CertType::User, &["node:local:1"], &[]);
     assert!(matches!(refusal(&trust, &node), Refusal::UnknownCa { .. }));
     // Nor do the others vouch for hosts.
@@ -322,7 +322,7 @@ fn dates_are_judged_to_the_second() {
 }
 
 #[test]
-fn an_expired_member_is_borne_and_reported_unless_told_otherwise() {
+fn an_expired_member_is_tolerated_and_reported_by_default() {
     let cluster = Cluster::new();
     let certificate = cluster.node(&key(), 2);
     let host = cluster.host(&key());
@@ -407,7 +407,7 @@ fn source_address_and_force_command_are_honoured() {
 }
 
 #[test]
-fn what_is_revoked_is_refused_by_each_of_its_names() {
+fn a_revocation_works_by_each_kind_of_identifier() {
     let cluster = Cluster::new();
     let alices = key();
     let alice = cluster.alice(&alices, "admin");
@@ -524,7 +524,7 @@ fn plain_keys_are_those_that_were_listed() {
 }
 
 #[test]
-fn a_bundle_is_believed_only_as_root_signed_it() {
+fn a_bundle_is_trusted_only_as_the_root_key_signed_it() {
     let cluster = Cluster::new();
     let mut bundle = cluster.bundle();
     bundle.ca_keys.push(Ca {
@@ -571,7 +571,7 @@ fn a_bundle_is_believed_only_as_root_signed_it() {
 }
 
 #[test]
-fn every_stage_of_a_ca_is_believed() {
+fn a_ca_is_trusted_in_every_stage() {
     let cluster = Cluster::new();
     let certificate = cluster.node(&key(), 1);
     for stage in [CaStage::Current, CaStage::Next, CaStage::Retiring] {

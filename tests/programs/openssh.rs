@@ -140,7 +140,7 @@ async fn what_a_killed_client_sent_is_no_whole_input() {
 }
 
 #[tokio::test]
-async fn a_client_without_a_place_is_told_so() {
+async fn a_client_over_the_connection_limit_is_told_so() {
     let settings = Settings { connections_max: 1, ..Settings::default() };
     let Some(stock) = Stock::with(settings).await else { return };
     let alice = stock.cluster.person("alice");
@@ -175,7 +175,7 @@ async fn an_agent_signs_for_a_certificate_that_it_does_not_hold() {
     let named = path("carol-cert.pub");
     let identity = load_identity(Some(&path("id.work")), Some(&named), Some(&socket)).unwrap();
     stock.node.dial_as(&identity).await.unwrap();
-    // Without a certificate only the key is left, which nobody listed.
+    // Without a certificate only the plain key is left, and it is not listed.
     let identity = load_identity(Some(&path("id.work")), None, Some(&socket)).unwrap();
     let error = stock.node.dial_as(&identity).await.err().unwrap();
     assert!(matches!(error, DialError::Denied { .. }), "{error}");
@@ -195,7 +195,7 @@ async fn settings_for(config: &Path, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn any_node_is_one_that_answers() {
+async fn the_host_alias_any_picks_a_node_that_answers() {
     let Some(stock) = Stock::new().await else { return };
     let directory = stock.directory.path().join("100% any");
     let issuer = Issuer::open_or_init(&directory, "test", nobody).unwrap();

@@ -60,7 +60,7 @@ fn left(told: &Value) -> Duration {
 }
 
 #[test]
-fn the_last_line_tells_a_script_what_came_of_it() {
+fn the_last_line_gives_a_script_the_result() {
     let scene = Scene::new();
     scene.keys(&["issue", "app", "--role", "write", "--valid", "30d"]).expect(0);
     // It is valid from five minutes before, so it is in the last third of its life.

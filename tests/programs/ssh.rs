@@ -172,7 +172,7 @@ fn run(config: &Path, words: &[&str], stdin: &[u8]) -> Output {
     feed(command, stdin)
 }
 
-/// A port on which nobody listens.
+/// A port without a listener.
 fn dead_port() -> u16 {
     crate::harness::free_port()
 }
@@ -238,7 +238,7 @@ fn the_next_node_is_asked_when_one_cannot_be_reached() {
 }
 
 #[test]
-fn who_is_not_let_in_and_what_is_not_trusted() {
+fn unknown_clients_and_untrusted_hosts_are_refused() {
     let world = World::start();
     world.write_person("bob", &["read:/app/"]);
     let put = world.run(&["put", "k", "v"], b"");

@@ -86,7 +86,7 @@ fn both_clients_find_keys_at_any_path_that_can_be_written() {
 }
 
 #[test]
-fn what_cannot_be_written_is_refused_before_there_is_a_cluster() {
+fn a_path_that_ssh_config_cannot_express_is_refused_before_deployment() {
     let directory = tempfile::tempdir().unwrap();
     for name in ["a\nHost *", "${HOME}", "\u{1b}[2J"] {
         let keys = directory.path().join(name);

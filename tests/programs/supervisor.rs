@@ -48,7 +48,7 @@ fn signal(pid: u32, signal: rustix::process::Signal) {
 }
 
 #[test]
-fn who_fails_is_started_again_and_who_is_done_is_not() {
+fn a_node_is_restarted_after_a_failure_but_not_after_a_clean_exit() {
     let folder = tempfile::tempdir().unwrap();
     let starts = folder.path().join("starts");
     let script = "[ $(wc -l < \"$STARTS\") -ge 3 ] || exit 1";
@@ -57,7 +57,7 @@ fn who_fails_is_started_again_and_who_is_done_is_not() {
 }
 
 #[test]
-fn damaged_data_and_bad_settings_want_a_person() {
+fn damaged_data_and_bad_settings_are_not_retried() {
     for exit in [65, 78] {
         let folder = tempfile::tempdir().unwrap();
         let starts = folder.path().join("starts");
@@ -78,7 +78,7 @@ fn a_signal_to_end_is_handed_on() {
 }
 
 #[test]
-fn the_signal_to_take_keys_up_is_handed_on_to_whoever_heeds_it() {
+fn the_reload_signal_is_forwarded_to_a_node_that_handles_it() {
     let folder = tempfile::tempdir().unwrap();
     let starts = folder.path().join("starts");
     let script = "trap 'echo heard >> \"$STARTS\"' HUP; trap 'exit 0' TERM; \
@@ -109,7 +109,7 @@ fn running(executable: &Path) -> Vec<u32> {
 }
 
 #[test]
-fn what_a_node_leaves_is_removed_with_whoever_would_start_it_again() {
+fn removing_a_node_also_ends_its_supervisor() {
     let folder = tempfile::tempdir().unwrap();
     let place = NodePaths {
         node: "n1".to_owned(),

@@ -245,7 +245,7 @@ async fn a_host_that_is_not_the_expected_one_is_not_talked_to() {
 }
 
 #[tokio::test]
-async fn silent_strangers_crowd_nobody_out() {
+async fn silent_strangers_do_not_crowd_out_clients() {
     let cluster = Cluster::new();
     let settings = Settings { unauthenticated_max: 8, ..Settings::default() };
     let node = cluster.node(1, settings).await;
@@ -275,7 +275,7 @@ async fn a_stranger_that_takes_too_long_is_cut() {
 }
 
 #[tokio::test]
-async fn a_dial_that_nobody_answers_ends_in_time() {
+async fn an_unanswered_dial_times_out() {
     let cluster = Cluster::new();
     let node = cluster.node(1, Settings::default()).await;
     let deaf = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -292,7 +292,7 @@ async fn a_dial_that_nobody_answers_ends_in_time() {
 }
 
 #[tokio::test]
-async fn a_server_that_stops_says_goodbye_and_waits_for_nobody() {
+async fn a_stopping_server_disconnects_clients_without_waiting() {
     let cluster = Cluster::new();
     let node = cluster.node(1, Settings::default()).await;
     let connection = node.dial_as(&cluster.person("alice")).await.unwrap();
@@ -332,7 +332,7 @@ async fn both_families_are_listened_to_on_one_port() {
     let cluster = Cluster::new();
     let bind =
         async |port: u16| cluster.bind(&[format!("0.0.0.0:{port}"), format!("[::]:{port}")]).await;
-    // Somebody else may take the port before it is bound in the other family.
+    // Another process may take the port before it is bound in the other family.
     let server = within("a port", async {
         loop {
             let free = std::net::TcpListener::bind("[::]:0").unwrap();
@@ -446,7 +446,7 @@ async fn new_keys_in_the_middle_of_a_flood_do_no_harm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_stops_reading_blocks_nobody_else() {
+async fn a_peer_that_stops_reading_blocks_no_other_peer() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair(Settings::default()).await;
     let mut stuck = cluster.stuck_peer(&one, 3).await;
@@ -514,7 +514,7 @@ async fn links_come_back_after_a_restart() {
 }
 
 #[tokio::test]
-async fn what_is_no_frame_cuts_the_link_and_nothing_else() {
+async fn a_malformed_frame_closes_only_its_link() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair(Settings::default()).await;
     let hello = |node: u64, protocol, cluster: &str| {
@@ -580,7 +580,7 @@ async fn a_peer_under_another_id_than_dialled_is_not_sent_to() {
     let cluster = Cluster::new();
     let one = cluster.node(1, Settings::default()).await;
     let two = cluster.node(2, Settings::default()).await;
-    // The name is node2's, but we believe that its id is 3.
+    // The name is node2's, but we expect the id 3.
     one.peers.set_members(vec![two.as_peer_with_id(3)]);
     within("a failed dial", async {
         while one.counters.dials_failed.value() < 2 {
@@ -631,7 +631,7 @@ async fn the_stock_client_is_held_back_without_losing_a_byte() {
         while !stuck.load(Ordering::Relaxed) {
             tokio::task::yield_now().await;
         }
-        // Long enough for a client that nobody holds back to send all of it.
+        // Long enough for a client to send all of it if there were no backpressure.
         tokio::time::sleep(Duration::from_secs(2)).await;
         go.notify_waiters();
     });

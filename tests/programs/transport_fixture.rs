@@ -208,7 +208,7 @@ impl Cluster {
         ClientIdentity::Certificate { key: Arc::new(key), certificate }
     }
 
-    /// Has every node believe in another bundle and other plain keys from now on.
+    /// Makes every node trust another bundle and other plain keys from now on.
     pub(crate) fn believe(
         &self,
         change: impl FnOnce(&mut Bundle),
@@ -693,7 +693,7 @@ impl TestNode {
         within("the server to stop", self.stopped.cancelled()).await;
     }
 
-    /// Ends it as `kill -9` ends a process: its sockets close, and nobody says goodbye.
+    /// Ends it like `kill -9`: its sockets close without a disconnect message.
     pub(crate) fn kill(mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();

@@ -44,7 +44,7 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
-fn the_version_is_told_whatever_stands_before() {
+fn the_version_is_printed_whatever_arguments_precede_it() {
     for words in [&["--version"][..], &["-V"], &["--socket", "/none", "--version"], &["version"]] {
         let output = paxos().args(words).output().unwrap();
         let version = format!("{}\n", env!("CARGO_PKG_VERSION"));
@@ -59,7 +59,7 @@ fn a_first_inventory_needs_no_repository() {
     let planned = ctl(home.path(), "plan my.yaml");
     assert_eq!(code(&planned), 2, "{}", said(&planned));
     assert!(said(&planned).contains("node3: start"), "{}", said(&planned));
-    // Without an extension, and with an answer to what nobody asks.
+    // Without an extension, and with a confirmation that is not needed.
     fs::copy(home.path().join("my.yaml"), home.path().join("hosts")).unwrap();
     assert_eq!(code(&ctl(home.path(), "plan hosts --yes")), 2);
     let older = "[coord]\r\nn1 ansible_host=127.0.0.1 paxos_id=1\r\n";
@@ -136,7 +136,7 @@ fn keys_of_an_inventory_at_home_lie_there_and_git_does_not_see_them() {
 }
 
 #[test]
-fn whoever_gets_a_certificate_gets_an_ssh_config_that_uses_it() {
+fn a_certificate_comes_with_an_ssh_config_that_uses_it() {
     let home = home();
     assert_eq!(code(&ctl(home.path(), "keys init my.yaml")), 0);
     let issued = ctl(home.path(), "keys issue app my.yaml --role read -o json");

@@ -96,7 +96,7 @@ fn exposure(host: &Path) -> String {
 }
 
 #[test]
-fn systemd_has_nothing_to_say_against_a_node_wherever_its_data_lie() {
+fn systemd_accepts_the_unit_of_a_node_with_any_data_directory() {
     if let Some(why) = missing() {
         skip(&why);
         return;
@@ -117,7 +117,7 @@ fn systemd_has_nothing_to_say_against_a_node_wherever_its_data_lie() {
 }
 
 #[test]
-fn systemd_has_nothing_to_say_against_a_schedule() {
+fn systemd_accepts_the_renewal_units() {
     if let Some(why) = missing() {
         skip(&why);
         return;

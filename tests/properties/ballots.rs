@@ -36,7 +36,7 @@ enum Deed {
     Campaign(u64),
     /// The newest ballot of the first is heard by the second.
     Hears(u64, u64),
-    /// Somebody else's ballot, of a node's proposer, is heard by another.
+    /// One proposer learns of another proposer's ballot.
     Told(u64, u64, u64),
     /// The process ends, and one with an empty log takes its place.
     Restart(u64),

@@ -58,7 +58,7 @@ prop_compose! {
             };
             all.insert(NodeId(id), Member { name: format!("{address}{index}"), address, roles });
         }
-        // Whoever is first does everything, so that there is a cluster.
+        // The first node has all roles, so that the cluster is valid.
         let proposer = ProposerId::new(99).ok();
         let acceptor = Some(VoterGeneration(first));
         all.values_mut().next().unwrap().roles = Roles { proposer, acceptor, learner: true };

@@ -279,7 +279,7 @@ proptest! {
 const LIVES: u64 = 300;
 
 #[test]
-fn a_log_that_is_truncated_again_and_again_says_what_its_whole_history_says() {
+fn a_repeatedly_truncated_log_agrees_with_its_whole_history() {
     let disk = PowerDisk::default();
     let mut model = Model::default();
     let (mut log, mut writer, _) = open(&disk);

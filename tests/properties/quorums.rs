@@ -93,7 +93,7 @@ fn every_subset_is_counted_and_quorums_meet() {
                     size >= system.phase2(),
                     "{system:?} {subset:b}"
                 );
-                // Whoever joins does not take a quorum away.
+                // Adding a node to a quorum leaves it a quorum.
                 for larger in (0..count).map(|bit| subset | 1 << bit) {
                     assert!(!elect.contains(&subset) || elect.contains(&larger));
                     assert!(!choose.contains(&subset) || choose.contains(&larger));

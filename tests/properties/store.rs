@@ -185,7 +185,7 @@ fn a_closed_session_executes_nothing_and_leaves_nothing() {
 }
 
 #[test]
-fn what_was_acknowledged_is_refused_not_executed() {
+fn an_acknowledged_command_is_refused_and_not_executed_again() {
     let mut fed = Fed::new();
     let id = fed.open("alice", 1);
     fed.run(&alice(id, 0, put("k", "v")));

@@ -343,7 +343,7 @@ fn nesting_bombs_are_refused() {
 
 /// Lists that claim four billion items must not reserve room for them.
 #[test]
-fn claimed_lengths_are_not_believed() {
+fn claimed_lengths_are_not_trusted() {
     let mut input = vec![1, 15, 0x94, 1, 0xdd, 0xff, 0xff, 0xff, 0xff];
     assert!(decode_message(&Bytes::from(input.clone())).is_err());
     input[4] = 0xc6;

@@ -28,7 +28,7 @@ pub struct Stats {
     pub false_clashes: u64,
     /// Acceptors that lost what was durable, and did not know.
     pub voters_forgot: u64,
-    /// Acceptors that forgot what somebody saw them pledge, and were told.
+    /// Acceptors that lost a pledge which a peer had seen, and were fenced.
     pub fenced: u64,
     pub faults: BTreeMap<&'static str, u64>,
     /// Machines that refused a damaged log or lost it.

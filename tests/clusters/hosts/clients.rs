@@ -23,7 +23,7 @@ const ROUND: Duration = Duration::from_secs(5);
 /// leave two processors to seven nodes.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// One that logs in for each request: each is three processes and two handshakes.
+/// A client that logs in for each request, which takes three processes and two handshakes.
 const LOGIN_EVERY: Duration = Duration::from_secs(1);
 
 /// A request that is not answered by then has failed. Longer than it takes seven nodes that were
@@ -114,7 +114,7 @@ impl Clients {
             let key = key(self.round(), (pair + number as u64) % KEYS);
             let held = seen.take().filter(|(seen, _)| *seen == key).map(|(_, held)| held);
             let value = format!("v{number}-{turn}");
-            // A read, then a write that goes by what was read; every third time two that do not.
+            // A read, then a write that depends on it; every third time two independent requests.
             let asked = match (held, pair % 3) {
                 (Some(holds), _) => Asked::PutIf { holds, value, told: None },
                 (None, 0) => Asked::Put { value },

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn a_record_is_read_back_as_it_was_written() {
         let value = "v1".to_owned();
         let lines = [
             line("a", Asked::Get { found: None }, 1, Some(2)),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_one_clients() {
+    fn pauses_are_measured_for_each_client() {
         let put = |client, ended| line(client, Asked::Put { value: "v".to_owned() }, 0, ended);
         let second = 1_000_000;
         let lines = [

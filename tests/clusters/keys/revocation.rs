@@ -16,12 +16,12 @@ use std::path::PathBuf;
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
-/// From the moment at which a node says that it goes by a bundle.
+/// Counted from the moment at which a node reports the bundle as active.
 const CUT_MAX: Duration = Duration::from_secs(1);
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A batch that runs until its input ends, by a stock ssh with somebody's key.
+/// A batch that runs until its input ends, through a stock ssh with an operator's key.
 struct Batch {
     child: Guarded,
     input: ChildStdin,
@@ -80,7 +80,7 @@ fn epochs(cluster: &Cluster) -> Vec<Value> {
     cluster.nodes.iter().map(|node| epoch(node).unwrap_or_default()).collect()
 }
 
-pub fn a_revoked_operator_is_gone_from_every_node_and_nobody_else_notices() {
+pub fn revoking_an_operator_affects_every_node_and_no_other_client() {
     let cluster = Cluster::found();
     for person in ["alice", "bob"] {
         cluster.keys(&["issue", person, "--role", "write"]).expect(0);
@@ -339,7 +339,7 @@ fn a_revocation_reaches_the_nodes_though_something_else_is_not_signed() {
 }
 
 #[test]
-fn what_is_signed_is_delivered_whatever_the_next_stage_of_a_rotation_lacks() {
+fn a_signed_bundle_is_delivered_even_if_the_rotation_cannot_advance() {
     let _share = beside_others();
     let cluster = Cluster::found();
     cluster.keys(&["issue", "eve", "--role", "read"]).expect(0);

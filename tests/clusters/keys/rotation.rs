@@ -50,7 +50,7 @@ fn while_somebody_writes(cluster: &Cluster, work: impl FnOnce()) -> usize {
                 let put = format!("paxos put /writes {next} --request-id rotation-{next}");
                 let first = cluster.ssh("node2", &put);
                 // A login that began with the certificate of before is cut when that is forgotten.
-                // Whoever it happens to asks again, and what was done already is not done twice.
+                // An affected client retries, and a write that was applied is not applied twice.
                 if first.exit() == 255 {
                     cluster.ssh("node2", &put).expect(0);
                 } else {
@@ -115,7 +115,7 @@ fn each_ca_is_replaced_and_no_write_fails() {
 }
 
 #[test]
-fn the_way_back_is_open_until_the_old_ca_is_forgotten() {
+fn a_rotation_can_be_undone_until_the_old_ca_is_dropped() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
@@ -132,7 +132,7 @@ fn the_way_back_is_open_until_the_old_ca_is_forgotten() {
         assert_eq!(told["stage"], until, "it goes no farther than it was to go");
         let busy = rotate(&cluster, "host", &[]).expect(78);
         assert!(busy.said().contains("keys rollback"), "{}", busy.said());
-        // Whoever has a certificate of either gets in.
+        // Certificates of both CAs are accepted.
         login_with(&cluster, "people/operator", "people/alice").expect(0);
         let back = cluster.keys(&["rollback", "-o", "json"]).expect(0).json();
         assert_eq!(back["stage"], "settled");
@@ -153,7 +153,7 @@ fn the_way_back_is_open_until_the_old_ca_is_forgotten() {
 }
 
 #[test]
-fn a_node_that_is_down_takes_the_new_ca_up_when_it_starts() {
+fn a_node_that_is_down_loads_the_new_ca_when_it_starts() {
     let _share = beside_others();
     let cluster = Cluster::found();
     cluster.kill("node3");
@@ -173,7 +173,7 @@ fn stages(cluster: &Cluster) -> [usize; 3] {
 }
 
 #[test]
-fn the_way_back_cuts_off_one_node_after_the_other() {
+fn undoing_a_rotation_disconnects_one_node_at_a_time() {
     let _share = beside_others();
     let cluster = Cluster::found();
     rotate(&cluster, "peer", &["--until", "switched"]).expect(0);
@@ -190,7 +190,7 @@ fn the_way_back_cuts_off_one_node_after_the_other() {
 }
 
 #[test]
-fn without_a_quorum_nothing_is_forgotten() {
+fn without_a_quorum_the_old_ca_is_not_dropped() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let killed = ["node2", "node3"];
@@ -206,7 +206,7 @@ fn without_a_quorum_nothing_is_forgotten() {
 }
 
 #[test]
-fn nobody_forgets_after_one_that_could_not() {
+fn no_node_drops_the_old_ca_once_one_node_failed_to() {
     let _share = beside_others();
     let cluster = Cluster::found();
     rotate(&cluster, "peer", &["--until", "switched"]).expect(0);
@@ -227,7 +227,7 @@ fn nobody_forgets_after_one_that_could_not() {
 }
 
 #[test]
-fn a_host_that_takes_no_files_stops_it_and_is_brought_back_later() {
+fn an_unwritable_host_stops_a_rotation_and_catches_up_later() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let bundle = cluster.directory("node3").join("keys/bundle");
@@ -331,7 +331,7 @@ fn a_node_that_is_down_or_revoked_comes_back_with_another_key() {
 }
 
 #[test]
-fn what_is_to_be_rotated_must_be_said() {
+fn rotate_needs_to_be_told_which_key() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let flags = ["--ca", "--node", "--hosts", "--peers", "--operators"];
@@ -381,7 +381,7 @@ fn refuse_ahead(cluster: &Cluster, count: u64) {
 }
 
 #[test]
-fn what_no_peer_would_let_in_is_noticed_before_there_is_no_way_back() {
+fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     let _share = beside_others();
     let cluster = Cluster::found();
     refuse_ahead(&cluster, 6);
@@ -406,7 +406,7 @@ fn what_no_peer_would_let_in_is_noticed_before_there_is_no_way_back() {
 }
 
 #[test]
-fn the_root_key_is_replaced_and_the_one_before_signs_nothing_any_more() {
+fn a_replaced_root_key_is_no_longer_trusted() {
     let _share = beside_others();
     let cluster = Cluster::found();
     let before = pids(&cluster);
@@ -454,7 +454,7 @@ fn the_root_key_is_replaced_and_the_one_before_signs_nothing_any_more() {
     cluster.keys(&["issue", "alice", "--role", "write"]).expect(0);
     cluster.keys(&["revoke", "alice"]).expect(0);
     login_with(&cluster, "people/operator", "people/alice").expect(255);
-    // Whoever has the old one lays a bundle there that would take that back.
+    // A holder of the old root key installs a bundle that would undo the rotation.
     let mut forged = Bundle::verify(&old_bundle, old_root.public_key()).expect("it was believed");
     forged.epoch += 100;
     let there = cluster.directory("node1").join("keys");
@@ -479,7 +479,7 @@ fn the_root_key_is_replaced_and_the_one_before_signs_nothing_any_more() {
 }
 
 #[test]
-fn a_node_whose_host_takes_no_files_hears_of_a_revocation_through_the_log() {
+fn a_node_on_an_unwritable_host_gets_a_revocation_through_the_log() {
     let _share = beside_others();
     let cluster = Cluster::found();
     cluster.keys(&["issue", "alice", "--role", "write"]).expect(0);
@@ -504,7 +504,7 @@ fn a_node_whose_host_takes_no_files_hears_of_a_revocation_through_the_log() {
     assert_eq!(shown, fs::read_to_string(cluster.path("keys/bundle")).expect("it is there"));
     fs::remove_dir_all(&bundle).expect("it is ours");
     fs::rename(&aside, &bundle).expect("it is there");
-    // What lies there is older than what it goes by, and it remembers.
+    // The bundle in the directory is older than the active one, which the node has stored.
     cluster.kill("node3");
     cluster.start("node3");
     let status = poll_until("node3 answers", || cluster.status("node3"));

@@ -289,7 +289,7 @@ fn pods_that_wait_for_their_keys_become_a_cluster_and_live_on() {
 }
 
 #[test]
-fn what_is_wrong_with_a_pod_is_told_with_its_remedy() {
+fn a_problem_of_a_pod_is_reported_with_its_remedy() {
     let _running = beside_others();
     let Some(pods) = Pods::started() else { return };
     // Two that are as they should be are not needed.

@@ -93,7 +93,7 @@ fn the_survivor_of_three_serves_its_data_again_and_a_lost_one_is_refused() {
         let log = fs::read_to_string(cluster.directory("node1").join("paxos.log")).unwrap();
         log.lines().any(|line| line.contains("revoked")).then_some(())
     });
-    // Whoever has the new known_hosts does not take its word.
+    // A client with the new known_hosts does not trust it.
     let stranger = cluster.ssh("node2", "paxos get /after").expect(255);
     assert!(stranger.said().contains("REVOKED"), "{}", stranger.said());
     let status = cluster.status("node1").expect("it answers");

@@ -21,7 +21,7 @@ run_alone! {
     joining::a_wiped_node_begins_with_an_empty_log,
     members::a_client_takes_the_place_of_the_leader_under_load,
     reload::a_hundred_reloads_under_load_change_no_leader_and_take_effect,
-    revocation::a_revoked_operator_is_gone_from_every_node_and_nobody_else_notices,
+    revocation::revoking_an_operator_affects_every_node_and_no_other_client,
     sidecar::no_write_is_lost_or_doubled_when_leader_or_keys_go,
     sidecar::without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers,
 }

@@ -123,7 +123,7 @@ impl Laggard {
 }
 
 #[test]
-fn whoever_cannot_answer_is_passed_over() {
+fn a_lagging_node_asks_another_peer_when_one_does_not_answer() {
     let mut laggard = Laggard::new();
     assert_eq!(laggard.asks(), Some((LEADER, Slot(1))), "it tells of the most");
     // The leader's disk cannot read those entries back. It goes on leading.
@@ -155,7 +155,7 @@ fn a_peer_without_a_link_is_not_waited_for() {
 }
 
 #[test]
-fn what_nobody_has_is_asked_for_again_when_somebody_tells_of_it() {
+fn entries_that_no_peer_has_are_fetched_once_one_announces_them() {
     let mut laggard = Laggard::new();
     for _ in 0..3 {
         assert_eq!(laggard.asks(), Some((LEADER, Slot(1))));
@@ -193,7 +193,7 @@ fn a_late_answer_does_not_delay_the_next_question() {
 }
 
 #[test]
-fn a_wait_that_began_while_all_was_slow_ends_when_it_is_not() {
+fn a_running_wait_shortens_when_the_timeouts_do() {
     let mut laggard = Laggard::new();
     laggard.replica.retime(Timing { heartbeat: 5, election: 500, request: 250 });
     while laggard.asks().is_none() {}

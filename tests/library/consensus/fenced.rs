@@ -145,7 +145,7 @@ fn a_fence_outlives_the_process() {
 }
 
 #[test]
-fn nobody_is_believed_who_can_have_seen_nothing_or_says_what_cannot_be() {
+fn rollback_reports_of_strangers_or_with_implausible_ballots_are_refused() {
     let mut node = Node::new();
     node.is_told_by(CLIENT, 102);
     node.is_told_by(NodeId(7), 102);

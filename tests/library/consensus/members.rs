@@ -490,7 +490,7 @@ fn an_older_cluster_version_has_fixed_members() {
 }
 
 #[test]
-fn what_would_stop_the_cluster_is_refused() {
+fn a_change_that_would_stop_the_cluster_is_refused() {
     let mut cluster = Cluster::new();
     let leader = cluster.leader();
     let [a, b] = match leader {

@@ -1,4 +1,4 @@
-//! A leader that was overruled misleads nobody.
+//! A leader that was overruled misleads no follower.
 //!
 //! Five nodes; messages are delayed and dropped, none is invented. The old leader's proposal lies
 //! with one acceptor, the new leader has something else chosen in that slot, and the old one hears
@@ -122,7 +122,7 @@ fn is(message: &Message<u64>, kind: fn(&Statement<u64>) -> bool) -> bool {
 }
 
 #[test]
-fn a_leader_that_was_overruled_misleads_nobody() {
+fn an_overruled_leader_misleads_no_follower() {
     let mut cluster = Cluster::new();
 
     // n1 once asked whether it should campaign; its question to n3 is still under way.
@@ -142,7 +142,7 @@ fn a_leader_that_was_overruled_misleads_nobody() {
     assert!(cluster.nodes[&1].replica.is_leading());
     let contested = cluster.nodes[&1].replica.status().chosen.next();
 
-    // Its next proposal reaches n4 and nobody else.
+    // Its next proposal reaches only n4.
     cluster.propose(1, 111);
     cluster.deliver(|from, to, m| {
         (from, to) == (1, 4) && is(m, |s| matches!(s, Statement::Accept { .. }))

@@ -236,7 +236,7 @@ fn both_phases_are_timed_from_the_question_to_the_answer_that_makes_a_quorum() {
 }
 
 #[test]
-fn an_acceptor_between_two_proposers_counts_whom_it_refuses() {
+fn an_acceptor_between_two_proposers_counts_its_refusals() {
     let mut node = Node::start();
     let (high, low) = (ballot(9), Ballot { incarnation: Incarnation(1), ..ballot(8) });
     let (configuration, first, chosen) = (CONFIGURATION, Slot(1), Slot(0));

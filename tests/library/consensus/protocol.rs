@@ -140,7 +140,7 @@ fn a_node_without_genesis_is_no_replica() {
 }
 
 #[test]
-fn what_a_peer_may_not_say_is_refused_and_changes_nothing() {
+fn an_invalid_message_is_refused_and_changes_nothing() {
     let far = Ballot {
         number: ProposalNumber::from_raw((COUNTER_JUMP_MAX + 1) * 100 + 2),
         incarnation: Incarnation(9),
@@ -428,7 +428,7 @@ fn a_read_needs_a_round_that_began_after_it() {
 }
 
 #[test]
-fn no_leader_is_never_an_answer_but_a_reason_to_wait() {
+fn a_request_waits_while_there_is_no_leader() {
     let mut node = Node::new();
     node.replica.propose(Token(4), 1, &mut node.effects);
     assert_eq!(node.effects.take_rejected(), [(Token(4), Rejection::NoLeader)]);
@@ -440,7 +440,7 @@ fn no_leader_is_never_an_answer_but_a_reason_to_wait() {
 }
 
 #[test]
-fn a_node_asks_before_it_campaigns_and_believes_those_who_hear_a_leader() {
+fn a_pre_vote_stops_a_campaign_while_peers_hear_a_leader() {
     let mut node = Node::new();
     let mut round = None;
     for _ in 0..2 * TIMING.election {
@@ -473,7 +473,7 @@ fn a_node_asks_before_it_campaigns_and_believes_those_who_hear_a_leader() {
 
 /// In the words of the prototype: leaders gone, proposers restarted, and a request issued first.
 #[test]
-fn nobody_needs_to_be_leader_to_become_leader() {
+fn a_node_is_elected_without_a_previous_leader() {
     let mut node = Node::new();
     node.replica.campaign(&mut node.effects);
     node.settle();

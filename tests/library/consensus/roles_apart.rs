@@ -163,7 +163,7 @@ fn an_acceptor_tells_the_proposer_and_the_learner_what_it_accepted() {
 }
 
 #[test]
-fn a_voter_that_no_configuration_names_votes_only_where_it_may_not_know_the_newest() {
+fn an_unlisted_voter_votes_only_in_slots_of_unknown_configuration() {
     let mut learner = Node::new(L1);
     learner.replica.become_voter(VoterGeneration(9), &mut learner.effects);
     learner.hear(P1, accept(1, &[10], 0));
@@ -174,7 +174,7 @@ fn a_voter_that_no_configuration_names_votes_only_where_it_may_not_know_the_newe
 }
 
 #[test]
-fn a_leader_proposes_to_everybody_with_a_role_and_says_that_it_leads_to_all() {
+fn a_leader_proposes_to_nodes_with_a_role_and_announces_itself_to_all() {
     let mut leader = Node::new(P1);
     leader.lead();
     leader.said();
@@ -216,7 +216,7 @@ fn a_learner_counts_votes_without_the_leaders_word() {
 }
 
 #[test]
-fn a_learner_that_missed_messages_fetches_them_all_from_whoever_voted() {
+fn a_learner_that_missed_messages_fetches_them_from_a_voter() {
     let mut learner = Node::new(L1);
     for acceptor in [A1, A2] {
         learner.hear(acceptor, accepted(acceptor, 1, 1));
@@ -244,7 +244,7 @@ fn a_learner_counts_votes_that_came_before_the_proposal() {
 }
 
 #[test]
-fn votes_are_counted_by_no_configuration_that_may_be_over() {
+fn votes_are_not_counted_by_a_possibly_outdated_configuration() {
     let mut learner = Node::with(L1, QuorumSystem::flexible(3, 3, 1).unwrap());
     let far = 2 + u64::from(WINDOW);
     learner.hear(P1, accept(far, &[60], 2)).hear(A1, accepted(A1, far, far));
@@ -323,7 +323,7 @@ fn a_client_follows_and_fetches_nothing_but_a_newer_configuration() {
 }
 
 #[test]
-fn a_node_that_cannot_lead_looks_for_somebody_who_hears_the_leader() {
+fn a_node_that_cannot_lead_looks_for_a_peer_that_hears_the_leader() {
     for id in [A1, L1, CLIENT] {
         let mut node = Node::new(id);
         node.replica.propose(Token(1), 42, &mut node.effects);
@@ -354,7 +354,7 @@ fn a_node_that_cannot_lead_looks_for_somebody_who_hears_the_leader() {
 
 /// What a live leader gets chosen is no progress of a candidate whose question was lost.
 #[test]
-fn a_candidate_that_nobody_answers_follows_the_leader_with_a_lower_ballot() {
+fn an_unanswered_candidate_follows_a_leader_with_a_lower_ballot() {
     let mut candidate = Node::new(P2);
     candidate.hear(P1, heartbeat(0, 1));
     candidate.replica.campaign(&mut candidate.effects);
@@ -406,7 +406,7 @@ fn leadership_passes_to_a_proposer_that_has_no_vote() {
 /// With a phase-1 quorum of all three and a phase-2 quorum of one, a leader serves with one
 /// acceptor left, and nobody could take its place.
 #[test]
-fn a_leader_that_nobody_could_replace_stays() {
+fn a_leader_stays_if_no_other_node_could_be_elected() {
     let mut leader: Node = Node::with(P1, QuorumSystem::flexible(3, 3, 1).unwrap());
     leader.lead_with(&[A1, A2, A3]);
     // A1 and P2 follow; A2 and A3 fall silent.
@@ -437,7 +437,7 @@ fn a_leader_that_nobody_could_replace_stays() {
 
 /// The acceptors die a moment before the leader is asked to hand over, and still count as heard.
 #[test]
-fn a_transfer_waits_for_answers_of_those_who_elect() {
+fn a_leadership_transfer_waits_for_answers_of_the_acceptors() {
     let mut leader: Node = Node::with(P1, QuorumSystem::flexible(3, 3, 1).unwrap());
     leader.lead_with(&[A1, A2, A3]);
     let asks = |said: &[(Vec<NodeId>, Statement<u64>)]| {
@@ -463,7 +463,7 @@ fn a_transfer_waits_for_answers_of_those_who_elect() {
     }
     assert_eq!(leader.replica.status().leading, Some(ballot(1)));
 
-    // Evidence of their deaths is believed at once.
+    // Evidence that they are dead counts at once.
     let mut leader: Node = Node::with(P1, QuorumSystem::flexible(3, 3, 1).unwrap());
     leader.lead_with(&[A1, A2, A3]);
     leader.tick(TIMING.heartbeat);

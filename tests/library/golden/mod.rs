@@ -64,7 +64,7 @@ fn difference(wanted: &str, found: &str) -> String {
 }
 
 #[test]
-fn scenarios_are_told_as_they_were() {
+fn traces_match_the_golden_files() {
     let update = std::env::var_os("UPDATE_GOLDEN").is_some_and(|value| value == "1");
     let mut differ = Vec::new();
     for path in scenarios() {

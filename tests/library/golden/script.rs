@@ -3,7 +3,7 @@
 //! | command | what happens |
 //! |---|---|
 //! | `nodes N [clients C] [quorums Q1 Q2] [window W]` | N nodes with all roles, C without |
-//! | `campaign NODE` | it tries to lead, asking nobody |
+//! | `campaign NODE` | it tries to lead, without a pre-vote |
 //! | `put NODE NUMBER` | a client of this node wants the number chosen |
 //! | `read NODE NUMBER` | a client of this node wants to read |
 //! | `deliver FROM TO` | all messages that are on their way between the two arrive |

@@ -66,7 +66,7 @@ fn of_several_files_ansible_takes_the_first_name_and_all_of_a_folder() {
 }
 
 #[test]
-fn files_that_belong_to_nobody_and_encrypted_ones_are_passed_over() {
+fn encrypted_files_and_those_of_no_host_or_group_are_skipped() {
     let vault = "$ANSIBLE_VAULT;1.1;AES256\n33323334\n";
     let files = [
         ("group_vars/webshop.yml", vault),

@@ -77,7 +77,7 @@ fn the_same_inventory_saved_in_another_way_is_the_same() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_with_its_cause_and_line() {
+fn an_unreadable_inventory_is_refused_with_cause_and_line() {
     let change = |from: &str, to: &str| CLEAN.replacen(from, to, 1).into_bytes();
     let table: Vec<(&str, Vec<u8>, u64, &str)> = vec![
         (
@@ -140,7 +140,7 @@ fn limits_are_refused_by_name() {
     assert!(error.contains("more than 64 levels of groups"), "{error}");
 }
 
-/// The folder's name is nobody's business.
+/// The folder's name does not matter.
 #[test]
 fn a_path_with_blanks_and_other_scripts_is_read() {
     let folder = tempfile::tempdir().unwrap();

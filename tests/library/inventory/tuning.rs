@@ -27,7 +27,7 @@ fn settings_are_for_all_nodes_or_for_one() {
 }
 
 #[test]
-fn each_slip_is_told_once_with_its_line() {
+fn each_mistake_is_reported_once_with_its_line() {
     let table = [
         ("election_timout: {min: 1s}", 6, "did you mean election_timeout."),
         ("log_levle: debug", 6, "there is no setting \"log_levle\"; did you mean log_level?"),

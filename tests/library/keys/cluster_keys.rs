@@ -118,7 +118,7 @@ fn an_exposed_key_is_refused_and_named() {
 }
 
 #[test]
-fn an_interrupted_beginning_is_taken_up() {
+fn an_interrupted_initialisation_is_resumed() {
     let directory = tempfile::tempdir().unwrap();
     let root = {
         issuer(directory.path());
@@ -134,7 +134,7 @@ fn an_interrupted_beginning_is_taken_up() {
 }
 
 #[test]
-fn keys_in_use_that_lost_their_bundle_are_not_begun_anew() {
+fn keys_in_use_that_lost_their_bundle_are_not_recreated() {
     let directory = tempfile::tempdir().unwrap();
     issuer(directory.path());
     fs::remove_file(directory.path().join("bundle")).unwrap();
@@ -238,7 +238,7 @@ fn certificates_are_replaced_in_time_and_when_the_key_changes() {
 }
 
 #[test]
-fn people_get_what_was_asked_for_and_serials_never_repeat() {
+fn operator_certificates_match_the_request_and_serials_never_repeat() {
     let directory = tempfile::tempdir().unwrap();
     let maker = issuer(directory.path());
     let hours = Duration::from_secs(8 * 3600);

@@ -155,7 +155,7 @@ impl Scene {
         Scene { cluster, one, two, address, counters, _running: AbortOnDrop(running) }
     }
 
-    /// What node 2 believes: it bears with node 1's certificate, so that what is judged is its own.
+    /// Node 2 tolerates node 1's certificate, so that only its own is under test.
     fn trust_of_two(&self) -> Arc<LiveTrust> {
         let trust = self.cluster.trust(&[&self.one, &self.two], &[1, 2], PeerExpiry::Warn);
         Arc::new(LiveTrust::new(trust))

@@ -119,7 +119,7 @@ fn total(keyring: &Keyring, name: &str) -> u64 {
 }
 
 #[test]
-fn a_newer_bundle_and_other_certificates_are_taken_up() {
+fn a_newer_bundle_and_new_certificates_are_loaded() {
     let scene = Scene::new();
     let keyring = scene.open();
     keyring.set_members(BTreeMap::from([(NodeId(1), "node1".to_owned())]));
@@ -146,7 +146,7 @@ fn a_newer_bundle_and_other_certificates_are_taken_up() {
 }
 
 #[test]
-fn what_may_not_follow_is_refused_and_the_old_stays() {
+fn an_invalid_successor_is_refused_and_the_old_keys_stay() {
     let scene = Scene::new();
     scene.deliver(&scene.bundle(5, &[1]));
     let keyring = scene.open();
@@ -214,7 +214,7 @@ fn a_bundle_that_was_active_is_remembered_over_a_restart() {
     scene.deliver(&scene.bundle(3, &[9]));
     keyring.reload().unwrap();
     drop(keyring);
-    // What somebody puts there while the node is down: an older one, none that can be read, none.
+    // While the node is down, its bundle is replaced: by an older one, an unreadable one, or none.
     let places: [fn(&Scene); 3] = [
         |scene| scene.deliver(&scene.bundle(2, &[])),
         |scene| fs::write(scene.keys(identity::BUNDLE), "damaged").unwrap(),
@@ -275,7 +275,7 @@ fn from_log(keyring: &Keyring) -> (u64, u64) {
 }
 
 #[test]
-fn a_newer_bundle_of_the_log_is_taken_up_and_remembered() {
+fn a_newer_bundle_from_the_log_is_loaded_and_stored() {
     let scene = Scene::new();
     let keyring = scene.open();
     let signed = scene.bundle(4, &[9]).sign(&scene.root).unwrap();
@@ -283,7 +283,7 @@ fn a_newer_bundle_of_the_log_is_taken_up_and_remembered() {
     assert_eq!((standing(&keyring), from_log(&keyring)), ((4, true), (1, 0)));
     assert_eq!(keyring.standing(SystemTime::now()).in_log, Some(4));
     assert_eq!((keyring.signed_bundle().epoch, &keyring.signed_bundle().text), (4, &signed));
-    // What it had before, and what nobody signed, another signed, or another cluster's root did.
+    // Its previous bundle, an unsigned one, and those signed by another key or cluster.
     let stranger = certify::new_key("").unwrap();
     let other = Bundle { cluster_id: ClusterId(8), ..scene.bundle(6, &[]) };
     let refused = [
@@ -304,7 +304,7 @@ fn a_newer_bundle_of_the_log_is_taken_up_and_remembered() {
 }
 
 #[test]
-fn a_root_key_is_replaced_by_bundles_and_the_one_before_is_believed_no_more() {
+fn bundles_replace_the_root_key_and_the_old_one_is_no_longer_trusted() {
     use CaStage::{Current, Next, Retiring};
     let scene = Scene::new();
     let (old, new) = (scene.root.clone(), certify::new_key("").unwrap());
@@ -326,7 +326,7 @@ fn a_root_key_is_replaced_by_bundles_and_the_one_before_is_believed_no_more() {
     let forgotten = forgotten.sign(&new).unwrap();
     publish(&keyring, 4, forgotten.as_bytes());
     assert_eq!((standing(&keyring), from_log(&keyring)), ((4, true), (2, 1)));
-    // Whoever has the old one can do nothing with it, and neither can an old copy of the keys.
+    // The old root key is useless now, and so is an old copy of the keys.
     let forged = scene.rooted(9, &[(&old, Current)]);
     publish(&keyring, 9, forged.as_bytes());
     assert_eq!((standing(&keyring), from_log(&keyring)), ((4, true), (2, 2)));
@@ -344,7 +344,7 @@ fn a_root_key_is_replaced_by_bundles_and_the_one_before_is_believed_no_more() {
 }
 
 #[test]
-fn a_node_that_slept_through_it_starts_with_the_root_key_that_was_brought() {
+fn a_node_that_missed_a_rotation_starts_with_the_delivered_root_key() {
     let scene = Scene::new();
     drop(scene.open());
     let new = certify::new_key("").unwrap();
@@ -359,7 +359,7 @@ fn a_node_that_slept_through_it_starts_with_the_root_key_that_was_brought() {
 }
 
 #[test]
-fn what_nobody_signed_hides_no_bundle_of_the_log() {
+fn an_unsigned_bundle_does_not_hide_one_from_the_log() {
     use CaStage::{Current, Next, Retiring};
     let scene = Scene::new();
     let (old, new) = (scene.root.clone(), certify::new_key("").unwrap());

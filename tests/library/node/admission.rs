@@ -70,7 +70,7 @@ struct Node {
 }
 
 impl Node {
-    /// One that leads, with or without a store.
+    /// A leader, with or without a store.
     fn leading(keeps_store: bool) -> Node {
         let member = |id: NodeId| {
             let is_me = id == ME;
@@ -255,7 +255,7 @@ fn a_store_that_was_larger_than_the_default_at_its_start_may_grow() {
 }
 
 #[test]
-fn what_is_under_way_counts() {
+fn writes_in_flight_count_towards_the_limit() {
     let mut node = Node::leading(true);
     node.put("a", 1).unwrap();
     node.limit(row(1000) * 3 / 2);
@@ -292,7 +292,7 @@ fn the_smallest_limit_counts_while_its_node_is_there() {
 }
 
 #[test]
-fn a_node_tells_the_others_only_while_it_has_little_left() {
+fn a_node_announces_its_space_only_while_little_is_left() {
     let mut node = Node::leading(true);
     node.limit(1);
     node.pass(PATIENCE);

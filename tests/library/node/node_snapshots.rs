@@ -564,7 +564,7 @@ fn all_stores_take_their_snapshots_at_the_same_slots() {
     let first = snapshots[0].point.slot;
     assert!(first > raised);
     assert_eq!(snapshots[0], chosen.snapshot(first).head);
-    // One that began with a snapshot goes on alike.
+    // A node that began from a snapshot continues in the same way.
     let mut third = Node::start(ME);
     third.go_on_from(chosen.snapshot(first));
     third.learn(&chosen, 100);
@@ -716,7 +716,7 @@ fn a_leader_lets_witnesses_drop_entries_however_often_snapshots_are_taken() {
 }
 
 #[test]
-fn stores_that_differ_are_told() {
+fn stores_that_differ_are_reported() {
     let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
     chosen.raise();
     chosen.fill(200);
@@ -733,7 +733,7 @@ fn stores_that_differ_are_told() {
     assert!(node.why().contains("the store of this node differs from that of n2"));
 }
 
-/// The pieces that it asked for: of whom, which snapshot, and from which byte on.
+/// The pieces that it requested: the peer, the snapshot and the offset.
 fn asked(node: &mut Node) -> Vec<(NodeId, Option<Slot>, u64)> {
     let asked = node.said().into_iter().filter_map(|(to, message)| match message {
         SnapshotMessage::Ask { slot, offset } => Some((to[0], slot, offset)),
@@ -792,7 +792,7 @@ fn a_transfer_goes_on_at_another_peer_where_the_first_left_off() {
 
 /// It would wait for ever otherwise.
 #[test]
-fn what_follows_a_snapshot_is_fetched_at_once_from_its_sender() {
+fn entries_after_a_snapshot_are_fetched_at_once_from_its_sender() {
     let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
     chosen.raise();
     chosen.fill(10);

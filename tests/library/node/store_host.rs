@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const HOST: NodeId = NodeId(1);
-/// An acceptor that is down; where it is needed nobody leads.
+/// An acceptor that is down; if the quorum needs it, there is no leader.
 const DOWN: NodeId = NodeId(2);
 const C1: NodeId = NodeId(3);
 const C2: NodeId = NodeId(4);
@@ -124,7 +124,7 @@ impl Host {
         host
     }
 
-    /// Nobody leads.
+    /// There is no leader.
     fn following() -> Host {
         Host::start(&[HOST, DOWN])
     }
@@ -250,7 +250,7 @@ fn the_last_page_of_a_list_can_be_asked_for_again() {
     host.put(9);
     host.pass(SECOND);
     assert_eq!(found(&host.list(C1, 7, 1, 2)), &last);
-    // Whoever has it says so; if that gets lost, the view is let go of soon.
+    // The caller releases the view; if that message is lost, the view expires soon.
     host.pass(6 * SECOND);
     assert_eq!(refusal(&host.list(C1, 7, 1, 2)), Some(false));
 }
@@ -267,7 +267,7 @@ fn a_page_is_bounded_whatever_limit_is_asked_for() {
 }
 
 #[test]
-fn the_session_that_a_caller_names_is_the_one_that_it_is_told_of() {
+fn outcomes_are_reported_for_the_session_that_the_caller_names() {
     let mut host = Host::leading(0);
     let (nonce, principal) = (5, node_principal(C1, "test"));
     let open = Command {
@@ -299,7 +299,7 @@ fn the_session_that_a_caller_names_is_the_one_that_it_is_told_of() {
 }
 
 #[test]
-fn slow_lists_of_one_caller_shut_nobody_else_out() {
+fn slow_lists_of_one_caller_do_not_block_other_callers() {
     let mut host = Host::leading(3);
     let begun = |answers: Vec<StoreAnswer>| match refusal(&answers) {
         Some(busy) => {

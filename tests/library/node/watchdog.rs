@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 /// So that the tests need not wait as long as operators would.
 const LIMIT: Duration = Duration::from_millis(100);
 
-/// Holds up whoever passes while it is closed.
+/// Blocks every thread that passes while it is closed.
 #[derive(Default)]
 struct Gate {
     closed: Mutex<bool>,
@@ -241,7 +241,7 @@ async fn a_node_whose_thread_hangs_is_named_in_its_status_and_recovers() {
     for line in ["paxos_loop_stalled 1", "paxos_loop_stalls_total{loop=\"node\"} 1"] {
         assert!(page.lines().any(|shown| shown == line), "{line} is missing in\n{page}");
     }
-    // Whoever stops a leader waits for this, and must not wait for ever.
+    // Stopping a leader waits for this, and must not wait for ever.
     let transfer = node.handle.transfer(None, Instant::now());
     let transferred = tokio::time::timeout(PATIENCE, transfer).await.expect("it hangs, too");
     assert!(matches!(transferred, Err(RequestError::UnknownOutcome(_))), "{transferred:?}");

@@ -302,7 +302,7 @@ fn a_write_whose_session_ended_may_have_been_executed() {
 }
 
 #[test]
-fn a_write_that_nobody_was_handed_waits_while_its_session_is_in_doubt() {
+fn an_unsent_write_waits_while_its_session_is_in_doubt() {
     let mut client = Client::start();
     let first = client.put_under(S1, 20 * MINUTE);
     client.pass(11 * MINUTE);
@@ -348,7 +348,7 @@ fn a_write_of_which_one_copy_was_refused_may_have_been_executed() {
 }
 
 #[test]
-fn a_host_that_tells_no_outcome_is_left() {
+fn an_upstream_that_reports_no_outcome_is_replaced() {
     let mut client = Client::start();
     let write = client.put_under(S1, MINUTE);
     let first = client.upstream();
@@ -369,7 +369,7 @@ fn a_host_that_tells_no_outcome_is_left() {
 }
 
 #[test]
-fn a_host_that_finds_nothing_is_left_though_it_tells_outcomes() {
+fn an_upstream_that_answers_no_reads_is_replaced_though_it_reports_outcomes() {
     let mut client = Client::start();
     client.put_under(S1, MINUTE);
     client.host_tells(S1, &[(1, DONE)]);
@@ -394,7 +394,7 @@ fn a_host_that_finds_nothing_is_left_though_it_tells_outcomes() {
 }
 
 #[test]
-fn a_host_is_kept_while_nobody_leads_or_no_other_could_serve() {
+fn an_upstream_is_kept_while_there_is_no_leader_or_no_alternative() {
     let mut client = Client::start();
     client.put_under(S1, 20 * MINUTE);
     let first = client.upstream();
@@ -417,11 +417,11 @@ fn a_host_is_kept_while_nobody_leads_or_no_other_could_serve() {
 }
 
 #[test]
-fn a_host_that_is_silent_is_left_though_no_other_link_is_known_to_stand() {
+fn a_silent_upstream_is_replaced_though_no_other_link_is_known_to_be_up() {
     let mut client = Client::start_linked_to(&[L1]);
     client.put_under(S1, 20 * MINUTE);
     assert_eq!(client.upstream(), L1);
-    // It falls silent, and nobody says that its link broke.
+    // It falls silent, and no event reports a broken link.
     let end = client.clock.now() + Duration::from_secs(1);
     while client.upstream() == L1 {
         assert!(client.clock.now() < end, "it asks a silent host again and again");
@@ -433,7 +433,7 @@ fn a_host_that_is_silent_is_left_though_no_other_link_is_known_to_stand() {
 /// None of the requests lasts as long as the node has patience with a host that took its time
 /// before.
 #[test]
-fn a_host_that_is_silent_is_left_though_every_request_gives_up_sooner() {
+fn a_silent_upstream_is_replaced_though_every_request_times_out_sooner() {
     let mut client = Client::start();
     let write = client.put_under(S1, MINUTE);
     let first = client.upstream();
@@ -460,7 +460,7 @@ fn a_host_that_is_silent_is_left_though_every_request_gives_up_sooner() {
 }
 
 #[test]
-fn a_list_that_was_read_to_its_end_is_let_go_of() {
+fn a_list_that_was_read_to_its_end_is_released() {
     let mut client = Client::start();
     let query = |after| Query::List { prefix: Bytes::new(), after, limit: 1, keys_only: false };
     let mut token = None;

@@ -51,7 +51,7 @@ impl Opened {
         self.wait_durable(self.log.end());
     }
 
-    /// Asks for a sync, as whoever holds a pledge does, and waits for it.
+    /// Requests a sync, as a node with a pending pledge does, and waits for it.
     fn wait_durable(&mut self, end: LogPosition) {
         self.log.sync();
         loop {
@@ -184,7 +184,7 @@ fn with_last_block(earlier: Vec<Record<Bytes>>, last: Vec<Record<Bytes>>) -> One
 }
 
 #[test]
-fn what_was_durable_comes_back() {
+fn durable_records_are_read_back() {
     let directory = directory();
     let records = every_kind();
     let mut first = open(directory.path());
@@ -248,7 +248,7 @@ fn three_votes() -> Vec<Record<Bytes>> {
 
 /// A node that runs serves what it can from a log that is damaged under it, and says so.
 #[test]
-fn what_comes_before_an_unreadable_entry_is_read_and_the_damage_is_counted() {
+fn entries_before_an_unreadable_one_are_read_and_the_damage_is_counted() {
     let directory = directory();
     let mut log = open(directory.path());
     log.write(three_votes());
@@ -293,7 +293,7 @@ impl Opened {
 }
 
 #[test]
-fn a_peer_is_read_as_many_pieces_as_it_may_have() {
+fn a_read_for_a_peer_returns_as_many_pieces_as_allowed() {
     let directory = directory();
     let mut log = open(directory.path());
     let value = |slot: u64| vec![slot as u8; 25_000];
@@ -513,7 +513,7 @@ fn a_file_cut_short_is_damage() {
 }
 
 #[test]
-fn a_leftover_spare_is_worth_nothing() {
+fn a_leftover_spare_segment_is_ignored() {
     let directory = directory();
     open(directory.path()).write(vec![genesis()]);
     std::fs::write(directory.path().join("spare"), b"half of a segment").unwrap();
@@ -626,7 +626,7 @@ impl Faults for Diary {
 /// A killed process leaves a block that can be read and is not durable; after a failed sync, only
 /// writing it again makes it so.
 #[test]
-fn what_is_read_back_is_durable_before_the_log_is_open() {
+fn recovered_records_are_synced_before_the_log_opens() {
     let case = with_last_block(vec![genesis()], vec![accepted(1, b"value")]);
     let diary = Arc::new(Diary::default());
     let log = try_open(case.directory.path(), owner(), faulty(diary.clone())).unwrap();
@@ -695,7 +695,7 @@ impl Faults for Gate {
         if self.closed.load(Ordering::SeqCst) {
             self.syncs.fetch_add(1, Ordering::SeqCst);
             self.entered.lock().unwrap().send(()).unwrap();
-            // A test that failed leaves nobody to open the gate; its log must still be able to end.
+            // A failed test never opens the gate; its log must still be able to shut down.
             let _ = self.leave.lock().unwrap().recv_timeout(PATIENCE);
         }
         file.sync()

@@ -175,7 +175,7 @@ fn deleted_segments_that_come_back_change_nothing_even_if_they_are_damaged() {
 }
 
 #[test]
-fn a_needed_segment_that_is_missing_or_damaged_is_missed() {
+fn a_needed_segment_that_is_missing_or_damaged_is_detected() {
     let directory = directory();
     let mut log = Stepped::new(directory.path(), SMALL);
     log.choose(1..=100);
@@ -391,7 +391,7 @@ impl Faults for HungOpens {
 }
 
 #[test]
-fn a_segment_that_is_deleted_while_a_peer_is_read_from_it_is_no_damage() {
+fn a_segment_deleted_during_a_read_for_a_peer_is_no_damage() {
     let directory = directory();
     let disk = Arc::new(HungOpens::default());
     let mut log = try_open(directory.path(), owner(), faulty(disk.clone())).unwrap();

@@ -66,7 +66,7 @@ fn inventories_mean_what_they_mean_to_ansible() {
 fn list(python: &Path, place: &Path, folders: impl Iterator<Item = PathBuf>) {
     let empty = place.join("empty");
     std::fs::create_dir(&empty).unwrap();
-    // Nobody's own settings count.
+    // The user's own Ansible settings are ignored.
     let (settings, messages) = (place.join("ansible.cfg"), place.join("messages"));
     std::fs::write(&settings, "").unwrap();
     let mut ansible = Command::new(python)

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use paxos_ssh::paxos::record::{LogPosition, Record, Recovered};
 use std::collections::BTreeMap;
 
-/// A log as it was seen to be written.
+/// A log as the checks saw it being written.
 #[derive(Default)]
 struct Log {
     records: Vec<Record<Bytes>>,

@@ -17,7 +17,7 @@ pub struct Elections {
 }
 
 impl Elections {
-    /// Somebody started phase 1.
+    /// A proposer started phase 1.
     pub fn campaigning(&mut self) {
         self.campaigns += 1;
     }

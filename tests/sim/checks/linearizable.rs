@@ -67,7 +67,7 @@ impl Operation {
 pub struct Event {
     pub operation: Operation,
     pub begun: u64,
-    /// None if nobody knows what became of it.
+    /// None if the outcome is unknown.
     pub ended: Option<u64>,
 }
 
@@ -84,7 +84,7 @@ pub struct Registers {
     keys: BTreeMap<u64, Vec<Event>>,
     /// Operations in all histories that were searched.
     pub operations: u64,
-    /// Those of them of which nobody knows what became.
+    /// How many of them have an unknown outcome.
     pub unknown: u64,
     /// Histories whose search took too long.
     pub given_up: u64,
@@ -148,7 +148,7 @@ struct Search {
     steps: u64,
 }
 
-/// Stands for every value that nobody asked about again: those need not be told apart.
+/// Stands for every value that no later operation refers to: those need not be told apart.
 const UNSEEN: u64 = u64::MAX;
 
 impl Search {
@@ -269,7 +269,7 @@ pub mod tests {
         judge(false, &[event(1, 2, Read(Some(7)))]);
     }
 
-    pub fn what_overlaps_has_either_order_but_one() {
+    pub fn overlapping_operations_may_have_either_order_but_only_one() {
         let both = [event(1, 9, Write(1)), event(1, 9, Write(2))];
         let reads = |a, b| [event(10, 11, Read(Some(a))), event(12, 13, Read(Some(b)))];
         judge(true, &[both.to_vec(), reads(1, 1).to_vec()].concat());
@@ -277,7 +277,7 @@ pub mod tests {
         judge(false, &[both.to_vec(), reads(1, 2).to_vec()].concat());
     }
 
-    pub fn what_is_unknown_happens_late_or_never_but_once() {
+    pub fn a_write_of_unknown_outcome_applies_late_or_never_and_at_most_once() {
         let known = [event(1, 2, Write(1)), event(3, 0, Write(2))];
         let reads = |seen: [u64; 3]| {
             let reads = [5, 7, 9].into_iter().zip(seen);
@@ -290,7 +290,7 @@ pub mod tests {
         judge(false, &reads([1, 2, 1]));
     }
 
-    pub fn conditions_and_deletes_told_what_was_there() {
+    pub fn results_of_conditions_and_deletes_must_match_the_value() {
         let put = event(1, 2, Write(1));
         let put_if = |holds, told| WriteIf { holds, value: 2, told: Some(told) };
         judge(true, &[put, event(3, 4, put_if(Some(1), true)), event(5, 6, Read(Some(2)))]);

@@ -1,6 +1,6 @@
 //! Promises: never lowered, by a restart neither; never said before they are durable; and nothing
 //! is accepted below one. A promise tells of every vote, and a vote is said once it is durable.
-//! Whoever leads holds the promises of a quorum.
+//! A leader holds the promises of a quorum.
 //!
 //! Source: Lamport, "Paxos Made Simple" (2001), §2.2, P1a: an acceptor accepts a proposal numbered
 //! n iff it has not responded to a prepare request numbered above n; P2c, on what promises must

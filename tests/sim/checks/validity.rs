@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, HashSet};
 pub struct Validity {
     /// Digests, for many large values are refused and never stored.
     asked: HashSet<u64>,
-    /// Slots that opened a session, as somebody learned.
+    /// Slots that opened a session, as learned by any node.
     sessions: BTreeSet<Slot>,
 }
 
@@ -37,7 +37,7 @@ impl Validity {
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let bytes = match &entry.payload {
             Payload::Command(bytes) => bytes,
-            // Who the members are, operators decide; `members.rs` goes by it.
+            // Operators decide on the members; `members.rs` checks that.
             Payload::Noop | Payload::Configuration(_) | Payload::TruncationPoint(_) => return,
         };
         // Ticks, and what else nodes propose by themselves.

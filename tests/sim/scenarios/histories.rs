@@ -71,7 +71,7 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
         // Rivals that do not draw their waits at random, or never give way, make 8 of the latter.
         assert!(median <= 1, "[elections] {median} ballots after healing, in the median");
         assert!(p99 <= 5, "[elections] {p99} ballots after healing, in one of a hundred seeds");
-        // Nobody runs twice there; a node that has just restarted met a ballot of its last life.
+        // No node runs twice there; a restarted node met a ballot of its previous run.
         let are_few = total.false_clashes * 100 <= total.seeds;
         assert!(are_few, "[ballots] {} proposers clashed with nobody", total.false_clashes);
         let is_noticed = total.fenced * FENCED_OF >= forgot;
@@ -100,7 +100,7 @@ pub fn one_seed_is_one_history(runner: &Runner) {
 }
 
 /// What a person reads of a failure is written while the history is the same.
-pub fn writing_a_story_changes_nothing(runner: &Runner) {
+pub fn recording_events_does_not_change_a_history(runner: &Runner) {
     let shape = |seed| Shape::draw(&mut Random::new(seed));
     runner.for_each_seed(5, |seed, _| {
         let told = Tape::told();

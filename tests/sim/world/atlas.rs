@@ -94,7 +94,8 @@ impl Atlas {
         true
     }
 
-    /// The machine forgets more than the quorums bear: whoever does that demands that it notices.
+    /// The machine loses more than the quorums tolerate; the caller must check that this is
+    /// detected.
     pub fn forget_beyond(&mut self, machine: Machine) {
         self.damaged.insert(machine);
         self.forgetful.insert(machine);

@@ -1,4 +1,4 @@
-//! The clients: what they ask, of whom, and what they do when no answer comes.
+//! The clients: their requests, the nodes they use, and what they do without an answer.
 //!
 //! Some write keys of their own, each once; some write, compare, delete and read a few registers
 //! together; some read lists, page by page where a node has no store. Many requests carry a request
@@ -65,7 +65,7 @@ enum Told<T> {
     Refused,
     /// The same, for want of space.
     Full,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Unknown,
 }
 
@@ -101,7 +101,7 @@ struct Request {
     request_id: Option<String>,
     /// In the history, if the key is a register.
     register: Option<(Open, linearizable::Operation)>,
-    /// Whether an attempt may have been applied although nobody said so.
+    /// Whether an attempt may have been applied without an acknowledgement.
     perhaps: bool,
     /// What must be answered, of a request that is repeated although it was answered.
     known: Option<Outcome>,
@@ -206,9 +206,9 @@ struct Client {
     again: Option<Request>,
     /// What it last saw in each register, and since which revision it was there.
     seen: BTreeMap<u64, Option<(u64, u64)>>,
-    /// Asks nobody else, if somebody is named.
+    /// If set, the only node that it uses.
     only: Option<Machine>,
-    /// Asks for one thing of each kind, so that nobody is served only because somebody else is.
+    /// Makes one request of each kind, so that every node must serve by itself.
     is_probe: bool,
 }
 
@@ -247,7 +247,7 @@ impl Clients {
         self.clients.iter().map(|(id, client)| (*id, more(client))).collect()
     }
 
-    /// Whether everybody got so far, but for those who ask only somebody that is `lost`.
+    /// Whether all clients got so far, except those that use only a `lost` node.
     pub fn have_reached(&self, goal: &BTreeMap<u64, Done>, lost: impl Fn(Machine) -> bool) -> bool {
         let has =
             |client: &Client, goal| client.done.reaches(goal) || client.only.is_some_and(&lost);
@@ -569,7 +569,7 @@ impl World {
         }
     }
 
-    /// A write of a key that nobody else writes.
+    /// A write of a key that no other client writes.
     fn own_write(&mut self, id: u64) -> Request {
         let number = self.clients.next;
         let key = Bytes::from(format!("c{id}-{number}"));

@@ -109,7 +109,7 @@ impl File {
         if self.cache.len() < end {
             self.cache.resize(end, 0);
         }
-        // Whoever writes to a page makes it dirty, all of it.
+        // A write to a page makes the whole page dirty.
         for page in offset / PAGE_BYTES..=end.saturating_sub(1) / PAGE_BYTES {
             if let Some(held) = self.dropped.remove(&page) {
                 self.unsynced.push((page * PAGE_BYTES, held));
@@ -339,7 +339,7 @@ impl SimDisk {
 
 /// What the checks look at.
 impl SimDisk {
-    /// Whether the power went, and nobody noticed yet.
+    /// Whether there was a power cut that has not been handled yet.
     pub fn is_without_power(&self) -> bool {
         self.state().operations_left == Some(0)
     }
@@ -434,7 +434,7 @@ impl SimDisk {
         Some(what + ", and are not where they belong")
     }
 
-    /// Somebody empties the directory.
+    /// Empties the directory.
     pub fn wipe(&self) {
         let state = &mut *self.state();
         state.files.clear();
@@ -444,7 +444,7 @@ impl SimDisk {
         (state.sync_fails, state.lies, state.operations_left) = (false, false, None);
     }
 
-    /// Somebody copies the directory away: what the disk holds for sure.
+    /// Copies the durable contents of the directory.
     pub fn backup(&self) -> SimDisk {
         let state = self.state();
         let copy = SimDisk::new(0);

@@ -35,7 +35,7 @@ const SCRUB_SPEED: u32 = 10;
 const LIE_MICROS: (u64, u64) = (1_000, 400_000);
 
 impl World {
-    /// Has the log written and read if somebody waits for it.
+    /// Does the writes and reads of the log that the node waits for.
     pub fn write_soon(&mut self, machine: Machine) {
         self.stand_still(machine);
         self.read_soon(machine);
@@ -93,7 +93,7 @@ impl World {
         self.read_soon(machine);
     }
 
-    /// A tick passed: has written what nobody waits for, in time, and files checked.
+    /// On each tick: writes records that no message waits for when due, and checks files.
     pub fn write_lazily(&mut self, machine: Machine) {
         let now = self.now();
         if let Some(reader) = &mut self.nodes.get_mut(&machine).unwrap().reader {
@@ -194,7 +194,7 @@ impl World {
         drawn.max(steady.unwrap_or(0)).max(self.hangs_for(machine))
     }
 
-    /// A process that ends because its disk failed; somebody starts it again.
+    /// A process ends because its disk failed, and is restarted.
     pub fn end_by_itself(&mut self, machine: Machine) {
         self.kill(machine);
         self.nodes[&machine].disk.kill();

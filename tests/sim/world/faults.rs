@@ -30,11 +30,11 @@ pub enum Kind {
     Slow,
     /// A link holds messages back, and delivers them in a burst.
     Stall,
-    /// A connection breaks and is made anew; perhaps a redial is refused although nobody is dead.
+    /// A connection breaks and is made anew; a redial may be refused although the peer is alive.
     Reset,
     /// Connections that carry a snapshot break, again and again.
     CutTransfers,
-    /// Somebody wants another leader.
+    /// An operator requests a leadership transfer.
     Transfer,
     /// A time of day jumps.
     Wall,
@@ -48,7 +48,7 @@ pub enum Kind {
     DiskStall,
     /// Bits flip, a write lands elsewhere, or a directory is emptied: what a start notices.
     Damage,
-    /// Syncs were lies, or an old backup is put back: what nobody notices.
+    /// Silent loss: syncs did not persist, or an old backup is put back.
     Forget,
     /// Two machines are given each other's directories.
     Swap,
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// A fault that costs nobody anything for good. Answers whether there was anything to harm.
+    /// A fault without permanent damage. Returns whether there was anything to harm.
     fn passing(&mut self, kind: Kind, length: u64) -> bool {
         let is_of_links = matches!(
             kind,
@@ -283,7 +283,7 @@ impl World {
         self.after(length, Action::Mend(link));
     }
 
-    /// Whoever is thought to lead plays the leader's part in a partition, mostly.
+    /// The presumed leader usually takes the leader's place in a partition.
     fn partition(&mut self, length: u64) {
         let mut order: Vec<NodeId> = (1..=self.shape.roles.len() as u64).map(NodeId).collect();
         for at in (1..order.len()).rev() {

@@ -181,7 +181,7 @@ pub struct World {
     /// Where to go on reading a process's recorder.
     recorders: BTreeMap<Machine, (u64, u64)>,
     columns: Columns,
-    /// Proposers that noticed that somebody else has their id.
+    /// Proposers that noticed another process with their id.
     pub clashes: u64,
     /// Until when a machine's syncs take.
     pub stalls: BTreeMap<Machine, u64>,
@@ -480,7 +480,7 @@ impl World {
     pub fn heal_and_check(&mut self) {
         self.heal();
         if self.atlas.goes_beyond() || self.has_lost_too_much() {
-            // Nobody promises that the rest goes on, or that it knows all.
+            // There is no guarantee that the remaining nodes make progress, or know everything.
             let end = self.now() + LIVENESS_BOUND / 4;
             self.run(end, |_| false);
             self.clients.leave();
@@ -615,7 +615,7 @@ impl World {
         (status.leading == Some(ballot)).then_some((leader, ballot))
     }
 
-    /// Whoever leads under the highest ballot.
+    /// The leader with the highest ballot.
     pub fn newest_leader(&self) -> Option<NodeId> {
         let leading = |node: &SimNode| node.driver.as_ref()?.replica()?.status().leading;
         let leaders = self.nodes.values().filter_map(|node| Some((leading(node)?, node.id)));
@@ -707,7 +707,7 @@ impl World {
         }
     }
 
-    /// Whoever answers under this id: if two machines have it, either.
+    /// The machine that answers under this id; if two have it, either one.
     fn machine_of(&mut self, id: NodeId) -> Machine {
         let is_cloned = self.shape.cloned == Some(id.0);
         if is_cloned && self.random.per_mille(500) { NodeId(id.0 + CLONE) } else { id }

@@ -282,7 +282,7 @@ pub mod tests {
         order.iter().map(|a| order.iter().filter(|b| linked(*a, **b)).count()).collect()
     }
 
-    pub fn the_named_cases_leave_somebody_who_reaches_a_quorum() {
+    pub fn the_named_partitions_leave_a_node_that_reaches_a_quorum() {
         for count in [3, 5, 7] {
             let quorum = count as usize / 2 + 1;
             let loss = reaches(Partition::QuorumLoss, count);

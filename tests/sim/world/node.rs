@@ -302,7 +302,7 @@ impl SimNode {
         self.writer = Some(writer);
         self.reader = Some(reader);
         self.snapshots = worker;
-        // A start reads its log, and nobody waits for it.
+        // A start reads its log, but that blocks no request.
         self.waited.store(false, Ordering::Relaxed);
         Ok(found)
     }

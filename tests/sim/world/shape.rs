@@ -181,7 +181,7 @@ fn draw_roles(random: &mut Random) -> Vec<Mix> {
         _ => {
             let mut roles: Vec<Mix> =
                 (0..random.between(2, 6)).map(|_| Mix::draw(random)).collect();
-            // Nobody can do without any of the three.
+            // All three nodes are needed.
             let last = roles.len() - 1;
             roles[0].proposes |= !roles.iter().any(|mix| mix.proposes);
             roles[last].accepts |= !roles.iter().any(|mix| mix.accepts);

@@ -10,10 +10,10 @@ use paxos_ssh::paxos::record::Record;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// Records that were appended and that nobody has looked at yet.
+/// Appended records that the checks have not seen yet.
 pub type Appended = Arc<Mutex<Vec<Record<Bytes>>>>;
 
-/// Whether the driver read from the disk since somebody looked.
+/// Whether the driver read from the disk since the last check.
 pub type Waited = Arc<AtomicBool>;
 
 /// See the module's documentation.

@@ -1,10 +1,10 @@
-//! What may be lost, one by one, and what waits for whom.
+//! Nodes of each role are lost one by one: which requests go on, and which wait.
 
 use super::{ACCEPTORS, LEARNERS, ON_THE_WAY, PROPOSERS};
 use crate::harness::{Cluster, PATIENCE, Ran, poll_until};
 use std::time::Duration;
 
-/// What nobody may ever be told.
+/// The error that no client may ever get.
 const NEVER: &str = "not the leader";
 
 /// A request that must succeed, whatever is missing.
@@ -22,7 +22,7 @@ fn start(cluster: &Cluster, nodes: &[&'static str]) {
     cluster.wait_healthy();
 }
 
-/// Each node in turn, and at the end whoever leads then.
+/// Each node in turn, and finally the current leader.
 pub fn any_one_node_may_die(cluster: &Cluster) {
     let [.., leader] = [cluster.leader()];
     let followers = PROPOSERS.into_iter().filter(|node| *node != leader);
@@ -127,7 +127,7 @@ pub fn two_of_five_write_on(cluster: &Cluster) {
         }
     }
 
-    // Without their leader two, and then three, elect nobody.
+    // Without their leader, neither two nor three nodes can elect another.
     cluster.kill(leader);
     cluster.start(others[0]);
     let put = cluster.ssh(left, "paxos put nobody v --timeout 2s");

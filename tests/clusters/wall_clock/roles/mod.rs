@@ -57,7 +57,7 @@ fn every_node_serves_whatever_its_role() {
 }
 
 #[test]
-fn a_small_quorum_writes_on_but_elects_nobody() {
+fn a_small_quorum_keeps_writing_but_cannot_elect_a_leader() {
     let _alone = alone();
     let quorums = Quorums::Sizes { phase1: 4, phase2: 2 };
     losses::two_of_five_write_on(&Cluster::found_with(&FIVE, quorums));
@@ -76,7 +76,7 @@ fn a_request_outlives_all_proposers() {
 }
 
 #[test]
-fn what_clients_were_told_is_linearizable() {
+fn client_histories_are_linearizable() {
     let _alone = alone();
     let cluster = Cluster::found_with(&APART, Quorums::Majority);
     let nodes = ["c1", "a1", "l1", "p1", "l2", "p2"];

@@ -1,4 +1,4 @@
-//! What a node of each role says of itself, and what it does for whoever asks it.
+//! What a node of each role reports about itself, and how it serves clients.
 
 use super::{APART, LEARNERS};
 use crate::harness::Cluster;

@@ -54,7 +54,7 @@ fn number_in(table: &str, from: &str, to: &str) -> Option<String> {
         // Three columns are taken already.
         if is_it { columns.nth(INODE_COLUMN - 3) } else { None }
     });
-    // A connection that is closed already belongs to nobody.
+    // A closed connection has no owning process.
     number.filter(|number| *number != "0").map(str::to_owned)
 }
 

@@ -2,7 +2,7 @@
 //! two of them is shaped apart.
 //!
 //! Each node is known to everybody under an address of ours, behind which its own listener stands.
-//! Who dialled is seen as [`super::dialler`] sees it; whoever is no node is a client.
+//! [`super::dialler`] finds out which node dialled; any other process is a client.
 
 use super::dialler;
 use super::stream::{Shape, carry};
@@ -151,7 +151,7 @@ async fn listen(
                 true = closed => break,
                 accepted = bound.accept() => accepted,
             };
-            // A connection that broke while it waited is nobody's trouble.
+            // A connection that broke while it waited is ignored.
             let Ok((dialled, from)) = accepted else { continue };
             tokio::spawn(serve(Arc::clone(&wires), node, ports.own, dialled, from));
         }
@@ -171,7 +171,7 @@ async fn serve(wires: Arc<Wires>, node: usize, own: u16, dialled: TcpStream, fro
     let dialler = dialler.unwrap_or(wires.nodes.len());
     wires.dialled[dialler].fetch_add(1, Ordering::Relaxed);
     let Ok(reached) = TcpStream::connect((Ipv4Addr::LOCALHOST, own)).await else {
-        // Nobody listens there. What was accepted too early is refused late.
+        // The node does not listen. The proxy has accepted already, so it refuses late.
         let _gone = dialled.set_zero_linger();
         return;
     };
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_delayed_comes_late_and_in_order() {
+    fn delayed_bytes_arrive_late_and_in_order() {
         let Line { network, mut client, mut node, .. } = line();
         let slow = Shape { delay: A_WHILE, jitter: A_WHILE, ..Shape::default() };
         network.shape(network.clients(), 0, slow);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_is_one_and_a_closed_port_refuses() {
+    fn a_reset_reaches_both_ends_and_a_closed_port_refuses() {
         let Line { network, ports, mut client, mut node } = line();
         // It is listed a moment after the node took it.
         crate::harness::poll_until("it is reset", || (network.reset(0) == 1).then_some(()));
@@ -265,7 +265,7 @@ mod tests {
             assert_eq!(gone.kind(), ErrorKind::ConnectionReset);
         }
         network.refuse(0, true);
-        // One that waited to be taken when the port closed is reset.
+        // A connection that was still in the backlog when the port closed is reset.
         crate::harness::poll_until("it is refused", || {
             let error = TcpStream::connect(("127.0.0.1", ports.known)).err()?;
             (error.kind() == ErrorKind::ConnectionRefused).then_some(())
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lossy_way_breaks_connections() {
+    fn a_lossy_link_breaks_connections() {
         let Line { network, mut client, mut node, .. } = line();
         let breaks = Shape { reset_per_mille: 1000, ..Shape::default() };
         network.shape(network.clients(), 0, breaks);

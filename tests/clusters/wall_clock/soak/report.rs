@@ -1,4 +1,4 @@
-//! What a run amounts to, in the words of whoever reads its end only.
+//! The summary at the end of a run.
 
 use super::faults::Kind;
 use crate::linearizable::Event;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Clone)]
 pub struct Noted {
     pub kind: Kind,
-    /// Otherwise it was tried in vain: a disk that nobody noticed to be full.
+    /// Otherwise the fault had no effect, like a full disk that no node noticed.
     pub effective: bool,
     pub text: String,
     pub from: Instant,
@@ -111,7 +111,7 @@ fn the_longest_pause_is_the_one_around_its_fault() {
 }
 
 #[test]
-fn what_was_tried_in_vain_did_not_happen() {
+fn a_fault_without_effect_is_not_counted() {
     let now = Instant::now();
     let fault =
         |kind, effective| Noted { kind, effective, text: String::new(), from: now, to: now };

@@ -40,7 +40,7 @@ impl Rig {
 
 impl Drop for Rig {
     fn drop(&mut self) {
-        // Nobody may use a disk that is taken away, and the cluster's directory goes last.
+        // Disks must be unused when they are unmounted; the cluster's directory is removed last.
         self.cluster.end();
         if let Ok(disks) = &self.disks
             && std::thread::panicking()

@@ -227,7 +227,7 @@ fn one_connection_serves_many(cluster: &Cluster) {
     });
     let got = run(&mut over(&["node1", "paxos get mux7"]), b"").expect(0);
     assert_eq!(got.out(), "v\n");
-    // One that fails, and a shell that is refused, leave the others their connection.
+    // A failed command and a refused shell do not close the shared connection.
     run(&mut over(&["node1", "paxos nonsense"]), b"").expect(64);
     run(&mut over(&["node1"]), b"").expect(64);
     run(&mut over(&["node1", "paxos get mux0"]), b"").expect(0);

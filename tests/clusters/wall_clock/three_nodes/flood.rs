@@ -35,7 +35,7 @@ pub struct Told {
     pub refused: usize,
     /// Calls that waited at one moment.
     pub most_under_way: usize,
-    /// What nobody should be told here.
+    /// Errors that no client should get here.
     pub other: Vec<String>,
 }
 

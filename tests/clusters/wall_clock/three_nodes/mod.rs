@@ -81,7 +81,7 @@ fn get(cluster: &Cluster, node: &str, key: &str) -> Ran {
 }
 
 #[test]
-fn without_a_majority_nothing_is_claimed_and_everything_comes_back() {
+fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
     let _alone = alone();
     let cluster = Cluster::found();
     cluster.ssh("node1", "paxos put before v").expect(0);
@@ -220,7 +220,7 @@ fn a_node_that_lost_its_log_does_not_vote() {
     let cluster = Cluster::found();
     cluster.ssh("node1", "paxos put before v").expect(0);
     cluster.kill("node3");
-    // Somebody starts it all the same, with keys and settings, and it cannot know what it promised.
+    // It is started anyway, with keys and settings, but cannot know what it promised.
     fs::remove_dir_all(cluster.directory("node3").join("log")).expect("it had a log");
     let blank = start_by_hand(&cluster, "node3");
     poll_until("the blank node answers", || cluster.status("node3"));
@@ -236,7 +236,7 @@ fn a_node_that_lost_its_log_does_not_vote() {
         assert!(refusal.said().contains(word), "no {word}: {}", refusal.said());
     }
     assert_eq!(cluster.pid("node3"), None, "it was not founded anew");
-    // The others were seen to: two of three serve.
+    // The other nodes were deployed: two of three serve.
     assert_eq!(get(&cluster, "node2", "before").expect(0).out(), "v\n");
     cluster.ssh("node1", "paxos put after v").expect(0);
     assert_eq!(cluster.ssh("node1", "paxos status").exit(), 2);

@@ -1,4 +1,4 @@
-//! Whether the page of numbers tells the truth: what is on it was counted by somebody.
+//! Whether the metrics page is right: its numbers match what happened.
 
 use crate::harness::{Cluster, NODES, poll_until};
 use std::collections::BTreeMap;

@@ -79,7 +79,7 @@ impl Following {
         let out = BufReader::new(child.0.stdout.take().expect("it was piped"));
         let (sender, lines) = std::sync::mpsc::sync_channel(1024);
         std::thread::spawn(move || {
-            // Nobody listens once the test has seen enough.
+            // The receiver is gone once the test has seen enough.
             out.lines().map_while(Result::ok).all(|line| sender.send(line).is_ok())
         });
         Following { child, lines }

@@ -114,7 +114,7 @@ fn a_damaged_node_votes_and_serves_until_its_store_is_rebuilt() {
 }
 
 #[test]
-fn a_damaged_leader_leads_on() {
+fn a_damaged_leader_keeps_leading() {
     let (mut cluster, damaged) = Cluster::with_snapshots();
     cluster.damage_until_snapshot(damaged);
     cluster.stalled = Some(damaged);

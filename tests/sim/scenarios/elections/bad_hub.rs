@@ -58,7 +58,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(bad >= due, "[liveness] {bad} writes beside a bad disk, and {due} were due");
 }
 
-pub fn a_hub_with_a_bad_disk_serves_on(runner: &Runner) {
+pub fn a_hub_with_a_bad_disk_keeps_serving(runner: &Runner) {
     const SEEDS: u64 = 6;
     runner.for_each_seed(SEEDS, schedule);
 }

@@ -61,7 +61,7 @@ impl Cell {
         cases.into_iter().flat_map(sized)
     }
 
-    /// Whether whoever led before the cuts still reaches a quorum, itself included.
+    /// Whether the leader from before the cuts still reaches a quorum, itself included.
     fn leaves_the_leader_a_quorum(self) -> bool {
         let order: Vec<NodeId> = (1..=self.count).map(NodeId).collect();
         let cuts = self.partition.cuts(&order);
@@ -117,7 +117,7 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
     let recovered = world.run(bound, |world| (1..=count).any(|id| done(world, id)));
     assert!(recovered, "[liveness] {partition:?}: nothing is decided: {:?}", world.statuses());
     let first = world.micros() - at;
-    // A hop from the leader: linked to it, or to somebody who is.
+    // A hop from the leader: linked to it, or to a node that is.
     let linked = |a: NodeId, b: NodeId| a == b || !cuts.contains(&(a, b));
     let near = |world: &World| {
         let leader = world.newest_leader()?;
@@ -135,7 +135,7 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
     Recovery { first, all, campaigns }
 }
 
-/// The leader first, and somebody in the middle last.
+/// The leader first, and the hub last.
 fn order(world: &mut World, leader: NodeId) -> Vec<NodeId> {
     let count = world.nodes.len();
     let mut order: Vec<NodeId> = (1..=count as u64).map(NodeId).collect();

@@ -15,7 +15,7 @@ const SEEDS: u64 = 30;
 /// How long messages may be on their way, each way. The least pre-vote waits for 125 ms.
 const DISTANCES_MICROS: [u64; 3] = [100_000, 200_000, 300_000];
 
-/// From the start until somebody leads and all follow: some twenty of the longest round trips.
+/// From the start until all follow one leader: about twenty of the longest round trips.
 const ELECTED_MAX: Duration = Duration::from_secs(12);
 
 /// Writes that are then answered within the time that follows.

@@ -1,4 +1,4 @@
-//! Elections when exactly a quorum is left: every one of them must agree, and nobody may be late.
+//! Elections when exactly a quorum is left: every node must agree, and in time.
 //!
 //! With somebody to spare, a candidate does without a peer that still hears the old leader, or that
 //! promised a rival. Here it cannot, so what rivals and stale news cost shows nowhere better. The
@@ -33,7 +33,7 @@ const FOREVER_MICROS: u64 = 3_600_000_000;
 enum Loss {
     /// Its process ends, and some peers see their connection to it refused.
     Killed,
-    /// Every link to and from it is cut: nobody is told.
+    /// Every link to and from it is cut, without an error at either end.
     Silent,
 }
 

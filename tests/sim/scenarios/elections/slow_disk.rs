@@ -91,7 +91,7 @@ fn check(seed: u64, sync: Duration, tape: &Tape) -> u64 {
     took.as_millis() as u64
 }
 
-pub fn a_slow_disk_delays_a_leader_and_prevents_none(runner: &Runner) {
+pub fn a_slow_disk_delays_an_election_but_does_not_prevent_it(runner: &Runner) {
     check_seeds(runner, &[10, 100, 250, 400, 2_000]);
 }
 

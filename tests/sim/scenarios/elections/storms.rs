@@ -180,7 +180,7 @@ impl Storm {
             Links::Long if self.random.per_mille(50) => return,
             Links::Long => self.random.between(195_000, 205_000),
         };
-        // The prototype asks nobody before it campaigns.
+        // The prototype campaigns without a pre-vote.
         if self.policy == Policy::Program || !is_pre_vote {
             self.sent += 1;
             self.queue.insert((self.micros + delay, self.sent), (from, to, message));

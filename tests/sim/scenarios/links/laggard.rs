@@ -50,7 +50,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(level, "[liveness] {laggard} never gets level: {:?}", world.statuses());
 }
 
-pub fn a_laggard_gets_level_while_others_write(runner: &Runner) {
+pub fn a_lagging_node_catches_up_while_others_write(runner: &Runner) {
     const SEEDS: u64 = 3;
     runner.for_each_seed(SEEDS, schedule);
 }

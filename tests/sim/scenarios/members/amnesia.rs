@@ -31,10 +31,10 @@ const ON_ITS_WAY: Duration = Duration::from_millis(50);
 /// Links stand again well within this, and the first message tells.
 const NOTICED_MAX: Duration = Duration::from_secs(1);
 
-/// Somebody else leads well within this.
+/// Another node leads well within this time.
 const CUT_OFF: Duration = Duration::from_secs(2);
 
-/// How long nobody may be served where fewer than a quorum vote.
+/// How long the check watches that no request is served without a quorum of voters.
 const SILENCE: Duration = Duration::from_secs(5);
 
 const FOREVER_MICROS: u64 = 3_600_000_000;

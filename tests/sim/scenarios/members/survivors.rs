@@ -258,7 +258,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     lose_too_few_to_choose(seed, tape);
 }
 
-pub fn what_a_survivor_knows_to_be_chosen_stays_chosen(runner: &Runner) {
+pub fn entries_that_a_survivor_knows_as_chosen_stay_chosen(runner: &Runner) {
     let beyond = runner.for_each_seed(SEEDS, lose_while_catching_up);
     let lagged = beyond.iter().filter(|slots| **slots > 0).count();
     let most = beyond.iter().max().copied().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Queues that ordinary histories never fill: here somebody fills them on purpose.
+//! Queues that ordinary histories never fill are filled on purpose here.
 
 use crate::tape::Tape;
 use crate::world::World;
@@ -8,13 +8,13 @@ use paxos_ssh::paxos::ballot::NodeId;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// More wishes than may wait.
+/// More transfer requests than may wait.
 const WISHES: usize = 100;
 
-pub fn wishes_for_another_leader_do_not_pile_up() {
+pub fn leadership_transfer_requests_do_not_pile_up() {
     let mut world = World::new(1, Shape::calm(3), &Tape::off());
     let node = NodeId(1);
-    // Alone it finds no leader, so every wish waits.
+    // Alone it finds no leader, so every request waits.
     for peer in [NodeId(2), NodeId(3)] {
         world.network.cut((peer, node));
     }

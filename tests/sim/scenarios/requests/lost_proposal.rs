@@ -96,7 +96,7 @@ fn lose(seed: u64, reader: Reader, tape: &Tape) {
     let client = NodeId(4);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
-    // So that there is a session, and the client's node has found somebody to serve it.
+    // So that there is a session, and the client's node has found an upstream.
     for machine in [leader, client] {
         world.add_client_of(machine.0, machine);
     }

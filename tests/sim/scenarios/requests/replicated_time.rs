@@ -18,7 +18,7 @@ const SEEDS: u64 = 4;
 /// How long clients write without a pause.
 const LOADED: Duration = Duration::from_secs(10);
 
-/// How long nobody asks for anything.
+/// How long there are no requests.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// How long clients write so that there is a new stamp.

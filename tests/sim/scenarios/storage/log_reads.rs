@@ -24,7 +24,7 @@ const LED_WITHIN: Duration = Duration::from_secs(10);
 /// How long the disk hangs.
 const HANG: Duration = Duration::from_secs(5);
 
-/// How long the node that lags hears nobody but the leader: until it has asked for what it missed.
+/// How long the lagging node hears only the leader: until it has asked for what it missed.
 const ALONE_MICROS: u64 = 200_000;
 
 /// Within this time the leader has noticed that its disk hangs, and somebody else leads. It is half
@@ -60,7 +60,7 @@ fn lag(world: &mut World) -> [NodeId; 3] {
     rest(world, MISSED);
     world.clients.leave();
     rest(world, MISSED);
-    // Whoever starts has none of the old entries in memory.
+    // A restarted node has none of the old entries in memory.
     for machine in [leader, other] {
         world.crash(machine);
         assert!(world.start(machine), "its disk is sound");

@@ -120,7 +120,7 @@ fn is_receiving(world: &World, machine: NodeId) -> bool {
     driver.is_some_and(|driver| driver.status(&identity).snapshots.transfer.is_some())
 }
 
-/// The node hears nobody while its write is executed, and until the logs dropped the entry.
+/// The node receives nothing while its write is executed, and until the logs drop the entry.
 fn a_waiting_write_runs_once(seed: u64, tape: &Tape) {
     let mut cluster = Cluster::at_work(seed, &[], tape);
     let laggard = cluster.laggard;

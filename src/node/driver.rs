@@ -127,7 +127,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// For tests with small stores: from this size on, a store is dropped before that of a peer is
     /// loaded.
     pub fn set_large_store(&mut self, bytes: u64) {
-        self.snapshots.large_store = bytes;
+        self.snapshots.set_large_store(bytes);
     }
 
     /// The store as clients read it, renewed at the end of each batch; none on a node that keeps no
@@ -326,7 +326,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// A learner without a store goes on building one.
     fn build_store(&mut self) {
-        let Some(rebuild) = &mut self.snapshots.rebuild else { return };
+        let Some(rebuild) = self.snapshots.rebuild() else { return };
         if let Some(read) = rebuild.next_read(&self.node) {
             self.log.read_for_peer(read);
         }
@@ -366,7 +366,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return;
         }
         if let Message::Statement(Statement::Forward { commands, .. }) = &mut message {
-            if self.snapshots.dispute.stops_writes() {
+            if self.snapshots.stops_writes() {
                 return;
             }
             self.admission.hold_back(commands, &self.node, &self.network.outlook);
@@ -395,7 +395,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// A client of this node writes.
     fn on_write(&mut self, write: Write, now: Duration) {
-        if self.snapshots.dispute.stops_writes() {
+        if self.snapshots.stops_writes() {
             (write.reply)(Err(RequestError::stores_differ()));
         } else if self.log.is_full() {
             (write.reply)(Err(RequestError::Busy(
@@ -525,7 +525,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn on_read_back(&mut self, read: ReadBack) {
         if read.to == self.node.id() {
-            let Some(rebuild) = &mut self.snapshots.rebuild else { return };
+            let Some(rebuild) = self.snapshots.rebuild() else { return };
             return rebuild.read_back(read, self.node.now());
         }
         let ReadBack { to, first, entries, chosen, more } = read;
@@ -546,7 +546,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // A node without a store keeps the head alone.
         let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
         let newest = Newest::of(&loaded.head, bytes);
-        if self.snapshots.rebuild.is_none() {
+        if self.snapshots.rebuild().is_none() {
             return self.go_on_from(newest, loaded, source);
         }
         let head = Loaded { head: loaded.head.clone(), store: None, digest: 0 };
@@ -573,7 +573,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn apply(&mut self, slot: Slot, entry: &Arc<Entry<Bytes>>) {
-        if let Some(rebuild) = &mut self.snapshots.rebuild {
+        if let Some(rebuild) = self.snapshots.rebuild() {
             rebuild.applied(slot, entry);
         }
         let Some((command, outcome)) = self.node.apply(slot, entry) else { return };

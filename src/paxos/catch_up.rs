@@ -236,7 +236,9 @@ impl<V: Value> Replica<V> {
     ) -> Result<(), Offence> {
         let Piece { first, entries, chosen, more, truncation_point } = piece;
         let end = first.0.checked_add(entries.len() as u64);
-        if first.0 == 0 || end.is_none_or(|end| end.saturating_sub(1) > chosen.0) {
+        // A peer that is further behind than this node answers without entries.
+        let is_beyond = |end: u64| !entries.is_empty() && end - 1 > chosen.0;
+        if first.0 == 0 || end.is_none_or(is_beyond) {
             return Err(Offence::Malformed);
         }
         self.learner.hear(from, chosen);

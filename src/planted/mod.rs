@@ -227,6 +227,8 @@ mod switch {
         CopyIsSecondOpinion = "copy-is-second-opinion",
         /// A node that restarts forgets that its store differs from another.
         DisputeForgotten = "dispute-forgotten",
+        /// Logs drop the entries of a snapshot that another store contradicts.
+        DisputedEntriesDropped = "disputed-entries-dropped",
         /// The log drops entries before the snapshot that includes them is durable.
         TruncatedBeforeSnapshot = "truncated-before-snapshot",
         /// A node goes on from a snapshot that is older than what it knows.

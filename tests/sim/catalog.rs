@@ -74,6 +74,7 @@ pub const SCENARIOS: &[Scenario] = named![
     storage::stores::a_witness_without_room_drops_entries_and_raises_an_alarm,
     storage::stores::a_learner_leaves_only_when_enough_others_hold_its_data,
     storage::stores::a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute,
+    storage::stores::a_sound_store_catches_up_from_the_log_during_a_dispute,
     storage::stores::a_copied_store_is_no_second_opinion,
     storage::stores::damaged_stores_are_found_within_an_hour,
     storage::stores::a_snapshot_takes_the_place_of_an_unreadable_entry,

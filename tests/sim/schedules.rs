@@ -44,6 +44,7 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
         stores::a_dispute_lasts_until_an_operator_ends_it,
         &[Bug::DisputedSnapshotSent, Bug::DisputeForgotten],
     ),
+    (stores::logs_keep_their_entries_in_a_dispute, &[Bug::DisputedEntriesDropped]),
     (stores::a_copy_outvotes_no_store, &[Bug::CopyIsSecondOpinion]),
     (stores::an_unreadable_entry_is_replaced, &[Bug::DamagedEntryStays]),
     (slow_disk::schedule, &[Bug::SlowPromiseGivenUp]),

@@ -1,9 +1,9 @@
 //! Whether the cluster would go on well with other members. The leader looks before it proposes
 //! them: a configuration that governs once is replaced only by a quorum of its own.
 
-use crate::node::snapshots::copies::copies_needed;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
+use crate::node::state::store_copies::copies_needed;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::{Configuration, Member, Roles};
@@ -142,16 +142,29 @@ fn last_store(
         has_one && network.answers(*id, node.now())
     };
     let staying = || next.learners().filter(|id| now.keeps_store(*id));
+    let is_disputed = network.copies.disputed.contains(&leaves);
+    let hint = |usual: &str| {
+        if !is_disputed {
+            return usual.to_owned();
+        }
+        format!(
+            "repeat this when another learner runs and has caught up. If it cannot, because no log \
+             has its next entries, only {name} holds the newest writes: demote the other learner \
+             instead, and correct the damaged values by hand"
+        )
+    };
     if !staying().any(|id| has_store(&id) && lag(id, node, network).is_none()) {
         let message =
             format!("{name} may have the only store: no other learner answers with a current one");
-        return Some(refused(message, "repeat this when another learner runs and has caught up"));
+        return Some(refused(
+            message,
+            hint("repeat this when another learner runs and has caught up"),
+        ));
     }
     let dropped = network.copies.dropped(node);
     let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =
         staying().partition(|id| has_store(id) && holds(*id, dropped, node, network));
     // The others get no snapshot before a store in dispute is given up.
-    let is_disputed = network.copies.disputed.contains(&leaves);
     let needed = if is_disputed { 1 } else { copies_needed(next, staying().count()) };
     let is_short = holding.len() < needed && dropped > Slot(0) && !planted!(LastCopyLeaves);
     is_short.then(|| {
@@ -162,7 +175,10 @@ fn last_store(
             holding.len(),
             lacking.join(", ")
         );
-        refused(message, "repeat this when these run and have caught up, or add another learner")
+        refused(
+            message,
+            hint("repeat this when these run and have caught up, or add another learner"),
+        )
     })
 }
 

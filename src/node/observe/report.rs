@@ -7,7 +7,6 @@ use super::status::{
 };
 use crate::node::requests::admission::Admission;
 use crate::node::snapshots::NodeSnapshots;
-use crate::node::snapshots::store_rebuild::StoreRebuild;
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::{Peer, PeerTable, Silence};
@@ -77,7 +76,7 @@ pub(crate) fn status(
     let others = voteless.iter().filter(|id| **id != node.id());
     ailments.extend(others.clone().map(|id| voteless_ailment(&node.name(*id))));
     // A learner has caught up only when its store has.
-    let built = snapshots.rebuild.as_ref().and_then(StoreRebuild::slot).unwrap_or_default();
+    let built = snapshots.rebuilt_slot().unwrap_or_default();
     let problem = snapshots.problem();
     ailments.extend(snapshots.ailments(node));
     let snapshots = snapshot_status(node, snapshots);

@@ -4,10 +4,11 @@
 //! majority agrees. From cluster version 4 on, the node also notes on its disk what it must know of
 //! this after a restart, and the leader asks for snapshots that the size of the log would not.
 
-use super::NodeSnapshots;
-use super::store_rebuild::StoreRebuild;
-use crate::disk::snapshots::Loaded;
+use super::digests::{HeldSnapshots, TELL_EVERY};
+use super::dispute::Dispute;
+use super::own::OwnSnapshots;
 use crate::disk::snapshots::store_notes::StoreNotes;
+use crate::disk::snapshots::{Loaded, Snapshots};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, World};
@@ -18,7 +19,7 @@ use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::peer::PeerMessage;
 use crate::wire::peer::store_claim::{Holding, StoreClaim};
 use std::time::Duration;
-use tracing::{error, warn};
+use tracing::error;
 
 /// How often the stores are compared at least. The rest of the hour is for writing the snapshots.
 const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
@@ -28,8 +29,12 @@ const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
 const COMPARE_IN_DISPUTE_EVERY: Duration = Duration::from_secs(60);
 
 /// See the module's documentation.
-#[derive(Debug, Default)]
-pub(crate) struct Comparison {
+#[derive(Debug)]
+pub(super) struct Comparison {
+    held: HeldSnapshots,
+    dispute: Dispute,
+    /// When the other nodes were last told again what this one holds.
+    told: Duration,
     /// Whether the cluster is known to be at version 4 or later.
     has_flags: bool,
     /// The configuration whose learners are compared.
@@ -47,36 +52,78 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// Of a node that starts with these notes. Only a cluster of version 4 has any.
-    pub(crate) fn new(notes: StoreNotes) -> Comparison {
-        Comparison { has_flags: notes != StoreNotes::default(), notes, ..Comparison::default() }
+    /// Of a node that starts with these notes, and perhaps from a snapshot. Only a cluster of
+    /// version 4 has any notes.
+    pub(super) fn new(me: NodeId, notes: StoreNotes, loaded: Option<&Loaded>) -> Comparison {
+        let mut held = HeldSnapshots::new(me, notes.clone());
+        if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
+            held.taken(loaded.head.point.slot, loaded.digest);
+        }
+        Comparison {
+            dispute: Dispute::new(held.is_in_doubt()),
+            held,
+            told: Duration::ZERO,
+            has_flags: notes != StoreNotes::default(),
+            members: None,
+            notes,
+            claim: None,
+            durable: None,
+            asked: (Slot(0), Duration::ZERO),
+            wanted: Slot(0),
+        }
+    }
+
+    pub(super) fn held(&self) -> &HeldSnapshots {
+        &self.held
+    }
+
+    pub(super) fn dispute(&self) -> &Dispute {
+        &self.dispute
+    }
+
+    /// This node's store is about to be the snapshot of this slot that the peer sent.
+    pub(super) fn copies(&mut self, slot: Slot, source: NodeId, disk: &mut dyn Snapshots) {
+        self.held.copies(slot, source);
+        self.keep_notes(disk);
+    }
+
+    /// The snapshot that a peer sent has replaced the store.
+    pub(super) fn copied(&mut self) {
+        self.held.copied();
+    }
+
+    /// This node's store is gone.
+    pub(super) fn forget_own(&mut self) {
+        self.held.forget_own();
     }
 
     /// A peer's snapshot is at this version.
     pub(super) fn saw_version(&mut self, version: u16) {
         self.has_flags |= version >= COORDINATION_VERSION;
     }
-}
 
-impl NodeSnapshots {
-    /// A peer says something of its store.
+    /// A peer says something of its store. Answers whether the digests may have changed.
     pub(super) fn on_claim(
         &mut self,
         from: NodeId,
         claim: StoreClaim,
-        node: &mut Node<impl World>,
+        disk: &mut dyn Snapshots,
+        node: &Node<impl World>,
         network: &mut Network<impl Peers>,
-    ) {
+    ) -> bool {
         if !node.is_member(from) {
-            return;
+            return false;
         }
-        self.follow_learners(node);
-        self.comparison.has_flags |= claim.has_flags();
+        self.follow_learners(node, disk);
+        self.has_flags |= claim.has_flags();
         match claim {
-            StoreClaim::Durable(slot) => return network.copies.set_durable(from, slot),
+            StoreClaim::Durable(slot) => {
+                network.copies.set_durable(from, slot);
+                return false;
+            }
             StoreClaim::Wanted(slot) => {
-                self.comparison.wanted = self.comparison.wanted.max(slot);
-                return;
+                self.wanted = self.wanted.max(slot);
+                return false;
             }
             StoreClaim::Nothing => {
                 self.held.forget(from);
@@ -90,89 +137,96 @@ impl NodeSnapshots {
                 }
             }
         }
-        self.discard_if_outvoted(node);
+        true
     }
 
     /// This node's store has this digest at this slot.
-    pub(crate) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
-        self.follow_learners(node);
+    pub(super) fn compare(
+        &mut self,
+        slot: Slot,
+        digest: u64,
+        node: &Node<impl World>,
+        disk: &mut dyn Snapshots,
+    ) {
+        self.follow_learners(node, disk);
         for peer in self.held.taken(slot, digest) {
             differs(&node.name(peer), slot);
         }
-        self.discard_if_outvoted(node);
     }
 
     /// Keeps up with the members and the version of the cluster.
-    fn follow_learners(&mut self, node: &Node<impl World>) {
-        self.comparison.has_flags |= node.applied.has_marks();
+    fn follow_learners(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
+        self.has_flags |= node.applied.has_marks();
         let Some(newest) = node.newest() else { return };
-        if self.comparison.members.replace(newest.number) != Some(newest.number) {
+        if self.members.replace(newest.number) != Some(newest.number) {
             self.held.set_stores(newest.learners().collect());
-            self.look_for_dispute(node);
+            self.look_for_dispute(node, disk);
         }
     }
 
     /// The digests have changed.
-    pub(super) fn look_for_dispute(&mut self, node: &Node<impl World>) {
-        self.dispute.look(&self.held, self.comparison.has_flags, node.now());
-        self.keep_notes();
+    pub(super) fn look_for_dispute(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
+        self.dispute.look(&self.held, self.has_flags, node.now());
+        self.keep_notes(disk);
     }
 
-    pub(super) fn keep_notes(&mut self) {
+    fn keep_notes(&mut self, disk: &mut dyn Snapshots) {
         let notes = self.held.notes();
-        if self.comparison.has_flags && notes != self.comparison.notes {
-            self.comparison.notes = notes.clone();
-            self.disk.note(notes);
+        if self.has_flags && notes != self.notes {
+            self.notes = notes.clone();
+            disk.note(notes);
         }
     }
 
     /// A tick passed; the log is durable up to this slot.
-    pub(super) fn tick_comparison(
+    pub(super) fn tick(
         &mut self,
         durable: Slot,
+        own: &OwnSnapshots,
+        disk: &mut dyn Snapshots,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        self.follow_learners(node);
+        self.follow_learners(node, disk);
         let differing = self.held.differing().keys().chain(self.dispute.parties());
         let discarded: Vec<NodeId> =
             differing.copied().filter(|id| network.lacks_store(*id)).collect();
         discarded.iter().for_each(|peer| self.held.forget(*peer));
         if self.dispute.is_open() || !discarded.is_empty() {
-            self.look_for_dispute(node);
+            self.look_for_dispute(node, disk);
         }
-        if node.applied.compared_at() > self.comparison.asked.0 {
-            self.comparison.asked = (node.applied.compared_at(), node.now());
+        if node.applied.compared_at() > self.asked.0 {
+            self.asked = (node.applied.compared_at(), node.now());
         }
         let copies = &mut network.copies;
         copies.set_durable(node.id(), node.applied.store().map_or(Slot(0), |_| durable));
-        copies.are_reported = self.comparison.has_flags;
+        copies.are_reported = self.has_flags;
         copies.disputed.clone_from(self.dispute.parties());
         let dropped = copies.dropped(node);
         let has_caught_up = self.durable_claim(node, network).is_some_and(|durable| {
-            self.comparison.durable.is_none_or(|told| told < dropped && dropped <= durable)
+            self.durable.is_none_or(|told| told < dropped && dropped <= durable)
         });
-        if has_caught_up || self.claim(node) != self.comparison.claim {
-            self.tell(node, network);
+        if has_caught_up || self.claim(own, node) != self.claim {
+            self.tell(own, node, network);
         } else if !network.copies.untold.is_empty() {
             let untold = std::mem::take(&mut network.copies.untold);
-            self.tell_those(|id| untold.contains(&id), node, network);
+            self.tell_those(|id| untold.contains(&id), own, node, network);
         }
     }
 
     /// What there is to say of this node's newest snapshot.
-    fn claim(&self, node: &Node<impl World>) -> Option<StoreClaim> {
+    fn claim(&self, own: &OwnSnapshots, node: &Node<impl World>) -> Option<StoreClaim> {
         let has_store = node.applied.store().is_some();
         match self.held.newest().filter(|_| has_store) {
-            Some(_) if self.is_install_unlogged() => None,
-            Some(held) if self.comparison.has_flags => Some(StoreClaim::Snapshot(held)),
+            Some(_) if own.is_install_unlogged() => None,
+            Some(held) if self.has_flags => Some(StoreClaim::Snapshot(held)),
             // Without the flag that says so, a copy would count as a second opinion.
             Some(_) if self.held.may_echo_source() => None,
             Some(held) => {
                 Some(StoreClaim::Snapshot(Holding { is_copy: false, is_disputed: false, ..held }))
             }
             None => {
-                let had_one = matches!(self.comparison.claim, Some(StoreClaim::Snapshot(_)));
+                let had_one = matches!(self.claim, Some(StoreClaim::Snapshot(_)));
                 let needs_one = node.lacks_store() || (has_store && node.lacks_entries());
                 (had_one || needs_one).then_some(StoreClaim::Nothing)
             }
@@ -184,67 +238,79 @@ impl NodeSnapshots {
         node: &Node<impl World>,
         network: &Network<impl Peers>,
     ) -> Option<Slot> {
-        let is_due = self.comparison.has_flags && node.applied.store().is_some();
+        let is_due = self.has_flags && node.applied.store().is_some();
         is_due.then(|| network.copies.durable(node.id()))
     }
 
+    /// Repeats what this node holds if that is due, and answers whether it was. New snapshots do
+    /// not put this off: under load they come more often than this.
+    pub(super) fn tell_again(
+        &mut self,
+        own: &OwnSnapshots,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) -> bool {
+        let is_due = node.now().saturating_sub(self.told) >= TELL_EVERY;
+        if is_due {
+            self.told = node.now();
+            self.tell(own, node, network);
+        }
+        is_due
+    }
+
     /// Tells all other nodes with a role what this one holds.
-    pub(crate) fn tell(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+    pub(super) fn tell(
+        &mut self,
+        own: &OwnSnapshots,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
         network.copies.untold.clear();
-        self.tell_those(|_| true, node, network);
-        self.comparison.claim = self.claim(node);
-        self.comparison.durable = self.durable_claim(node, network);
+        self.tell_those(|_| true, own, node, network);
+        self.claim = self.claim(own, node);
+        self.durable = self.durable_claim(node, network);
     }
 
     fn tell_those(
         &self,
         is_told: impl Fn(NodeId) -> bool,
+        own: &OwnSnapshots,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
         let members = node.newest().into_iter().flat_map(Configuration::participants);
         let others: Vec<NodeId> = members.filter(|id| *id != node.id() && is_told(*id)).collect();
         let durable = self.durable_claim(node, network).map(StoreClaim::Durable);
-        for claim in self.claim(node).into_iter().chain(durable).filter(|_| !others.is_empty()) {
+        for claim in self.claim(own, node).into_iter().chain(durable).filter(|_| !others.is_empty())
+        {
             network.send(&others, PeerMessage::Snapshot(claim.message()));
         }
     }
 
-    /// The slot of which this node needs the stores to take a snapshot, or of a later one.
-    fn wanted(&self, node: &Node<impl World>) -> Option<Slot> {
-        match self.rebuild {
-            Some(StoreRebuild::Fetching(from)) => {
-                let from = from.max(Slot(1));
-                self.held.all().all(|(_, held)| held.slot < from).then_some(from)
-            }
-            Some(_) => None,
-            None => self.wanted_for_repair(node),
-        }
-    }
-
-    /// Has all stores take a snapshot at one slot, if there is a reason to.
+    /// Has all stores take a snapshot at one slot, if there is a reason to. This node needs one of
+    /// the slot `own`, or of a later one.
     pub(super) fn ask_for_snapshots(
         &mut self,
+        own: Option<Slot>,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        let own = self.wanted(node);
-        let wanted = std::mem::take(&mut self.comparison.wanted).max(own.unwrap_or_default());
+        let wanted = std::mem::take(&mut self.wanted).max(own.unwrap_or_default());
         let leader = node.replica().and_then(|replica| replica.status().leader);
-        let Some(leader) = leader.filter(|_| self.comparison.has_flags) else { return };
+        let Some(leader) = leader.filter(|_| self.has_flags) else { return };
         if leader != node.id() {
             if let Some(slot) = own {
                 network.send(&[leader], PeerMessage::Snapshot(StoreClaim::Wanted(slot).message()));
             }
             return;
         }
-        let (asked_at, when) = self.comparison.asked;
+        let (asked_at, when) = self.asked;
         let since = node.now().saturating_sub(when);
         let is_due = (since >= COMPARE_EVERY && self.held.stores().len() > 1)
             || (asked_at < wanted && wanted <= node.applied.slot().next())
             || (since >= COMPARE_IN_DISPUTE_EVERY && self.lacks_an_opinion(node, network));
         if is_due && let Some((replica, effects)) = node.protocol() {
-            // A truncation point that drops nothing; see `due_snapshots`.
+            // A truncation point that drops nothing; see `schedule`.
             replica.propose_truncation(Slot(0), effects);
         }
     }
@@ -274,10 +340,10 @@ impl NodeSnapshots {
     ) -> bool {
         let is_learner = node.newest().is_some_and(|newest| newest.keeps_store(to));
         let is_contested = self.dispute.is_open()
-            || (self.comparison.has_flags && self.held.is_in_doubt())
+            || (self.has_flags && self.held.is_in_doubt())
             || self.held.outvoted_at().is_some();
         let needs_rows = is_learner || !network.lacks_store(to);
-        self.is_damaged || (is_contested && needs_rows && !planted!(DisputedSnapshotSent))
+        is_contested && needs_rows && !planted!(DisputedSnapshotSent)
     }
 
     /// Whether this node takes no snapshot with rows from any peer. One that lacks the newest
@@ -286,28 +352,40 @@ impl NodeSnapshots {
         self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent)
     }
 
-    /// Whether a peer's snapshot turned out to be in dispute while it came. It is removed then.
-    pub(crate) fn rejects(&mut self, loaded: &Loaded, node: &Node<impl World>) -> bool {
+    /// Whether another store differs from this snapshot of a peer, and no majority backs it.
+    pub(super) fn contests(&self, loaded: &Loaded, node: &Node<impl World>) -> bool {
         let slot = loaded.head.point.slot;
-        let is_rejected = loaded.store.is_some()
+        loaded.store.is_some()
             && slot > node.applied.slot()
             && knows_members(node)
             && self.held.is_contested((slot, loaded.digest))
-            && !planted!(DisputedSnapshotSent);
-        if is_rejected {
-            warn!(%slot, "a peer's snapshot is not installed: another store differs from it");
-            self.disk.reject(slot);
-            self.not_installed(node);
-            self.transfer.refused(node.now());
-        }
-        is_rejected
+            && !planted!(DisputedSnapshotSent)
+    }
+
+    /// Whether a learner that can be reached may still contradict this node's snapshot of the slot.
+    pub(super) fn awaits_digests(
+        &self,
+        slot: Slot,
+        node: &Node<impl World>,
+        network: &Network<impl Peers>,
+    ) -> bool {
+        let may_tell = |id| network.outlook.link(id) == Some(true) && !network.lacks_store(id);
+        self.has_flags
+            && node.applied.store().is_some()
+            && self.held.undecided(slot).any(may_tell)
+            && !planted!(DisputedEntriesDropped)
+    }
+
+    /// Whether this node is no learner any more, and is about to discard a disputed store.
+    pub(super) fn leaves_in_doubt(&self, node: &Node<impl World>) -> bool {
+        self.held.is_in_doubt() && !self.held.stores().contains(&node.id())
     }
 
     /// A peer's snapshot is not kept. A node that still has its store holds no copy of it.
-    pub(super) fn not_installed(&mut self, node: &Node<impl World>) {
+    pub(super) fn not_installed(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         if node.applied.store().is_some() {
             self.held.not_copied();
-            self.keep_notes();
+            self.keep_notes(disk);
         }
     }
 }

@@ -2,82 +2,61 @@
 //!
 //! Two decisions rest on it. The leader lets nodes without a store drop entries once min(Q2,
 //! configured learners) hold a snapshot of them; and it lets a learner leave once min(Q2, learners
-//! that stay) have durably applied all that was dropped (`member_checks`).
+//! that stay) have durably applied all that was dropped (`members/checks.rs`).
 
-use super::NodeSnapshots;
+use super::comparison::Comparison;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
+use crate::node::state::store_copies::copies_needed;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::configuration::Configuration;
 use crate::paxos::message::DiskHealth;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::telemetry::snapshot_metrics::SnapshotMetrics;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tracing::{error, warn};
 
 /// A truncation point that is not chosen within this time is proposed again.
 const PROPOSE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// What the learners have said of their disks.
+/// How often the leader looks whether nodes without a store may drop entries. One that has run
+/// out of room has half a segment left.
+const RELEASE_EVERY: Duration = Duration::from_millis(100);
+
+/// The leader's decision to let nodes without a store drop entries.
 #[derive(Debug, Default)]
-pub(crate) struct StoreCopies {
-    /// The last slot that a log may have dropped, or is about to.
-    dropped: Slot,
-    /// The last slot that each store would include after a crash.
-    durable: BTreeMap<NodeId, Slot>,
-    /// The nodes whose link came up since this one last told what it holds.
-    pub(crate) untold: BTreeSet<NodeId>,
-    /// The learners whose stores are in dispute.
-    pub(crate) disputed: BTreeSet<NodeId>,
-    /// Whether learners report more than their snapshots: they do from cluster version 4 on.
-    pub(crate) are_reported: bool,
+pub(super) struct Release {
+    /// When it last looked whether they may.
+    looked: Duration,
+    /// The last slot that it proposed they drop, and when.
+    proposed: (Slot, Duration),
+    /// This node leads, and let the logs drop up to this slot though too few stores hold it.
+    too_few_copies: Option<Slot>,
 }
 
-impl StoreCopies {
-    /// The last slot that some log may have dropped, as far as this node knows.
-    pub(crate) fn dropped(&self, node: &Node<impl World>) -> Slot {
-        self.dropped.max(node.applied.droppable()).max(node.dropped())
+impl Release {
+    /// What is wrong and what to do, while too few stores hold what the logs have dropped.
+    pub(super) fn ailment(&self) -> Option<(String, String)> {
+        self.too_few_copies.map(|_| (TOO_FEW_COPIES.into(), MORE_COPIES.into()))
     }
 
-    /// The last slot that the store of this learner is known to hold durably.
-    pub(crate) fn durable(&self, learner: NodeId) -> Slot {
-        self.durable.get(&learner).copied().unwrap_or_default()
-    }
-
-    pub(super) fn set_durable(&mut self, learner: NodeId, slot: Slot) {
-        self.durable.insert(learner, slot);
-    }
-
-    /// A learner holds a snapshot of this slot, and so its log drops the entries.
-    pub(super) fn has_snapshot(&mut self, learner: NodeId, slot: Slot) {
-        self.dropped = self.dropped.max(slot);
-        self.set_durable(learner, self.durable(learner).max(slot));
-    }
-
-    /// The link to a peer stands. It may have started anew, over another disk.
-    pub(crate) fn link_up(&mut self, peer: NodeId) {
-        self.durable.remove(&peer);
-        self.untold.insert(peer);
-    }
-}
-
-/// How many stores must hold what the logs drop.
-pub(crate) fn copies_needed(members: &Configuration, learners: usize) -> usize {
-    members.quorums().phase2().min(learners).max(1)
-}
-
-impl NodeSnapshots {
     /// Has the log say, if this node leads, up to where nodes without a store may drop entries: as
     /// far as enough stores hold an equal snapshot. `has_room` is about this node's log.
-    pub(super) fn release_entries(
+    pub(super) fn tick(
         &mut self,
         has_room: bool,
+        comparison: &Comparison,
+        numbers: &SnapshotMetrics,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
+        if node.now().saturating_sub(self.looked) < RELEASE_EVERY {
+            return;
+        }
+        self.looked = node.now();
         let (me, droppable) = (node.id(), node.applied.droppable());
         let Some(replica) = node.replica().filter(|replica| replica.is_leading()) else {
-            self.numbers.single_store.set(0);
+            numbers.single_store.set(0);
             self.too_few_copies = None;
             return;
         };
@@ -92,8 +71,8 @@ impl NodeSnapshots {
         stores.retain(|id| *id == me || followers.contains(id));
         let configured = governing.learners().count();
         let counted = if planted!(OnlyLiveStoresCount) { stores.len() } else { configured };
-        let safe = self.held.agreed(&stores, copies_needed(governing, counted));
-        let on_any = self.held.agreed(&stores, 1);
+        let safe = comparison.held().agreed(&stores, copies_needed(governing, counted));
+        let on_any = comparison.held().agreed(&stores, 1);
         let is_full = |id: &NodeId| if *id == me { !has_room } else { is_full(*id, node, network) };
         let forced = on_any.filter(|_| on_any > safe && waiting.iter().any(is_full));
         self.too_few_copies.take_if(|slot| safe >= Some(*slot));
@@ -101,7 +80,8 @@ impl NodeSnapshots {
         let is_single =
             !waiting.is_empty() && stores.len() < 2 && (on_any.is_some() || has_dropped);
         // The members that the copies were counted for must be those that will have them.
-        let may_move = !waiting.is_empty() && !replica.is_changing() && !self.dispute.is_open();
+        let may_move =
+            !waiting.is_empty() && !replica.is_changing() && !comparison.dispute().is_open();
         let (proposed, when) = self.proposed;
         let is_due = |slot: &Slot| *slot > proposed || node.now() >= when + PROPOSE_AGAIN_AFTER;
         if let Some(slot) = forced.or(safe).filter(|at| may_move && *at > droppable && is_due(at)) {
@@ -112,19 +92,19 @@ impl NodeSnapshots {
             } else if is_single {
                 warn!(%slot, "only one store will hold the data up to this slot; {MORE_COPIES}");
             }
-            network.copies.dropped = network.copies.dropped.max(slot);
+            network.copies.will_drop(slot);
             if let Some((replica, effects)) = node.protocol() {
                 replica.propose_truncation(slot, effects);
             }
         }
-        self.numbers.single_store.set(i64::from(is_single || self.too_few_copies.is_some()));
+        numbers.single_store.set(i64::from(is_single || self.too_few_copies.is_some()));
     }
 }
 
-pub(super) const TOO_FEW_COPIES: &str =
+const TOO_FEW_COPIES: &str =
     "a node without a store has no room for its log, and drops entries that too few stores hold";
 
-pub(super) const MORE_COPIES: &str = "make a backup, and start or add another learner";
+const MORE_COPIES: &str = "make a backup, and start or add another learner";
 
 /// Whether a peer said that its log has no room left.
 fn is_full(peer: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {

@@ -12,6 +12,11 @@ use crate::disk::snapshots::store_notes::StoreNotes;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::wire::peer::store_claim::Holding;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// How often other nodes are told again which snapshot this one holds. They may have missed it, or
+/// started since.
+pub(super) const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// So many of this node's own digests are remembered, for peers that write their snapshots more
 /// slowly.
@@ -88,6 +93,13 @@ impl HeldSnapshots {
     /// Whether this node's store differs from another, and no majority backs it.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.differing.values().any(|slot| *slot > self.backed_at)
+    }
+
+    /// The other learners that have yet to tell of this slot, unless a majority agrees already.
+    pub(super) fn undecided(&self, slot: Slot) -> impl Iterator<Item = NodeId> {
+        let has_told = move |id: &NodeId| self.peers.get(id).is_some_and(|held| held.slot >= slot);
+        let others = self.stores.iter().copied().filter(|id| *id != self.me);
+        others.filter(move |id| self.backed_at < slot && !has_told(id))
     }
 
     /// Whether this node's store is a copy that could help its source to outvote another store.

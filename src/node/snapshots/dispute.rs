@@ -4,8 +4,7 @@
 //! A dispute ends when a majority agrees, or when an operator takes the role of learner from the
 //! nodes whose stores are damaged.
 
-use super::TELL_EVERY;
-use super::digests::HeldSnapshots;
+use super::digests::{HeldSnapshots, TELL_EVERY};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;

@@ -1,37 +1,36 @@
-//! What becomes of this node's snapshots: it has them written, and then drops from its log what
-//! they hold.
+//! Snapshots and stores of a running node. [`NodeSnapshots`] only connects these state machines:
 //!
-//! The order is what matters. A snapshot is durable first; then the log gets a record that says
-//! where it begins from now on; and once that record is durable, older snapshots may go. So after a
-//! crash at any moment there is a snapshot that the log goes on from.
-//!
-//! Other nodes are told which snapshot this one holds: they compare the digest of the rows with
-//! their own, and get the snapshot from here if they lack entries. While one does, the entries
-//! after that snapshot stay in the log, or the next truncation would make the transfer useless.
+//! * `own`: writes this node's snapshots when [`schedule`] says so, and truncates the log;
+//! * `send` and `receive`: transfer a snapshot to a node that lacks entries;
+//! * `comparison`: compares the stores by their `digests`, and keeps a `dispute` open;
+//! * `store_changes`: gives a store up, and has `store_rebuild` build another;
+//! * `copies`: lets nodes without a store drop entries once enough disks hold them;
+//! * `repair`: replaces a damaged file of the log by a snapshot.
 
 mod comparison;
-pub(crate) mod copies;
+mod copies;
 mod digests;
 mod dispute;
+mod own;
 mod receive;
 mod repair;
 pub mod schedule;
 mod send;
 mod store_changes;
-pub(crate) mod store_rebuild;
+mod store_rebuild;
 
-use crate::disk::Log;
 use crate::disk::engine::old_views::ViewOrigin;
 use crate::disk::snapshots::reader::head_in;
 use crate::disk::snapshots::{
-    Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
+    Loaded, PieceWanted, RebuildStep, SnapshotEvent, SnapshotPiece, Snapshots,
 };
+use crate::disk::{Log, LogDamage};
 use crate::node::state::acceptor_log::AcceptorLog;
 use crate::node::state::applied::free_elsewhere;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, World};
-use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
+use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::record::LogPosition;
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
@@ -40,115 +39,33 @@ use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_claim::StoreClaim;
 use bytes::Bytes;
 use comparison::Comparison;
-use copies::{MORE_COPIES, TOO_FEW_COPIES};
+use copies::Release;
 use digests::HeldSnapshots;
-use dispute::Dispute;
+pub(crate) use own::Newest;
+use own::OwnSnapshots;
 use receive::{Progress, SnapshotTransfer};
 use repair::LogRepair;
 use schedule::Due;
 use send::Readers;
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
-use store_changes::{LARGE_STORE_BYTES, Room};
+use store_changes::{RoleChange, StoreChanges};
 use store_rebuild::StoreRebuild;
-use tracing::{info, warn};
-
-/// How often other nodes are told again which snapshot this one holds. They may have missed it, or
-/// started since.
-pub(crate) const TELL_EVERY: Duration = Duration::from_secs(10);
-
-/// How often the leader looks whether nodes without a store may drop entries. One that has run
-/// out of room has half a segment left.
-const RELEASE_EVERY: Duration = Duration::from_millis(100);
-
-/// Snapshots that are remembered while they are written: the disk writes one, and a newer one takes
-/// the place of one that waits.
-const WRITING_MAX: usize = 8;
-
-/// So many snapshots are left out while a peer reads an earlier one. The log then holds what came
-/// since, at most 1.25 times the store, and a peer may be five times as slow as one that
-/// gets a snapshot between two.
-const LEFT_OUT_MAX: u32 = 4;
-
-/// A snapshot that is being written.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Writing {
-    time: ClusterTime,
-    /// Once it is durable, the log needs no entry up to this slot.
-    covers: Slot,
-    /// It takes the place of a damaged file, at a slot at which no other node takes one.
-    pub(crate) is_extra: bool,
-}
-
-/// The newest snapshot of this node.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Newest {
-    pub(crate) slot: Slot,
-    /// Replicated time at that slot.
-    pub(crate) time: ClusterTime,
-    /// How long its file is, if this process knows.
-    pub(crate) bytes: Option<u64>,
-}
-
-impl Newest {
-    pub(crate) fn of(head: &SnapshotHead, bytes: Option<u64>) -> Newest {
-        Newest { slot: head.point.slot, time: head.time, bytes }
-    }
-}
-
-/// What the log is to drop.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Truncation {
-    pub(crate) snapshot: Slot,
-    pub(crate) covers: Slot,
-    /// It waits for no peer any longer.
-    pub(crate) is_overdue: bool,
-}
+use tracing::{error, info, warn};
 
 /// See the module's documentation.
 pub(crate) struct NodeSnapshots {
-    pub(crate) disk: Box<dyn Snapshots>,
-    pub(crate) transfer: SnapshotTransfer,
+    disk: Box<dyn Snapshots>,
+    own: OwnSnapshots,
     readers: Readers,
-    pub(crate) held: HeldSnapshots,
-    /// While this node is a learner without a store.
-    pub(crate) rebuild: Option<StoreRebuild>,
-    /// See [`LARGE_STORE_BYTES`].
-    pub(crate) large_store: u64,
-    pub(crate) room: Room,
-    /// Its snapshots are those of a store that it discarded.
-    pub(crate) is_damaged: bool,
-    /// The disk may still refuse snapshots without rows.
-    pub(crate) wants_rows: bool,
-    /// They wait until the log is durable up to the position. A start removes a snapshot of slots
-    /// that its log does not know, and other nodes might have dropped them by then.
-    pub(crate) unlogged: VecDeque<(LogPosition, Snapshot)>,
-    pub(crate) writing: BTreeMap<Slot, Writing>,
-    pub(crate) newest: Option<Newest>,
-    pub(crate) truncation: Option<Truncation>,
-    /// How many snapshots were left out, one after the other.
-    left_out: u32,
-    /// Once the log is durable up to the position, snapshots before this one may go.
-    pub(crate) obsolete: Option<(LogPosition, Slot)>,
-    durable: LogPosition,
-    /// Before this position the log says that it goes on from the last snapshot of a peer.
-    installed_at: LogPosition,
-    /// When the other nodes were last told again what this one holds.
-    told: Duration,
-    /// When it last looked whether nodes without a store may drop entries.
-    released: Duration,
-    /// The last slot that it proposed they drop, and when.
-    pub(crate) proposed: (Slot, Duration),
-    pub(crate) comparison: Comparison,
-    pub(crate) dispute: Dispute,
-    pub(crate) repair: Option<LogRepair>,
-    /// This node leads, and let the logs drop up to this slot though too few stores hold it.
-    pub(crate) too_few_copies: Option<Slot>,
+    transfer: SnapshotTransfer,
+    comparison: Comparison,
+    changes: StoreChanges,
+    release: Release,
+    repair: LogRepair,
     /// The store whose old views are kept within their bound.
     viewed: Option<ViewOrigin>,
     /// Why the last snapshot was not written, or not taken over from a peer.
-    pub(crate) problem: Option<String>,
-    pub(crate) numbers: SnapshotMetrics,
+    problem: Option<String>,
+    numbers: SnapshotMetrics,
 }
 
 impl NodeSnapshots {
@@ -160,42 +77,15 @@ impl NodeSnapshots {
         end: LogPosition,
         numbers: SnapshotMetrics,
     ) -> NodeSnapshots {
-        // The process before may have ended between the snapshot and its record in the log. What a
-        // snapshot without rows covers, only the log can say.
-        let truncation = loaded.map(|loaded| {
-            let snapshot = loaded.head.point.slot;
-            let covers = if loaded.store.is_some() { snapshot } else { Slot(0) };
-            Truncation { snapshot, covers, is_overdue: false }
-        });
-        let mut held = HeldSnapshots::new(id, disk.notes());
-        if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
-            held.taken(loaded.head.point.slot, loaded.digest);
-        }
         NodeSnapshots {
-            comparison: Comparison::new(disk.notes()),
-            dispute: Dispute::new(held.is_in_doubt()),
+            comparison: Comparison::new(id, disk.notes(), loaded),
             disk,
-            transfer: SnapshotTransfer::default(),
+            own: OwnSnapshots::new(loaded, end),
             readers: Readers::default(),
-            held,
-            rebuild: None,
-            large_store: LARGE_STORE_BYTES,
-            room: Room::NotMade,
-            is_damaged: false,
-            wants_rows: true,
-            unlogged: VecDeque::new(),
-            writing: BTreeMap::new(),
-            newest: loaded.map(|loaded| Newest::of(&loaded.head, None)),
-            truncation,
-            left_out: 0,
-            obsolete: None,
-            durable: end,
-            told: Duration::ZERO,
-            released: Duration::ZERO,
-            proposed: (Slot(0), Duration::ZERO),
-            installed_at: end,
-            repair: None,
-            too_few_copies: None,
+            transfer: SnapshotTransfer::default(),
+            changes: StoreChanges::new(),
+            release: Release::default(),
+            repair: LogRepair::default(),
             viewed: None,
             problem: None,
             numbers,
@@ -203,21 +93,41 @@ impl NodeSnapshots {
     }
 
     pub(crate) fn newest(&self) -> Option<Newest> {
-        self.newest
+        self.own.newest()
     }
 
     pub(crate) fn held(&self) -> &HeldSnapshots {
-        &self.held
+        self.comparison.held()
     }
 
     pub(crate) fn problem(&self) -> Option<&str> {
         self.problem.as_deref()
     }
 
+    /// Whether stores differ, and have for so long that writes are refused.
+    pub(crate) fn stops_writes(&self) -> bool {
+        self.comparison.dispute().stops_writes()
+    }
+
+    /// The store that is being built, while this node is a learner without one.
+    pub(crate) fn rebuild(&mut self) -> Option<&mut StoreRebuild> {
+        self.changes.rebuild_mut()
+    }
+
+    /// The last slot that the store which is being built includes.
+    pub(crate) fn rebuilt_slot(&self) -> Option<Slot> {
+        self.changes.rebuild().and_then(StoreRebuild::slot)
+    }
+
+    /// From this size on, a store is dropped before that of a peer is loaded.
+    pub(crate) fn set_large_store(&mut self, bytes: u64) {
+        self.changes.set_large_store(bytes);
+    }
+
     /// What is wrong with stores or files, beside [`NodeSnapshots::problem`], and what to do.
     pub(crate) fn ailments(&self, node: &Node<impl World>) -> Vec<(String, String)> {
-        let too_few = self.too_few_copies.map(|_| (TOO_FEW_COPIES.into(), MORE_COPIES.into()));
-        [self.dispute.ailment(node), self.repair_ailment(), too_few].into_iter().flatten().collect()
+        let dispute = self.comparison.dispute().ailment(node);
+        [dispute, self.repair.ailment(), self.release.ailment()].into_iter().flatten().collect()
     }
 
     /// The snapshot that comes from a peer, if one does.
@@ -226,67 +136,20 @@ impl NodeSnapshots {
     }
 
     pub(crate) fn depths(&self) -> [Depth; 2] {
-        [
-            self.readers.depth(),
-            Depth::new("snapshots being written", self.writing.len(), WRITING_MAX),
-        ]
+        [self.readers.depth(), self.own.depth()]
     }
 
-    /// Has a snapshot written, unless a peer reads one: the log would drop the entries that the
-    /// peer needs next.
+    /// A snapshot is due. None is written while a store is built, which needs the entries.
     pub(crate) fn take(&mut self, due: Due, node: &Node<impl World>) {
-        if self.rebuild.is_some() {
-            // The new store needs the entries.
-            return;
+        let is_read = self.readers.oldest(node.now()).is_some();
+        if self.changes.rebuild().is_none() && self.own.admits(&due, is_read) {
+            self.own.write(due, false, node.effects.end(), &mut *self.disk);
         }
-        if due.snapshot.store.is_none() && self.may_hold_rows_after(due.covers) {
-            return;
-        }
-        if self.readers.oldest(node.now()).is_some() && self.left_out < LEFT_OUT_MAX {
-            self.left_out += 1;
-            return;
-        }
-        self.left_out = 0;
-        self.write(due, false, node);
-    }
-
-    pub(crate) fn write(
-        &mut self,
-        Due { snapshot, covers }: Due,
-        is_extra: bool,
-        node: &Node<impl World>,
-    ) {
-        let (slot, time) = (snapshot.head.point.slot, snapshot.head.time);
-        if self.writing.len() == WRITING_MAX {
-            self.writing.pop_first();
-        }
-        self.writing.insert(slot, Writing { time, covers, is_extra });
-        if planted!(TruncatedBeforeSnapshot) {
-            self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue: true });
-        }
-        // The first stays, or a slow log would let none through.
-        if self.unlogged.len() > 1 {
-            self.unlogged.pop_back();
-        }
-        self.unlogged.push_back((node.effects.end(), snapshot));
-        self.persisted(self.durable);
-    }
-
-    /// Whether the snapshot of a former learner may be the only one of its slot. It then stays, and
-    /// no head takes its place.
-    fn may_hold_rows_after(&self, covered: Slot) -> bool {
-        self.newest.is_some_and(|newest| covered <= newest.slot)
     }
 
     /// The log is durable up to the position.
     pub(crate) fn persisted(&mut self, position: LogPosition) {
-        self.durable = self.durable.max(position);
-        while let Some((_, due)) = self.unlogged.pop_front_if(|(after, _)| *after <= self.durable) {
-            self.disk.take(due);
-        }
-        if let Some((_, slot)) = self.obsolete.take_if(|(after, _)| *after <= self.durable) {
-            self.disk.keep_from(slot);
-        }
+        self.own.persisted(position, &mut *self.disk);
     }
 
     /// A tick passed. `logs_end` says whether the cluster's version is known to have snapshots.
@@ -302,39 +165,39 @@ impl NodeSnapshots {
             log.expect_truncation();
         }
         self.follow_role(node);
-        self.make_room(node);
+        let received = self.transfer.progress().map(|progress| progress.received_bytes);
+        if self.changes.make_room(received, node, &mut *self.disk) {
+            self.clear(false);
+        }
         self.end_old_views(node);
-        self.tick_comparison(log.durable_slot(), node, network);
+        self.comparison.tick(log.durable_slot(), &self.own, &mut *self.disk, node, network);
         self.repair_log(log.damage(), node);
         self.readers.serve(&mut *self.disk, now);
         self.disk.logged(node.applied.since_snapshot());
-        self.truncate(node);
-        self.persisted(self.durable);
+        if !log.has_room() {
+            self.own.await_comparison(now, |_| false);
+        }
+        self.truncate(node, network);
+        self.own.follow_log(&mut *self.disk);
         self.tick_transfer(node, network);
-        // New snapshots do not put this off: under load they come more often than this.
-        if now.saturating_sub(self.told) >= TELL_EVERY {
-            self.told = now;
-            self.tell(node, network);
-            self.ask_for_snapshots(node, network);
+        if self.comparison.tell_again(&self.own, node, network) {
+            self.comparison.ask_for_snapshots(self.wanted(node), node, network);
         }
-        if now.saturating_sub(self.released) >= RELEASE_EVERY {
-            self.released = now;
-            self.release_entries(log.has_room(), node, network);
-        }
+        self.release.tick(log.has_room(), &self.comparison, &self.numbers, node, network);
     }
 
     fn tick_transfer(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
-        let rows_from = match self.rebuild {
+        let rows_from = match self.changes.rebuild() {
             Some(StoreRebuild::Clearing) => return,
-            Some(StoreRebuild::Fetching(from)) => Some(from),
+            Some(StoreRebuild::Fetching(from)) => Some(*from),
             Some(StoreRebuild::Replaying(_)) | None => None,
         };
         if rows_from.is_some() || node.lacks_entries() {
             let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
-            self.transfer.shun(if self.awaits_verdict(node) {
+            self.transfer.shun(if self.comparison.awaits_verdict(node) {
                 members.copied().collect()
             } else {
-                self.held.outvoted_peers()
+                self.held().outvoted_peers()
             });
         }
         self.transfer.tick(rows_from, node, network);
@@ -351,17 +214,46 @@ impl NodeSnapshots {
         self.viewed = origin;
     }
 
-    /// Drops from the log what a durable snapshot holds, unless a peer will ask for it soon.
-    fn truncate(&mut self, node: &mut Node<impl World>) {
-        let Some(Truncation { snapshot, covers, is_overdue }) = self.truncation else { return };
-        let is_read = self.readers.oldest(node.now()).is_some_and(|read| read < snapshot);
-        if is_read && !is_overdue {
-            return;
+    /// No entry is dropped while stores are in dispute: a store that lags gets no snapshot then,
+    /// and the store here may be discarded.
+    fn truncate(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
+        let is_awaited = |slot| self.comparison.awaits_digests(slot, node, network);
+        self.own.await_comparison(node.now(), is_awaited);
+        let is_disputed = self.comparison.dispute().is_open() && node.applied.store().is_some();
+        if !(is_disputed || self.comparison.leaves_in_doubt(node))
+            || planted!(DisputedEntriesDropped)
+        {
+            self.own.truncate(self.readers.oldest(node.now()), node);
         }
-        self.truncation = None;
-        let Some((replica, effects)) = node.protocol() else { return };
-        replica.truncate(covers, effects);
-        self.obsolete = Some((effects.end(), snapshot));
+    }
+
+    /// The slot of which this node needs the stores to take a snapshot, or of a later one.
+    fn wanted(&self, node: &Node<impl World>) -> Option<Slot> {
+        match self.changes.rebuild() {
+            Some(StoreRebuild::Fetching(from)) => {
+                let from = Slot(1).max(*from);
+                self.held().all().all(|(_, held)| held.slot < from).then_some(from)
+            }
+            Some(_) => None,
+            None => self.repair.wanted(self.newest(), node),
+        }
+    }
+
+    fn repair_log(&mut self, damage: Option<LogDamage>, node: &Node<impl World>) {
+        if self.repair.needs_snapshot(damage, self.problem.is_some(), &self.own, node) {
+            self.write_from_memory(node);
+        }
+    }
+
+    /// Writes a snapshot of the last applied slot. Peers may need it to catch up, and this node
+    /// needs it at its next start. A node that builds a store gets one with that store.
+    fn write_from_memory(&mut self, node: &Node<impl World>) {
+        if self.changes.rebuild().is_none()
+            && self.own.is_extra(node.applied.slot()) != Some(false)
+            && let Some(due) = repair::from_memory(node)
+        {
+            self.own.write(due, true, node.effects.end(), &mut *self.disk);
+        }
     }
 
     /// Another node says something about snapshots.
@@ -392,7 +284,10 @@ impl NodeSnapshots {
                 self.on_piece(from, piece, node, network);
             }
             SnapshotMessage::Held { slot, digest } => {
-                self.on_claim(from, StoreClaim::of(slot, digest), node, network);
+                let claim = StoreClaim::of(slot, digest);
+                if self.comparison.on_claim(from, claim, &mut *self.disk, node, network) {
+                    self.discard_if_outvoted(node);
+                }
             }
         }
     }
@@ -410,8 +305,7 @@ impl NodeSnapshots {
             self.comparison.saw_version(head.cluster_version);
         }
         if let Some((slot, source)) = self.transfer.take_source() {
-            self.held.copies(slot, source);
-            self.keep_notes();
+            self.comparison.copies(slot, source, &mut *self.disk);
         }
         for piece in pieces {
             self.numbers.received_bytes.inc_by(piece.bytes.len() as u64);
@@ -430,20 +324,21 @@ impl NodeSnapshots {
             SnapshotEvent::Taken { slot, digest, bytes, took } => {
                 info!(%slot, bytes, ?took, "a snapshot was written");
                 self.numbers.write_seconds.observe(took);
-                let is_extra = self.writing.get(&slot).is_some_and(|writing| writing.is_extra);
-                self.taken(slot, bytes);
+                let is_extra = self.own.is_extra(slot) == Some(true);
+                self.own.taken(slot, bytes, node.now());
+                self.problem = None;
                 if node.applied.store().is_some() && !is_extra {
                     self.compare(slot, digest, node);
-                    self.tell(node, network);
+                    self.comparison.tell(&self.own, node, network);
                 }
-                self.truncate(node);
+                self.truncate(node, network);
             }
-            SnapshotEvent::Cleared => self.cleared(node),
+            SnapshotEvent::Cleared => self.changes.cleared(node, &mut *self.disk),
             SnapshotEvent::Failed { slot, why } => {
                 self.fail(format!("the snapshot of slot {slot} was not written: {why}"));
             }
             SnapshotEvent::Damaged { slot, why } => {
-                if self.newest.is_none_or(|newest| newest.slot != slot) {
+                if self.newest().is_none_or(|newest| newest.slot != slot) {
                     return warn!(why, "peers do not get this snapshot any more");
                 }
                 self.fail(format!("the newest snapshot of this node cannot be read: {why}"));
@@ -452,7 +347,7 @@ impl NodeSnapshots {
                 }
             }
             SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes }) => {
-                if self.withholds(to, node, network) {
+                if self.changes.is_damaged() || self.comparison.withholds(to, node, network) {
                     // The peer turns to another node.
                     bytes.clear();
                 }
@@ -469,7 +364,7 @@ impl NodeSnapshots {
             }
             SnapshotEvent::Refused { slot, why } => {
                 self.transfer.refused(node.now());
-                self.not_installed(node);
+                self.comparison.not_installed(node, &mut *self.disk);
                 self.fail(format!("a peer's snapshot of slot {slot} is of no use here: {why}"));
             }
             SnapshotEvent::Loaded(_) => {}
@@ -482,18 +377,6 @@ impl NodeSnapshots {
         self.problem = Some(problem);
     }
 
-    fn taken(&mut self, slot: Slot, bytes: u64) {
-        let written = self.writing.remove(&slot);
-        self.writing = self.writing.split_off(&slot);
-        self.problem = None;
-        let Some(Writing { time, covers, .. }) = written else { return };
-        if self.newest.is_none_or(|newest| newest.slot < slot) {
-            self.newest = Some(Newest { slot, time, bytes: Some(bytes) });
-            let is_overdue = self.truncation.is_some();
-            self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue });
-        }
-    }
-
     /// The transfer is over. Answers how long the peer's file is, if this node had asked for it.
     pub(crate) fn loaded(&mut self) -> Option<u64> {
         let bytes = self.transfer.progress().map(|progress| progress.bytes);
@@ -501,20 +384,105 @@ impl NodeSnapshots {
         bytes
     }
 
-    /// Whether a start would still remove the snapshot that came from a peer.
-    pub(crate) fn is_install_unlogged(&self) -> bool {
-        self.durable < self.installed_at
+    /// Whether a peer's snapshot turned out to be in dispute while it came. It is removed then.
+    pub(crate) fn rejects(&mut self, loaded: &Loaded, node: &Node<impl World>) -> bool {
+        let is_rejected = self.comparison.contests(loaded, node);
+        if is_rejected {
+            let slot = loaded.head.point.slot;
+            warn!(%slot, "a peer's snapshot is not installed: another store differs from it");
+            self.disk.reject(slot);
+            self.comparison.not_installed(node, &mut *self.disk);
+            self.transfer.refused(node.now());
+        }
+        is_rejected
     }
 
     /// The node went on from a peer's snapshot, and the log says so before this position.
     pub(crate) fn installed(&mut self, newest: Newest, end: LogPosition) {
         info!(slot = %newest.slot, "goes on from a snapshot of a peer");
         self.numbers.installed.inc();
-        self.held.forget_own();
-        self.installed_at = end;
+        self.comparison.forget_own();
+        self.own.installed(newest, end);
         self.problem = None;
-        self.newest = Some(newest);
-        self.truncation = None;
-        self.obsolete = Some((end, newest.slot));
+    }
+
+    /// This node's store has this digest at this slot.
+    pub(crate) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
+        self.comparison.compare(slot, digest, node, &mut *self.disk);
+        self.discard_if_outvoted(node);
+    }
+
+    /// Another digest is known.
+    fn discard_if_outvoted(&mut self, node: &mut Node<impl World>) {
+        if let Some(slot) = self.held().outvoted_at() {
+            error!(
+                %slot,
+                "the store of this node differs from those of a majority, and is rebuilt from a \
+                 peer's snapshot; have this machine's memory and disk checked"
+            );
+            self.numbers.stores_discarded.inc();
+            node.applied.drop_store();
+            self.changes.begin();
+            self.clear(true);
+        }
+        self.comparison.look_for_dispute(node, &mut *self.disk);
+    }
+
+    fn follow_role(&mut self, node: &mut Node<impl World>) {
+        let is_in_doubt = self.held().is_in_doubt();
+        match self.changes.follow_role(node) {
+            None => {}
+            Some(RoleChange::NeedsStore) => self.clear(is_in_doubt),
+            Some(RoleChange::NeedsNone) => {
+                if is_in_doubt {
+                    warn!("this node is no learner any more, and discards its disputed store");
+                    self.numbers.stores_discarded.inc();
+                    self.clear(true);
+                }
+                self.comparison.forget_own();
+                self.comparison.look_for_dispute(node, &mut *self.disk);
+                self.disk.rebuild(RebuildStep::Cancel);
+            }
+        }
+    }
+
+    /// Ends all work on the snapshots of the store that is gone.
+    fn clear(&mut self, was_damaged: bool) {
+        self.changes.lost_store(was_damaged);
+        self.comparison.forget_own();
+        self.own.abandon();
+        self.transfer = SnapshotTransfer::default();
+        self.disk.rebuild(RebuildStep::Begin { was_damaged });
+    }
+
+    /// The new store begins with this snapshot of a peer, if the log goes on from there.
+    pub(crate) fn rebuild_from(
+        &mut self,
+        newest: Newest,
+        loaded: Loaded,
+        node: &mut Node<impl World>,
+    ) {
+        let digest = loaded.digest;
+        if self.changes.begin_with(newest, loaded, node) {
+            self.comparison.forget_own();
+            self.compare(newest.slot, digest, node);
+        }
+    }
+
+    /// Takes the new store into use if it has caught up, and answers whether it did.
+    pub(crate) fn finish_rebuild(&mut self, node: &mut Node<impl World>) -> bool {
+        let Some(replay) = self.changes.take_finished(node) else { return false };
+        let applied = node.applied.slot();
+        info!(slot = %applied, "the new store is in use");
+        node.applied.adopt(replay.applied);
+        self.comparison.copied();
+        self.own.rebuilt(replay.base);
+        self.problem = None;
+        let base = replay.base.map_or(Slot(0), |newest| newest.slot);
+        self.disk.rebuild(RebuildStep::Done { base, applied });
+        if let Some(due) = node.applied.take_due_snapshot() {
+            self.take(due, node);
+        }
+        true
     }
 }

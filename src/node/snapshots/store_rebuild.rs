@@ -10,7 +10,7 @@
 //! Nothing here is durable. After a crash the newest snapshot either has rows, and the node starts
 //! with them, or has none, and all of this begins again.
 
-use super::Newest;
+use super::own::Newest;
 use crate::disk::ReadBack;
 use crate::disk::snapshots::Loaded;
 use crate::node::state::applied::{Applied, PREFETCHED_MAX, free_elsewhere};

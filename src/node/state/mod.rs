@@ -11,6 +11,7 @@ pub(crate) mod node;
 pub(crate) mod own_votes;
 pub(crate) mod peer_health;
 pub mod settings;
+pub(crate) mod store_copies;
 pub mod timeouts;
 mod value;
 pub mod world;

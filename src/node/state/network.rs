@@ -4,10 +4,10 @@
 use super::node::Node;
 use super::peer_health::{Peer, PeerTable, Silence};
 use super::settings::Timeouts;
+use super::store_copies::StoreCopies;
 use super::timeouts::{self, Measured, Smoothed};
 use super::world::{Peers, TICK, World};
 use crate::node::observe::status::PeerState;
-use crate::node::snapshots::copies::StoreCopies;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::Pledge;
 use crate::paxos::replica::Replica;

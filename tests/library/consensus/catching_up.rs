@@ -269,3 +269,11 @@ fn answers_to_repeated_questions_do_not_keep_a_slow_line_full() {
     }
     assert_eq!((laggard.replica.status().chosen, line.len()), (chosen, 0));
 }
+
+#[test]
+fn the_empty_answer_of_a_peer_that_is_further_behind_is_no_offence() {
+    let mut laggard = Laggard::new();
+    laggard.effects.take_notes();
+    laggard.is_told(NodeId(1), Slot(CHOSEN.0 + 5), 0);
+    assert_eq!(laggard.effects.take_notes(), []);
+}

@@ -11,8 +11,9 @@
 
 use super::members::Members;
 use super::{Machine, violated};
+use crate::world::CLONE;
 use bytes::Bytes;
-use paxos_ssh::paxos::ballot::Slot;
+use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::configuration::Configuration;
 use paxos_ssh::paxos::message::{Entry, Payload};
 use std::collections::BTreeMap;
@@ -106,7 +107,10 @@ impl Copies {
 
     fn check_truncation(&mut self, now: &Configuration) {
         self.truncations += 1;
-        let holding = now.learners().filter(|id| self.of(*id).snapshot >= self.droppable).count();
+        // A node that runs twice has a second disk, and either copy may have told the leader.
+        let snapshot =
+            |id: Machine| self.of(id).snapshot.max(self.of(NodeId(id.0 + CLONE)).snapshot);
+        let holding = now.learners().filter(|id| snapshot(*id) >= self.droppable).count();
         let needed = now.quorums().phase2().min(now.learners().count());
         if holding < if self.was_disk_full { 1 } else { needed } {
             let slot = self.droppable;

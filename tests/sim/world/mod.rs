@@ -189,6 +189,8 @@ pub struct World {
     pub backups: BTreeMap<Machine, (SimDisk, Vec<Record<Bytes>>)>,
     /// Pieces that each node was sent since the repair, up to those of one whole snapshot.
     pub transfers: BTreeMap<NodeId, u64>,
+    /// The pieces of so many snapshots count for each node.
+    pub transfers_max: u64,
     /// Until when connections break that carry a snapshot.
     pub cuts_transfers: u64,
 }
@@ -224,6 +226,7 @@ impl World {
             stalls: BTreeMap::new(),
             backups: BTreeMap::new(),
             transfers: BTreeMap::new(),
+            transfers_max: 1,
             cuts_transfers: 0,
             shape,
         };
@@ -522,13 +525,20 @@ impl World {
         assert!(lively, "[liveness] healed, but {stuck:?}: {:?}; {shape:?}", self.statuses());
         self.stats.campaigns_after_healing.push(self.checks.elections.settled());
         self.clients.leave();
+        // The snapshot that is on its way may be too old for the log, so one more may follow.
+        self.transfers.clear();
+        self.transfers_max = 2;
         let deadline = self.now() + LIVENESS_BOUND;
-        let level = self.run(deadline, |world| {
+        let mut is_level = |world: &mut World| {
             let able = world.able();
             let mut applied = able.iter().filter(|m| world.has_log(**m)).map(|m| world.applied(*m));
             let first = applied.next().flatten();
             first.is_some() && applied.all(|slot| slot == first)
-        });
+        };
+        let mut level = false;
+        while !level && self.now() < deadline + self.time_for_transfers() {
+            level = self.run(deadline + self.time_for_transfers(), &mut is_level);
+        }
         assert!(level, "[liveness] healed, but the logs differ in length: {:?}", self.statuses());
         self.check_completeness(true);
     }

@@ -108,7 +108,8 @@ impl World {
             {
                 let pieces = self.transfers.entry(*to).or_default();
                 let whole = piece.file_bytes.div_ceil(self.shape.part_bytes as u64);
-                *pieces += u64::from(!piece.bytes.is_empty() && *pieces < whole);
+                *pieces +=
+                    u64::from(!piece.bytes.is_empty() && *pieces < whole * self.transfers_max);
             }
             self.tell_snapshot(machine, &event);
             self.event(machine, Event::Snapshot(event));

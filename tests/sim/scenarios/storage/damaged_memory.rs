@@ -13,6 +13,7 @@ use crate::world::faults::Kind;
 use crate::world::requests::TIMEOUT;
 use bytes::Bytes;
 use paxos_ssh::disk::snapshots::{Loaded, StoreView};
+use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Condition, Operation};
@@ -106,6 +107,21 @@ impl World {
         }
     }
 
+    /// The sound stores, if no log has the next entry of any of them. Only a damaged store holds
+    /// the newest writes then, and the operator has to keep it.
+    fn stranded_stores(&self) -> Vec<Machine> {
+        let replicas = self.nodes.values().filter_map(|node| node.driver.as_ref()?.replica());
+        let logs: Vec<_> = replicas.map(|r| r.truncation_point()..=r.status().chosen).collect();
+        let end = logs.iter().map(|log| *log.end()).max();
+        let is_stranded = |at: &Machine| {
+            let next = self.applied(*at).map(Slot::next);
+            next <= end && !next.is_some_and(|next| logs.iter().any(|log| log.contains(&next)))
+        };
+        let is_sound = |at: &Machine| self.balance(*at).is_some_and(|value| value == SOUND);
+        let sound: Vec<Machine> = self.nodes.keys().copied().filter(is_sound).collect();
+        if sound.iter().all(is_stranded) { sound } else { Vec::new() }
+    }
+
     /// An operator looks at the stores. Answers whether there may be more to do after the faults.
     pub fn tend_stores(&mut self) -> bool {
         if !self.shape.kinds.contains(&Kind::Memory) {
@@ -121,12 +137,16 @@ impl World {
         }
         let Some(status) = self.status_at(machine) else { return true };
         let is_refused = status.why.contains(NO_MAJORITY);
+        let stranded = if is_refused && !self.faulty { self.stranded_stores() } else { Vec::new() };
+        self.memory.tainted.extend(&stranded);
         for at in self.memory.tainted.clone() {
             let member = self.checks.members.newest().1.member(at).expect("none is removed");
             let (name, has) = (member.name.clone(), RoleSet::of(member.roles));
             let to = RoleSet { learner: !has.learner, ..has };
             let has_store = self.nodes[&at].driver.as_ref().map(|d| d.store().is_some());
-            if has.learner && is_refused && self.balance(at).is_some_and(|value| value == DAMAGED) {
+            let is_damaged = self.balance(at).is_some_and(|value| value == DAMAGED);
+            let goes = if stranded.is_empty() { is_damaged } else { stranded.contains(&at) };
+            if has.learner && is_refused && goes {
                 self.memory.demoted.insert(at);
                 self.ask_for(machine, MemberChange::Demote { name, to });
             } else if !has.learner && has_store == Some(false) && self.memory.demoted.contains(&at)

@@ -220,6 +220,31 @@ pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, tape: &Tape) {
     world.write_until_snapshot(C);
 }
 
+/// The sound store goes down after the stores have differed, and the damaged one takes more
+/// snapshots. It is discarded, so its log must have kept the entries.
+pub fn logs_keep_their_entries_in_a_dispute(seed: u64, tape: &Tape) {
+    let mut world = with_snapshots(seed, &[Mix::ALL, Mix::LEARNER], tape);
+    world.write_until_snapshot(A);
+    world.damage_memory_of(A);
+    let differs = |world: &World| world.why_of(A).contains("differ");
+    world.write_until("in dispute", differs);
+    let has_newer = |world: &mut World| {
+        let applied = world.applied(A);
+        world.write_until("written", |world| {
+            world.status_at(A).is_some_and(|status| status.snapshots.slot > applied)
+        });
+    };
+    world.crash(B);
+    has_newer(&mut world);
+    has_newer(&mut world);
+    world.restart(B);
+    world.wait_until_level(B, A);
+    world.rest(TOLD_WITHIN);
+    let (name, to) = ("node1".to_owned(), RoleSet { learner: false, ..RoleSet::ALL });
+    world.change_and_wait(A, MemberChange::Demote { name, to });
+    assert!(world.has_balance(B, SOUND), "[digests] the sound store is gone");
+}
+
 /// The damaged store is copied before the sound one has a snapshot to compare it with.
 pub fn a_copy_outvotes_no_store(seed: u64, tape: &Tape) {
     let witnesses = [NodeId(4), NodeId(5)];
@@ -328,6 +353,10 @@ pub fn a_learner_leaves_only_when_enough_others_hold_its_data(runner: &Runner) {
 
 pub fn a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute(runner: &Runner) {
     runner.for_each_seed(SEEDS, a_dispute_lasts_until_an_operator_ends_it);
+}
+
+pub fn a_sound_store_catches_up_from_the_log_during_a_dispute(runner: &Runner) {
+    runner.for_each_seed(SEEDS, logs_keep_their_entries_in_a_dispute);
 }
 
 pub fn a_copied_store_is_no_second_opinion(runner: &Runner) {

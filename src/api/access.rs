@@ -1,14 +1,16 @@
 //! The client's identity, and what it may do. Checked before anything is proposed, read or shown.
 
+use crate::store::request::Effect;
 use crate::transport::pki::identity::Principal;
 use crate::transport::pki::rights::Rights;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::escape::printable;
+use std::sync::Arc;
 
 /// A client and its rights.
 #[derive(Debug, Clone)]
 pub struct Access {
-    name: String,
+    name: Arc<str>,
     grant: Grant,
 }
 
@@ -26,12 +28,12 @@ impl Access {
     /// The rights of the client at the other end.
     pub fn of(principal: &Principal) -> Access {
         match principal {
-            Principal::Local => Access { name: "local".to_owned(), grant: Grant::Everything },
+            Principal::Local => Access { name: "local".into(), grant: Grant::Everything },
             Principal::Node { id } => {
-                Access { name: format!("node:{}", id.0), grant: Grant::Nothing }
+                Access { name: format!("node:{}", id.0).into(), grant: Grant::Nothing }
             }
             Principal::Person { name, rights, .. } => {
-                Access { name: name.clone(), grant: Grant::Rights(rights.clone()) }
+                Access { name: name.as_str().into(), grant: Grant::Rights(rights.clone()) }
             }
         }
     }
@@ -39,6 +41,19 @@ impl Access {
     /// The name under which changes are proposed; sessions and request ids belong to it.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    pub(super) fn shared_name(&self) -> &Arc<str> {
+        &self.name
+    }
+
+    /// Refuses a request with this effect unless the client has the right to it.
+    pub(super) fn allow(&self, effect: Effect<'_>) -> Result<(), Failure> {
+        match effect {
+            Effect::Write { key, .. } => self.write(key),
+            Effect::Read { key, .. } => self.read(key),
+            Effect::Stream(scan) => self.list(&scan.prefix),
+        }
     }
 
     /// # Errors

@@ -6,12 +6,15 @@
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
-use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, ViewOrigin};
-use crate::node::state::event::RequestError;
+use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, ViewOrigin};
+use crate::node::state::event::{Reply, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
+use crate::store::KeyValue;
 use crate::store::command::{Operation, Outcome};
+use crate::store::proposal::Action;
+use crate::store::request::Request;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::failure::Failure;
 use crate::wire::peer::member_call::MembersChanged;
@@ -43,6 +46,40 @@ pub trait Backend: Clone + Send + Sync + 'static {
         consistency: Consistency,
         deadline: Instant,
     ) -> impl Future<Output = Result<Self::View, RequestError>> + Send;
+
+    /// Begins a client's write, and calls `reply` once. A node needs no task for it.
+    fn start_write(
+        &self,
+        principal: &Arc<str>,
+        request: Request,
+        request_id: Option<String>,
+        deadline: Instant,
+        reply: Reply<Outcome>,
+    ) {
+        let Some(operation) = Action::Request(request).into_operation() else {
+            return reply(Err(RequestError::newer_than_adapter()));
+        };
+        let (node, principal) = (self.clone(), Arc::clone(principal));
+        tokio::spawn(async move {
+            reply(node.write(&principal, operation, request_id, deadline).await)
+        });
+    }
+
+    /// Begins to read one key, and calls `reply` once. A node needs no task for it.
+    fn start_read(
+        &self,
+        key: Bytes,
+        consistency: Consistency,
+        deadline: Instant,
+        reply: impl FnOnce(Stored) + Send + 'static,
+    ) {
+        let node = self.clone();
+        let reading = async move {
+            let found = node.view(consistency, deadline).await?.get(&key).await?;
+            Ok(found.map(KeyValue::from))
+        };
+        tokio::spawn(async move { reply(reading.await) });
+    }
 
     /// A snapshot of the node's own store, as fresh as asked; none if it keeps no store.
     fn take_snapshot(
@@ -115,6 +152,27 @@ pub trait Reads: Send + Sync + 'static {
 
 impl Backend for NodeHandle {
     type View = Sight;
+
+    fn start_write(
+        &self,
+        principal: &Arc<str>,
+        request: Request,
+        request_id: Option<String>,
+        deadline: Instant,
+        reply: Reply<Outcome>,
+    ) {
+        NodeHandle::start_write(self, principal, request, request_id, deadline, reply);
+    }
+
+    fn start_read(
+        &self,
+        key: Bytes,
+        consistency: Consistency,
+        deadline: Instant,
+        reply: impl FnOnce(Stored) + Send + 'static,
+    ) {
+        NodeHandle::start_read(self, key, consistency, deadline, reply);
+    }
 
     fn write(
         &self,

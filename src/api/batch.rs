@@ -12,7 +12,8 @@ use crate::files::encoding::{self, Decoder};
 use crate::transport::server::session::{Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::{Answer, LineId, write_line};
-use crate::wire::words::request::{self, BatchLine, LINE_BYTES_MAX};
+use crate::wire::words::line::{self, Line};
+use crate::wire::words::request::{self, LINE_BYTES_MAX};
 use futures::StreamExt;
 use futures::stream;
 use std::sync::Arc;
@@ -105,7 +106,7 @@ async fn run<B: Backend>(
 /// One line that wants an answer.
 struct Job {
     id: LineId,
-    request: Result<request::Request, Failure>,
+    request: Result<Line, Failure>,
     bytes: usize,
 }
 
@@ -125,7 +126,7 @@ impl Job {
                 bytes,
             });
         }
-        let BatchLine { id, request } = request::parse_batch_line(&line.bytes, way.timeout)?;
+        let (id, request) = line::of_batch(&line.bytes, way.timeout)?;
         let request = match encoding::check(&line.bytes, line.number) {
             Err(error) if line.is_text && !way.raw => {
                 let message = format!(
@@ -158,7 +159,7 @@ impl Job {
         let result = match self.request {
             Ok(request) => {
                 let deadline = Instant::now() + request.timeout;
-                executor.run(access, request.verb, deadline).await
+                executor.run(access, request.subject, deadline).await
             }
             Err(failure) => Err(failure),
         };

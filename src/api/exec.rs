@@ -3,7 +3,7 @@
 use super::access::Access;
 use super::backend::Backend;
 use super::execute::Executor;
-use super::{batch, complain, finish, list, logs, rpc, send, snapshot};
+use super::{batch, complain, data, finish, list, logs, rpc, send, snapshot};
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::transport::RPC_SUBSYSTEM;
 use crate::transport::pki::identity::Principal;
@@ -11,11 +11,10 @@ use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, 
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::render_failure;
 use crate::wire::words::help;
-use crate::wire::words::request::{
-    Format, Request, SnapshotVerb, ValueSource, Verb, check_value_length, parse_command,
-    value_too_large,
-};
-use bytes::{Bytes, BytesMut};
+use crate::wire::words::line::{self, Line, Subject};
+use crate::wire::words::request::{Format, SnapshotVerb, Verb, value_too_large};
+use bytes::Bytes;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A client that announces a value on standard input and then sends nothing for this long is cut
@@ -23,7 +22,7 @@ use std::time::{Duration, Instant};
 const STDIN_STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Serves a session to its end.
-pub(super) async fn serve<B: Backend>(executor: &Executor<B>, session: ExecSession) {
+pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: ExecSession) {
     let access = Access::of(&session.principal);
     let ExecSession { request, stdin, output, .. } = session;
     match forced(&session.principal).unwrap_or(request) {
@@ -33,7 +32,7 @@ pub(super) async fn serve<B: Backend>(executor: &Executor<B>, session: ExecSessi
             finish(output, Code::Usage.exit()).await;
         }
         ExecRequest::Subsystem(name) if name == RPC_SUBSYSTEM => {
-            rpc::serve(executor, &access, stdin, output).await;
+            rpc::serve(Arc::clone(executor), access, stdin, output).await;
         }
         ExecRequest::Subsystem(name) => {
             let message = format!("there is no subsystem \"{name}\" here");
@@ -60,14 +59,14 @@ async fn serve_command<B: Backend>(
     stdin: Stdin,
     output: Output,
 ) {
-    let (request, format) = match parse_command(line) {
+    let (request, format) = match line::of_command(line) {
         Ok(request) => {
             let format = request.format.unwrap_or_default();
             (request, format)
         }
         Err((failure, format)) => return fail(output, &failure, format).await,
     };
-    if let Verb::Batch { window, raw } = request.verb {
+    if let Subject::Node(Verb::Batch { window, raw }) = request.subject {
         let way = batch::Way { window, raw, timeout: request.timeout };
         return batch::serve(executor, access, way, stdin, output).await;
     }
@@ -88,21 +87,26 @@ async fn serve_command<B: Backend>(
 async fn serve_one<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
-    request: Request,
+    request: Line,
     format: Format,
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, Gone> {
-    let Request { mut verb, timeout, .. } = request;
-    match read_value(&mut verb, stdin).await {
+    let Line { mut subject, timeout, .. } = request;
+    match read_value(&mut subject, stdin).await {
         Ok(()) => {}
         Err(failure) => return answer_failure(output, &failure, format).await,
     }
     let started = Instant::now();
     let deadline = started + timeout;
-    if matches!(verb, Verb::List { .. }) {
-        let opened = list::open(executor, access, verb, deadline).await;
-        executor.count("list", started, opened.as_ref().err());
+    if let Subject::Data(words) = &subject
+        && let Some(scan) = words.asked.request.facts().scan()
+    {
+        let opened = match executor.admit(access, &words.asked) {
+            Ok(()) => list::open(executor, access, scan.clone(), deadline).await,
+            Err(failure) => Err(failure),
+        };
+        executor.count(data::name(&words.asked), started, opened.as_ref().err());
         return match opened {
             Ok(listing) => match listing.stream(format, output).await? {
                 Ok(()) => Ok(0),
@@ -112,7 +116,7 @@ async fn serve_one<B: Backend>(
             Err(failure) => answer_failure(output, &failure, format).await,
         };
     }
-    if let Verb::Logs(query) = verb {
+    if let Subject::Node(Verb::Logs(query)) = subject {
         let served = logs::serve(executor, access, &query, format, deadline, output).await?;
         executor.count("logs", started, served.as_ref().err());
         return match served {
@@ -120,7 +124,7 @@ async fn serve_one<B: Backend>(
             Err(failure) => answer_failure(output, &failure, format).await,
         };
     }
-    if let Verb::Snapshot(SnapshotVerb::Save { consistency }) = verb {
+    if let Subject::Node(Verb::Snapshot(SnapshotVerb::Save { consistency })) = subject {
         let saved = snapshot::save(executor, access, consistency, deadline, output).await?;
         executor.count("snapshot", started, saved.as_ref().err());
         return match saved {
@@ -128,7 +132,7 @@ async fn serve_one<B: Backend>(
             Err(failure) => answer_failure(output, &failure, format).await,
         };
     }
-    match executor.run(access, verb, deadline).await {
+    match executor.run(access, subject, deadline).await {
         Ok(answer) => {
             send(output, answer.render(format)).await?;
             Ok(answer.exit())
@@ -139,12 +143,12 @@ async fn serve_one<B: Backend>(
 
 /// Puts all of standard input in the place of `put KEY -`'s value. Others' standard input is
 /// dropped, and with it what the client may send there.
-pub(crate) async fn read_value(verb: &mut Verb, mut stdin: Stdin) -> Result<(), Failure> {
-    let Verb::Put { value, .. } = verb else { return Ok(()) };
-    if *value != ValueSource::Stdin {
+pub(crate) async fn read_value(subject: &mut Subject, mut stdin: Stdin) -> Result<(), Failure> {
+    let Subject::Data(words) = subject else { return Ok(()) };
+    if !words.reads_stdin() {
         return Ok(());
     }
-    let mut bytes = BytesMut::new();
+    let mut bytes = Vec::new();
     loop {
         match tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await {
             Ok(Some(piece)) => bytes.extend_from_slice(&piece),
@@ -161,9 +165,7 @@ pub(crate) async fn read_value(verb: &mut Verb, mut stdin: Stdin) -> Result<(), 
             return Err(value_too_large(&format!("at least {}", bytes.len())));
         }
     }
-    check_value_length(bytes.len())?;
-    *value = ValueSource::Given(bytes.freeze());
-    Ok(())
+    words.set_value(bytes)
 }
 
 /// Says why not: JSON to standard output, text to standard error.

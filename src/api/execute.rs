@@ -1,27 +1,27 @@
-//! One request, from typed words to a typed answer.
+//! One command, from typed words to a typed answer. Those about keys go on to [`super::data`].
 
 use super::access::Access;
-use super::backend::{Backend, Reads};
+use super::backend::Backend;
 use super::protocol::{self, Show, Tape};
-use super::{health, list, logs, settings, snapshot, status};
+use super::{health, logs, settings, snapshot, status};
 use crate::node::observe::recorder::Recorded;
 use crate::node::observe::status::NodeStatus;
 use crate::node::state::event::RequestError;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::store::command::{Operation, Outcome};
-use crate::store::sessions::REQUEST_IDS_FULL;
 use crate::telemetry::metrics::{self, ApiMetrics, VerbMetrics};
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::show::answer::{Answer, not_found};
+use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
 use crate::wire::show::trace::TraceReport;
 use crate::wire::words::grammar::VERBS;
-use crate::wire::words::help;
+use crate::wire::words::line::{DataWords, Subject};
 use crate::wire::words::logs::LogQuery;
-use crate::wire::words::request::{Consistency, Format, MetricsFormat, ValueSource, Verb};
+use crate::wire::words::request::{Consistency, Format, MetricsFormat, Verb};
+use crate::wire::words::{data, help};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,7 +32,7 @@ use tokio::sync::{Mutex, Semaphore};
 
 /// The node keeps deadlines itself and says what became of the request; only if it does not say
 /// anything for this much longer (its thread is stuck, say) is the request given up here.
-const GRACE: Duration = Duration::from_secs(1);
+pub(super) const GRACE: Duration = Duration::from_secs(1);
 
 /// Runs requests.
 #[derive(Debug)]
@@ -63,14 +63,23 @@ impl<B: Backend> Executor<B> {
     pub(super) async fn run(
         &self,
         access: &Access,
-        verb: Verb,
+        subject: Subject,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        let name = verb.name();
-        let started = Instant::now();
-        let result = self.answer(access, verb, deadline).await;
-        self.count(name, started, result.as_ref().err());
-        result
+        match subject {
+            Subject::Data(DataWords { asked, raw, .. }) => {
+                let key = asked.request.facts().key().clone();
+                let response = self.run_data(access, asked, deadline).await?;
+                Ok(data::answer(response, key, raw))
+            }
+            Subject::Node(verb) => {
+                let (name, started) = (verb.name(), Instant::now());
+                // Boxed, or each put and get would carry the state of the largest of them.
+                let result = Box::pin(self.answer(access, verb, deadline)).await;
+                self.count(name, started, result.as_ref().err());
+                result
+            }
+        }
     }
 
     /// Counts an answer.
@@ -88,43 +97,10 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         match verb {
-            Verb::Put { key, value: ValueSource::Given(value), condition, request_id } => {
-                access.write(&key)?;
-                let operation = Operation::Put { key: key.clone(), value, condition };
-                self.write(access, key, operation, request_id, deadline).await
-            }
-            Verb::Delete { key, condition, request_id } => {
-                access.write(&key)?;
-                let operation = Operation::Delete { key: key.clone(), condition };
-                self.write(access, key, operation, request_id, deadline).await
-            }
-            Verb::Get { key, raw, consistency } => {
-                access.read(&key)?;
-                let view = self.view(consistency, deadline).await?;
-                let record = view.get(&key).await.map_err(|error| failure(error, "read"))?;
-                let record = record.ok_or_else(|| not_found(&key))?;
-                Ok(Answer::Value { record, raw })
-            }
-            // Boxed, or each put and get would carry the state of the largest of them.
-            verb => Box::pin(self.answer_rare(access, verb, deadline)).await,
-        }
-    }
-
-    async fn answer_rare(
-        &self,
-        access: &Access,
-        verb: Verb,
-        deadline: Instant,
-    ) -> Result<Answer, Failure> {
-        match verb {
             Verb::Status => Ok(Answer::Status(Box::new(status::report(&self.backend.status())))),
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend.status()))),
             Verb::Probe(probe) => Ok(Answer::Probed(health::report(probe, &self.backend.status()))),
             Verb::Members => Ok(Answer::Members(status::members(&self.backend.status()))),
-            list @ Verb::List { .. } => {
-                let listing = list::open(self, access, list, deadline).await?;
-                Ok(Answer::Listed(listing.collect().await?))
-            }
             Verb::Leader => self.leader(),
             Verb::Transfer { to } => self.transfer(access, to, deadline).await,
             Verb::ChangeMembers(change) => self.change_members(access, change, deadline).await,
@@ -144,8 +120,12 @@ impl<B: Backend> Executor<B> {
             }
             Verb::PublishTrust => self.publish_trust(access, deadline).await,
             Verb::Help(about) => Ok(help_answer(about)),
-            Verb::Batch { .. } | Verb::Put { .. } | Verb::Delete { .. } | Verb::Get { .. } => {
-                unreachable!("answered above, or by the caller that has the standard input")
+            Verb::Batch { .. }
+            | Verb::Put { .. }
+            | Verb::Delete { .. }
+            | Verb::Get { .. }
+            | Verb::List { .. } => {
+                unreachable!("a batch has its own loop, and the others are no verbs about a node")
             }
         }
     }
@@ -168,57 +148,6 @@ impl<B: Backend> Executor<B> {
         let overdue = || RequestError::NoQuorum("the node did not answer a read".to_owned());
         let view = in_time(deadline, self.backend.view(consistency, deadline), overdue).await;
         view.map_err(|error| failure(error, "read"))
-    }
-
-    async fn write(
-        &self,
-        access: &Access,
-        key: Bytes,
-        operation: Operation,
-        request_id: Option<String>,
-        deadline: Instant,
-    ) -> Result<Answer, Failure> {
-        let overdue = || RequestError::UnknownOutcome("the node did not answer a write".to_owned());
-        let write = self.backend.write(access.name(), operation, request_id, deadline);
-        let outcome = in_time(deadline, write, overdue).await;
-        match outcome.map_err(|error| failure(error, "write"))? {
-            Outcome::Put { revision } | Outcome::Deleted { revision } => {
-                Ok(Answer::Written { key, revision })
-            }
-            Outcome::NotFound => Err(not_found(&key)),
-            Outcome::ConditionFailed { revision } => Err(condition_failed(&key, revision)),
-            Outcome::SessionUnknown => Err(Failure::new(
-                Code::SessionExpired,
-                "the session under which the write was made is over; nothing was written",
-                "send it again",
-            )),
-            Outcome::WindowFull => Err(Failure::new(
-                Code::Busy,
-                "too many writes wait for their outcome; this one was not made",
-                "send it again a little later",
-            )),
-            Outcome::RequestIdReused => Err(Failure::usage(
-                "this request id was used for another request; nothing was written",
-                "use another id; one id serves for repeating the very same request",
-            )),
-            Outcome::RequestIdsFull => Err(Failure::new(
-                Code::Busy,
-                format!(
-                    "the write was not made: its request id is new, and the cluster already keeps \
-                     {REQUEST_IDS_FULL} ids of the last minutes"
-                ),
-                "send it again under the same id in a few seconds",
-            )),
-            outcome @ (Outcome::SessionOpened(_)
-            | Outcome::SessionClosed
-            | Outcome::ClusterVersion(_)
-            | Outcome::BundleEpoch(_)
-            | Outcome::SequenceAcknowledged) => Err(Failure::new(
-                Code::Internal,
-                format!("the write got the outcome of another operation: {outcome:?}"),
-                "repeat it under the same --request-id, and report this as a defect",
-            )),
-        }
     }
 
     /// Raises the cluster version to the next one. `to` must be that version, so that a repeated
@@ -425,11 +354,11 @@ fn help_answer(about: Option<&'static crate::wire::words::grammar::VerbSpec>) ->
     Answer::Text { name: "help", text: about.map_or_else(help::overview, help::about) }
 }
 
-pub(super) async fn in_time<T>(
+pub(super) async fn in_time<T, E>(
     deadline: Instant,
-    work: impl Future<Output = Result<T, RequestError>>,
-    overdue: impl FnOnce() -> RequestError,
-) -> Result<T, RequestError> {
+    work: impl Future<Output = Result<T, E>>,
+    overdue: impl FnOnce() -> E,
+) -> Result<T, E> {
     let limit = tokio::time::Instant::from_std(deadline + GRACE);
     match tokio::time::timeout_at(limit, work).await {
         Ok(result) => result,
@@ -449,17 +378,6 @@ fn member(status: &NodeStatus, name: &str) -> Result<NodeId, Failure> {
             format!("the members are {}", names.join(", ")),
         )
     })
-}
-
-fn condition_failed(key: &[u8], revision: Option<u64>) -> Failure {
-    let key = printable(key);
-    let now = match revision {
-        Some(revision) => format!("it was last changed at revision {revision}"),
-        None => "it does not exist".to_owned(),
-    };
-    let message = format!("the condition on \"{key}\" does not hold: {now}; nothing was written");
-    let hint = "read the key again, and retry with what it holds now";
-    Failure { revision, ..Failure::new(Code::ConditionFailed, message, hint) }
 }
 
 /// The node's word on a request that it could not grant.

@@ -6,11 +6,12 @@ use super::backend::{Backend, Reads};
 use super::execute::{Executor, failure};
 use super::send;
 use crate::node::runtime::handle::{OldView, VIEW_ENDED};
+use crate::store::request::Scan;
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::peer::store_call::{Found, LISTED_MAX};
 use crate::wire::show::answer::{Page, Record, write_record, write_row};
-use crate::wire::words::request::{Format, LIST_ANSWER_BYTES_MAX, Verb};
+use crate::wire::words::request::{Format, LIST_ANSWER_BYTES_MAX};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Instant;
@@ -158,17 +159,13 @@ fn shorten(page: &mut Found, keys_only: bool) {
     }
 }
 
-/// Makes a list ready: rights, and the read that it starts from.
+/// Makes a list ready that was admitted: the read that it starts from.
 pub(super) async fn open<'a, B: Backend>(
     executor: &Executor<B>,
     access: &'a Access,
-    verb: Verb,
+    Scan { prefix, after, limit, keys_only, consistency }: Scan,
     deadline: Instant,
 ) -> Result<Listing<'a, B::View>, Failure> {
-    let Verb::List { prefix, after, limit, keys_only, consistency } = verb else {
-        unreachable!("only lists are listed");
-    };
-    access.list(&prefix)?;
     let view = executor.view(consistency, deadline).await?;
     let origin = view.origin();
     let view = OldView::new(Arc::new(view), origin);

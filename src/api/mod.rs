@@ -3,8 +3,9 @@
 //!
 //! * [`access`] decides what a client may do; it is asked before anything is proposed, read or
 //!   shown.
-//! * [`execute`] runs one request; [`exec`] is one `ssh node paxos …`, [`list`] its long answers,
-//!   [`batch`] and [`rpc`] are many requests on one channel. [`snapshot`] copies the whole store.
+//! * [`data`] runs one request about keys, and [`execute`] any other command. [`exec`] is one
+//!   `ssh node paxos …`, and [`list`] streams its long answers. [`batch`] and [`rpc`] are many
+//!   requests on one channel. [`snapshot`] copies the whole store.
 //! * [`health`] answers supervisors: is the node alive, has it started, does it serve.
 //! * [`http`] is a small server for clients that do not speak SSH, as the kubelet.
 //! * [`local`] is the socket that only root and the node's owner can open; [`socket`] binds it.
@@ -19,6 +20,7 @@ pub mod access;
 pub mod backend;
 mod batch;
 pub mod connections;
+mod data;
 mod exec;
 mod execute;
 pub mod health;

@@ -1,27 +1,30 @@
 //! The subsystem for programs: requests as frames, answers as frames, many at once, in any order.
 //!
-//! One task serves one channel: it starts what came, polls all that runs, and sends whatever is
-//! ready in one piece. So a busy channel costs one wake-up and one write for many answers. The
-//! cost: answers of one channel are encoded by one core.
+//! A request has no task, channel or timer of its own. It is begun in the connection's loop, where
+//! its bytes arrive. If it is the only one, its answer goes into russh's queue from the thread that
+//! has it. One task for each channel does the rest: it sends the answers of a busy channel
+//! together, reads lists, takes up input that had to wait, and notices a stuck driver by one timer.
 
 use super::access::Access;
 use super::backend::Backend;
-use super::execute::Executor;
-use super::{exec, finish, send};
+use super::execute::{Executor, GRACE};
+use super::{data, exec, finish, send};
+use crate::store::request::{Response, Scan};
 use crate::transport::server::session::{Output, Stdin};
+use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::frame::{FrameDecoder, FrameKind, put_frame};
-use crate::wire::rpc::{self, Reply, Request};
-use crate::wire::show::answer::Answer;
+use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
+use crate::wire::rpc::{self, Framed};
 use crate::wire::words::request::Format;
-use bytes::{Bytes, BytesMut};
-use futures::FutureExt;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
+use tokio::sync::Notify;
 
-/// Requests of one channel that may run at once. More are not read, and so held back at their
-/// sender.
+/// Requests of one channel whose answers are not sent yet. More are not read, and so held back at
+/// their sender.
 const IN_FLIGHT_MAX: usize = 1024;
 
 /// Bytes of requests of one channel that may run at once.
@@ -30,38 +33,190 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// Answers that are ready go out together, up to about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
 
-/// Most answers fit in this.
-const SMALL_ANSWER_BYTES: usize = 512;
+/// An answer takes about so many bytes beside its value.
+const ANSWER_BYTES: usize = 64;
 
-/// An answer, and how many bytes of requests it sets free.
-struct Done {
+/// A request whose answer is not sent yet.
+struct Call {
     id: u64,
-    result: Result<Reply, Failure>,
     bytes: usize,
+    name: &'static str,
+    writes: bool,
+    started: Instant,
+    /// From when on the driver counts as stuck; none for a list, which has its own timers.
+    overdue: Option<Instant>,
 }
 
-/// What was read and not yet started.
-struct Inbox {
-    decoder: FrameDecoder,
-    piece: Bytes,
-    ended: bool,
+#[derive(Default)]
+struct State {
+    /// By tickets of our own, for a client may use an id twice.
+    running: BTreeMap<u64, Call>,
+    last_ticket: u64,
+    /// Not encoded yet: values are shared with the store until then.
+    unsent: VecDeque<(Call, Result<Response, Failure>)>,
+    /// Bytes of the requests that are running or unsent.
+    bytes: usize,
+    /// For the task to read.
+    lists: Vec<(u64, Scan, Instant)>,
+    /// More input is being read, so more answers are about to come.
+    has_more: bool,
+    /// Input waits for room.
+    is_held: bool,
+    /// When the task looks for overdue requests next.
+    alarm: Option<Instant>,
+    /// Why no more input is read.
+    corrupt: Option<Failure>,
 }
 
-impl Inbox {
-    /// The next request; none if more bytes are needed first.
-    fn next(&mut self) -> Result<Option<(Request, usize)>, Failure> {
-        let mut input = &self.piece[..];
-        let frame = self.decoder.next(&mut input).map_err(|error| corrupt(&error));
-        self.piece = self.piece.slice(self.piece.len() - input.len()..);
-        match frame? {
-            None => Ok(None),
-            Some(frame) if frame.kind == FrameKind::Request => {
-                let request = rpc::decode_request(&frame.body).map_err(|error| corrupt(&error))?;
-                Ok(Some((request, frame.body.len())))
+impl State {
+    fn in_flight(&self) -> usize {
+        self.running.len() + self.unsent.len()
+    }
+
+    fn has_room(&self) -> bool {
+        self.in_flight() < IN_FLIGHT_MAX && self.bytes < IN_FLIGHT_BYTES_MAX
+    }
+}
+
+/// The requests of one channel.
+struct Calls<B> {
+    executor: Arc<Executor<B>>,
+    access: Access,
+    output: Output,
+    state: Mutex<State>,
+    /// Wakes the channel's task.
+    attention: Notify,
+}
+
+impl<B: Backend> Calls<B> {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins the requests in `bytes` for which there is room. Answers how many bytes it took.
+    fn take(self: &Arc<Self>, decoder: &mut FrameDecoder, bytes: &[u8]) -> usize {
+        let (mut input, now) = (bytes, Instant::now());
+        while !input.is_empty() {
+            {
+                let mut state = self.lock();
+                state.is_held = !state.has_room();
+                if state.is_held || state.corrupt.is_some() {
+                    break;
+                }
             }
-            Some(frame) => Err(corrupt(&format!("a client sent a frame of kind {:?}", frame.kind))),
+            match decoder.next(&mut input).map_err(|error| corrupt(&error)).and_then(read) {
+                Ok(Some((request, length))) => self.start(request, length, !input.is_empty(), now),
+                Ok(None) => self.lock().has_more = false,
+                Err(failure) => {
+                    self.lock().corrupt = Some(failure);
+                    self.attention.notify_one();
+                }
+            }
+        }
+        bytes.len() - input.len()
+    }
+
+    fn start(self: &Arc<Self>, request: Framed, bytes: usize, has_more: bool, started: Instant) {
+        let Framed { id, timeout, asked } = request;
+        let (deadline, facts) = (started + timeout, asked.request.facts());
+        let overdue = facts.scan().is_none().then(|| deadline + GRACE);
+        let call =
+            Call { id, bytes, name: data::name(&asked), writes: facts.writes(), started, overdue };
+        let ticket = self.enter(call, has_more);
+        if let Err(failure) = self.executor.admit(&self.access, &asked) {
+            return self.end(ticket, Err(failure));
+        }
+        // The driver must not keep the channel of a client that is gone.
+        let calls = Arc::downgrade(self);
+        let done = move |result| calls.upgrade().map_or((), |calls| calls.end(ticket, result));
+        if let Some(scan) = self.executor.start(&self.access, asked, deadline, done) {
+            self.lock().lists.push((ticket, scan, deadline));
+            self.attention.notify_one();
         }
     }
+
+    fn enter(&self, call: Call, has_more: bool) -> u64 {
+        let state = &mut *self.lock();
+        if call.overdue.is_some_and(|overdue| state.alarm.is_none_or(|alarm| overdue < alarm)) {
+            state.alarm = call.overdue;
+            self.attention.notify_one();
+        }
+        state.has_more = has_more;
+        state.bytes += call.bytes;
+        state.last_ticket += 1;
+        state.running.insert(state.last_ticket, call);
+        state.last_ticket
+    }
+
+    /// A request has its answer, unless it was given up before.
+    fn end(&self, ticket: u64, result: Result<Response, Failure>) {
+        let state = &mut *self.lock();
+        let Some(call) = state.running.remove(&ticket) else { return };
+        self.executor.count(call.name, call.started, result.as_ref().err());
+        let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_held;
+        if is_alone && self.send_at_once(&call, &result) {
+            state.bytes -= call.bytes;
+        } else {
+            state.unsent.push_back((call, result));
+            self.attention.notify_one();
+        }
+    }
+
+    fn send_at_once(&self, call: &Call, result: &Result<Response, Failure>) -> bool {
+        let bytes = match result {
+            Ok(Response::Value(stored)) => ANSWER_BYTES + stored.value.len(),
+            Ok(Response::Listed(_)) => return false,
+            _ => ANSWER_BYTES,
+        };
+        bytes <= SHORTCUT_BYTES_MAX && {
+            let mut out = Vec::with_capacity(bytes);
+            rpc::put_response(call.id, result.as_ref(), &mut out);
+            self.output.try_stdout(out.into())
+        }
+    }
+
+    /// The next answers, encoded; nothing if none is ready.
+    fn next_answers(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        while out.len() < OUTPUT_BYTES {
+            let mut state = self.lock();
+            let Some((call, result)) = state.unsent.pop_front() else { break };
+            state.bytes -= call.bytes;
+            // Not under the lock, which the driver's thread takes too.
+            drop(state);
+            rpc::put_response(call.id, result.as_ref(), &mut out);
+        }
+        out
+    }
+
+    /// Gives up the requests that the driver should have answered, and sets the next alarm.
+    fn end_overdue(&self, now: Instant) {
+        let late: Vec<(u64, bool)> = {
+            let state = &mut *self.lock();
+            let times = state.running.values().filter_map(|call| call.overdue);
+            state.alarm = times.filter(|overdue| *overdue > now).min();
+            let is_late = |(_, call): &(&u64, &Call)| call.overdue.is_some_and(|at| at <= now);
+            state
+                .running
+                .iter()
+                .filter(is_late)
+                .map(|(ticket, call)| (*ticket, call.writes))
+                .collect()
+        };
+        for (ticket, writes) in late {
+            self.end(ticket, Err(data::unanswered(writes)));
+        }
+    }
+}
+
+/// The request in a frame, and its length.
+fn read(frame: Option<Frame>) -> Result<Option<(Framed, usize)>, Failure> {
+    let Some(Frame { kind, body }) = frame else { return Ok(None) };
+    if kind != FrameKind::Request {
+        return Err(corrupt(&format!("a client sent a frame of kind {kind:?}")));
+    }
+    let request = rpc::decode_framed(&body).map_err(|error| corrupt(&error))?;
+    Ok(Some((request, body.len())))
 }
 
 fn corrupt(reason: &dyn std::fmt::Display) -> Failure {
@@ -71,96 +226,59 @@ fn corrupt(reason: &dyn std::fmt::Display) -> Failure {
 
 /// Serves a channel until its input ends and everything is answered.
 pub(super) async fn serve<B: Backend>(
-    executor: &Executor<B>,
-    access: &Access,
-    mut stdin: Stdin,
+    executor: Arc<Executor<B>>,
+    access: Access,
+    stdin: Stdin,
     output: Output,
 ) {
-    let mut inbox = Inbox { decoder: FrameDecoder::new(), piece: Bytes::new(), ended: false };
-    let mut running = FuturesUnordered::new();
-    let mut running_bytes = 0;
-    let mut out = BytesMut::new();
-    let watched = output.clone();
-    let mut gone = std::pin::pin!(watched.gone());
+    let (state, attention) = (Mutex::default(), Notify::new());
+    let calls = &Arc::new(Calls { executor, access, output: output.clone(), state, attention });
+    let (taker, mut decoder) = (Arc::clone(calls), FrameDecoder::new());
+    stdin.divert(move |bytes| taker.take(&mut decoder, bytes));
+    let mut lists = FuturesUnordered::new();
+    let mut gone = std::pin::pin!(calls.output.gone());
+    let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
     loop {
-        let has_room =
-            |running: usize, bytes| running < IN_FLIGHT_MAX && bytes < IN_FLIGHT_BYTES_MAX;
-        while has_room(running.len(), running_bytes) {
-            match inbox.next() {
-                Ok(Some((request, bytes))) => {
-                    running_bytes += bytes;
-                    running.push(run(executor, access, request, bytes));
-                }
-                Ok(None) => break,
-                Err(failure) => return exec::fail(output, &failure, Format::Table).await,
-            }
+        // Local reads are answered without a wait, and the driver may share this thread.
+        tokio::task::coop::consume_budget().await;
+        let has_ended = stdin.resume();
+        let answers = calls.next_answers();
+        let has_sent = !answers.is_empty();
+        if has_sent && send(&output, answers.into()).await.is_err() {
+            return;
         }
-        while out.len() < OUTPUT_BYTES
-            && let Some(Some(done)) = running.next().now_or_never()
-        {
-            running_bytes -= done.bytes;
-            put_answer(&mut out, &done);
-        }
-        if !out.is_empty() {
-            let was_full = out.len() >= OUTPUT_BYTES;
-            if send(&output, out.split().freeze()).await.is_err() {
-                return;
-            }
-            if was_full || !inbox.piece.is_empty() {
-                continue;
-            }
-        }
-        if inbox.ended && running.is_empty() {
+        let (scans, failure, is_idle, alarm) = {
+            let mut state = calls.lock();
+            // From now on the last answer must wake this task.
+            state.is_held |= has_ended;
+            (
+                std::mem::take(&mut state.lists),
+                state.corrupt.clone(),
+                state.in_flight() == 0,
+                state.alarm,
+            )
+        };
+        if let Some(failure) = failure {
+            return exec::fail(output, &failure, Format::Table).await;
+        } else if has_ended && is_idle {
             return finish(output, 0).await;
         }
-        let wants_input = !inbox.ended && has_room(running.len(), running_bytes);
+        lists.extend(scans.into_iter().map(|(ticket, scan, deadline)| async move {
+            calls.end(ticket, calls.executor.collect(&calls.access, scan, deadline).await);
+        }));
+        if let Some(alarm) = alarm.filter(|alarm| timer.deadline().into_std() != *alarm) {
+            timer.as_mut().reset(alarm.into());
+        }
         // Without a limit: a client may keep its channel open and say nothing; when it is gone,
         // this ends.
         tokio::select! {
             biased;
             () = &mut gone => return finish(output, Code::Interrupted.exit()).await,
-            Some(done) = running.next(), if !running.is_empty() => {
-                running_bytes -= done.bytes;
-                put_answer(&mut out, &done);
-            }
-            piece = stdin.next(), if wants_input => match piece {
-                Some(piece) => inbox.piece = piece,
-                None => inbox.ended = true,
-            },
+            () = &mut timer, if alarm.is_some() => calls.end_overdue(timer.deadline().into_std()),
+            Some(()) = lists.next(), if !lists.is_empty() => {}
+            () = calls.attention.notified() => {}
+            () = stdin.changed() => {}
+            () = std::future::ready(()), if has_sent => {}
         }
     }
-}
-
-async fn run<B: Backend>(
-    executor: &Executor<B>,
-    access: &Access,
-    request: Request,
-    bytes: usize,
-) -> Done {
-    let Request { id, timeout, call } = request;
-    let result = match call.into_verb() {
-        Ok(verb) => executor.run(access, verb, Instant::now() + timeout).await,
-        Err(failure) => Err(failure),
-    };
-    Done { id, result: result.map(reply), bytes }
-}
-
-fn reply(answer: Answer) -> Reply {
-    match answer {
-        Answer::Written { revision, .. } => Reply::Written { revision },
-        Answer::Value { record, .. } => Reply::Value {
-            value: record.value.unwrap_or_default(),
-            revision: record.revision,
-            create_revision: record.create_revision,
-            version: record.version,
-        },
-        Answer::Listed(page) => Reply::Listed(page),
-        other => unreachable!("no call has the answer {other:?}"),
-    }
-}
-
-fn put_answer(out: &mut BytesMut, done: &Done) {
-    let mut body = Vec::with_capacity(SMALL_ANSWER_BYTES);
-    rpc::encode_answer(done.id, done.result.as_ref(), &mut body);
-    put_frame(out, FrameKind::Answer, &body);
 }

@@ -12,6 +12,7 @@ use super::rpc::{CallError, RpcClient};
 use super::ssh_config::Node;
 use crate::transport::client::{self, Connection, DialError};
 use crate::transport::settings::Settings;
+use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::rpc::{Call, Reply};
 use std::future::Future;
@@ -142,6 +143,15 @@ impl<N: Opens> Cluster<N> {
     /// certainly was, `denied` where every node [refused the key](Opens::refused_key), `busy` where
     /// the last node had too much to do, and else `no_quorum`.
     pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, Failure> {
+        Reply::of(self.ask(&call.into(), timeout).await?)
+    }
+
+    /// The same for every request.
+    pub(crate) async fn ask(
+        &self,
+        call: &ClientRequest,
+        timeout: Duration,
+    ) -> Result<Response, Failure> {
         let deadline = Instant::now() + timeout;
         let mut backoff = Backoff::default();
         let mut may_be_applied = false;
@@ -153,10 +163,10 @@ impl<N: Opens> Cluster<N> {
                 Ok((client, _connection, generation)) => {
                     let left = left_until(deadline);
                     let limit = if call.is_repeatable() { self.share(left) } else { left };
-                    match client.call(call.clone(), limit).await {
+                    match client.ask(call, limit).await {
                         Ok(reply) => return Ok(reply),
                         Err(error) => {
-                            let judged = self.judge(&call, error, generation, &mut may_be_applied);
+                            let judged = self.judge(call, error, generation, &mut may_be_applied);
                             last = Some(judged.await?);
                         }
                     }
@@ -192,7 +202,7 @@ impl<N: Opens> Cluster<N> {
     /// Whether the call may be repeated; if so, answers why it was not served this time.
     async fn judge(
         &self,
-        call: &Call,
+        call: &ClientRequest,
         error: CallError,
         generation: u64,
         may_be_applied: &mut bool,
@@ -207,7 +217,7 @@ impl<N: Opens> Cluster<N> {
                 if !call.is_repeatable() {
                     return Err(out_of_time(&reason, true));
                 }
-                *may_be_applied |= is_write(call);
+                *may_be_applied |= call.writes();
                 Ok(Refusal::Unserved(reason))
             }
             CallError::Failed(failure) => match failure.code {
@@ -218,7 +228,7 @@ impl<N: Opens> Cluster<N> {
                 }
                 Code::Busy => Ok(Refusal::Busy(failure)),
                 Code::UnknownOutcome if call.is_repeatable() => {
-                    *may_be_applied |= is_write(call);
+                    *may_be_applied |= call.writes();
                     Ok(Refusal::Unserved(failure.message))
                 }
                 Code::Denied | Code::NoSpace if *may_be_applied => {
@@ -286,10 +296,6 @@ impl<N: Opens> Cluster<N> {
 
 fn left_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
-}
-
-fn is_write(call: &Call) -> bool {
-    matches!(call, Call::Put { .. } | Call::Delete { .. })
 }
 
 /// The failure of a call whose deadline comes before its next attempt.

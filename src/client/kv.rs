@@ -9,10 +9,11 @@ use super::endpoint::AskError;
 use super::error::Error;
 use super::login::Login;
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
+use crate::wire::client_request::{ClientRequest, Condition, Consistency, Request, Response, Scan};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::rpc::{Call, Reply};
+use crate::wire::rpc;
 use crate::wire::show::answer::Record;
-use crate::wire::words::request::{self, Consistency, TIMEOUT_DEFAULT, Verb};
+use crate::wire::words::request::{TIMEOUT_DEFAULT, parse_id};
 use bytes::Bytes;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -130,10 +131,12 @@ impl Client {
     /// # Errors
     /// [`Error::NotFound`] if it does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
-        let key = Bytes::copy_from_slice(key.as_ref());
-        let call = Call::Get { key: key.clone(), consistency: Consistency::Linearizable };
-        match self.call(call, self.timeout).await.map_err(|failure| Error::new(failure, None))? {
-            Reply::Value { value, revision, .. } => Ok(Entry { key, value, revision }),
+        let key = copy(key);
+        let request = Request::Get { key: key.clone(), consistency: Consistency::Linearizable };
+        match self.read(request, self.timeout).await? {
+            Response::Value(stored) => {
+                Ok(Entry { key, value: stored.value, revision: stored.mod_revision })
+            }
             _ => Err(mismatch()),
         }
     }
@@ -143,7 +146,12 @@ impl Client {
     /// # Errors
     /// [`Error::UnknownOutcome`] if it may have been written.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<u64, Error> {
-        self.write(&["put"], key.as_ref(), Some(value.as_ref())).await
+        self.write(Request::Put {
+            key: copy(key),
+            value: copy(value),
+            condition: Condition::Always,
+        })
+        .await
     }
 
     /// Compare and set: writes a key only if `revision` is still that of its last change, or, with
@@ -157,8 +165,8 @@ impl Client {
         revision: u64,
         value: impl AsRef<[u8]>,
     ) -> Result<u64, Error> {
-        let words = ["put", "--if-revision", &revision.to_string()];
-        self.write(&words, key.as_ref(), Some(value.as_ref())).await
+        let condition = Condition::unchanged_since(revision);
+        self.write(Request::Put { key: copy(key), value: copy(value), condition }).await
     }
 
     /// Removes a key. Returns the revision of this change.
@@ -166,7 +174,7 @@ impl Client {
     /// # Errors
     /// [`Error::NotFound`] if it does not exist.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<u64, Error> {
-        self.write(&["delete"], key.as_ref(), None).await
+        self.write(Request::Delete { key: copy(key), condition: Condition::Always }).await
     }
 
     /// Reads all keys that start with `prefix`, in order. Up to 4 MiB are read at one revision; a
@@ -176,10 +184,10 @@ impl Client {
     /// [`Error::Denied`] without the right to read the whole prefix.
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<Entry>, Error> {
         let deadline = Instant::now() + self.timeout;
-        let prefix = Bytes::copy_from_slice(prefix.as_ref());
+        let prefix = copy(prefix);
         let mut entries: Vec<Entry> = Vec::new();
         loop {
-            let call = Call::List {
+            let scan = Scan {
                 prefix: prefix.clone(),
                 after: entries.last().map(|entry| entry.key.clone()),
                 limit: None,
@@ -187,8 +195,8 @@ impl Client {
                 consistency: Consistency::Linearizable,
             };
             let left = deadline.saturating_duration_since(Instant::now());
-            let reply = self.call(call, left).await.map_err(|failure| Error::new(failure, None))?;
-            let Reply::Listed(page) = reply else { return Err(mismatch()) };
+            let response = self.read(Request::List(scan), left).await?;
+            let Response::Listed(page) = response else { return Err(mismatch()) };
             let is_last = !page.more || page.items.is_empty();
             entries.extend(page.items.into_iter().map(Entry::from));
             if is_last {
@@ -197,29 +205,18 @@ impl Client {
         }
     }
 
-    /// A write in the words of `paxos`: its grammar knows the conditions, and which ids are valid.
-    async fn write(&self, words: &[&str], key: &[u8], value: Option<&[u8]>) -> Result<u64, Error> {
-        let id = self.request_id.clone();
-        let id = id.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
-        let mut words: Vec<Vec<u8>> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        words.extend([&b"--request-id"[..], id.as_bytes(), b"--", key].map(<[u8]>::to_vec));
-        // Stands for the value, which is not copied through words.
-        words.extend(value.map(|_| Vec::new()));
-        let value = Bytes::copy_from_slice(value.unwrap_or_default());
-        let parsed = request::parse(&words).map_err(|failure| Error::new(failure, None))?;
-        let call = match parsed.verb {
-            Verb::Put { key, condition, request_id, .. } => {
-                Call::Put { key, value, condition, request_id }
-            }
-            Verb::Delete { key, condition, request_id } => {
-                Call::Delete { key, condition, request_id }
-            }
-            other => unreachable!("{} writes no key", other.name()),
-        };
-        match self.call(call, self.timeout).await {
-            Ok(Reply::Written { revision }) => Ok(revision),
+    async fn read(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
+        self.ask(&mut request.into(), timeout).await.map_err(|failure| Error::new(failure, None))
+    }
+
+    async fn write(&self, request: Request) -> Result<u64, Error> {
+        let id = self.request_id.as_deref().map(|id| parse_id(id.as_bytes(), "--request-id"));
+        let request_id = id.transpose().map_err(|failure| Error::new(failure, None))?;
+        let mut asked = ClientRequest { request, request_id };
+        match self.ask(&mut asked, self.timeout).await {
+            Ok(Response::Written { revision }) => Ok(revision),
             Ok(_) => Err(mismatch()),
-            Err(failure) => Err(Error::new(failure, Some(id))),
+            Err(failure) => Err(Error::new(failure, asked.request_id)),
         }
     }
 
@@ -233,11 +230,23 @@ impl Client {
         self.cluster.turn_from(command).await;
     }
 
-    /// Calls the cluster. What is not valid is not sent.
-    pub(crate) async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, Failure> {
-        call.clone().into_verb()?;
-        self.cluster.call(call, timeout).await
+    /// Asks the cluster. What is not valid is not sent. A write without a request id gets one, so
+    /// that it is sent again where a node dies, and applied once.
+    pub(crate) async fn ask(
+        &self,
+        asked: &mut ClientRequest,
+        timeout: Duration,
+    ) -> Result<Response, Failure> {
+        asked.check()?;
+        if !asked.is_repeatable() {
+            asked.request_id = Some(format!("{:032x}", rand::random::<u128>()));
+        }
+        self.cluster.ask(asked, timeout).await
     }
+}
+
+fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
+    Bytes::copy_from_slice(bytes.as_ref())
 }
 
 impl fmt::Debug for Client {
@@ -251,8 +260,34 @@ fn settings(error: ConfigError) -> Failure {
     Failure::told(Code::BadSettings, &error.to_string(), hint)
 }
 
-/// The error for an answer that belongs to another kind of call.
 fn mismatch() -> Error {
-    let hint = "use a client of the same version as the node";
-    Error::Other(Failure::new(Code::Internal, "the node answered another kind of call", hint))
+    Error::Other(rpc::mismatch())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
+    use crate::transport::pki::certify;
+    use crate::wire::client_request::Kind;
+
+    /// The match is exhaustive, so a new request needs a method here.
+    #[tokio::test]
+    async fn each_request_has_a_method_that_refuses_a_long_key_before_it_dials() {
+        let (host, host_principal, check) =
+            (String::new(), String::new(), HostCheck::by(Vec::new()));
+        let nowhere = Endpoint { host, port: 0, host_principal, check, by_way_of: None };
+        let identity = ClientIdentity::Key(Arc::new(certify::new_key("").unwrap()));
+        let client = Client::of(vec![Node::new("node1".to_owned(), nowhere, identity)]);
+        let key = [b'k'; 4097];
+        for kind in Kind::ALL {
+            let error = match kind {
+                Kind::Put => client.put(key, "v").await.err(),
+                Kind::Get => client.get(key).await.err(),
+                Kind::Delete => client.delete(key).await.err(),
+                Kind::List => client.list(key).await.err(),
+            };
+            assert!(matches!(error, Some(Error::Invalid(_))), "{kind:?}: {error:?}");
+        }
+    }
 }

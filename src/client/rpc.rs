@@ -1,23 +1,31 @@
 //! One channel of the subsystem `paxos-rpc`: many calls under way, each answered by its id.
 //!
-//! A task writes, a task reads. The writer sends whatever has come together since its last write as
-//! one piece, so callers that are busy at once share packets. When the channel breaks, every call
-//! under way ends with [`CallError::Lost`], which says that it may have been heard.
+//! A call has no task, channel or timer of its own. One that is alone writes into russh's queue
+//! itself. Those that are busy at once queue for a writer's task, and share packets. Answers are
+//! handed over in the connection's loop, and one timer ends the calls that get none. When the
+//! channel breaks, every call under way ends with [`CallError::Lost`], which says that it may have
+//! been heard.
 
 use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
+use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut, next_queued};
 use crate::transport::{RPC_SUBSYSTEM, client::ChannelError};
+use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::failure::Failure;
-use crate::wire::frame::{FrameDecoder, FrameKind, put_frame};
-use crate::wire::rpc::{self, Call, Reply, Request};
-use bytes::{Bytes, BytesMut};
-use std::collections::HashMap;
-use std::future::Future;
+use crate::wire::frame::{FrameDecoder, FrameKind};
+use crate::wire::rpc::{self, Call, Framed, Reply};
+use crate::wire::words::request::TIMEOUT_MAX;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Calls that wait for the writer; callers beyond wait their turn. As many as a node runs at once.
@@ -25,6 +33,9 @@ const CALLS_WAITING: usize = 1024;
 
 /// The writer sends at most about this much at once.
 const WRITE_BYTES: usize = 64 << 10;
+
+/// A request takes about so many bytes beside its key and its values.
+const REQUEST_BYTES: usize = 192;
 
 /// A node answers by the call's own timeout. One that says nothing for this much longer, which
 /// covers the way there and back, is not there. Giving up a little early is harmless: the outcome
@@ -75,12 +86,33 @@ impl Receives for ChannelReceiver {
     }
 }
 
-type Answer = Result<Reply, CallError>;
+type Answer = Result<Response, CallError>;
+
+/// A call that has not taken its answer yet.
+#[derive(Debug)]
+struct Waiting {
+    /// How long it waits, and until when.
+    limit: (Duration, Instant),
+    answer: Option<Answer>,
+    caller: Option<Waker>,
+}
+
+impl Waiting {
+    /// The first answer counts.
+    fn answer(&mut self, answer: Answer) {
+        self.answer.get_or_insert(answer);
+        if let Some(caller) = self.caller.take() {
+            caller.wake();
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 struct RpcState {
     next_id: u64,
-    waiting: HashMap<u64, oneshot::Sender<Answer>>,
+    waiting: BTreeMap<u64, Waiting>,
+    /// When the timer looks for calls without an answer next.
+    alarm: Option<Instant>,
     /// Why nothing is answered any more.
     broken: Option<String>,
 }
@@ -88,6 +120,8 @@ struct RpcState {
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<RpcState>,
+    shortcut: Option<Shortcut>,
+    alarm_moved: Notify,
     over: CancellationToken,
 }
 
@@ -96,15 +130,72 @@ impl Shared {
         self.state.lock().expect("no holder of this lock panics")
     }
 
+    /// Answers the id of a new call, and whether it is the only one.
+    fn enter(&self, timeout: Duration) -> Result<(u64, bool), CallError> {
+        let limit = timeout.min(TIMEOUT_MAX) + GRACE;
+        let (until, state) = (Instant::now() + limit, &mut *self.lock());
+        if let Some(reason) = &state.broken {
+            return Err(CallError::NotSent(reason.clone()));
+        }
+        if state.alarm.is_none_or(|alarm| until < alarm) {
+            state.alarm = Some(until);
+            self.alarm_moved.notify_one();
+        }
+        state.next_id += 1;
+        let waiting = Waiting { limit: (limit, until), answer: None, caller: None };
+        state.waiting.insert(state.next_id, waiting);
+        Ok((state.next_id, state.waiting.len() == 1))
+    }
+
+    fn poll_answer(&self, id: u64, context: &Context<'_>) -> Poll<Answer> {
+        let mut state = self.lock();
+        let waiting = state.waiting.get_mut(&id).expect("only its caller removes a call");
+        if waiting.answer.is_none() {
+            waiting.caller = Some(context.waker().clone());
+        }
+        waiting.answer.take().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Sends a small request without the writer's task, if that is idle.
+    fn send_at_once(&self, id: u64, timeout: Duration, asked: &ClientRequest) -> bool {
+        let facts = asked.request.facts();
+        let parts = [Some(facts.key()), facts.adds(), facts.compares()];
+        let bytes = REQUEST_BYTES + parts.into_iter().flatten().map(Bytes::len).sum::<usize>();
+        self.shortcut.as_ref().is_some_and(|shortcut| {
+            bytes <= SHORTCUT_BYTES_MAX && {
+                let mut out = Vec::with_capacity(bytes);
+                rpc::put_request(id, timeout, asked, &mut out);
+                shortcut.try_write(out.into())
+            }
+        })
+    }
+
+    /// Ends each call whose time is up. Never returns.
+    async fn end_silent_calls(&self) {
+        loop {
+            let Some(alarm) = self.lock().alarm else {
+                self.alarm_moved.notified().await;
+                continue;
+            };
+            if tokio::time::timeout_at(alarm, self.alarm_moved.notified()).await.is_ok() {
+                continue;
+            }
+            let state = &mut *self.lock();
+            let times = state.waiting.values().map(|waiting| waiting.limit.1);
+            state.alarm = times.filter(|until| *until > alarm).min();
+            for waiting in state.waiting.values_mut().filter(|waiting| waiting.limit.1 <= alarm) {
+                let reason = format!("no answer within {:?}", waiting.limit.0);
+                waiting.answer(Err(CallError::Lost(reason)));
+            }
+        }
+    }
+
     /// Ends every call under way, and all that come.
     fn finish(&self, reason: &str) {
-        let waiting = {
-            let mut state = self.lock();
-            state.broken.get_or_insert_with(|| reason.to_owned());
-            std::mem::take(&mut state.waiting)
-        };
-        for (_, caller) in waiting {
-            let _gone = caller.send(Err(CallError::Lost(reason.to_owned())));
+        let mut state = self.lock();
+        state.broken.get_or_insert_with(|| reason.to_owned());
+        for waiting in state.waiting.values_mut() {
+            waiting.answer(Err(CallError::Lost(reason.to_owned())));
         }
         self.over.cancel();
     }
@@ -114,7 +205,7 @@ impl Shared {
 #[derive(Debug, Clone)]
 pub struct RpcClient {
     shared: Arc<Shared>,
-    queue: mpsc::Sender<Request>,
+    queue: mpsc::Sender<Framed>,
     _open: Arc<DropGuard>,
 }
 
@@ -125,7 +216,7 @@ impl RpcClient {
     /// When the node refuses it or the connection is gone.
     pub async fn open(connection: &Connection) -> Result<RpcClient, ChannelError> {
         let mut channel = connection.direct_subsystem(RPC_SUBSYSTEM).await?;
-        let (client, requests) = RpcClient::unconnected();
+        let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
         let (mut decoder, shared) = (FrameDecoder::new(), Arc::clone(&client.shared));
         let receiver = channel.receive(move |bytes| {
             if let Err(reason) = answer(&mut decoder, bytes, &shared) {
@@ -133,7 +224,7 @@ impl RpcClient {
             }
         });
         let shared = Arc::clone(&client.shared);
-        tokio::spawn(read(receiver, Arc::clone(&shared)));
+        tokio::spawn(read(receiver, Reading(Arc::clone(&shared))));
         tokio::spawn(async move {
             write(&mut channel, requests, &shared).await;
             channel.close().await;
@@ -143,15 +234,15 @@ impl RpcClient {
 
     /// Speaks over any pair of streams.
     pub fn start(mut sender: impl Sends, receiver: impl Receives) -> RpcClient {
-        let (client, requests) = RpcClient::unconnected();
+        let (client, requests) = RpcClient::unconnected(None);
         let shared = Arc::clone(&client.shared);
-        tokio::spawn(read(receiver, Arc::clone(&shared)));
+        tokio::spawn(read(receiver, Reading(Arc::clone(&shared))));
         tokio::spawn(async move { write(&mut sender, requests, &shared).await });
         client
     }
 
-    fn unconnected() -> (RpcClient, mpsc::Receiver<Request>) {
-        let shared = Arc::new(Shared::default());
+    fn unconnected(shortcut: Option<Shortcut>) -> (RpcClient, mpsc::Receiver<Framed>) {
+        let shared = Arc::new(Shared { shortcut, ..Shared::default() });
         let (queue, requests) = mpsc::channel(CALLS_WAITING);
         let open = shared.over.clone().drop_guard();
         (RpcClient { shared, queue, _open: Arc::new(open) }, requests)
@@ -167,33 +258,31 @@ impl RpcClient {
     /// # Errors
     /// [`CallError`]; only [`CallError::NotSent`] and some failures say that nothing was applied.
     pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, CallError> {
-        let (caller, answer) = oneshot::channel();
-        let id = {
-            let mut state = self.shared.lock();
-            if let Some(reason) = &state.broken {
-                return Err(CallError::NotSent(reason.clone()));
-            }
-            state.next_id += 1;
-            let id = state.next_id;
-            state.waiting.insert(id, caller);
-            id
-        };
+        Reply::of(self.ask(&call.into(), timeout).await?).map_err(CallError::Failed)
+    }
+
+    /// The same for every request.
+    pub(crate) async fn ask(&self, asked: &ClientRequest, timeout: Duration) -> Answer {
+        let (id, is_alone) = self.shared.enter(timeout)?;
         // However this ends, also by being dropped, the id is no longer waited for.
         let _entry = Entry { shared: &self.shared, id };
-        let request = Request { id, timeout, call };
-        let asked = async {
-            if self.queue.send(request).await.is_err() {
-                return Err(CallError::NotSent("the channel is closed".to_owned()));
-            }
-            answer
-                .await
-                .unwrap_or_else(|_| Err(CallError::Lost("the channel is closed".to_owned())))
+        let mut answer = poll_fn(|context| self.shared.poll_answer(id, context));
+        if is_alone && self.shared.send_at_once(id, timeout, asked) {
+            return answer.await;
+        }
+        let is_queued = match self.queue.try_send(Framed { id, timeout, asked: asked.clone() }) {
+            Ok(()) => true,
+            Err(TrySendError::Closed(_)) => false,
+            Err(TrySendError::Full(request)) => tokio::select! {
+                biased;
+                sent = self.queue.send(request) => sent.is_ok(),
+                lost = &mut answer => return lost,
+            },
         };
-        match tokio::time::timeout(timeout + GRACE, asked).await {
-            Ok(answer) => answer,
-            Err(_elapsed) => {
-                Err(CallError::Lost(format!("no answer within {:?}", timeout + GRACE)))
-            }
+        if is_queued {
+            answer.await
+        } else {
+            Err(CallError::NotSent("the channel is closed".to_owned()))
         }
     }
 }
@@ -209,23 +298,24 @@ impl Drop for Entry<'_> {
     }
 }
 
-async fn write(sender: &mut impl Sends, mut requests: mpsc::Receiver<Request>, shared: &Shared) {
+async fn write(sender: &mut impl Sends, mut requests: mpsc::Receiver<Framed>, shared: &Shared) {
     let writing = async {
-        let mut out = BytesMut::new();
-        let mut body = Vec::new();
-        while let Some(request) = requests.recv().await {
-            let mut next = Some(request);
-            while let Some(request) = next.take() {
-                body.clear();
-                rpc::encode_request(&request, &mut body);
-                put_frame(&mut out, FrameKind::Request, &body);
+        while let Some(first) = next_queued(&mut requests, shared.shortcut.as_ref()).await {
+            let (mut out, mut next) = (Vec::new(), Some(first));
+            while let Some(Framed { id, timeout, asked }) = next.take() {
+                rpc::put_request(id, timeout, &asked, &mut out);
                 if out.len() < WRITE_BYTES {
                     next = requests.try_recv().ok();
                 }
             }
-            if !sender.send(out.split().freeze()).await {
+            if let Some(shortcut) = &shared.shortcut {
+                shortcut.hold(1);
+                shortcut.finish().await;
+            }
+            if !sender.send(out.into()).await {
                 return;
             }
+            shared.shortcut.iter().for_each(|shortcut| shortcut.release(1));
         }
     };
     tokio::select! {
@@ -236,7 +326,23 @@ async fn write(sender: &mut impl Sends, mut requests: mpsc::Receiver<Request>, s
     requests.close();
 }
 
-async fn read(mut receiver: impl Receives, shared: Arc<Shared>) {
+/// Ends all calls when the reader's task is dropped with its runtime, for their timer goes with it.
+struct Reading(Arc<Shared>);
+
+impl Drop for Reading {
+    fn drop(&mut self) {
+        self.0.finish("the client was closed");
+    }
+}
+
+async fn read(receiver: impl Receives, reading: Reading) {
+    tokio::select! {
+        () = read_to_end(receiver, &reading.0) => {}
+        () = reading.0.end_silent_calls() => {}
+    }
+}
+
+async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
     let mut decoder = FrameDecoder::new();
     // What a node writes to standard error says why it ends the channel.
     let mut said = String::new();
@@ -248,7 +354,7 @@ async fn read(mut receiver: impl Receives, shared: Arc<Shared>) {
         };
         match event {
             ChannelEvent::Stdout(bytes) => {
-                if let Err(reason) = answer(&mut decoder, &bytes, &shared) {
+                if let Err(reason) = answer(&mut decoder, &bytes, shared) {
                     break reason;
                 }
             }
@@ -271,10 +377,10 @@ fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<
         if frame.kind != FrameKind::Answer {
             return Err(format!("the node sent a frame of kind {:?}", frame.kind));
         }
-        let (id, result) = rpc::decode_answer(&frame.body).map_err(|error| error.to_string())?;
+        let (id, result) = rpc::decode_response(&frame.body).map_err(|error| error.to_string())?;
         // The entry is gone if the caller gave up.
-        if let Some(caller) = shared.lock().waiting.remove(&id) {
-            let _gone = caller.send(result.map_err(CallError::Failed));
+        if let Some(waiting) = shared.lock().waiting.get_mut(&id) {
+            waiting.answer(result.map_err(CallError::Failed));
         }
     }
     Ok(())

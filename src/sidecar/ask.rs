@@ -1,15 +1,17 @@
-//! What an HTTP request asks of the keys, as the verb that means the same.
+//! What an HTTP request asks of the keys: the route of each [`Request`], and how it is read.
 //!
 //! HTTP's own means are used where they fit: `If-Match` with a revision and `If-None-Match: *` are
 //! conditions, and `Idempotency-Key` is the request id.
 
-use super::target::Query;
+use super::target::{KEYS, Query, decode};
 use crate::client::TIMEOUT_MAX;
 use crate::store::command::Condition;
+use crate::wire::client_request::{ClientRequest, Kind, Request, Scan};
 use crate::wire::failure::Failure;
 use crate::wire::show::escape::printable;
+use crate::wire::words::line::verb_of;
 use crate::wire::words::request::{
-    Consistency, LIST_LIMIT_MAX, ValueSource, Verb, number, parse_id, parse_timeout,
+    Consistency, LIST_LIMIT_MAX, Verb, number, parse_id, parse_timeout,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -47,6 +49,110 @@ pub struct Ask {
     pub has_precondition: bool,
 }
 
+/// An HTTP request, taken apart.
+pub(super) struct Parts<'a> {
+    /// Empty on a route without one.
+    pub(super) key: Bytes,
+    pub(super) body: Bytes,
+    pub(super) query: &'a str,
+    pub(super) headers: Headers<'a>,
+    /// For a request that names none.
+    pub(super) timeout: Duration,
+}
+
+/// An [`Ask`] that can hold every request.
+pub(super) struct HttpCall {
+    pub(super) asked: ClientRequest,
+    pub(super) timeout: Duration,
+    pub(super) has_precondition: bool,
+}
+
+/// Where and how one kind of request is asked for.
+pub(super) struct Route {
+    pub(super) method: &'static str,
+    path: &'static str,
+    /// Whether a slash and a key follow the path.
+    has_key: bool,
+    pub(super) read: fn(Parts<'_>) -> Result<HttpCall, Failure>,
+}
+
+/// The match is exhaustive, so a new request does not compile without its route.
+fn route(kind: Kind) -> Route {
+    match kind {
+        Kind::Put => Route { method: "PUT", path: KEYS, has_key: true, read: read_put },
+        Kind::Get => Route { method: "GET", path: KEYS, has_key: true, read: read_get },
+        Kind::Delete => Route { method: "DELETE", path: KEYS, has_key: true, read: read_delete },
+        Kind::List => Route { method: "GET", path: KEYS, has_key: false, read: read_list },
+    }
+}
+
+/// The routes at a path, one for each method, and the key in it.
+pub(super) fn routes(path: &str) -> Result<(Vec<Route>, Bytes), Failure> {
+    let (mut routes, mut key) = (Vec::new(), "");
+    for route in Kind::ALL.iter().map(|kind| route(*kind)) {
+        let rest = path.strip_prefix(route.path);
+        let rest = rest.and_then(|rest| rest.strip_prefix('/').or(rest.is_empty().then_some(rest)));
+        if let Some(rest) = rest.filter(|rest| rest.is_empty() != route.has_key) {
+            key = rest;
+            routes.push(route);
+        }
+    }
+    Ok((routes, decode(key, false)?.into()))
+}
+
+fn read_get(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let query = Query::parse(parts.query, &["consistency", "timeout"])?;
+    let asked = Request::Get { key: parts.key, consistency: consistency(&query)? }.into();
+    Ok(HttpCall { asked, timeout: limit(&query, parts.timeout)?, has_precondition: false })
+}
+
+fn read_put(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let value = parts.body.clone();
+    read_write(parts, |key, condition| Request::Put { key, value, condition })
+}
+
+fn read_delete(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    read_write(parts, |key, condition| Request::Delete { key, condition })
+}
+
+fn read_write(
+    parts: Parts<'_>,
+    request: impl FnOnce(Bytes, Condition) -> Request,
+) -> Result<HttpCall, Failure> {
+    let query = Query::parse(parts.query, &["revision", "timeout"])?;
+    let precondition = precondition(parts.headers)?;
+    let has_precondition = precondition.is_some();
+    let condition = match (precondition, query.get("revision")) {
+        (Some(_), Some(_)) => {
+            let message = "revision and a condition in a header are given";
+            return Err(Failure::usage(message, "give one of them"));
+        }
+        (None, Some(revision)) => {
+            Condition::unchanged_since(number(revision, "revision", 0, u64::MAX)?)
+        }
+        (precondition, None) => precondition.unwrap_or(Condition::Always),
+    };
+    let request_id = parts.headers.idempotency_key.map(request_id).transpose()?;
+    let asked = ClientRequest { request: request(parts.key, condition), request_id };
+    Ok(HttpCall { asked, timeout: limit(&query, parts.timeout)?, has_precondition })
+}
+
+fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let known = ["prefix", "limit", "after", "keys_only", "consistency", "timeout"];
+    let query = Query::parse(parts.query, &known)?;
+    let bytes = |name| query.get(name).map(Bytes::copy_from_slice).filter(|text| !text.is_empty());
+    let limit_of_keys = query.get("limit").map(|text| number(text, "limit", 1, LIST_LIMIT_MAX));
+    let scan = Scan {
+        prefix: bytes("prefix").unwrap_or_default(),
+        after: bytes("after"),
+        limit: limit_of_keys.transpose()?,
+        keys_only: query.is_on("keys_only")?,
+        consistency: consistency(&query)?,
+    };
+    let asked = Request::List(scan).into();
+    Ok(HttpCall { asked, timeout: limit(&query, parts.timeout)?, has_precondition: false })
+}
+
 /// What a GET, PUT or DELETE of one key means.
 ///
 /// # Errors
@@ -58,31 +164,12 @@ pub fn about_key(
     headers: Headers<'_>,
     timeout: Duration,
 ) -> Result<Ask, Failure> {
-    let key = Bytes::from(key);
-    if action == Action::Read {
-        let query = Query::parse(query, &["consistency", "timeout"])?;
-        let verb = Verb::Get { key, raw: true, consistency: consistency(&query)? };
-        return Ok(Ask { verb, timeout: limit(&query, timeout)?, has_precondition: false });
-    }
-    let query = Query::parse(query, &["revision", "timeout"])?;
-    let precondition = precondition(headers)?;
-    let has_precondition = precondition.is_some();
-    let condition = match (precondition, query.get("revision")) {
-        (Some(_), Some(_)) => {
-            let message = "revision and a condition in a header are given";
-            return Err(Failure::usage(message, "give one of them"));
-        }
-        (None, Some(revision)) => unchanged_since(number(revision, "revision", 0, u64::MAX)?),
-        (precondition, None) => precondition.unwrap_or(Condition::Always),
+    let (kind, body) = match action {
+        Action::Read => (Kind::Get, Bytes::new()),
+        Action::Write(value) => (Kind::Put, value),
+        Action::Delete => (Kind::Delete, Bytes::new()),
     };
-    let request_id = headers.idempotency_key.map(request_id).transpose()?;
-    let verb = match action {
-        Action::Write(value) => {
-            Verb::Put { key, value: ValueSource::Given(value), condition, request_id }
-        }
-        _ => Verb::Delete { key, condition, request_id },
-    };
-    Ok(Ask { verb, timeout: limit(&query, timeout)?, has_precondition })
+    released(kind, Parts { key: key.into(), body, query, headers, timeout })
 }
 
 /// What a GET of all keys means.
@@ -90,18 +177,13 @@ pub fn about_key(
 /// # Errors
 /// `usage` names the parameter that is wrong.
 pub fn about_keys(query: &str, timeout: Duration) -> Result<Ask, Failure> {
-    let known = ["prefix", "limit", "after", "keys_only", "consistency", "timeout"];
-    let query = Query::parse(query, &known)?;
-    let bytes = |name| query.get(name).map(Bytes::copy_from_slice).filter(|text| !text.is_empty());
-    let limit_of_keys = query.get("limit").map(|text| number(text, "limit", 1, LIST_LIMIT_MAX));
-    let verb = Verb::List {
-        prefix: bytes("prefix").unwrap_or_default(),
-        after: bytes("after"),
-        limit: limit_of_keys.transpose()?,
-        keys_only: query.is_on("keys_only")?,
-        consistency: consistency(&query)?,
-    };
-    Ok(Ask { verb, timeout: limit(&query, timeout)?, has_precondition: false })
+    let (key, body, headers) = Default::default();
+    released(Kind::List, Parts { key, body, query, headers, timeout })
+}
+
+fn released(kind: Kind, parts: Parts<'_>) -> Result<Ask, Failure> {
+    let HttpCall { asked, timeout, has_precondition } = (route(kind).read)(parts)?;
+    Ok(Ask { verb: verb_of(asked, true)?, timeout, has_precondition })
 }
 
 /// The time of a request that takes no other parameter.
@@ -110,14 +192,6 @@ pub fn about_keys(query: &str, timeout: Duration) -> Result<Ask, Failure> {
 /// `usage`.
 pub fn timeout_alone(query: &str, timeout: Duration) -> Result<Duration, Failure> {
     limit(&Query::parse(query, &["timeout"])?, timeout)
-}
-
-/// A key that does not exist was last changed at revision 0, as for the verbs.
-fn unchanged_since(revision: u64) -> Condition {
-    match revision {
-        0 => Condition::Absent,
-        revision => Condition::Revision(revision),
-    }
 }
 
 fn precondition(headers: Headers<'_>) -> Result<Option<Condition>, Failure> {

@@ -2,12 +2,12 @@
 //!
 //! A value is the body as it is. All other answers are JSON, as the verbs write it with `-o json`.
 
-use super::ask::{Action, Ask, Headers, about_key, about_keys, revision_of, timeout_alone};
+use super::ask::{Headers, HttpCall, Parts, Route, revision_of, routes, timeout_alone};
 use super::cluster::ask;
 use super::metrics::Way;
 use super::pages::Pages;
 use super::room::Room;
-use super::target::{Resource, place};
+use super::target::{Observed, Resource, place};
 use super::{keys, token};
 use crate::api::http::{
     self, Answer as Answering, HeaderMap, Method, Request, Response, StatusCode,
@@ -32,8 +32,8 @@ const RETRY_AFTER: &str = "1";
 /// The methods of places that only tell.
 pub(super) const READING: &str = "GET, HEAD";
 
-/// The methods of a key.
-const READING_AND_WRITING: &str = "GET, HEAD, PUT, DELETE";
+/// The order in which the header `Allow` names methods.
+const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
 /// The header that makes a repeated write apply once.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -54,7 +54,7 @@ pub struct Http {
 pub(super) struct Refusal {
     status: StatusCode,
     failure: Failure,
-    header: Option<(HeaderName, &'static str)>,
+    header: Option<(HeaderName, HeaderValue)>,
 }
 
 impl From<Failure> for Refusal {
@@ -63,13 +63,36 @@ impl From<Failure> for Refusal {
     }
 }
 
+/// What a path leads to.
+enum Target {
+    Keys(Vec<Route>, Bytes),
+    Told(Verb),
+    Page(Observed),
+}
+
+fn target(path: &str) -> Result<Target, Failure> {
+    let (routes, key) = routes(path)?;
+    if !routes.is_empty() {
+        return Ok(Target::Keys(routes, key));
+    }
+    Ok(match place(path)? {
+        Resource::Leader => Target::Told(Verb::Leader),
+        Resource::Members => Target::Told(Verb::Members),
+        Resource::Observed(what) => Target::Page(what),
+        Resource::Key(_) | Resource::Keys => unreachable!("these have routes"),
+    })
+}
+
 impl Service for Http {
     fn answer(&self, request: Request) -> Answering<'_> {
         Box::pin(async move {
             let started = Instant::now();
-            let answered = match place(request.uri().path()) {
-                Ok(Resource::Observed(what)) => return self.pages.page(what, &request),
-                Ok(place) => self.admit(place, request).await,
+            let answered = match target(request.uri().path()) {
+                Ok(Target::Page(what)) => return self.pages.page(what, &request),
+                Ok(Target::Keys(routes, key)) => {
+                    self.admit(&request, self.keys(&routes, key, &request)).await
+                }
+                Ok(Target::Told(verb)) => self.admit(&request, self.told(verb, &request)).await,
                 Err(failure) => Err(failure.into()),
             };
             let failure = answered.as_ref().err().map(|refusal| &refusal.failure);
@@ -91,38 +114,39 @@ impl Service for Http {
 
 impl Http {
     /// Lets a request in and answers it.
-    async fn admit(&self, place: Resource, request: Request) -> Result<Response, Refusal> {
+    async fn admit(
+        &self,
+        request: &Request,
+        answering: impl Future<Output = Result<Response, Refusal>>,
+    ) -> Result<Response, Refusal> {
         if let Some(file) = &self.token_file {
             let given = text_of(request.headers(), &header::AUTHORIZATION);
             token::check(file, given).await.map_err(|failure| match failure.code {
                 Code::Denied => Refusal {
-                    header: Some((header::WWW_AUTHENTICATE, "Bearer")),
+                    header: Some((header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),
                     ..Refusal::new(StatusCode::UNAUTHORIZED, failure)
                 },
                 _ => failure.into(),
             })?;
         }
         let _place = self.room.enter()?;
-        match place {
-            Resource::Key(key) => self.key(key, request).await,
-            Resource::Keys => {
-                allow(&request, READING)?;
-                let ask = about_keys(query_of(&request), self.timeout)?;
-                let page = keys::run(&self.pages.cluster.client(), ask.verb, ask.timeout).await?;
-                Ok(json(&page))
-            }
-            Resource::Leader => self.told(Verb::Leader, &request).await,
-            Resource::Members => self.told(Verb::Members, &request).await,
-            Resource::Observed(_) => unreachable!("it is answered before"),
-        }
+        answering.await
     }
 
-    async fn key(&self, key: Vec<u8>, request: Request) -> Result<Response, Refusal> {
-        allow(&request, READING_AND_WRITING)?;
-        let action = match *request.method() {
-            Method::PUT => Action::Write(request.body().clone()),
-            Method::DELETE => Action::Delete,
-            _ => Action::Read,
+    async fn keys(
+        &self,
+        routes: &[Route],
+        key: Bytes,
+        request: &Request,
+    ) -> Result<Response, Refusal> {
+        let route_of = |method: &str| {
+            let method = if method == "HEAD" { "GET" } else { method };
+            routes.iter().find(|route| route.method == method)
+        };
+        let Some(route) = route_of(request.method().as_str()) else {
+            let methods: Vec<&str> =
+                METHODS.into_iter().filter(|method| route_of(method).is_some()).collect();
+            return Err(not_allowed(request, &methods.join(", ")));
         };
         let headers = request.headers();
         let conditions = Headers {
@@ -130,17 +154,17 @@ impl Http {
             if_none_match: text_of(headers, &header::IF_NONE_MATCH),
             idempotency_key: text_of(headers, &IDEMPOTENCY_KEY),
         };
-        let Ask { verb, timeout, has_precondition } =
-            about_key(key, action, query_of(&request), conditions, self.timeout)?;
-        let answer =
-            keys::run(&self.pages.cluster.client(), verb, timeout).await.map_err(|failure| {
-                match failure.code {
-                    Code::ConditionFailed if has_precondition => {
-                        Refusal::new(StatusCode::PRECONDITION_FAILED, failure)
-                    }
-                    _ => failure.into(),
+        let (body, query, timeout) = (request.body().clone(), query_of(request), self.timeout);
+        let HttpCall { asked, timeout, has_precondition } =
+            (route.read)(Parts { key, body, query, headers: conditions, timeout })?;
+        let answer = keys::run(&self.pages.cluster.client(), asked, true, timeout).await.map_err(
+            |failure| match failure.code {
+                Code::ConditionFailed if has_precondition => {
+                    Refusal::new(StatusCode::PRECONDITION_FAILED, failure)
                 }
-            })?;
+                _ => failure.into(),
+            },
+        )?;
         Ok(match &answer {
             Answer::Value { record, .. } => {
                 let known = conditions.if_none_match;
@@ -180,7 +204,8 @@ impl Http {
 impl Refusal {
     fn new(status: StatusCode, failure: Failure) -> Refusal {
         let is_for_now = status == StatusCode::SERVICE_UNAVAILABLE;
-        let header = is_for_now.then_some((header::RETRY_AFTER, RETRY_AFTER));
+        let header =
+            is_for_now.then_some((header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER)));
         Refusal { status, failure, header }
     }
 
@@ -188,7 +213,7 @@ impl Refusal {
         let text = render_failure(&self.failure, Format::Json);
         let mut response = http::with_type(self.status, JSON, text);
         if let Some((name, value)) = self.header {
-            response.headers_mut().insert(name, HeaderValue::from_static(value));
+            response.headers_mut().insert(name, value);
         }
         response
     }
@@ -214,14 +239,18 @@ fn status(code: Code) -> StatusCode {
 }
 
 /// Refuses a method that is not among these, as the header `Allow` names them.
-pub(super) fn allow(request: &Request, methods: &'static str) -> Result<(), Refusal> {
+pub(super) fn allow(request: &Request, methods: &str) -> Result<(), Refusal> {
     if methods.split(", ").any(|method| method == request.method().as_str()) {
         return Ok(());
     }
+    Err(not_allowed(request, methods))
+}
+
+fn not_allowed(request: &Request, methods: &str) -> Refusal {
     let message = format!("{} is no method of this place", request.method());
     let failure = Failure::usage(message, format!("use one of {methods}"));
-    let header = Some((header::ALLOW, methods));
-    Err(Refusal { header, ..Refusal::new(StatusCode::METHOD_NOT_ALLOWED, failure) })
+    let header = HeaderValue::try_from(methods).ok().map(|methods| (header::ALLOW, methods));
+    Refusal { header, ..Refusal::new(StatusCode::METHOD_NOT_ALLOWED, failure) }
 }
 
 fn query_of(request: &Request) -> &str {

@@ -11,7 +11,7 @@ use crate::wire::words::grammar::nearest;
 use percent_encoding::percent_decode_str;
 
 /// What the path of a key begins with.
-const KEYS: &str = "/v1/kv";
+pub(super) const KEYS: &str = "/v1/kv";
 
 /// What a path names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl Query {
 }
 
 /// Decodes percent signs, once. In a query a plus sign stands for a blank, as in HTML's forms.
-fn decode(text: &str, in_query: bool) -> Result<Vec<u8>, Failure> {
+pub(super) fn decode(text: &str, in_query: bool) -> Result<Vec<u8>, Failure> {
     let is_digits = |rest: &str| {
         rest.as_bytes().first_chunk::<2>().is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit))
     };

@@ -20,7 +20,8 @@ use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
-use crate::wire::words::request::{Format, Request, Verb, parse_command};
+use crate::wire::words::line::{self, DataWords, Line, Subject};
+use crate::wire::words::request::{Format, Verb};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -54,7 +55,7 @@ impl Verbs {
             return finish(session.output, Code::Usage.exit()).await;
         };
         let started = Instant::now();
-        let (request, format) = match parse_command(&line) {
+        let (request, format) = match line::of_command(&line) {
             Ok(request) => {
                 let format = request.format.unwrap_or_default();
                 (Ok(request), format)
@@ -65,11 +66,13 @@ impl Verbs {
         let answered = match (request, &place) {
             (Err(failure), _) => Err(failure),
             // Also without a place: a supervisor may restart a sidecar that does not answer.
-            (Ok(Request { verb: Verb::Probe(probe), .. }), _) => {
+            (Ok(Line { subject: Subject::Node(Verb::Probe(probe)), .. }), _) => {
                 let report = self.cluster.state().report(probe);
                 Ok(show(&Answer::Probed(report), format, &output).await)
             }
-            (Ok(Request { verb: Verb::Config(_), .. }), _) => Err(settings_of_a_node()),
+            (Ok(Line { subject: Subject::Node(Verb::Config(_)), .. }), _) => {
+                Err(settings_of_a_node())
+            }
             (_, Err(busy)) => Err(busy.clone()),
             (Ok(request), Ok(_)) if keys::is_call(&request) => {
                 self.call(request, stdin, &output).await
@@ -95,14 +98,17 @@ impl Verbs {
     /// Answers the exit status; none if the program is gone.
     async fn call(
         &self,
-        request: Request,
+        request: Line,
         stdin: Stdin,
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
-        let Request { mut verb, timeout, format } = request;
+        let Line { mut subject, timeout, format } = request;
         let answering = async {
-            read_value(&mut verb, stdin).await?;
-            keys::run(&self.cluster.client(), verb, timeout).await
+            read_value(&mut subject, stdin).await?;
+            let Subject::Data(DataWords { asked, raw, .. }) = subject else {
+                unreachable!("only requests about keys are calls")
+            };
+            keys::run(&self.cluster.client(), asked, raw, timeout).await
         };
         let answer = tokio::select! {
             biased;
@@ -116,7 +122,7 @@ impl Verbs {
     /// is gone.
     async fn pass_on(
         &self,
-        request: Request,
+        request: Line,
         stdin: Stdin,
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
@@ -135,11 +141,11 @@ impl Verbs {
 
     /// Waits for a node while the request's time lasts, if it is about keys. That no node answers
     /// is what all other requests want to know.
-    async fn start_at_node(&self, mut request: Request) -> Result<Command, AskError> {
+    async fn start_at_node(&self, mut request: Line) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
-        let is_patient = request.verb.wants_keys();
+        let is_patient = request.subject.wants_keys();
         // A batch's timeout is that of each line.
-        let lasts = matches!(request.verb, Verb::Batch { .. }) || request.verb.is_endless();
+        let lasts = request.subject.is_batch() || request.subject.is_endless();
         let mut backoff = Backoff::default();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());

@@ -3,6 +3,10 @@
 //! A [`Command`] is what the log carries, one to a slot. It names the session and the sequence
 //! number under which it was sent, so that one that is proposed twice is executed once. These types
 //! are not a wire format: `wire` has its own, versioned one.
+//!
+//! [`Command`] and [`Operation`] are released and get no new fields or variants. The program itself
+//! uses `proposal`, which can hold every request. An [`Outcome`] is a kind and a number, of which
+//! the node that answers makes the response.
 
 use bytes::Bytes;
 use std::fmt;
@@ -113,6 +117,13 @@ pub enum Condition {
     Value(Bytes),
     /// The key was last changed at this revision.
     Revision(u64),
+}
+
+impl Condition {
+    /// A key that does not exist was last changed at revision 0, as lists and answers number them.
+    pub(crate) fn unchanged_since(revision: u64) -> Condition {
+        if revision == 0 { Condition::Absent } else { Condition::Revision(revision) }
+    }
 }
 
 /// What became of a command.
@@ -244,60 +255,6 @@ impl fmt::Display for LimitError {
 }
 
 impl std::error::Error for LimitError {}
-
-impl Command {
-    /// Checks every length. The node that accepts a request calls this, and so does the decoder:
-    /// the store relies on it.
-    ///
-    /// # Errors
-    /// Names the part that is too long.
-    pub fn check_limits(&self) -> Result<(), LimitError> {
-        limit("principal's name", self.principal.len(), PRINCIPAL_BYTES_MAX)?;
-        if let Some(id) = &self.request_id {
-            limit("request id", id.len(), SCOPED_ID_BYTES_MAX)?;
-        }
-        self.operation.check_limits()
-    }
-}
-
-impl Operation {
-    /// Checks the lengths of keys and values.
-    ///
-    /// # Errors
-    /// Names the part that is too long.
-    pub fn check_limits(&self) -> Result<(), LimitError> {
-        let (key, condition) = match self {
-            Operation::OpenSession { .. }
-            | Operation::CloseSession
-            | Operation::RaiseVersion { .. } => return Ok(()),
-            Operation::Put { key, value, condition } => {
-                limit("value", value.len(), VALUE_BYTES_MAX)?;
-                (key, condition)
-            }
-            Operation::Delete { key, condition } => (key, condition),
-            Operation::PublishBundle { signed, .. } => {
-                return limit("trust bundle", signed.len(), VALUE_BYTES_MAX);
-            }
-        };
-        if key.is_empty() {
-            return Err(LimitError::EmptyKey);
-        }
-        limit("key", key.len(), KEY_BYTES_MAX)?;
-        match condition {
-            Condition::Value(value) => {
-                limit("value of the condition", value.len(), VALUE_BYTES_MAX)
-            }
-            Condition::Always | Condition::Absent | Condition::Revision(_) => Ok(()),
-        }
-    }
-}
-
-fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), LimitError> {
-    if bytes > bytes_max {
-        return Err(LimitError::TooLong { what, bytes, bytes_max });
-    }
-    Ok(())
-}
 
 #[cfg(test)]
 mod tests {

@@ -5,8 +5,10 @@
 //! not what was asked, so that two programs that understand one command differently show it at
 //! once. One multiplication takes in eight bytes.
 
-use super::command::{Condition, Operation};
+use super::command::Condition;
 use super::engine::{Change, Space};
+use super::keys;
+use super::proposal::Action;
 
 /// An odd constant with no pattern in its bits: 2⁶⁴ divided by the golden ratio.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -22,7 +24,7 @@ impl Digest {
         self.0 = (self.0 ^ word).wrapping_mul(MULTIPLIER).rotate_left(29);
     }
 
-    fn bytes(&mut self, bytes: &[u8]) {
+    pub(super) fn bytes(&mut self, bytes: &[u8]) {
         // The length first: otherwise two rows could share their bytes out differently.
         self.word(bytes.len() as u64);
         let (words, rest) = bytes.as_chunks::<8>();
@@ -36,7 +38,7 @@ impl Digest {
         }
     }
 
-    fn condition(&mut self, condition: &Condition) {
+    pub(super) fn condition(&mut self, condition: &Condition) {
         match condition {
             Condition::Always => self.word(1),
             Condition::Absent => self.word(2),
@@ -88,30 +90,20 @@ impl RowsDigest {
 
 /// Tells operations apart that came under one request id. It is kept in rows, so it may never
 /// change. Every number below is part of it; none is 0, which an empty digest would swallow.
-pub(super) fn operation_digest(operation: &Operation) -> u64 {
+pub(super) fn action_digest(action: &Action) -> u64 {
     let mut digest = Digest(0);
-    match operation {
-        Operation::OpenSession { nonce } => {
+    match action {
+        Action::OpenSession { nonce } => {
             digest.word(1);
             digest.bytes(&nonce.to_be_bytes());
         }
-        Operation::CloseSession => digest.word(2),
-        Operation::Put { key, value, condition } => {
-            digest.word(3);
-            digest.bytes(key);
-            digest.bytes(value);
-            digest.condition(condition);
-        }
-        Operation::Delete { key, condition } => {
-            digest.word(4);
-            digest.bytes(key);
-            digest.condition(condition);
-        }
-        Operation::RaiseVersion { to } => {
+        Action::CloseSession => digest.word(2),
+        Action::Request(request) => keys::digest(request, &mut digest),
+        Action::RaiseVersion { to } => {
             digest.word(5);
             digest.word(u64::from(*to));
         }
-        Operation::PublishBundle { epoch, signed } => {
+        Action::PublishBundle { epoch, signed } => {
             digest.word(6);
             digest.word(*epoch);
             digest.bytes(signed);
@@ -123,6 +115,7 @@ pub(super) fn operation_digest(operation: &Operation) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::command::Operation;
     use crate::store::engine::Space;
     use bytes::Bytes;
 
@@ -182,7 +175,7 @@ mod tests {
             Operation::OpenSession { nonce: 0 },
             Operation::OpenSession { nonce: 1 },
         ];
-        let all = all.map(|operation| operation_digest(&operation));
+        let all = all.map(|operation| action_digest(&operation.into()));
         for (index, one) in all.iter().enumerate() {
             assert!(!all[index + 1..].contains(one), "{index} collides");
         }
@@ -192,7 +185,7 @@ mod tests {
     #[test]
     fn the_digest_of_an_operation_is_fixed() {
         let operation = put("key", "a longer value", Condition::Revision(7));
-        assert_eq!(operation_digest(&operation), 18_178_891_319_093_031_423);
+        assert_eq!(action_digest(&operation.into()), 18_178_891_319_093_031_423);
     }
 
     /// Nodes of different versions compare digests, so the function may never change.

@@ -1,19 +1,19 @@
 //! The store: applies chosen slots, one after the other.
 
 use super::bundles::{BUNDLES_VERSION, EarlyBundles, published};
-use super::command::{Command, Condition, Operation, Outcome, SessionId};
+use super::command::{Command, Outcome, SessionId};
 use super::draft::Draft;
 use super::engine::{Batch, Change, Engine, ReadEngine, Space};
 use super::order::{Order, Verdict};
+use super::proposal::{Action, Proposal};
 use super::rows::{
-    BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta, Revisions, Session,
-    decode_bundle, decode_leadership, decode_number, decode_outcome, encode_key_value,
-    encode_leadership, has_layout, nonce_key, number_key, pair_key, request_key, session_key,
-    split_key_value,
+    BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta, Session,
+    decode_bundle, decode_leadership, decode_number, decode_outcome, encode_leadership, has_layout,
+    nonce_key, number_key, pair_key, request_key, session_key,
 };
 use super::sessions::{TIMED_IDS_VERSION, is_old_id};
 use super::upkeep::Upkeep;
-use super::view::{KeyValue, View};
+use super::view::View;
 use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::paxos::proposer::stamps::Mark;
 use bytes::Bytes;
@@ -34,7 +34,7 @@ const OF_ONE_CLUSTER: [Space; 7] = [
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) mark: Option<Mark>,
-    pub(crate) command: Option<Command>,
+    pub(crate) command: Option<Proposal>,
     pub(crate) upkeep: Option<Upkeep>,
 }
 
@@ -237,27 +237,30 @@ impl<E: Engine> Store<E> {
         stamp: ClusterTime,
         command: Option<&Command>,
     ) -> Option<Outcome> {
-        self.apply_parts(slot, stamp, None, command, None)
+        self.apply_and_report(slot, stamp, command, |_| ())
     }
 
-    /// Like [`Store::apply`], with all that a slot may hold. A void command has no outcome.
+    /// Like [`Store::apply`], and calls `changed` for each key that the slot writes or deletes.
+    pub fn apply_and_report(
+        &mut self,
+        slot: Slot,
+        stamp: ClusterTime,
+        command: Option<&Command>,
+        changed: impl FnMut(&Change),
+    ) -> Option<Outcome> {
+        let command = command.cloned().map(Proposal::from);
+        self.apply_contents(slot, stamp, &Contents { command, ..Contents::default() }, changed)
+    }
+
+    /// The same with all that a slot may hold. A void command has no outcome.
     pub(crate) fn apply_contents(
         &mut self,
         slot: Slot,
         stamp: ClusterTime,
-        Contents { mark, command, upkeep }: &Contents,
+        contents: &Contents,
+        changed: impl FnMut(&Change),
     ) -> Option<Outcome> {
-        self.apply_parts(slot, stamp, *mark, command.as_ref(), *upkeep)
-    }
-
-    fn apply_parts(
-        &mut self,
-        slot: Slot,
-        stamp: ClusterTime,
-        mark: Option<Mark>,
-        command: Option<&Command>,
-        upkeep: Option<Upkeep>,
-    ) -> Option<Outcome> {
+        let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
         let mut draft = Draft::new(&self.engine, self.meta, &mut self.early_bundles);
         let before = self.order.latest();
@@ -279,6 +282,7 @@ impl<E: Engine> Store<E> {
         }
         let outcome = command.filter(|_| counts).map(|command| draft.run(slot, command));
         let (batch, meta) = draft.finish(slot);
+        batch.changes.iter().filter(|change| change.space == Space::Keys).for_each(changed);
         self.engine.commit(batch);
         self.meta = meta;
         outcome
@@ -286,53 +290,20 @@ impl<E: Engine> Store<E> {
 }
 
 impl<E: ReadEngine> Draft<'_, E> {
-    fn run(&mut self, slot: Slot, command: &Command) -> Outcome {
-        if let Operation::OpenSession { nonce } = command.operation {
+    fn run(&mut self, slot: Slot, command: &Proposal) -> Outcome {
+        if let Action::OpenSession { nonce } = command.action {
             return self.open_session(slot, &command.principal, nonce);
         }
-        self.once(slot, command, |draft| match &command.operation {
-            Operation::OpenSession { .. } => unreachable!("opening needs no session, see above"),
-            Operation::CloseSession => {
+        self.once(slot, command, |draft| match &command.action {
+            Action::OpenSession { .. } => unreachable!("opening needs no session, see above"),
+            Action::CloseSession => {
                 draft.end_session(command.session);
                 Outcome::SessionClosed
             }
-            Operation::Put { key, value, condition } => draft.put_key(key, value, condition),
-            Operation::Delete { key, condition } => draft.delete_key(key, condition),
-            Operation::RaiseVersion { to } => draft.raise_version(*to),
-            Operation::PublishBundle { epoch, signed } => {
-                draft.publish_bundle(slot, *epoch, signed)
-            }
+            Action::Request(request) => draft.write(request),
+            Action::RaiseVersion { to } => draft.raise_version(*to),
+            Action::PublishBundle { epoch, signed } => draft.publish_bundle(slot, *epoch, signed),
         })
-    }
-
-    fn put_key(&mut self, key: &Bytes, value: &Bytes, condition: &Condition) -> Outcome {
-        let current = match self.check(key, condition) {
-            Ok(current) => current,
-            Err(failed) => return failed,
-        };
-        self.meta.revision += 1;
-        let revision = self.meta.revision;
-        let (create_revision, version) = match &current {
-            Some(found) => (found.create_revision, found.version + 1),
-            None => (revision, 1),
-        };
-        self.meta.keys += u64::from(current.is_none());
-        let value = value.clone();
-        let row = KeyValue { value, create_revision, mod_revision: revision, version };
-        self.put(Space::Keys, key.clone(), encode_key_value(&row));
-        Outcome::Put { revision }
-    }
-
-    /// The revisions that the key has now, if the condition holds of it.
-    fn check(&self, key: &[u8], condition: &Condition) -> Result<Option<Revisions>, Outcome> {
-        let look = |row: &[u8]| {
-            let (revisions, value) = split_key_value(row);
-            (Some(revisions), holds(condition, Some((revisions, value))))
-        };
-        let found = self.peek(Space::Keys, key, look);
-        let (current, is_met) = found.unwrap_or_else(|| (None, holds(condition, None)));
-        let revision = current.map(|found| found.mod_revision);
-        if is_met { Ok(current) } else { Err(Outcome::ConditionFailed { revision }) }
     }
 
     fn raise_version(&mut self, to: u16) -> Outcome {
@@ -346,31 +317,5 @@ impl<E: ReadEngine> Draft<'_, E> {
             }
         }
         Outcome::ClusterVersion(self.meta.cluster_version)
-    }
-
-    fn delete_key(&mut self, key: &Bytes, condition: &Condition) -> Outcome {
-        match self.check(key, condition) {
-            Ok(Some(_)) => {}
-            Ok(None) => return Outcome::NotFound,
-            Err(failed) => return failed,
-        }
-        self.meta.revision += 1;
-        self.meta.keys -= 1;
-        self.delete(Space::Keys, key.clone());
-        Outcome::Deleted { revision: self.meta.revision }
-    }
-}
-
-/// Whether the condition holds of what the key holds now. Revision 0 is that of a key that does not
-/// exist.
-fn holds(condition: &Condition, current: Option<(Revisions, &[u8])>) -> bool {
-    match condition {
-        Condition::Always => true,
-        Condition::Absent => current.is_none(),
-        Condition::Value(_) if planted!(ConditionIgnored) => true,
-        Condition::Value(value) => current.is_some_and(|(_, found)| found == value),
-        Condition::Revision(revision) => {
-            current.map_or(0, |(found, _)| found.mod_revision) == *revision
-        }
     }
 }

@@ -22,10 +22,11 @@
 //! used at the time of the raise. That keeps them longer than necessary, never shorter, and the
 //! slot that raises the version writes one row and not 65,536.
 
-use super::command::{Command, Operation, Outcome, SESSION_WINDOW, SessionId};
-use super::digest::operation_digest;
+use super::command::{Outcome, SESSION_WINDOW, SessionId};
+use super::digest::action_digest;
 use super::draft::Draft;
 use super::engine::{ReadEngine, Space};
+use super::proposal::{Action, Proposal};
 use super::rows::{
     IDS_TIMED_KEY, NamedRequest, Session, decode_number, decode_outcome, decode_pair,
     decode_request_time, encode_outcome, nonce_key, number_key, pair_key, request_key, session_key,
@@ -135,7 +136,7 @@ impl<E: ReadEngine> Draft<'_, E> {
     pub(super) fn once(
         &mut self,
         slot: Slot,
-        command: &Command,
+        command: &Proposal,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
         let session = self.session(command.session);
@@ -156,7 +157,7 @@ impl<E: ReadEngine> Draft<'_, E> {
         }
         let outcome = match &command.request_id {
             None => execute(self),
-            Some(id) => self.once_by_request_id(slot, id, &command.operation, execute),
+            Some(id) => self.once_by_request_id(slot, id, &command.action, execute),
         };
         // A command that closed its session leaves nothing behind.
         if outcome != Outcome::SessionClosed && !planted!(OutcomeNotKept) {
@@ -169,11 +170,11 @@ impl<E: ReadEngine> Draft<'_, E> {
         &mut self,
         slot: Slot,
         request_id: &str,
-        operation: &Operation,
+        action: &Action,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
         let key = request_key(request_id);
-        let operation = operation_digest(operation);
+        let operation = action_digest(action);
         if let Some(row) = self.get(Space::Requests, &key) {
             let first = NamedRequest::decode(&row);
             let same = first.operation == operation;

@@ -29,6 +29,7 @@ pub mod peers;
 pub mod pki;
 pub mod server;
 pub mod settings;
+pub(crate) mod shortcut;
 mod socket;
 
 #[doc(hidden)]

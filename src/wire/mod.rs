@@ -15,6 +15,8 @@
 
 pub mod agent_frame;
 pub mod build;
+mod calls;
+pub(crate) mod client_request;
 pub mod failure;
 pub mod frame;
 pub mod local;

@@ -4,19 +4,24 @@
 //! Only what programs do often is here: reading and writing keys. Everything else has words, and an
 //! exec channel on the same connection.
 
-use super::failure::{Code, Failure};
-use super::log::command::WireCondition;
-use super::show::answer::{Page, Record};
-use super::words::request::{
-    Consistency, TIMEOUT_MAX, ValueSource, Verb, check_key_length, check_value_length,
+pub use super::calls::{
+    Call, Reply, Request, decode_answer, decode_request, encode_answer, encode_request,
 };
+use super::client_request::{
+    self, ClientRequest, Consistency, RequestMirror, Response, ResponseMirror, Scan,
+};
+use super::failure::{Code, Failure};
+use super::frame::{FrameKind, HEADER_BYTES, frame_header};
+use super::log::command::WireCondition;
+use super::words::request::TIMEOUT_MAX;
 use super::{DecodeError, decode, encode, share, split};
-use crate::store::command::{Condition, REQUEST_ID_BYTES_MAX};
+use crate::store::request::{Page, Record};
+use crate::store::view::KeyValue;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const REQUEST: &str = "rpc request";
+pub(super) const REQUEST: &str = "rpc request";
 const ANSWER: &str = "rpc answer";
 
 /// The one layout of requests and answers there is so far.
@@ -26,90 +31,35 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const GET: u8 = 3;
 const LIST: u8 = 4;
+pub(super) const ANY_REQUEST: u8 = 5;
 
 const WRITTEN: u8 = 1;
 const VALUE: u8 = 2;
 const LISTED: u8 = 3;
 const FAILED: u8 = 4;
+const ANY_RESPONSE: u8 = 5;
 
-/// What is asked for.
+/// A request on its way.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Call {
-    /// Store a value.
-    Put {
-        /// Where.
-        key: Bytes,
-        /// What.
-        value: Bytes,
-        /// Only if.
-        condition: Condition,
-        /// Makes a retry apply once.
-        request_id: Option<String>,
-    },
-    /// Remove a key.
-    Delete {
-        /// Which.
-        key: Bytes,
-        /// Only if.
-        condition: Condition,
-        /// Makes a retry apply once.
-        request_id: Option<String>,
-    },
-    /// Read a value.
-    Get {
-        /// Of which key.
-        key: Bytes,
-        /// How fresh.
-        consistency: Consistency,
-    },
-    /// Read many keys.
-    List {
-        /// What they start with.
-        prefix: Bytes,
-        /// Only keys behind this one.
-        after: Option<Bytes>,
-        /// At most so many.
-        limit: Option<u64>,
-        /// Without values.
-        keys_only: bool,
-        /// How fresh.
-        consistency: Consistency,
-    },
-}
-
-/// A call on its way.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Request {
+pub(crate) struct Framed {
     /// Chosen by the client; the answer carries it.
-    pub id: u64,
-    /// Give up after this long.
-    pub timeout: Duration,
-    /// What is asked for.
-    pub call: Call,
+    pub(crate) id: u64,
+    pub(crate) timeout: Duration,
+    pub(crate) asked: ClientRequest,
 }
 
-/// What a call gets.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reply {
-    /// The store's revision with the change in it.
-    Written {
-        /// That revision.
-        revision: u64,
-    },
-    /// What is stored.
-    Value {
-        /// The bytes.
-        value: Bytes,
-        /// When the key was last changed.
-        revision: u64,
-        /// When it came into being.
-        create_revision: u64,
-        /// How often it was written since.
-        version: u64,
-    },
-    /// Keys in order.
-    Listed(Page),
-}
+/// id, timeout in milliseconds, request id, request.
+#[derive(Serialize, Deserialize)]
+struct AnyRequestFields<'a>(
+    u64,
+    u32,
+    Option<&'a str>,
+    #[serde(with = "RequestMirror")] client_request::Request,
+);
+
+/// id, response.
+#[derive(Serialize, Deserialize)]
+struct AnyResponseFields(u64, #[serde(with = "ResponseMirror")] Response);
 
 /// id, timeout in milliseconds, key, value, condition, request id.
 #[derive(Serialize, Deserialize)]
@@ -175,140 +125,98 @@ struct ItemFields<'a>(
 #[derive(Serialize, Deserialize)]
 struct FailedFields<'a>(u64, &'a str, &'a str, &'a str, Option<u64>);
 
-impl Call {
-    /// Stores a value, whatever the key holds.
-    pub fn put(key: Bytes, value: Bytes) -> Call {
-        Call::Put { key, value, condition: Condition::Always, request_id: None }
-    }
-
-    /// Removes a key, whatever it holds.
-    pub fn delete(key: Bytes) -> Call {
-        Call::Delete { key, condition: Condition::Always, request_id: None }
-    }
-
-    /// The verb that it stands for, if it is within the limits.
-    ///
-    /// # Errors
-    /// `usage` or `too_large`.
-    pub fn into_verb(self) -> Result<Verb, Failure> {
-        let (Call::Put { key, .. } | Call::Delete { key, .. } | Call::Get { key, .. }) = &self
-        else {
-            return self.into_checked_list();
-        };
-        if key.is_empty() {
-            return Err(Failure::usage("the key is empty", "a key holds at least one byte"));
-        }
-        check_key_length(key.len())?;
-        Ok(match self {
-            Call::Put { key, value, condition, request_id } => {
-                check_value_length(value.len())?;
-                check_condition(&condition, request_id.as_deref())?;
-                Verb::Put { key, value: ValueSource::Given(value), condition, request_id }
-            }
-            Call::Delete { key, condition, request_id } => {
-                check_condition(&condition, request_id.as_deref())?;
-                Verb::Delete { key, condition, request_id }
-            }
-            Call::Get { key, consistency } => Verb::Get { key, raw: false, consistency },
-            Call::List { .. } => unreachable!("lists are checked by themselves"),
-        })
-    }
-
-    fn into_checked_list(self) -> Result<Verb, Failure> {
-        let Call::List { prefix, after, limit, keys_only, consistency } = self else {
-            unreachable!("only lists come here");
-        };
-        check_key_length(prefix.len())?;
-        check_key_length(after.as_ref().map_or(0, Bytes::len))?;
-        Ok(Verb::List { prefix, after, limit, keys_only, consistency })
-    }
-
-    /// Whether it can be asked again, elsewhere, without anything happening twice.
-    pub fn is_repeatable(&self) -> bool {
-        match self {
-            Call::Put { request_id, .. } | Call::Delete { request_id, .. } => request_id.is_some(),
-            Call::Get { .. } | Call::List { .. } => true,
-        }
-    }
+/// Appends a whole frame with a request.
+pub(crate) fn put_request(id: u64, timeout: Duration, asked: &ClientRequest, out: &mut Vec<u8>) {
+    put_frame(FrameKind::Request, out, |out| encode_framed(id, timeout, asked, out));
 }
 
-fn check_condition(condition: &Condition, request_id: Option<&str>) -> Result<(), Failure> {
-    if let Condition::Value(value) = condition {
-        check_value_length(value.len())?;
-    }
-    if request_id.is_some_and(|id| id.is_empty() || id.len() > REQUEST_ID_BYTES_MAX) {
-        return Err(Failure::usage(
-            "the request id is empty or too long",
-            format!("use 1 to {REQUEST_ID_BYTES_MAX} bytes"),
-        ));
-    }
-    Ok(())
+/// Appends a whole frame with an answer.
+pub(crate) fn put_response(id: u64, answer: Result<&Response, &Failure>, out: &mut Vec<u8>) {
+    put_frame(FrameKind::Answer, out, |out| encode_response(id, answer, out));
+}
+
+fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    out.extend_from_slice(&[0; HEADER_BYTES]);
+    body(out);
+    let header = frame_header(kind, out.len() - start - HEADER_BYTES);
+    out[start..start + HEADER_BYTES].copy_from_slice(&header);
+}
+
+/// The failure for an answer that belongs to another kind of request.
+pub(crate) fn mismatch() -> Failure {
+    let hint = "use a client of the same version as the node";
+    Failure::new(Code::Internal, "the node answered another kind of call", hint)
 }
 
 /// Appends a request's body.
-pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
-    let id = request.id;
-    let timeout = u32::try_from(request.timeout.as_millis()).unwrap_or(u32::MAX);
-    match &request.call {
-        Call::Put { key, value, condition, request_id } => {
-            let request_id = request_id.as_deref();
+#[allow(unreachable_patterns, reason = "the last arm is for newer requests")]
+pub(super) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, out: &mut Vec<u8>) {
+    use client_request::Request::{Delete, Get, List, Put};
+    let timeout = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+    let request_id = asked.request_id.as_deref();
+    match &asked.request {
+        Put { key, value, condition } => {
             let fields = PutFields(id, timeout, key, value, condition.into(), request_id);
             encode(RPC_VERSION, PUT, &fields, out);
         }
-        Call::Delete { key, condition, request_id } => {
-            let request_id = request_id.as_deref();
+        Delete { key, condition } => {
             let fields = DeleteFields(id, timeout, key, condition.into(), request_id);
             encode(RPC_VERSION, DELETE, &fields, out);
         }
-        Call::Get { key, consistency } => {
+        Get { key, consistency } => {
             let local = *consistency == Consistency::Local;
             encode(RPC_VERSION, GET, &GetFields(id, timeout, key, local), out);
         }
-        Call::List { prefix, after, limit, keys_only, consistency } => {
+        List(Scan { prefix, after, limit, keys_only, consistency }) => {
             let local = *consistency == Consistency::Local;
             let after = after.as_deref().unwrap_or_default();
             let fields = ListFields(id, timeout, prefix, after, *limit, *keys_only, local);
             encode(RPC_VERSION, LIST, &fields, out);
         }
+        newer => {
+            let fields = AnyRequestFields(id, timeout, request_id, newer.clone());
+            encode(RPC_VERSION, ANY_REQUEST, &fields, out);
+        }
     }
 }
 
-/// Reads a request's body. Key and value stay slices of it.
-///
-/// # Errors
-/// When the bytes are no request of a known version. Limits are not looked at: [`Call::into_verb`]
-/// does, and its failure can be answered.
-pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
+/// Reads a request's body. Limits are not looked at, so that their failure can be answered.
+pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
+    use client_request::Request::{Delete, Get, List, Put};
     let (kind, fields) = split(REQUEST, RPC_VERSION, body)?;
-    let own = |id: Option<&str>| id.map(str::to_owned);
-    let (id, timeout, call) = match kind {
+    let AnyRequestFields(id, timeout, request_id, request) = match kind {
         PUT => {
             let PutFields(id, timeout, key, value, condition, request_id) =
                 decode(REQUEST, fields)?;
             let condition = condition.check(body)?;
             let (key, value) = (share(body, key), share(body, value));
-            (id, timeout, Call::Put { key, value, condition, request_id: own(request_id) })
+            AnyRequestFields(id, timeout, request_id, Put { key, value, condition })
         }
         DELETE => {
             let DeleteFields(id, timeout, key, condition, request_id) = decode(REQUEST, fields)?;
             let (condition, key) = (condition.check(body)?, share(body, key));
-            (id, timeout, Call::Delete { key, condition, request_id: own(request_id) })
+            AnyRequestFields(id, timeout, request_id, Delete { key, condition })
         }
         GET => {
             let GetFields(id, timeout, key, local) = decode(REQUEST, fields)?;
-            (id, timeout, Call::Get { key: share(body, key), consistency: consistency(local) })
+            let (key, consistency) = (share(body, key), consistency(local));
+            AnyRequestFields(id, timeout, None, Get { key, consistency })
         }
         LIST => {
             let ListFields(id, timeout, prefix, after, limit, keys_only, local) =
                 decode(REQUEST, fields)?;
             let after = (!after.is_empty()).then(|| share(body, after));
             let (prefix, consistency) = (share(body, prefix), consistency(local));
-            (id, timeout, Call::List { prefix, after, limit, keys_only, consistency })
+            let scan = Scan { prefix, after, limit, keys_only, consistency };
+            AnyRequestFields(id, timeout, None, List(scan))
         }
+        ANY_REQUEST => decode(REQUEST, fields)?,
         found => return Err(DecodeError::Kind { what: REQUEST, found }),
     };
     let timeout = Duration::from_millis(u64::from(timeout)).min(TIMEOUT_MAX);
-    Ok(Request { id, timeout, call })
+    let asked = ClientRequest { request, request_id: request_id.map(str::to_owned) };
+    Ok(Framed { id, timeout, asked })
 }
 
 fn consistency(local: bool) -> Consistency {
@@ -316,16 +224,17 @@ fn consistency(local: bool) -> Consistency {
 }
 
 /// Appends an answer's body.
-pub fn encode_answer(id: u64, answer: Result<&Reply, &Failure>, out: &mut Vec<u8>) {
+#[allow(unreachable_patterns, reason = "the last arm is for newer responses")]
+pub(super) fn encode_response(id: u64, answer: Result<&Response, &Failure>, out: &mut Vec<u8>) {
     match answer {
-        Ok(Reply::Written { revision }) => {
+        Ok(Response::Written { revision }) => {
             encode(RPC_VERSION, WRITTEN, &WrittenFields(id, *revision), out);
         }
-        Ok(Reply::Value { value, revision, create_revision, version }) => {
-            let fields = ValueFields(id, value, *revision, *create_revision, *version);
+        Ok(Response::Value(KeyValue { value, create_revision, mod_revision, version })) => {
+            let fields = ValueFields(id, value, *mod_revision, *create_revision, *version);
             encode(RPC_VERSION, VALUE, &fields, out);
         }
-        Ok(Reply::Listed(page)) => {
+        Ok(Response::Listed(page)) => {
             let items = page.items.iter().map(item_fields).collect();
             encode(RPC_VERSION, LISTED, &ListedFields(id, page.revision, page.more, items), out);
         }
@@ -333,6 +242,7 @@ pub fn encode_answer(id: u64, answer: Result<&Reply, &Failure>, out: &mut Vec<u8
             let fields = FailedFields(id, code.name(), message, hint, *revision);
             encode(RPC_VERSION, FAILED, &fields, out);
         }
+        Ok(newer) => encode(RPC_VERSION, ANY_RESPONSE, &AnyResponseFields(id, newer.clone()), out),
     }
 }
 
@@ -342,21 +252,23 @@ fn item_fields(record: &Record) -> ItemFields<'_> {
 }
 
 /// Reads an answer's body: the id it carries, and the answer. Values stay slices of it.
-///
-/// # Errors
-/// When the bytes are no answer of a known version.
-pub fn decode_answer(body: &Bytes) -> Result<(u64, Result<Reply, Failure>), DecodeError> {
+pub(crate) fn decode_response(
+    body: &Bytes,
+) -> Result<(u64, Result<Response, Failure>), DecodeError> {
     let (kind, fields) = split(ANSWER, RPC_VERSION, body)?;
     match kind {
         WRITTEN => {
             let WrittenFields(id, revision) = decode(ANSWER, fields)?;
-            Ok((id, Ok(Reply::Written { revision })))
+            Ok((id, Ok(Response::Written { revision })))
         }
         VALUE => {
-            let ValueFields(id, value, revision, create_revision, version) =
+            let ValueFields(id, value, mod_revision, create_revision, version) =
                 decode(ANSWER, fields)?;
             let value = share(body, value);
-            Ok((id, Ok(Reply::Value { value, revision, create_revision, version })))
+            Ok((
+                id,
+                Ok(Response::Value(KeyValue { value, create_revision, mod_revision, version })),
+            ))
         }
         LISTED => {
             let ListedFields(id, revision, more, items) = decode(ANSWER, fields)?;
@@ -368,7 +280,7 @@ pub fn decode_answer(body: &Bytes) -> Result<(u64, Result<Reply, Failure>), Deco
                 version,
             };
             let items = items.into_iter().map(item).collect();
-            Ok((id, Ok(Reply::Listed(Page { revision, items, more }))))
+            Ok((id, Ok(Response::Listed(Page { revision, items, more }))))
         }
         FAILED => {
             let FailedFields(id, code, message, hint, revision) = decode(ANSWER, fields)?;
@@ -377,6 +289,7 @@ pub fn decode_answer(body: &Bytes) -> Result<(u64, Result<Reply, Failure>), Deco
             let (message, hint) = (message.to_owned(), hint.to_owned());
             Ok((id, Err(Failure { code, message, hint, revision })))
         }
+        ANY_RESPONSE => decode(ANSWER, fields).map(|AnyResponseFields(id, found)| (id, Ok(found))),
         found => Err(DecodeError::Kind { what: ANSWER, found }),
     }
 }
@@ -384,6 +297,21 @@ pub fn decode_answer(body: &Bytes) -> Result<(u64, Result<Reply, Failure>), Deco
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::command::Condition;
+
+    #[test]
+    fn any_request_and_response_can_come_in_the_general_layout() {
+        let body = Bytes::from_static(
+            b"\x01\x05\x94\x07\x64\xa1r\x81\xa6Delete\x92\xc4\x01k\x81\xa8Revision\x09",
+        );
+        let request =
+            client_request::Request::Delete { key: "k".into(), condition: Condition::Revision(9) };
+        let asked = ClientRequest { request, request_id: Some("r".to_owned()) };
+        let timeout = Duration::from_millis(100);
+        assert_eq!(decode_framed(&body), Ok(Framed { id: 7, timeout, asked }));
+        let body = Bytes::from_static(b"\x01\x05\x92\x07\x81\xa7Written\x91\x03");
+        assert_eq!(decode_response(&body), Ok((7, Ok(Response::Written { revision: 3 }))));
+    }
     use proptest::prelude::*;
 
     fn bytes() -> impl Strategy<Value = Bytes> {

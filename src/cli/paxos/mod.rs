@@ -28,10 +28,9 @@ use crate::wire::local::SOCKET_NAME;
 use crate::wire::show::answer::Answer;
 use crate::wire::words::grammar::asks_for_json;
 use crate::wire::words::help;
+use crate::wire::words::line::{self, Line, Subject};
 use crate::wire::words::logs::LogQuery;
-use crate::wire::words::request::{
-    self, ConfigVerb, Format, Request, SnapshotVerb, ValueSource, Verb, value_too_large,
-};
+use crate::wire::words::request::{ConfigVerb, Format, SnapshotVerb, Verb, value_too_large};
 use std::ffi::OsString;
 use std::io::{IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
@@ -82,7 +81,7 @@ enum Plan {
     /// Known without a question to a node.
     Say(Answer),
     /// Ask the first node that can be reached.
-    Ask(Vec<NodeEndpoint>, Request),
+    Ask(Vec<NodeEndpoint>, Line),
 }
 
 fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
@@ -90,24 +89,40 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
         return Ok(Plan::Say(version()));
     }
     let (way, words) = split_way(words)?;
-    let mut request = request::parse(&words)?;
-    match request.verb {
-        Verb::Version => return Ok(Plan::Say(version())),
+    let mut request = line::of_words(&words)?;
+    if let Subject::Node(verb) = &request.subject
+        && let Some(answer) = answer_here(verb)?
+    {
+        return Ok(Plan::Say(answer));
+    }
+    let way = match &request.subject {
+        Subject::Node(Verb::Logs(LogQuery { node: Some(node), .. })) => way.narrowed(node)?,
+        _ => way,
+    };
+    let endpoints = endpoints(&way)?;
+    read_value(&mut request.subject)?;
+    Ok(Plan::Ask(endpoints, request))
+}
+
+/// The answer to a verb that needs no node.
+fn answer_here(verb: &Verb) -> Result<Option<Answer>, Failure> {
+    match verb {
+        Verb::Version => return Ok(Some(version())),
         Verb::Help(about) => {
             let text = about.map_or_else(|| LOCAL_HELP.to_owned() + &help::overview(), help::about);
-            return Ok(Plan::Say(Answer::Text { name: "help", text }));
+            return Ok(Some(Answer::Text { name: "help", text }));
         }
         Verb::Config(ConfigVerb::Explain { key }) => {
-            return Ok(Plan::Say(Answer::SettingHelp(Box::new(settings::explain(&key)?))));
+            return Ok(Some(Answer::SettingHelp(Box::new(settings::explain(key)?))));
         }
         Verb::Config(ConfigVerb::Check { file }) => {
             let path = PathBuf::from(OsString::from_vec(file.to_vec()));
             let text = settings::check(&path).map_err(|error| Failure::from(&error))?;
-            return Ok(Plan::Say(Answer::Text { name: "checked", text }));
+            return Ok(Some(Answer::Text { name: "checked", text }));
         }
         Verb::Snapshot(SnapshotVerb::Check { file }) => {
             let checked = snapshot_file::check(Path::new(&OsString::from_vec(file.to_vec())))?;
-            return Ok(Plan::Say(Answer::SnapshotFile(Box::new(checked.report))));
+            return Ok(Some(Answer::SnapshotFile(Box::new(checked.report))));
         }
         Verb::Snapshot(SnapshotVerb::Save { .. }) if std::io::stdout().is_terminal() => {
             let message = "a snapshot is no text, and standard output is a terminal";
@@ -115,13 +130,7 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
         }
         _ => {}
     }
-    let way = match &request.verb {
-        Verb::Logs(LogQuery { node: Some(node), .. }) => way.narrowed(node)?,
-        _ => way,
-    };
-    let endpoints = endpoints(&way)?;
-    read_value(&mut request.verb)?;
-    Ok(Plan::Ask(endpoints, request))
+    Ok(None)
 }
 
 fn version() -> Answer {
@@ -296,9 +305,9 @@ fn directories(path: &Path) -> Vec<PathBuf> {
 
 /// Reads the value of `put KEY -` before any node is asked: so it can be sent again to another
 /// node, and a value that is too large costs no connection.
-fn read_value(verb: &mut Verb) -> Result<(), Failure> {
-    let Verb::Put { value, .. } = verb else { return Ok(()) };
-    if *value != ValueSource::Stdin {
+fn read_value(subject: &mut Subject) -> Result<(), Failure> {
+    let Subject::Data(words) = subject else { return Ok(()) };
+    if !words.reads_stdin() {
         return Ok(());
     }
     let mut bytes = Vec::new();
@@ -310,8 +319,7 @@ fn read_value(verb: &mut Verb) -> Result<(), Failure> {
     if bytes.len() > VALUE_BYTES_MAX {
         return Err(value_too_large(&format!("at least {}", bytes.len())));
     }
-    *value = ValueSource::Given(bytes.into());
-    Ok(())
+    words.set_value(bytes)
 }
 
 /// `paxos node --config FILE`.

@@ -15,7 +15,8 @@ use crate::client::backoff::Backoff;
 use crate::client::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint, StreamInput};
 use crate::client::first::{First, first};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::words::request::{Format, Request, ValueSource, Verb};
+use crate::wire::words::line::{Line, Subject};
+use crate::wire::words::request::Format;
 use bytes::Bytes;
 use output::Written;
 use std::future::Future;
@@ -65,7 +66,7 @@ enum End {
 }
 
 /// Asks, and answers the exit status.
-pub(crate) fn run(endpoints: &[NodeEndpoint], request: Request, format: Format) -> u8 {
+pub(crate) fn run(endpoints: &[NodeEndpoint], request: Line, format: Format) -> u8 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = match runtime {
         Ok(runtime) => runtime.block_on(ask(endpoints, request)),
@@ -78,13 +79,13 @@ pub(crate) fn run(endpoints: &[NodeEndpoint], request: Request, format: Format) 
     result.unwrap_or_else(|failure| output::failure(&failure, format))
 }
 
-async fn ask(endpoints: &[NodeEndpoint], mut request: Request) -> Result<u8, Failure> {
-    let value = take_value(&mut request.verb);
-    let is_batch = matches!(request.verb, Verb::Batch { .. });
+async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failure> {
+    let value = take_value(&mut request.subject);
+    let is_batch = request.subject.is_batch();
     let mut input = is_batch.then(|| Input::Stream(stdin_pieces()));
     let started = Instant::now();
     let timeout = request.timeout;
-    let is_endless = is_batch || request.verb.is_endless();
+    let is_endless = is_batch || request.subject.is_endless();
     let mut trouble = Trouble::default();
     let mut waiting: Vec<&NodeEndpoint> = endpoints.iter().collect();
     let mut backoff = Backoff::default();
@@ -99,11 +100,11 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Request) -> Result<u8, Fai
         };
         let mut tried: Vec<usize> = closed.iter().map(|(place, _)| *place).collect();
         for (place, error) in closed {
-            trouble.note(waiting[place], error, &request.verb)?;
+            trouble.note(waiting[place], error, &request.subject)?;
         }
         let Some((place, opened)) = opened else {
             let wait = backoff.next_wait();
-            let is_hopeless = !request.verb.wants_keys() || trouble.denied == endpoints.len();
+            let is_hopeless = !request.subject.wants_keys() || trouble.denied == endpoints.len();
             // A round that is cut short at once would only hide what was wrong in this one.
             if is_hopeless || started.elapsed() + wait + ROUND_MIN >= timeout {
                 break;
@@ -124,7 +125,7 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Request) -> Result<u8, Fai
         let stream = match opened.ask(&request.to_line(), left.max(TAKEN_LIMIT_MIN)).await {
             Ok(stream) => stream,
             Err(error) => {
-                trouble.note(endpoint, error, &request.verb)?;
+                trouble.note(endpoint, error, &request.subject)?;
                 continue;
             }
         };
@@ -136,11 +137,11 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Request) -> Result<u8, Fai
             End::Exit(exit) => return Ok(exit),
             End::Lost { reason, was_shown } => {
                 let reason = format!("{}: {reason}", endpoint.name());
-                if was_shown || !request.verb.is_repeatable() {
-                    return Err(lost(&reason, request.verb.is_write()));
+                if was_shown || !request.subject.is_repeatable() {
+                    return Err(lost(&reason, request.subject.is_write()));
                 }
                 trouble.begin_anew();
-                trouble.may_be_applied |= request.verb.is_write();
+                trouble.may_be_applied |= request.subject.is_write();
                 trouble.reasons.push(reason);
             }
         }
@@ -163,18 +164,11 @@ fn others<'a>(endpoints: Vec<&'a NodeEndpoint>, tried: &[usize]) -> Vec<&'a Node
 }
 
 /// Takes a value that does not belong into words out of the request, to be sent as standard input.
-fn take_value(verb: &mut Verb) -> Option<Bytes> {
-    let Verb::Put { value: source, .. } = verb else { return None };
-    let ValueSource::Given(value) = source else { return None };
-    let fits = value.len() <= VALUE_IN_WORDS_BYTES_MAX
-        && value != "-"
-        && std::str::from_utf8(value).is_ok();
-    if fits {
-        return None;
-    }
-    let value = value.clone();
-    *source = ValueSource::Stdin;
-    Some(value)
+fn take_value(subject: &mut Subject) -> Option<Bytes> {
+    let Subject::Data(words) = subject else { return None };
+    words.take_value(|value| {
+        value.len() <= VALUE_IN_WORDS_BYTES_MAX && std::str::from_utf8(value).is_ok()
+    })
 }
 
 /// What went wrong with each endpoint so far.
@@ -192,15 +186,17 @@ impl Trouble {
         &mut self,
         endpoint: &NodeEndpoint,
         error: AskError,
-        verb: &Verb,
+        subject: &Subject,
     ) -> Result<(), Failure> {
         let reason = format!("{}: {error}", endpoint.name());
         self.begin_anew();
         match error {
             AskError::Unreachable(_) => {}
             AskError::Denied(_) => self.denied += 1,
-            AskError::Broken(_) if verb.is_repeatable() => self.may_be_applied |= verb.is_write(),
-            AskError::Broken(_) => return Err(lost(&reason, verb.is_write())),
+            AskError::Broken(_) if subject.is_repeatable() => {
+                self.may_be_applied |= subject.is_write()
+            }
+            AskError::Broken(_) => return Err(lost(&reason, subject.is_write())),
             AskError::Unsendable(message) => {
                 return Err(Failure::usage(message, "see docs: programs use the rpc subsystem"));
             }

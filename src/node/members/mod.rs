@@ -16,6 +16,7 @@ mod checks;
 pub mod contacts;
 
 use crate::node::requests::removal::RemovedIds;
+use crate::node::requests::table::{Table, Waits};
 use crate::node::state::event::{ChangeMembers, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -33,7 +34,6 @@ use crate::wire::words::member_words::refusal;
 use address_check::unreached;
 use checks::{idle_voter, objection, silent};
 use contacts::{ContactList, Contacts};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 use tracing::info;
@@ -56,11 +56,20 @@ struct Waiting {
     why: String,
 }
 
+impl Waits for Waiting {
+    const NAME: &'static str = "changes of the members";
+    const WAITING_MAX: usize = CHANGES_WAITING_MAX;
+
+    fn is_over(&self, now: Duration) -> bool {
+        self.asked.deadline <= now
+    }
+}
+
 /// See the module's documentation.
 pub(crate) struct Members {
     contacts: ContactList,
     removed: RemovedIds,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: Table<Waiting>,
     /// What this node, leading, proposed last.
     proposed: Option<(ConfigurationNumber, MemberChange)>,
 }
@@ -71,7 +80,7 @@ impl Members {
         Members {
             contacts: ContactList::new(node),
             removed,
-            waiting: BTreeMap::new(),
+            waiting: Table::default(),
             proposed: None,
         }
     }
@@ -93,7 +102,7 @@ impl Members {
 
     /// How many requests wait.
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("changes of the members", self.waiting.len(), CHANGES_WAITING_MAX)
+        self.waiting.depth()
     }
 
     /// A client of this node wants other members.
@@ -107,7 +116,7 @@ impl Members {
             (asked.reply)(Err(RequestError::no_genesis()));
         } else if self.contacts.may_change(node) == Some(false) {
             (asked.reply)(Ok(Err(too_old())));
-        } else if self.waiting.len() >= CHANGES_WAITING_MAX {
+        } else if self.waiting.is_full() {
             (asked.reply)(Err(RequestError::Busy(format!(
                 "{CHANGES_WAITING_MAX} changes of the members wait at this node already; nothing \
                  was changed: try again shortly"
@@ -156,10 +165,10 @@ impl Members {
     pub(crate) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         self.contacts.tick(node, network);
         let now = node.now();
-        let is_due = |(_, waiting): &(&u64, &Waiting)| {
+        let is_due = |waiting: &Waiting| {
             waiting.tried.is_none_or(|tried| now.saturating_sub(tried) >= ASK_EVERY)
         };
-        let due: Vec<u64> = self.waiting.iter().filter(is_due).map(|(token, _)| *token).collect();
+        let due = self.waiting.tokens(is_due);
         due.into_iter().for_each(|token| self.ask(token, node, network));
     }
 
@@ -218,8 +227,7 @@ impl Members {
 
     /// Refuses the requests whose time is up.
     pub(crate) fn expire(&mut self, now: Duration) {
-        let is_late = |_: &u64, waiting: &mut Waiting| waiting.asked.deadline <= now;
-        for (_, waiting) in self.waiting.extract_if(.., is_late) {
+        for waiting in self.waiting.take_overdue(now) {
             let Waiting { asked, follows, why, .. } = waiting;
             let why = if why.is_empty() { "the leader did not answer" } else { &why };
             (asked.reply)(Err(match follows {

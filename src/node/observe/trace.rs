@@ -4,6 +4,7 @@
 
 use super::recorder::Recorder;
 use super::story;
+use crate::node::requests::table::{Table, Waits};
 use crate::node::state::event::{RequestError, Trace};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -14,7 +15,7 @@ use crate::paxos::depths::Depth;
 use crate::wire::peer::PeerMessage;
 use crate::wire::peer::trace_call::{EVENTS_MAX, TraceMessage};
 use crate::wire::show::event::ProtocolEvent;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Traces under way at once. People ask for them, one at a time.
@@ -40,17 +41,26 @@ struct Pending {
     traced: Traced,
 }
 
+impl Waits for Pending {
+    const NAME: &'static str = "traces under way";
+    const WAITING_MAX: usize = TRACES_MAX;
+
+    fn is_over(&self, now: Duration) -> bool {
+        self.trace.deadline <= now
+    }
+}
+
 /// See the module's documentation.
 #[derive(Default)]
 pub(crate) struct Traces {
-    pending: BTreeMap<u64, Pending>,
+    pending: Table<Pending>,
     last_token: u64,
 }
 
 impl Traces {
     /// How many are under way.
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("traces under way", self.pending.len(), TRACES_MAX)
+        self.pending.depth()
     }
 
     /// Starts a trace for a client.
@@ -61,7 +71,7 @@ impl Traces {
         recorder: &Recorder,
         network: &mut Network<impl Peers>,
     ) {
-        if self.pending.len() >= TRACES_MAX {
+        if self.pending.is_full() {
             (trace.reply)(Err(RequestError::Busy(format!(
                 "{TRACES_MAX} traces are under way at this node already; try again shortly"
             ))));
@@ -129,8 +139,7 @@ impl Traces {
 
     /// Ends the traces whose time is up, without the members that did not answer.
     pub(crate) fn expire(&mut self, now: Duration, node: &Node<impl World>) {
-        let late = |(_, pending): &(&u64, &Pending)| pending.trace.deadline <= now;
-        let tokens: Vec<u64> = self.pending.iter().filter(late).map(|(token, _)| *token).collect();
+        let tokens = self.pending.tokens(|pending| pending.is_over(now));
         tokens.into_iter().for_each(|token| self.end(token, node));
     }
 

@@ -30,7 +30,7 @@
 use super::id_budget::IdBudget;
 use super::waiting::{Requests, scoped_id};
 use crate::disk::engine::MemoryEngine;
-use crate::node::state::event::{RequestError, Write};
+use crate::node::state::event::{RequestError, Submission};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
@@ -39,8 +39,9 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
 use crate::settings::StoreLimit;
 use crate::store::Store;
-use crate::store::command::{Command, Operation};
-use crate::wire::log::command::decode_command;
+use crate::store::proposal::Proposal;
+use crate::store::request::Facts;
+use crate::wire::log::command::decode_proposal;
 use crate::wire::peer::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MemberSpace};
 use crate::wire::show::report::mebibytes;
@@ -208,15 +209,14 @@ impl Admission {
     /// Whether a client's write may be proposed, while these others wait at this node.
     pub(crate) fn check(
         &self,
-        write: &Write,
+        write: &Submission,
         waiting: &Requests,
         node: &Node<impl World>,
         outlook: &PeerTable,
     ) -> Result<(), RequestError> {
-        self.check_data(&write.operation, waiting.write_bytes(), node, outlook)?;
-        let is_of_client =
-            matches!(write.operation, Operation::Put { .. } | Operation::Delete { .. });
-        let store = node.applied.store().filter(|_| is_of_client && write.request_id.is_some());
+        let Some(facts) = write.action.facts() else { return Ok(()) };
+        self.check_data(facts, waiting.write_bytes(), node, outlook)?;
+        let store = node.applied.store().filter(|_| write.request_id.is_some());
         let Some((store, tightest)) = store.and_then(|s| Some((s, self.tightest(node, outlook)?)))
         else {
             return Ok(());
@@ -233,12 +233,12 @@ impl Admission {
 
     fn check_data(
         &self,
-        operation: &Operation,
+        facts: Facts<'_>,
         under_way: usize,
         node: &Node<impl World>,
         outlook: &PeerTable,
     ) -> Result<(), RequestError> {
-        let Operation::Put { key, value, .. } = operation else { return Ok(()) };
+        let (key, Some(value)) = (facts.key(), facts.adds()) else { return Ok(()) };
         let refused = |shortage: Shortage| {
             let (what, next) = (shortage.what(node), shortage.next());
             let text = format!("no data can be added: {what}; nothing was written; {next}");
@@ -290,21 +290,13 @@ impl Admission {
             return;
         }
         commands.retain(|command| {
-            let Ok(Command { operation, request_id, .. }) = decode_command(command) else {
+            let Ok(Proposal { action, request_id, .. }) = decode_proposal(command) else {
                 return true;
             };
             let adds_id = || request_id.is_some_and(|id| !store.has_request_id(&id));
-            match operation {
-                Operation::Put { key, value, .. }
-                    if has_too_much && store.growth(&key, &value) > 0 =>
-                {
-                    false
-                }
-                Operation::Put { .. } | Operation::Delete { .. } => {
-                    !(has_too_many_ids && adds_id())
-                }
-                _ => true,
-            }
+            let Some(facts) = action.facts() else { return true };
+            let grows = || facts.adds().is_some_and(|value| store.growth(facts.key(), value) > 0);
+            !((has_too_much && grows()) || (has_too_many_ids && adds_id()))
         });
     }
 

@@ -16,7 +16,8 @@ use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
 use crate::store::Store;
-use crate::store::command::{Command, Operation, Outcome, SessionId};
+use crate::store::command::{Outcome, SessionId};
+use crate::store::proposal::{Action, Proposal};
 use crate::transport::pki::identity::node_principal;
 use crate::wire::peer::PeerMessage;
 use crate::wire::peer::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall};
@@ -114,9 +115,9 @@ impl Downstreams {
     }
 
     /// A command was applied: the downstream nodes that wait for it get its outcome.
-    pub(crate) fn applied(&mut self, command: &Command, outcome: &Outcome) {
+    pub(crate) fn applied(&mut self, command: &Proposal, outcome: &Outcome) {
         for downstream in self.nodes.values_mut().filter(|c| c.principal == command.principal) {
-            if let Operation::OpenSession { nonce } = &command.operation {
+            if let Action::OpenSession { nonce } = &command.action {
                 let awaits = downstream.session == SessionId::NONE && *nonce == downstream.nonce;
                 if let (Outcome::SessionOpened(id), true) = (outcome, awaits) {
                     downstream.session = *id;

@@ -3,6 +3,7 @@
 //! The request goes to the leader; it succeeds when this node sees another leader, and fails at its
 //! deadline. Nothing is undone then: leadership may still move a moment later.
 
+use super::table::{Table, Waits};
 use crate::node::state::event::{RequestError, Transfer};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
@@ -15,17 +16,29 @@ use std::time::Duration;
 /// cluster has one leader to move: more than a few mean that a client asks in a loop.
 const TRANSFERS_WAITING_MAX: usize = 64;
 
+/// A request, and the leader at that time.
+struct Waiting(Transfer, Option<NodeId>);
+
+impl Waits for Waiting {
+    const NAME: &'static str = "wishes for a leader";
+    const WAITING_MAX: usize = TRANSFERS_WAITING_MAX;
+
+    fn is_over(&self, now: Duration) -> bool {
+        self.0.deadline <= now
+    }
+}
+
 /// See the module's documentation.
 #[derive(Default)]
 pub(crate) struct Transfers {
-    /// With the leader at the time of the request.
-    waiting: Vec<(Transfer, Option<NodeId>)>,
+    waiting: Table<Waiting>,
+    last_token: u64,
 }
 
 impl Transfers {
     /// How many wait.
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("wishes for a leader", self.waiting.len(), TRANSFERS_WAITING_MAX)
+        self.waiting.depth()
     }
 
     /// A client, or the stop of this node, wants another leader.
@@ -50,7 +63,7 @@ impl Transfers {
                 return;
             }
         }
-        if self.waiting.len() >= TRANSFERS_WAITING_MAX {
+        if self.waiting.is_full() {
             (transfer.reply)(Err(RequestError::Busy(format!(
                 "{TRANSFERS_WAITING_MAX} wishes for another leader wait at this node already; \
                  leadership was not asked to move: try again shortly"
@@ -67,7 +80,8 @@ impl Transfers {
             }
             // A leader or a successor may show up before the deadline.
             Ok(()) | Err(Stays::NoLeader | Stays::NoSuccessor) => {
-                self.waiting.push((transfer, leader));
+                self.last_token += 1;
+                self.waiting.insert(self.last_token, Waiting(transfer, leader));
             }
         }
     }
@@ -76,25 +90,20 @@ impl Transfers {
     pub(crate) fn answer(&mut self, node: &Node<impl World>) {
         let Some(replica) = node.replica().filter(|_| !self.waiting.is_empty()) else { return };
         let Some(leader) = replica.status().leader else { return };
-        for at in (0..self.waiting.len()).rev() {
-            let (transfer, before) = &self.waiting[at];
-            let done = transfer.to.map_or(*before != Some(leader), |to| to == leader);
-            if done {
-                let (transfer, _) = self.waiting.swap_remove(at);
-                (transfer.reply)(Ok(leader));
-            }
+        let is_done = |Waiting(transfer, before): &Waiting| {
+            transfer.to.map_or(*before != Some(leader), |to| to == leader)
+        };
+        for Waiting(transfer, _) in self.waiting.take(is_done) {
+            (transfer.reply)(Ok(leader));
         }
     }
 
     /// Refuses the requests whose time is up.
     pub(crate) fn expire(&mut self, now: Duration, why: &str) {
-        for at in (0..self.waiting.len()).rev() {
-            if self.waiting[at].0.deadline <= now {
-                let (transfer, _) = self.waiting.swap_remove(at);
-                (transfer.reply)(Err(RequestError::NoQuorum(format!(
-                    "leadership did not move before the deadline ({why}); try again"
-                ))));
-            }
+        for Waiting(transfer, _) in self.waiting.take_overdue(now) {
+            (transfer.reply)(Err(RequestError::NoQuorum(format!(
+                "leadership did not move before the deadline ({why}); try again"
+            ))));
         }
     }
 }

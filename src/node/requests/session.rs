@@ -7,9 +7,11 @@
 
 use super::waiting::WRITES_WAITING_MAX;
 use crate::paxos::depths::Depth;
-use crate::store::command::{Command, Operation, SessionId};
+use crate::store::command::SessionId;
+use crate::store::proposal::{Action, Proposal};
 use crate::store::sessions::SESSION_TTL;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A session is taken for doubtful when it is not known to have been there for so long: half of
@@ -57,20 +59,21 @@ impl NodeSession {
     }
 
     /// The command that opens a session, with `nonce` if none was drawn for this attempt yet.
-    pub(crate) fn open(&mut self, nonce: u128, now: Duration) -> Command {
+    pub(crate) fn open(&mut self, nonce: u128, now: Duration) -> Proposal {
         self.tried = Some(now);
         let nonce = match self.state {
             SessionState::Opening { nonce } => nonce,
             SessionState::Closed | SessionState::Open { .. } => nonce,
         };
         self.state = SessionState::Opening { nonce };
-        Command {
+        Proposal {
             session: SessionId::NONE,
             sequence: 0,
             acknowledged_below: 0,
             principal: self.principal.clone(),
             request_id: None,
-            operation: Operation::OpenSession { nonce },
+            user: None,
+            action: Action::OpenSession { nonce },
         }
     }
 
@@ -147,16 +150,18 @@ impl NodeSession {
         &self,
         id: SessionId,
         sequence: u64,
+        user: Arc<str>,
         request_id: Option<String>,
-        operation: Operation,
-    ) -> Command {
-        Command {
+        action: Action,
+    ) -> Proposal {
+        Proposal {
             session: id,
             sequence,
             acknowledged_below: self.waiting.first().copied().unwrap_or(self.next),
             principal: self.principal.clone(),
             request_id,
-            operation,
+            user: Some(user),
+            action,
         }
     }
 }

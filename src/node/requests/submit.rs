@@ -4,15 +4,16 @@ use super::removal;
 use super::session::NodeSession;
 use super::waiting::{Requests, overloaded};
 use crate::node::state::applied::Applied;
-use crate::node::state::event::{Reply, RequestError, Write};
+use crate::node::state::event::{Reply, RequestError, Submission};
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::Rejection;
-use crate::store::command::{Command, Operation, Outcome, SessionId};
-use crate::wire::log::command::{encode_command, encode_timed};
+use crate::store::command::{Outcome, SessionId};
+use crate::store::proposal::{Action, Proposal};
+use crate::wire::log::command::encode_timed;
 use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,7 +51,7 @@ impl Handout {
 
     fn open_session(&mut self, node: &mut Node<impl World>) {
         let nonce = u128::from(node.random()) << 64 | u128::from(node.random());
-        let command = encode_command(&self.session.open(nonce, node.now()));
+        let command = encode_timed(&self.session.open(nonce, node.now()), None);
         node.propose(0, command);
     }
 
@@ -140,7 +141,7 @@ impl Handout {
     }
 
     /// A client of this node writes.
-    pub(crate) fn write(&mut self, write: Write, now: Duration, node: &mut Node<impl World>) {
+    pub(crate) fn write(&mut self, write: Submission, now: Duration, node: &mut Node<impl World>) {
         if !self.is_leaderless() && self.requests.would_be_late(&write, now) {
             return (write.reply)(Err(overloaded()));
         }
@@ -174,7 +175,7 @@ impl Handout {
     }
 
     /// The log holds a void copy of a command. If its write still waits here, it goes again.
-    pub(crate) fn void(&mut self, command: &Command) {
+    pub(crate) fn void(&mut self, command: &Proposal) {
         let is_own = self.session.id() == Some(command.session);
         if let Some(token) = self.requests.by_sequence(command.sequence).filter(|_| is_own) {
             self.requests.refused(token);
@@ -196,11 +197,11 @@ impl Handout {
         let request_id = waiting.scoped_id();
         // Older programs would take the time for a part of the command.
         let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
-        let operation = waiting.write.operation.clone();
+        let (user, action) = (waiting.write.principal.clone(), waiting.write.action.clone());
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
         let sequence = numbered.unwrap_or_else(|| self.session.issue());
         self.requests.number(token, sequence);
-        let command = self.session.command(session, sequence, request_id, operation);
+        let command = self.session.command(session, sequence, user, request_id, action);
         node.propose(token, encode_timed(&command, left));
     }
 
@@ -310,11 +311,11 @@ impl Handout {
     /// A command was applied on this node, with this outcome.
     pub(crate) fn applied(
         &mut self,
-        command: &Command,
+        command: &Proposal,
         outcome: Outcome,
         node: &mut Node<impl World>,
     ) {
-        if let Operation::OpenSession { nonce } = command.operation {
+        if let Action::OpenSession { nonce } = command.action {
             if let Outcome::SessionOpened(id) = outcome
                 && self.session.is_of(&command.principal)
             {

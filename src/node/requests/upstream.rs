@@ -11,6 +11,7 @@
 
 use super::removal;
 use super::submit::Handout;
+use super::table::{Table, Waits};
 use super::waiting::READS_WAITING_MAX;
 use crate::node::state::event::{Lookup, RequestError};
 use crate::node::state::network::Network;
@@ -80,6 +81,15 @@ struct Waiting {
     asked: Option<Duration>,
 }
 
+impl Waits for Waiting {
+    const NAME: &'static str = "look-ups waiting";
+    const WAITING_MAX: usize = READS_WAITING_MAX;
+
+    fn is_over(&self, now: Duration) -> bool {
+        self.lookup.deadline <= now
+    }
+}
+
 /// How long something has been waited for in vain. Rests in between do not count, and do not make
 /// it start over either: requests that give up one after the other all wait for the same answer.
 #[derive(Default)]
@@ -125,7 +135,7 @@ pub(crate) struct Upstream {
     /// The upstream's answer to a question.
     unanswered: Vain,
     patience: Duration,
-    lookups: BTreeMap<u64, Waiting>,
+    lookups: Table<Waiting>,
     /// Lists whose views the upstream keeps.
     begun: BTreeMap<u64, Begun>,
     /// Since when writes have waited and the upstream has told no outcome.
@@ -154,7 +164,7 @@ impl Upstream {
 
     /// How many look-ups wait.
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("look-ups waiting", self.lookups.len(), READS_WAITING_MAX)
+        self.lookups.depth()
     }
 
     /// Whether that page is what a client waits for.
@@ -184,7 +194,7 @@ impl Upstream {
 
     /// A client of this node wants to know something.
     pub(crate) fn look_up(&mut self, lookup: Lookup) {
-        if self.lookups.len() >= READS_WAITING_MAX {
+        if self.lookups.is_full() {
             (lookup.reply)(Err(RequestError::Busy(format!(
                 "{READS_WAITING_MAX} reads wait at this node already; try again shortly"
             ))));
@@ -240,7 +250,7 @@ impl Upstream {
         }
         self.choose(node, network);
         let Some(upstream) = self.id else { return };
-        for (token, waiting) in &mut self.lookups {
+        for (token, waiting) in self.lookups.rows_mut() {
             let stale = waiting.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY);
             if stale {
                 waiting.tried = Some(now);
@@ -339,7 +349,7 @@ impl Upstream {
             self.fail_continued();
             // The new one is asked at once.
             self.asked = None;
-            for waiting in self.lookups.values_mut() {
+            for (_, waiting) in self.lookups.rows_mut() {
                 (waiting.tried, waiting.asked) = (None, None);
             }
         }
@@ -348,10 +358,8 @@ impl Upstream {
     /// Lists of which pages were read go on at no other node: their view was there.
     fn fail_continued(&mut self) {
         self.begun.clear();
-        let continued = |(_, waiting): &(&u64, &Waiting)| waiting.lookup.page > 0;
-        let tokens = self.lookups.iter().filter(continued).map(|(token, _)| *token);
-        for token in tokens.collect::<Vec<_>>() {
-            self.end_lookup(token, Err(list_lost()));
+        for waiting in self.lookups.take(|waiting| waiting.lookup.page > 0) {
+            (waiting.lookup.reply)(Err(list_lost()));
         }
     }
 
@@ -431,23 +439,18 @@ impl Upstream {
 
     /// This node was removed: refuses all look-ups.
     pub(crate) fn give_up(&mut self) {
-        for token in self.lookups.keys().copied().collect::<Vec<_>>() {
-            self.end_lookup(token, Err(removal::refusal()));
+        for waiting in self.lookups.take(|_| true) {
+            (waiting.lookup.reply)(Err(removal::refusal()));
         }
     }
 
     /// Refuses look-ups whose time is up.
     pub(crate) fn expire(&mut self, now: Duration, why: &str) {
-        let late = |(_, waiting): &(&u64, &Waiting)| waiting.lookup.deadline <= now;
-        let tokens = self.lookups.iter().filter(late).map(|(token, _)| *token);
-        for token in tokens.collect::<Vec<_>>() {
-            self.end_lookup(
-                token,
-                Err(RequestError::NoQuorum(format!(
-                    "this node keeps no store, and no learner answered the read before its \
+        for waiting in self.lookups.take_overdue(now) {
+            (waiting.lookup.reply)(Err(RequestError::NoQuorum(format!(
+                "this node keeps no store, and no learner answered the read before its \
                      deadline ({why}); try again, or ask a learner: `paxos members` lists them"
-                ))),
-            );
+            ))));
         }
     }
 }

@@ -8,12 +8,12 @@
 //! A request that was never handed out by its deadline was certainly not applied; one that was may
 //! have been. The two are told apart here and nowhere else.
 
+use super::table::{Table, Waits};
 use super::write_window::{WriteWindow, cost};
-use crate::node::state::event::{Read, RequestError, Write};
+use crate::node::state::event::{Read, RequestError, Submission};
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::ConfirmedRead;
-use crate::store::command::Operation;
 use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,7 +38,7 @@ const RETRY_DOUBLINGS_MAX: u32 = 2;
 
 /// A write on its way.
 pub(crate) struct WaitingWrite {
-    pub(crate) write: Write,
+    pub(crate) write: Submission,
     arrived: Duration,
     /// What it takes of the window.
     cost: u64,
@@ -93,6 +93,11 @@ impl WaitingWrite {
     pub(super) fn may_leave(&self, now: Duration) -> bool {
         !self.is_held() && !self.is_too_old(now)
     }
+}
+
+impl Waits for WaitingWrite {
+    const NAME: &'static str = "writes waiting";
+    const WAITING_MAX: usize = WRITES_WAITING_MAX;
 
     /// Whether it is to be answered without an outcome: at its deadline, or as soon as it is
     /// certain that it will not be proposed.
@@ -115,7 +120,7 @@ pub(crate) struct Requests {
     /// Tokens travel, and answers may come late: those to an earlier life of this process must fit
     /// no question of this one.
     next_token: u64,
-    pub(crate) writes: BTreeMap<u64, WaitingWrite>,
+    pub(crate) writes: Table<WaitingWrite>,
     write_bytes: usize,
     window: WriteWindow,
     /// The writes that wait for room in the window; tokens rise with time.
@@ -128,7 +133,7 @@ pub(crate) struct Requests {
 }
 
 /// The write's request id with the name of its client, so that two clients may use one id.
-pub(super) fn scoped_id(write: &Write) -> Option<String> {
+pub(super) fn scoped_id(write: &Submission) -> Option<String> {
     write.request_id.as_ref().map(|id| format!("{}\n{id}", write.principal))
 }
 
@@ -139,20 +144,9 @@ pub(super) fn overloaded() -> RequestError {
     RequestError::Busy(why.to_owned())
 }
 
-fn weight(write: &Write) -> usize {
-    match &write.operation {
-        Operation::Put { key, value, .. } => key.len() + value.len(),
-        Operation::Delete { key, .. } => key.len(),
-        Operation::PublishBundle { signed, .. } => signed.len(),
-        Operation::OpenSession { .. }
-        | Operation::CloseSession
-        | Operation::RaiseVersion { .. } => 0,
-    }
-}
-
 /// Whether the window applies. Operators must be able to revoke a key under overload.
-fn is_limited(write: &Write) -> bool {
-    matches!(write.operation, Operation::Put { .. } | Operation::Delete { .. })
+fn is_limited(write: &Submission) -> bool {
+    write.action.facts().is_some()
 }
 
 impl Requests {
@@ -180,14 +174,14 @@ impl Requests {
     /// How deep its queues are.
     pub(crate) fn depths(&self) -> [Depth; 3] {
         [
-            Depth::new("writes waiting", self.writes.len(), WRITES_WAITING_MAX),
+            self.writes.depth(),
             Depth::new("bytes of writes waiting", self.write_bytes, WRITES_WAITING_BYTES_MAX),
             Depth::new("reads waiting", self.reads, READS_WAITING_MAX),
         ]
     }
 
     /// Whether a write that arrives now would be held until it is too late.
-    pub(super) fn would_be_late(&self, write: &Write, now: Duration) -> bool {
+    pub(super) fn would_be_late(&self, write: &Submission, now: Duration) -> bool {
         let longest = self.held.first().and_then(|token| self.writes.get(token));
         let waited = longest.map(|held| now.saturating_sub(held.arrived));
         is_limited(write)
@@ -196,11 +190,14 @@ impl Requests {
 
     /// Takes a write in, or answers that there are too many. Gives its token if it may leave at
     /// once. The leader may propose `alpha` slots at a time.
-    pub(super) fn push_write(&mut self, write: Write, now: Duration, alpha: u64) -> Option<u64> {
-        let bytes = weight(&write);
-        if self.writes.len() >= WRITES_WAITING_MAX
-            || self.write_bytes + bytes > WRITES_WAITING_BYTES_MAX
-        {
+    pub(super) fn push_write(
+        &mut self,
+        write: Submission,
+        now: Duration,
+        alpha: u64,
+    ) -> Option<u64> {
+        let bytes = write.action.bytes();
+        if self.writes.is_full() || self.write_bytes + bytes > WRITES_WAITING_BYTES_MAX {
             (write.reply)(Err(RequestError::Busy(format!(
                 "{} writes wait at this node already; nothing was applied, try again shortly",
                 self.writes.len()
@@ -311,8 +308,7 @@ impl Requests {
     /// What went under earlier ones only was certainly not executed: see [`Requests::unnumber`].
     pub(super) fn take_handed_out(&mut self) -> Vec<WaitingWrite> {
         let is_out = |waiting: &WaitingWrite| waiting.handed_out > 0 && waiting.sequence.is_some();
-        let handed_out = self.writes.iter().filter(|(_, waiting)| is_out(waiting));
-        let tokens: Vec<u64> = handed_out.map(|(token, _)| *token).collect();
+        let tokens = self.writes.tokens(is_out);
         tokens.into_iter().filter_map(|token| self.take_write(token)).collect()
     }
 
@@ -320,7 +316,7 @@ impl Requests {
     /// and nothing will be.
     pub(super) fn unnumber(&mut self) {
         self.by_sequence.clear();
-        for waiting in self.writes.values_mut() {
+        for (_, waiting) in self.writes.rows_mut() {
             waiting.sequence = None;
             waiting.tried = None;
         }
@@ -339,7 +335,7 @@ impl Requests {
     /// Lets a write go; the caller answers it.
     pub(super) fn take_write(&mut self, token: u64) -> Option<WaitingWrite> {
         let waiting = self.writes.remove(&token)?;
-        self.write_bytes -= weight(&waiting.write);
+        self.write_bytes -= waiting.write.action.bytes();
         match waiting.entered {
             Some(_) => self.window.leave(waiting.cost),
             None => _ = self.held.remove(&token),
@@ -393,8 +389,7 @@ impl Requests {
 
     /// Writes whose time is up.
     pub(super) fn overdue_writes(&mut self, now: Duration) -> Vec<WaitingWrite> {
-        let tokens: Vec<u64> =
-            self.writes.iter().filter(|(_, w)| w.is_over(now)).map(|(token, _)| *token).collect();
+        let tokens = self.writes.tokens(|waiting| waiting.is_over(now));
         tokens.into_iter().filter_map(|token| self.end_write(token, now)).collect()
     }
 
@@ -429,7 +424,7 @@ impl Requests {
                 && !waiting.awaits_election
                 && waiting.may_leave(now)
         };
-        self.writes.iter().filter(|(_, w)| is_due(w)).map(|(token, _)| *token).collect()
+        self.writes.tokens(is_due)
     }
 
     /// Writes that are not handed out, and those that seem to be lost: not answered for `patience`,
@@ -445,7 +440,7 @@ impl Requests {
         let is_due = |waiting: &WaitingWrite| {
             waiting.tried.is_none_or(|tried| is_lost(waiting, tried)) && waiting.may_leave(now)
         };
-        self.writes.iter().filter(|(_, w)| is_due(w)).map(|(token, _)| *token).collect()
+        self.writes.tokens(is_due)
     }
 
     /// Reads that should be asked (again), also those whose index is known. It may be a slot that
@@ -463,7 +458,7 @@ impl Requests {
     /// leader says nothing about the load.
     pub(crate) fn elected(&mut self, now: Duration) {
         self.window.forget_latency();
-        for waiting in self.writes.values_mut() {
+        for (_, waiting) in self.writes.rows_mut() {
             waiting.awaits_election = false;
             waiting.entered = waiting.entered.map(|_| now);
         }

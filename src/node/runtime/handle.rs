@@ -11,6 +11,8 @@
 
 use super::gossip::GossipView;
 use super::inbox::Inbox;
+use super::key_reads::KeyReads;
+pub(crate) use super::key_reads::Stored;
 pub use crate::disk::engine::old_views::ViewOrigin;
 pub(crate) use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 pub use crate::disk::snapshots::backup::SnapshotStream;
@@ -20,13 +22,15 @@ use crate::node::observe::trace::Traced;
 use crate::node::requests::upstream::list_lost;
 use crate::node::state::applied::StoreView;
 use crate::node::state::event::{
-    ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot, Trace, Transfer,
-    Write,
+    ChangeMembers, Event, Input, Lookup, Read, Recall, Reply, RequestError, Submission,
+    TakeSnapshot, Trace, Transfer, Write,
 };
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
 use crate::store::command::{Operation, Outcome};
+use crate::store::proposal::Action;
+use crate::store::request::{Consistency, Request};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::pki::keyring::{Keyring, SignedBundle};
@@ -34,6 +38,7 @@ use crate::wire::failure::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
 use arc_swap::{ArcSwap, ArcSwapOption};
+use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -48,7 +53,7 @@ const STUCK_AFTER: Duration = Duration::from_millis(500);
 pub struct NodeHandle {
     inbox: Arc<Inbox>,
     views: Arc<ArcSwapOption<StoreView>>,
-    tokens: Arc<AtomicU64>,
+    reads: Arc<KeyReads>,
     status: Arc<ArcSwap<NodeStatus>>,
     metrics: Arc<Metrics>,
     watchdog: Watchdog,
@@ -72,10 +77,11 @@ impl NodeHandle {
         watchdog: Watchdog,
         started: Instant,
     ) -> NodeHandle {
+        let reads = KeyReads::new(Arc::clone(&inbox), Arc::clone(&views), Arc::clone(&status));
         NodeHandle {
             inbox,
             views,
-            tokens: Arc::default(),
+            reads: Arc::new(reads),
             status,
             metrics,
             watchdog,
@@ -154,6 +160,42 @@ impl NodeHandle {
         })?
     }
 
+    /// Hands a write to the driver, which calls `reply` once it is applied on this node.
+    pub(crate) fn start_write(
+        &self,
+        principal: &Arc<str>,
+        request: Request,
+        request_id: Option<String>,
+        deadline: Instant,
+        reply: Reply<Outcome>,
+    ) {
+        let (principal, action) = (Arc::clone(principal), Action::Request(request));
+        let deadline = self.on_node_clock(deadline);
+        let write = Submission { principal, action, request_id, deadline, reply };
+        self.inbox.push_request(Input::Write(write));
+    }
+
+    /// Reads one key, and calls `reply` once, perhaps before it returns.
+    pub(crate) fn start_read(
+        &self,
+        key: Bytes,
+        consistency: Consistency,
+        deadline: Instant,
+        reply: impl FnOnce(Stored) + Send + 'static,
+    ) {
+        self.reads.read(key, consistency, self.on_node_clock(deadline), reply);
+    }
+
+    /// The published view. The driver is asked for one that is withdrawn at this moment.
+    async fn view(&self, deadline: Instant) -> Result<Option<Arc<StoreView>>, RequestError> {
+        if let Some(view) = self.views.load_full() {
+            return Ok(Some(view));
+        }
+        let (reply, answer) = channel();
+        self.inbox.push_request(Input::View(reply));
+        answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
+    }
+
     /// The store, on this node or on another: as new as anything that was acknowledged, anywhere,
     /// before the call, or as this node has applied it.
     ///
@@ -164,17 +206,17 @@ impl NodeHandle {
         linearizable: bool,
         deadline: Instant,
     ) -> Result<Sight, RequestError> {
-        if self.views.load().is_some() {
+        if self.reads.has_store() {
             if linearizable {
                 self.read_barrier(deadline).await?;
             }
             // The node may have discarded its store meanwhile.
-            if let Some(view) = self.views.load_full() {
+            if let Some(view) = self.view(deadline).await? {
                 return Ok(Sight::Here(view));
             }
         }
         // The node that has the store looks at the deadline with the first question.
-        let token = self.tokens.fetch_add(1, Ordering::Relaxed);
+        let token = self.reads.token();
         Ok(Sight::Elsewhere(Borrowed {
             node: self.clone(),
             token,
@@ -195,7 +237,7 @@ impl NodeHandle {
         linearizable: bool,
         deadline: Instant,
     ) -> Result<Option<SnapshotStream>, RequestError> {
-        if self.views.load().is_none() {
+        if !self.reads.has_store() {
             return Ok(None);
         }
         if linearizable {
@@ -298,13 +340,7 @@ impl NodeHandle {
     }
 
     fn push(&self, event: Event) -> Result<(), RequestError> {
-        self.inbox.push_client(event).map_err(|_| {
-            RequestError::Busy(
-                "this node has more requests than it can look at; nothing was applied: try again \
-                 shortly"
-                    .to_owned(),
-            )
-        })
+        self.inbox.push_client(event).map_err(|_| RequestError::inbox_full())
     }
 }
 

@@ -9,7 +9,7 @@
 //! is handed back to be answered `busy`. Nothing that the disk or the clock says is ever dropped,
 //! and there is never more of it than the driver caused.
 
-use crate::node::state::event::Event;
+use crate::node::state::event::{Event, Input, RequestError};
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
@@ -27,7 +27,7 @@ const CLIENT_EVENTS_PER_BATCH: usize = 1024;
 struct Lanes {
     own: VecDeque<Event>,
     peers: VecDeque<Event>,
-    clients: VecDeque<Event>,
+    clients: VecDeque<Input>,
     closed: bool,
     /// Of the driver's task, while it waits: only the first event of a batch wakes it.
     reader: Option<Waker>,
@@ -80,13 +80,24 @@ impl Inbox {
 
     /// From a client. Hands the event back if there is no room.
     pub fn push_client(&self, event: Event) -> Result<(), Event> {
-        let mut lanes = self.lock();
-        if lanes.clients.len() >= CLIENT_EVENTS_MAX || lanes.closed {
-            return Err(event);
-        }
-        lanes.clients.push_back(event);
+        let Some(mut lanes) = self.with_room_for_client() else { return Err(event) };
+        lanes.clients.push_back(Input::Event(event));
         wake(lanes);
         Ok(())
+    }
+
+    /// A client's read or write. It is answered `busy` if there is no room.
+    pub(crate) fn push_request(&self, request: Input) {
+        let Some(mut lanes) = self.with_room_for_client() else {
+            request.refuse(RequestError::inbox_full);
+            return;
+        };
+        lanes.clients.push_back(request);
+        wake(lanes);
+    }
+
+    fn with_room_for_client(&self) -> Option<MutexGuard<'_, Lanes>> {
+        Some(self.lock()).filter(|lanes| lanes.clients.len() < CLIENT_EVENTS_MAX && !lanes.closed)
     }
 
     /// Takes no more requests, and ends the driver's task once it looks.
@@ -115,9 +126,17 @@ impl Inbox {
 
     /// Everything that waits, the node's own first. Answers false once the inbox is closed.
     pub fn take(&self, batch: &mut Vec<Event>) -> bool {
+        let mut inputs = Vec::new();
+        let is_open = self.take_inputs(&mut inputs);
+        batch.extend(inputs.into_iter().filter_map(Input::into_event));
+        is_open
+    }
+
+    /// The same with requests that no [`Event`] can hold.
+    pub(crate) fn take_inputs(&self, batch: &mut Vec<Input>) -> bool {
         let mut lanes = self.lock();
-        batch.extend(lanes.own.drain(..));
-        batch.extend(lanes.peers.drain(..));
+        batch.extend(lanes.own.drain(..).map(Input::Event));
+        batch.extend(lanes.peers.drain(..).map(Input::Event));
         let clients = lanes.clients.len().min(CLIENT_EVENTS_PER_BATCH);
         batch.extend(lanes.clients.drain(..clients));
         !lanes.closed

@@ -8,5 +8,6 @@ mod gauges;
 pub mod gossip;
 pub mod handle;
 pub mod inbox;
+mod key_reads;
 pub mod links;
 pub mod runner;

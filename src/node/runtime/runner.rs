@@ -6,7 +6,7 @@ use crate::disk::Log;
 use crate::node::driver::Driver;
 use crate::node::observe::report::Identity;
 use crate::node::observe::status::{NODE_LOOP, NodeStatus};
-use crate::node::state::event::Event;
+use crate::node::state::event::{Event, Input};
 use crate::node::state::world::{Peers, TICK, World};
 use crate::paxos::effects::Note;
 use crate::telemetry::metrics::Metrics;
@@ -42,7 +42,8 @@ pub fn watched() -> Watched {
 }
 
 /// What the thread does with an event.
-fn work(event: &Event) -> Work {
+fn work(input: &Input) -> Work {
+    let Input::Event(event) = input else { return Work::Request };
     match event {
         Event::Persisted(..)
         | Event::DiskFull(_)
@@ -92,7 +93,7 @@ pub struct Runner<L, P, W> {
 impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
     /// Runs until the inbox is closed. Returns the driver, for dropping it waits for the disk.
     pub async fn run(mut self) -> Driver<L, P, W> {
-        let mut batch: Vec<Event> = Vec::new();
+        let mut batch: Vec<Input> = Vec::new();
         let mut gauges = Gauges::new(Arc::clone(&self.metrics));
         let mut next_tick = self.driver.now() + TICK;
         let mut unpublished = 0;
@@ -104,7 +105,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 () = self.inbox.arrived() => {}
                 () = &mut timer => {}
             }
-            let open = self.inbox.take(&mut batch);
+            let open = self.inbox.take_inputs(&mut batch);
             // Before the events: a tick looks which links are backlogged, and links cannot send
             // what this batch gives them until it ends.
             self.beat.busy(Work::Ticking);
@@ -113,9 +114,9 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 let left = next_tick.saturating_sub(self.driver.now());
                 timer.as_mut().reset(tokio::time::Instant::now() + left);
             }
-            for event in batch.drain(..) {
-                self.beat.goes_on(work(&event));
-                self.driver.handle(event);
+            for input in batch.drain(..) {
+                self.beat.goes_on(work(&input));
+                self.driver.take_in(input);
             }
             self.beat.goes_on(Work::Answering);
             self.driver.finish();

@@ -22,15 +22,16 @@ use crate::paxos::configuration::Genesis;
 use crate::paxos::message::{Entry, Payload};
 use crate::paxos::replica::Replica;
 use crate::store::Store;
-use crate::store::command::{Command, Operation, Outcome};
+use crate::store::command::Outcome;
 use crate::store::engine::Engine;
 use crate::store::machine::Contents;
 use crate::store::order::{Order, Verdict};
+use crate::store::proposal::{Action, Proposal};
 use crate::store::upkeep::Upkeep;
 use crate::transport::pki::succession::Published;
 use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::failure::Code;
-use crate::wire::log::command::{decode_command, publishes_bundle, written_key};
+use crate::wire::log::command::{decode_proposal, publishes_bundle, written_key};
 use crate::wire::log::marks::{decode_upkeep, split_mark};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -42,7 +43,7 @@ use tokio::sync::watch;
 pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
 
 /// The command of a slot, where there is a store to execute it, and its outcome unless it is void.
-pub(crate) type Executed = Option<(Command, Option<Outcome>)>;
+pub(crate) type Executed = Option<(Proposal, Option<Outcome>)>;
 
 /// Bytes of log read at once while a store is rebuilt.
 const LOG_READ_BYTES: usize = 1 << 20;
@@ -332,8 +333,8 @@ impl Applied {
         self.slot = slot;
         let verdict = self.order.judge(contents.mark, contents.upkeep);
         let command = contents.command.as_ref().filter(|_| verdict != Verdict::Void);
-        let operation = command.map(|command| &command.operation);
-        if let Some(Operation::PublishBundle { epoch, signed }) = operation {
+        let action = command.map(|command| &command.action);
+        if let Some(Action::PublishBundle { epoch, signed }) = action {
             self.judge_bundle(*epoch, signed);
             if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.store.is_none()) {
                 snapshots.published(*epoch, signed);
@@ -341,7 +342,8 @@ impl Applied {
         }
         let before = self.store.as_ref().map_or(0, Store::cluster_version);
         let store = self.store.as_mut();
-        let outcome = store.and_then(|store| store.apply_contents(slot, entry.stamp, contents));
+        let outcome =
+            store.and_then(|store| store.apply_contents(slot, entry.stamp, contents, |_| ()));
         if verdict == Verdict::Counts {
             self.time = self.time.max(entry.stamp);
         }
@@ -399,6 +401,11 @@ impl Applied {
         self.slot
     }
 
+    /// The cluster's version, as far as this node knows it.
+    pub(crate) fn cluster_version(&self) -> u16 {
+        self.cluster_version
+    }
+
     /// Whether this node knows that the cluster is at version 4 or later.
     pub(crate) fn has_marks(&self) -> bool {
         self.cluster_version >= COORDINATION_VERSION
@@ -428,6 +435,14 @@ impl Applied {
         self.store.as_ref().map(Store::view)
     }
 
+    /// Takes the view from readers until the next [`Applied::publish`]. While a view shares the
+    /// tree, each write copies the nodes on its path.
+    pub(crate) fn withdraw(&self) {
+        if self.store.is_some() {
+            self.views.store(None);
+        }
+    }
+
     /// Shows readers the store as it is now.
     pub(crate) fn publish(&self) {
         let shown = self.views.load().as_ref().map(|view| view.applied());
@@ -455,7 +470,7 @@ fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     // A command that this version cannot read is one that no version could write: the codec of its
     // origin checked it. It changes nothing, on any node alike.
     let is_wanted = has_store || publishes_bundle(&inner);
-    let command = is_wanted.then(|| decode_command(&inner).ok()).flatten();
+    let command = is_wanted.then(|| decode_proposal(&inner).ok()).flatten();
     let upkeep = command.is_none().then(|| decode_upkeep(&inner).ok()).flatten();
     Contents { mark, command, upkeep }
 }
@@ -463,7 +478,7 @@ fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::command::SessionId;
+    use crate::store::command::{Command, Operation, SessionId};
     use crate::wire::log::command::encode_command;
 
     fn entry(operation: Operation) -> Entry<Bytes> {

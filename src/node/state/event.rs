@@ -1,5 +1,6 @@
 //! Everything that can happen to a node: a closed list, in one queue, handled one at a time.
 
+use super::applied::StoreView;
 use super::settings::Timeouts;
 use crate::disk::ReadBack;
 use crate::disk::snapshots::{Snapshot, SnapshotEvent};
@@ -13,6 +14,7 @@ use crate::paxos::rollback::HighestPledge;
 use crate::settings::StoreLimit;
 use crate::settings::autopilot::AutopilotSettings;
 use crate::store::command::{Operation, Outcome};
+use crate::store::proposal::Action;
 use crate::wire::failure::Failure;
 use crate::wire::peer::member_call::{MemberMessage, MembersChanged};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -20,6 +22,7 @@ use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use crate::wire::peer::trace_call::TraceMessage;
 use bytes::Bytes;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Called exactly once with what became of a request, from the node's own thread: it must not
@@ -59,6 +62,20 @@ impl RequestError {
         ))
     }
 
+    /// The driver's queue is full.
+    pub(crate) fn inbox_full() -> RequestError {
+        let why = "this node has more requests than it can look at; nothing was applied: try again \
+                   shortly";
+        RequestError::Busy(why.to_owned())
+    }
+
+    /// A program that embeds a node passes requests on as released types, and none holds this one.
+    pub(crate) fn newer_than_adapter() -> RequestError {
+        RequestError::Internal(
+            "this node does not know the request; nothing was applied".to_owned(),
+        )
+    }
+
     /// Of a node that takes part in nothing.
     pub(crate) fn no_genesis() -> RequestError {
         RequestError::NoQuorum(
@@ -95,6 +112,65 @@ pub struct Write {
     pub deadline: Duration,
     /// Told the outcome.
     pub reply: Reply<Outcome>,
+}
+
+/// A [`Write`] that can hold every request.
+pub(crate) struct Submission {
+    pub(crate) principal: Arc<str>,
+    pub(crate) action: Action,
+    pub(crate) request_id: Option<String>,
+    pub(crate) deadline: Duration,
+    pub(crate) reply: Reply<Outcome>,
+}
+
+impl From<Write> for Submission {
+    fn from(Write { principal, operation, request_id, deadline, reply }: Write) -> Submission {
+        let (principal, action) = (principal.into(), operation.into());
+        Submission { principal, action, request_id, deadline, reply }
+    }
+}
+
+/// What the driver takes in. [`Event`] is released and gets no new variants; they go here.
+pub(crate) enum Input {
+    Event(Event),
+    Write(Submission),
+    /// A reader on another thread came while the view was withdrawn. None without a store.
+    View(Reply<Option<Arc<StoreView>>>),
+}
+
+impl Input {
+    /// Answers a read or a write with this error. Gives back whatever else it is.
+    pub(crate) fn refuse(self, error: impl FnOnce() -> RequestError) -> Option<Input> {
+        match self {
+            Input::Write(Submission { reply, .. })
+            | Input::Event(Event::Write(Write { reply, .. })) => reply(Err(error())),
+            Input::View(reply) => reply(Err(error())),
+            Input::Event(Event::Read(read)) => (read.reply)(Err(error())),
+            Input::Event(Event::Lookup(lookup)) => (lookup.reply)(Err(error())),
+            Input::Event(_) => return Some(self),
+        }
+        None
+    }
+
+    /// The same as the released type. A request that no event can hold is refused.
+    pub(crate) fn into_event(self) -> Option<Event> {
+        match self {
+            Input::Event(event) => Some(event),
+            Input::Write(Submission { principal, action, request_id, deadline, reply }) => {
+                let Some(operation) = action.into_operation() else {
+                    reply(Err(RequestError::newer_than_adapter()));
+                    return None;
+                };
+                let principal = principal.to_string();
+                Some(Event::Write(Write { principal, operation, request_id, deadline, reply }))
+            }
+            Input::View(reply) => {
+                let view = |taken: Option<Snapshot>| Some(Arc::new(taken?.store?));
+                let reply: Reply<_> = Box::new(move |taken| reply(taken.map(view)));
+                Some(Event::TakeSnapshot(TakeSnapshot { reply }))
+            }
+        }
+    }
 }
 
 /// A linearizable read that a client of this node wants.

@@ -5,6 +5,7 @@
 //! bytes. What leaves goes through a short queue to a task that owns the channel's writing half: a
 //! write that is cancelled in the middle would cost window for ever, and callers do get cancelled.
 
+use crate::transport::shortcut::Shortcut;
 use bytes::Bytes;
 use russh::client::Msg;
 use russh::{ChannelWriteHalf, Sig};
@@ -141,24 +142,36 @@ impl RawChannel {
 }
 
 /// A channel without tasks and queues of its own, for many small requests.
-pub(crate) struct DirectChannel(pub(crate) RawChannel);
+pub(crate) struct DirectChannel {
+    write: Arc<ChannelWriteHalf<Msg>>,
+    inbox: Arc<Inbox>,
+}
 
 impl DirectChannel {
+    pub(super) fn new(RawChannel { write, inbox }: RawChannel) -> DirectChannel {
+        DirectChannel { write: Arc::new(write), inbox }
+    }
+
+    /// For callers beside the one that sends.
+    pub(crate) fn shortcut(&self) -> Shortcut {
+        Shortcut::to(&self.write)
+    }
+
     /// Has the connection's task call `sink` with standard output; it must not wait. Everything
     /// else comes from the receiver.
     pub(crate) fn receive(&self, sink: impl FnMut(&Bytes) + Send + 'static) -> ChannelReceiver {
-        self.0.inbox.lock().sink = Some(Box::new(sink));
-        ChannelReceiver { inbox: Arc::clone(&self.0.inbox), _open: None }
+        self.inbox.lock().sink = Some(Box::new(sink));
+        ChannelReceiver { inbox: Arc::clone(&self.inbox), _open: None }
     }
 
     /// Sends input. A caller that cancels this must close the channel, and one whose receiver
     /// reports the end must cancel it.
     pub(crate) async fn send(&self, bytes: Bytes) -> Result<(), ChannelGone> {
-        self.0.write.data_bytes(bytes).await.map_err(|_| ChannelGone)
+        self.write.data_bytes(bytes).await.map_err(|_| ChannelGone)
     }
 
     pub(crate) async fn close(self) {
-        let _gone = self.0.write.close().await;
+        let _gone = self.write.close().await;
     }
 }
 

@@ -489,7 +489,7 @@ impl Connection {
 
     /// The same, for a caller that has tasks of its own.
     pub(crate) async fn direct_subsystem(&self, name: &str) -> Result<DirectChannel, ChannelError> {
-        self.open(Request::Subsystem(name)).await.map(DirectChannel)
+        self.open(Request::Subsystem(name)).await.map(DirectChannel::new)
     }
 
     /// Says goodbye. Without it, the connection ends when it and its channels are dropped.

@@ -12,7 +12,7 @@ use super::link::{LinkContext, OpenLink, disowned};
 use crate::paxos::ballot::NodeId;
 use crate::transport::client::ChannelEvent;
 use crate::transport::client::channel::RawChannel;
-use crate::transport::server::connection::GuestContext;
+use crate::transport::server::context::GuestContext;
 use crate::transport::settings::Settings;
 use crate::wire::frame::{self, FrameDecoder, FrameKind};
 use crate::wire::peer::gossip::GOSSIP_BYTES_MAX;

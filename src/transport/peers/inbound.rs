@@ -5,7 +5,7 @@
 
 use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection};
 use crate::paxos::ballot::NodeId;
-use crate::transport::server::connection::GuestContext;
+use crate::transport::server::context::GuestContext;
 use crate::transport::{Lane, LocalNode};
 use crate::wire::frame::{self, FrameDecoder, FrameKind, Hello};
 use bytes::BytesMut;

@@ -17,21 +17,20 @@
 //! **Channels are remembered by russh** until the connection ends if the server closes them first,
 //! so their number is bounded over a connection's life.
 
+use super::context::GuestContext;
 use super::limits::ConnectionPermit;
 use super::outbound::write_output;
 use super::session::{ExecRequest, ExecSession, FarEnds, Life, StdinFeed};
 use super::terminal::{Keyboard, Terminal, to_screen};
-use super::{PeerEvents, Sessions};
 use crate::paxos::ballot::NodeId;
-use crate::transport::counters::Counters;
 use crate::transport::peers::gossip::GOSSIP_SUBSYSTEM;
 use crate::transport::peers::inbound::{Link, shown};
 use crate::transport::pki::identity::{Principal, Refusal, Trust};
-use crate::transport::pki::live::{LiveTrust, Proof, Visitor};
-use crate::transport::settings::{Settings, WINDOW_BYTES};
+use crate::transport::pki::live::{Proof, Visitor};
+use crate::transport::settings::WINDOW_BYTES;
+use crate::transport::shortcut::Shortcut;
 use crate::transport::socket::{BRAKE_PAUSE, SocketControl};
-use crate::transport::{Lane, LocalNode, RPC_SUBSYSTEM};
-use arc_swap::ArcSwap;
+use crate::transport::{Lane, RPC_SUBSYSTEM};
 use russh::keys::ssh_key::{Certificate, HashAlg};
 use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, ChannelWriteHalf, Disconnect, Sig};
@@ -49,16 +48,6 @@ const TRICKLE_WINDOW: u32 = 2;
 /// Exit status of a session whose client ignored flow control; what `busy` means in the command
 /// grammar.
 const EXIT_OVERFLOW: u32 = 75;
-
-/// What all connections share.
-pub(crate) struct GuestContext {
-    pub(crate) local: LocalNode,
-    pub(crate) settings: Arc<ArcSwap<Settings>>,
-    pub(crate) trust: Arc<LiveTrust>,
-    pub(crate) peers: Arc<dyn PeerEvents>,
-    pub(crate) sessions: Arc<dyn Sessions>,
-    pub(crate) counters: Arc<Counters>,
-}
 
 /// The other end of one connection.
 pub(crate) struct Guest {
@@ -179,13 +168,16 @@ impl Guest {
         let words = !matches!(request, ExecRequest::Subsystem(_));
         let terminal = channel.terminal.as_ref().filter(|_| words);
         let pty = terminal.map(|terminal| terminal.pty.clone());
-        let (opened, far) = ExecSession::open(principal, self.source, request, pty);
+        let write = Arc::new(write);
+        let shortcut = (!words).then(|| Arc::new(Shortcut::to(&write)));
+        let (mut opened, far) = ExecSession::open(principal, self.source, request, pty);
+        opened.output.set_shortcut(shortcut.clone());
         let FarEnds { stdin, output, life } = far;
         let keyboard = terminal.map(|terminal| terminal.keyboard(opened.output.echo()));
         let show = if keyboard.is_some() { to_screen } else { std::convert::identity };
         channel.purpose = Purpose::Session { stdin, life: life.clone(), keyboard };
         session.channel_success(id)?;
-        tokio::spawn(write_output(write, output, life, show));
+        tokio::spawn(write_output(write, shortcut, output, life, show));
         self.context.sessions.start(opened);
         Ok(())
     }

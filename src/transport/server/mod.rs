@@ -8,6 +8,7 @@
 //! [`limits`]: limits
 
 pub(crate) mod connection;
+pub(crate) mod context;
 mod keepalive;
 mod limits;
 mod outbound;
@@ -26,7 +27,8 @@ use crate::transport::pki::identity::NodeKeys;
 use crate::transport::pki::live::{Changes, LiveTrust, Visitor};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use connection::{Guest, GuestContext};
+use connection::Guest;
+use context::GuestContext;
 use limits::{Admission, ConnectionPermit, Entry, connections_possible};
 use overload::Farewell;
 use rustix::io::Errno;

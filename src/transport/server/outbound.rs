@@ -1,9 +1,11 @@
 //! Moves what a session says to its channel.
 
 use super::session::{EXIT_UNFINISHED, Life, OutputEvent};
+use crate::transport::shortcut::{Shortcut, next_queued};
 use bytes::{Bytes, BytesMut};
 use russh::ChannelWriteHalf;
 use russh::server::Msg;
+use std::sync::Arc;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -13,17 +15,23 @@ const WRITE_BYTES: usize = 64 << 10;
 /// SSH's number for standard error among the kinds of extended data.
 const STDERR: u32 = 1;
 
-/// Moves a session's output to its channel. It is the only writer of that channel, and is never
-/// cancelled while the channel lives. `show` is what a terminal needs done to it.
+/// Moves a session's output to its channel. Beside the shortcut it is the only writer of that
+/// channel, and is never cancelled while the channel lives. `show` is what a terminal needs done to
+/// it.
 pub(super) async fn write_output(
-    write: ChannelWriteHalf<Msg>,
+    write: Arc<ChannelWriteHalf<Msg>>,
+    shortcut: Option<Arc<Shortcut>>,
     mut queue: mpsc::Receiver<OutputEvent>,
     life: Life,
     show: fn(Bytes) -> Bytes,
 ) {
+    let shortcut = shortcut.as_deref();
     let writing = async {
-        let mut next = queue.recv().await;
+        let mut next = next_queued(&mut queue, shortcut).await;
         let exit = loop {
+            if let Some(shortcut) = shortcut {
+                shortcut.finish().await;
+            }
             let (stderr, first) = match next {
                 None => break EXIT_UNFINISHED,
                 Some(OutputEvent::Exit(exit)) => break exit,
@@ -31,15 +39,18 @@ pub(super) async fn write_output(
                 Some(OutputEvent::Stderr(bytes)) => (true, bytes),
             };
             let (bytes, after) = gather(first, stderr, &mut queue);
-            let bytes = show(bytes);
+            let (length, bytes) = (bytes.len(), show(bytes));
             if stderr {
                 write.extended_data_bytes(STDERR, bytes).await?;
             } else {
                 write.data_bytes(bytes).await?;
             }
+            if let Some(shortcut) = shortcut {
+                shortcut.release(length);
+            }
             next = match after {
                 Some(event) => Some(event),
-                None => queue.recv().await,
+                None => next_queued(&mut queue, shortcut).await,
             };
         };
         write.exit_status(exit).await?;

@@ -8,6 +8,7 @@
 //! cancelled (a write that is cancelled in the middle would cost window for ever).
 
 use crate::transport::pki::identity::Principal;
+use crate::transport::shortcut::Shortcut;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -86,6 +87,17 @@ struct Inflow {
     ended: bool,
     /// The input is not read: what arrives is dropped.
     unread: bool,
+    /// See [`Stdin::divert`].
+    sink: Option<Sink>,
+}
+
+/// Answers how many of the bytes it took.
+struct Sink(Box<dyn FnMut(&[u8]) -> usize + Send>);
+
+impl std::fmt::Debug for Sink {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Sink")
+    }
 }
 
 #[derive(Debug, Default)]
@@ -134,12 +146,42 @@ impl Stdin {
             arrived.await;
         }
     }
+
+    /// From now on `sink` gets the input where it arrives, in the connection's loop, so it must not
+    /// wait. It answers how many bytes it took. What it leaves is kept as ever, with all that
+    /// follows, until [`Stdin::resume`].
+    pub(crate) fn divert(&self, sink: impl FnMut(&[u8]) -> usize + Send + 'static) {
+        self.0.lock().sink = Some(Sink(Box::new(sink)));
+    }
+
+    /// Offers the sink what it has left. Answers whether the input has ended and all is taken.
+    pub(crate) fn resume(&self) -> bool {
+        let Inflow { pieces, bytes, ended, sink, .. } = &mut *self.0.lock();
+        while let (Some(Sink(sink)), Some(piece)) = (&mut *sink, pieces.front_mut()) {
+            let taken = sink(piece);
+            *bytes -= taken;
+            self.0.waiting.store(*bytes, Ordering::Relaxed);
+            self.0.taken.notify_one();
+            if taken < piece.len() {
+                *piece = piece.slice(taken..);
+                break;
+            }
+            pieces.pop_front();
+        }
+        *ended && pieces.is_empty()
+    }
+
+    /// Resolves when the input ends, or the sink leaves some of it. Cancelling is safe.
+    pub(crate) async fn changed(&self) {
+        self.0.arrived.notified().await;
+    }
 }
 
 impl Drop for Stdin {
     fn drop(&mut self) {
         let mut inflow = self.0.lock();
         inflow.unread = true;
+        inflow.sink = None;
         inflow.pieces.clear();
         inflow.bytes = 0;
         self.0.waiting.store(0, Ordering::Relaxed);
@@ -156,10 +198,18 @@ pub(crate) struct StdinOverflow;
 pub(crate) struct StdinFeed(Arc<InflowShared>);
 
 impl StdinFeed {
-    pub(crate) fn push(&self, piece: &[u8]) -> Result<(), StdinOverflow> {
+    pub(crate) fn push(&self, mut piece: &[u8]) -> Result<(), StdinOverflow> {
         let mut inflow = self.0.lock();
         if inflow.unread || inflow.ended || piece.is_empty() {
             return Ok(());
+        }
+        if inflow.pieces.is_empty()
+            && let Some(Sink(sink)) = &mut inflow.sink
+        {
+            piece = &piece[sink(piece)..];
+            if piece.is_empty() {
+                return Ok(());
+            }
         }
         if inflow.bytes + piece.len() > STDIN_BYTES_MAX {
             return Err(StdinOverflow);
@@ -233,6 +283,7 @@ pub enum OutputEvent {
 pub struct Output {
     queue: mpsc::Sender<OutputEvent>,
     life: Life,
+    shortcut: Option<Arc<Shortcut>>,
 }
 
 /// Exit status of a session that was dropped without one: the answerer failed.
@@ -252,6 +303,7 @@ impl Output {
     /// Ends the session: everything sent before, then the exit status, then the channel's end.
     /// Does not wait until the client has it.
     pub async fn finish(self, exit: u32) {
+        self.hold(1);
         let _gone = self.put(OutputEvent::Exit(exit)).await;
     }
 
@@ -261,12 +313,29 @@ impl Output {
         self.life.unwanted.cancelled().await;
     }
 
+    pub(super) fn set_shortcut(&mut self, shortcut: Option<Arc<Shortcut>>) {
+        self.shortcut = shortcut;
+    }
+
+    /// Sends to standard output without a wait, if nothing else is on its way; else false.
+    pub(crate) fn try_stdout(&self, bytes: Bytes) -> bool {
+        self.shortcut.as_ref().is_some_and(|shortcut| shortcut.try_write(bytes))
+    }
+
+    /// Keeps the shortcut closed until the writer has written so many bytes more.
+    fn hold(&self, bytes: usize) {
+        if let Some(shortcut) = &self.shortcut {
+            shortcut.hold(bytes);
+        }
+    }
+
     /// For what the client typed, to be shown among the output.
     pub(crate) fn echo(&self) -> Echo {
         Echo(self.queue.downgrade())
     }
 
     async fn send(&self, mut bytes: Bytes, make: fn(Bytes) -> OutputEvent) -> Result<(), Gone> {
+        self.hold(bytes.len());
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(OUTPUT_PIECE_BYTES));
             self.put(make(piece)).await?;
@@ -348,7 +417,7 @@ impl ExecSession {
         let (feed, stdin) = stdin();
         let (queue, output) = mpsc::channel(OUTPUT_PIECES_MAX);
         let life = Life::default();
-        let near = Output { queue, life: life.clone() };
+        let near = Output { queue, life: life.clone(), shortcut: None };
         let session = ExecSession { principal, source, request, pty, stdin, output: near };
         (session, FarEnds { stdin: feed, output, life })
     }

@@ -4,7 +4,10 @@
 //! need not look again. All readers here look through the wrappers of [`super::marks`].
 
 use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
-use crate::store::command::{Command, Condition, Operation, SessionId};
+use crate::store::command::{Command, Condition, SessionId};
+use crate::store::proposal::{Action, Proposal};
+use crate::store::request::Request;
+use crate::wire::client_request::RequestMirror;
 use crate::wire::{DecodeError, decode, encode, share, split};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,6 +25,8 @@ const PUT: u8 = 2;
 const DELETE: u8 = 3;
 const RAISE_VERSION: u8 = 4;
 const PUBLISH_BUNDLE: u8 = 5;
+/// From cluster version 4 on.
+const ANY_REQUEST: u8 = 6;
 
 const ALWAYS: u8 = 0;
 const ABSENT: u8 = 1;
@@ -75,13 +80,21 @@ struct PublishBundle<'a>(
     #[serde(with = "serde_bytes")] &'a [u8],
 );
 
+/// envelope, user, request.
+#[derive(Serialize, Deserialize)]
+struct AnyRequest<'a>(
+    #[serde(borrow)] Envelope<'a>,
+    &'a str,
+    #[serde(with = "RequestMirror")] Request,
+);
+
 /// The command as one slot's bytes.
 pub fn encode_command(command: &Command) -> Bytes {
-    encode_timed(command, None)
+    encode_timed(&command.clone().into(), None)
 }
 
 /// The command on its way to the leader, with the time for which its client still waits.
-pub(crate) fn encode_timed(command: &Command, left: Option<Duration>) -> Bytes {
+pub(crate) fn encode_timed(command: &Proposal, left: Option<Duration>) -> Bytes {
     let envelope = Envelope(
         command.session.0,
         command.sequence,
@@ -93,27 +106,32 @@ pub(crate) fn encode_timed(command: &Command, left: Option<Duration>) -> Bytes {
     if let Some(left) = left {
         begin_timed(left, &mut out);
     }
-    match &command.operation {
-        Operation::OpenSession { nonce } => {
+    match &command.action {
+        Action::OpenSession { nonce } => {
             let fields = OpenSession(envelope, nonce.to_be_bytes());
             encode(COMMAND_VERSION, OPEN_SESSION, &fields, &mut out);
         }
-        Operation::CloseSession => {
+        Action::CloseSession => {
             encode(COMMAND_VERSION, CLOSE_SESSION, &envelope, &mut out);
         }
-        Operation::Put { key, value, condition } => {
+        Action::Request(Request::Put { key, value, condition }) => {
             let fields = Put(envelope, key, value, condition.into());
             encode(COMMAND_VERSION, PUT, &fields, &mut out);
         }
-        Operation::Delete { key, condition } => {
+        Action::Request(Request::Delete { key, condition }) => {
             let fields = Delete(envelope, key, condition.into());
             encode(COMMAND_VERSION, DELETE, &fields, &mut out);
         }
-        Operation::RaiseVersion { to } => {
+        Action::Request(newer) => {
+            let user = command.user.as_deref().unwrap_or_default();
+            let fields = AnyRequest(envelope, user, newer.clone());
+            encode(COMMAND_VERSION, ANY_REQUEST, &fields, &mut out);
+        }
+        Action::RaiseVersion { to } => {
             let fields = RaiseVersion(envelope, *to);
             encode(COMMAND_VERSION, RAISE_VERSION, &fields, &mut out);
         }
-        Operation::PublishBundle { epoch, signed } => {
+        Action::PublishBundle { epoch, signed } => {
             let fields = PublishBundle(envelope, *epoch, signed);
             encode(COMMAND_VERSION, PUBLISH_BUNDLE, &fields, &mut out);
         }
@@ -162,67 +180,67 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
 /// # Errors
 /// When the bytes are no command of a known version, or break a limit.
 pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
+    let newer = DecodeError::Kind { what: COMMAND, found: ANY_REQUEST };
+    decode_proposal(input)?.into_command().ok_or(newer)
+}
+
+/// The same for every request.
+pub(crate) fn decode_proposal(input: &Bytes) -> Result<Proposal, DecodeError> {
+    let mut user = None;
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;
-    let (envelope, operation) = match kind {
+    let (envelope, action) = match kind {
         OPEN_SESSION => {
             let OpenSession(envelope, nonce) = decode(COMMAND, fields)?;
-            (envelope, Operation::OpenSession { nonce: u128::from_be_bytes(nonce) })
+            (envelope, Action::OpenSession { nonce: u128::from_be_bytes(nonce) })
         }
-        CLOSE_SESSION => (decode(COMMAND, fields)?, Operation::CloseSession),
+        CLOSE_SESSION => (decode(COMMAND, fields)?, Action::CloseSession),
         PUT => {
             let Put(envelope, key, value, condition) = decode(COMMAND, fields)?;
             let condition = condition.check(input)?;
             let (key, value) = (share(input, key), share(input, value));
-            (envelope, Operation::Put { key, value, condition })
+            (envelope, Action::Request(Request::Put { key, value, condition }))
         }
         DELETE => {
             let Delete(envelope, key, condition) = decode(COMMAND, fields)?;
             let condition = condition.check(input)?;
-            (envelope, Operation::Delete { key: share(input, key), condition })
+            (envelope, Action::Request(Request::Delete { key: share(input, key), condition }))
         }
         RAISE_VERSION => {
             let RaiseVersion(envelope, to) = decode(COMMAND, fields)?;
-            (envelope, Operation::RaiseVersion { to })
+            (envelope, Action::RaiseVersion { to })
         }
         PUBLISH_BUNDLE => {
             let PublishBundle(envelope, epoch, signed) = decode(COMMAND, fields)?;
-            (envelope, Operation::PublishBundle { epoch, signed: share(input, signed) })
+            (envelope, Action::PublishBundle { epoch, signed: share(input, signed) })
+        }
+        ANY_REQUEST => {
+            let AnyRequest(envelope, name, request) = decode(COMMAND, fields)?;
+            if !request.facts().writes() {
+                return Err(DecodeError::invalid(COMMAND, "it holds a read"));
+            }
+            user = Some(name.into());
+            (envelope, Action::Request(request))
         }
         found => return Err(DecodeError::Kind { what: COMMAND, found }),
     };
     let Envelope(session, sequence, acknowledged_below, principal, request_id) = envelope;
-    let command = Command {
+    let command = Proposal {
         session: SessionId(session),
         sequence,
         acknowledged_below,
         principal: principal.to_owned(),
         request_id: request_id.map(str::to_owned),
-        operation,
+        user,
+        action,
     };
     command.check_limits().map_err(|error| DecodeError::invalid(COMMAND, error))?;
     Ok(command)
 }
 
-fn encoded_bytes_about(command: &Command) -> usize {
+fn encoded_bytes_about(command: &Proposal) -> usize {
     let names = command.principal.len() + command.request_id.as_ref().map_or(0, String::len);
-    let data = match &command.operation {
-        Operation::OpenSession { .. }
-        | Operation::CloseSession
-        | Operation::RaiseVersion { .. } => 0,
-        Operation::Put { key, value, condition } => key.len() + value.len() + condition.bytes(),
-        Operation::Delete { key, condition } => key.len() + condition.bytes(),
-        Operation::PublishBundle { signed, .. } => signed.len(),
-    };
-    OVERHEAD_BYTES + names + data
-}
-
-impl Condition {
-    fn bytes(&self) -> usize {
-        match self {
-            Condition::Value(value) => value.len(),
-            Condition::Always | Condition::Absent | Condition::Revision(_) => 0,
-        }
-    }
+    let compared = command.action.facts().and_then(|facts| facts.compares());
+    OVERHEAD_BYTES + names + command.action.bytes() + compared.map_or(0, Bytes::len)
 }
 
 impl<'a> From<&'a Condition> for WireCondition<'a> {
@@ -255,6 +273,21 @@ impl WireCondition<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::command::Operation;
+
+    #[test]
+    fn the_general_layout_names_the_user_and_holds_no_read() {
+        let head = b"\x01\x06\x93\x95\x08\x02\x01\xa4node\xc0\xa5alice\x81";
+        let with = |request: &[u8]| Bytes::from([head, request].concat());
+        let delete = with(b"\xa6Delete\x92\xc4\x01k\xa6Always");
+        let proposal = decode_proposal(&delete).unwrap();
+        assert_eq!((proposal.user.as_deref(), &proposal.principal[..]), (Some("alice"), "node"));
+        let request = Request::Delete { key: "k".into(), condition: Condition::Always };
+        assert_eq!(proposal.action, Action::Request(request));
+        assert_eq!(request_number(&delete), Some((8, 2)));
+        let get = decode_proposal(&with(b"\xa3Get\x92\xc4\x01k\xa5Local"));
+        assert_eq!(get, Err(DecodeError::invalid(COMMAND, "it holds a read")));
+    }
 
     #[test]
     fn a_request_is_known_by_its_first_bytes() {

@@ -10,52 +10,13 @@ use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, St
 use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
 use super::snapshot_file::SnapshotFileReport;
 use super::trace::TraceReport;
-use crate::store::KeyValue;
+pub use crate::store::request::{Page, Record};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::words::request::Format;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde::{Serialize, Serializer, ser::SerializeMap};
-
-/// A key with what is stored under it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
-    /// The key.
-    pub key: Bytes,
-    /// The value; none where only keys were asked for.
-    pub value: Option<Bytes>,
-    /// When it was last changed; what `--if-revision` compares.
-    pub revision: u64,
-    /// When it came into being.
-    pub create_revision: u64,
-    /// How often it was written since; 1 at first.
-    pub version: u64,
-}
-
-impl Record {
-    /// As the store keeps it.
-    pub fn new(key: Bytes, stored: KeyValue) -> Record {
-        Record {
-            key,
-            value: Some(stored.value),
-            revision: stored.mod_revision,
-            create_revision: stored.create_revision,
-            version: stored.version,
-        }
-    }
-}
-
-/// Keys in order.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Page {
-    /// The store's revision at which all of them were read.
-    pub revision: u64,
-    /// The keys.
-    pub items: Vec<Record>,
-    /// Whether a limit cut the list; the last item's key is where to go on.
-    pub more: bool,
-}
 
 /// A request that was granted.
 #[derive(Debug, Clone, PartialEq)]

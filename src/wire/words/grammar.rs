@@ -6,7 +6,8 @@
 //! strangers: it must never end the process, never print, and say things that only we know (what
 //! ssh does to quotes). The cost is about as much code as clap's definitions would be.
 
-use super::other_tools;
+use super::{data, other_tools};
+use crate::store::request::Kind;
 use crate::wire::failure::Failure;
 use crate::wire::show::escape::printable;
 
@@ -24,7 +25,7 @@ pub struct FlagSpec {
 }
 
 /// A verb.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerbSpec {
     /// The word.
     pub name: &'static str,
@@ -40,27 +41,23 @@ pub struct VerbSpec {
     pub details: &'static str,
 }
 
-const fn switch(long: &'static str, summary: &'static str) -> FlagSpec {
+pub(super) const fn switch(long: &'static str, summary: &'static str) -> FlagSpec {
     FlagSpec { long, short: None, value: None, summary }
 }
 
-const fn option(long: &'static str, value: &'static str, summary: &'static str) -> FlagSpec {
+pub(super) const fn option(
+    long: &'static str,
+    value: &'static str,
+    summary: &'static str,
+) -> FlagSpec {
     FlagSpec { long, short: None, value: Some(value), summary }
 }
 
-const CONSISTENCY: FlagSpec = option(
+pub(super) const CONSISTENCY: FlagSpec = option(
     "--consistency",
     "local|linearizable",
     "local answers at once from this node, perhaps stale (default: linearizable)",
 );
-const IF_VALUE: FlagSpec = option("--if-value", "V", "only if the key holds exactly V");
-const IF_REVISION: FlagSpec = option(
-    "--if-revision",
-    "N",
-    "only if the key was last changed at revision N (0: if it does not exist)",
-);
-const REQUEST_ID: FlagSpec =
-    option("--request-id", "ID", "makes a retry safe: a request with the same ID is applied once");
 
 /// Flags that every verb takes, before or after it.
 pub const COMMON_FLAGS: &[FlagSpec] = &[
@@ -81,7 +78,25 @@ pub const COMMON_FLAGS: &[FlagSpec] = &[
 ];
 
 /// Every verb, in the order of help.
-pub const VERBS: &[VerbSpec] = &[
+pub const VERBS: &[VerbSpec] = &{
+    const LAST_FROM: usize = FIRST_VERBS.len() + Kind::ALL.len();
+    let mut verbs = [FIRST_VERBS[0]; LAST_FROM + LAST_VERBS.len()];
+    let mut at = 0;
+    while at < verbs.len() {
+        verbs[at] = if at < FIRST_VERBS.len() {
+            FIRST_VERBS[at]
+        } else if at < LAST_FROM {
+            data::verb(Kind::ALL[at - FIRST_VERBS.len()]).spec
+        } else {
+            LAST_VERBS[at - LAST_FROM]
+        };
+        at += 1;
+    }
+    verbs
+};
+
+/// The verbs that help lists before those about keys, which are in `data.rs`.
+const FIRST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "status",
         forms: &[""],
@@ -136,49 +151,10 @@ pub const VERBS: &[VerbSpec] = &[
                   replace lets an acceptor vote again that lost its log. A majority follows the\n\
                   number of acceptors; other quorum sizes stay as they are.",
     },
-    VerbSpec {
-        name: "put",
-        forms: &["KEY VALUE", "KEY -"],
-        summary: "store a value; with - it is read from standard input, byte for byte",
-        flags: &[
-            switch("--if-absent", "only if the key does not exist"),
-            IF_VALUE,
-            IF_REVISION,
-            REQUEST_ID,
-        ],
-        operands: (2, 2),
-        details: "A key holds 1 to 4096 bytes, a value at most 1 MiB.",
-    },
-    VerbSpec {
-        name: "get",
-        forms: &["KEY"],
-        summary: "print a value and a newline",
-        flags: &[switch("--raw", "without the newline: the exact bytes"), CONSISTENCY],
-        operands: (1, 1),
-        details: "Exit status 3 if there is no such key.",
-    },
-    VerbSpec {
-        name: "delete",
-        forms: &["KEY"],
-        summary: "remove a key",
-        flags: &[IF_VALUE, IF_REVISION, REQUEST_ID],
-        operands: (1, 1),
-        details: "Exit status 3 if there is no such key.",
-    },
-    VerbSpec {
-        name: "list",
-        forms: &["[PREFIX]"],
-        summary: "keys that start with PREFIX, in order, with their values",
-        flags: &[
-            option("--limit", "N", "at most N keys"),
-            option("--after", "KEY", "only keys after KEY: continue a limited list"),
-            switch("--keys-only", "without values"),
-            CONSISTENCY,
-        ],
-        operands: (0, 1),
-        details: "Takes the right to read PREFIX. Table rows are KEY, a tab, VALUE. What does\n\
-                  not show is escaped, as for a shell's printf '%b'. JSON is exact.",
-    },
+];
+
+/// The verbs that help lists after those about keys.
+const LAST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "batch",
         forms: &["< FILE"],

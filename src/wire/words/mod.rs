@@ -8,8 +8,10 @@
 //! The cost of not using a ready-made splitter is this file; the gain is bytes instead of UTF-8,
 //! and that `#` at the start of a key is a character and not the silent end of the request.
 
+pub(crate) mod data;
 pub mod grammar;
 pub mod help;
+pub(crate) mod line;
 pub mod logs;
 pub mod member_words;
 mod other_tools;

@@ -5,18 +5,17 @@
 //! limits, numbers in range, flags that agree with each other. Parsing touches nothing: no files,
 //! no standard input, no clock.
 
-use super::WordsError;
 use super::grammar::{self, Sorted, VerbSpec, forms};
+pub use super::line::{parse, parse_batch_line, parse_command};
 use super::logs;
 use super::member_words;
 pub use super::verb::{
     ConfigVerb, Consistency, Format, MetricsFormat, SnapshotVerb, ValueSource, Verb,
 };
-use crate::store::command::{Condition, KEY_BYTES_MAX, REQUEST_ID_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::store::command::{KEY_BYTES_MAX, REQUEST_ID_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::escape::printable;
 use crate::wire::show::probe::Probe;
-use crate::wire::words;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -46,7 +45,7 @@ pub const LIST_LIMIT_MAX: u64 = 1_000_000;
 pub const LIST_ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// UTF-8's byte-order mark.
-const MARK: &[u8] = b"\xEF\xBB\xBF";
+pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// A well-formed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,84 +67,6 @@ pub struct BatchLine {
     pub request: Result<Request, Failure>,
 }
 
-/// Parses the words after `paxos`.
-///
-/// # Errors
-/// `usage` or `too_large`.
-pub fn parse(words: &[Vec<u8>]) -> Result<Request, Failure> {
-    parse_within(words, TIMEOUT_DEFAULT)
-}
-
-fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Request, Failure> {
-    let sorted = grammar::sort(words)?;
-    let timeout = match sorted.value("--timeout") {
-        Some(text) => parse_timeout(text)?,
-        None => timeout_default,
-    };
-    let format = parse_format(&sorted)?;
-    let verb = if sorted.has("--help") {
-        Verb::Help(sorted.verb)
-    } else if let Some(spec) = sorted.verb {
-        parse_verb(spec, &sorted)?
-    } else {
-        return Err(Failure::usage("no verb is given", "\"paxos help\" lists the verbs"));
-    };
-    Ok(Request { verb, timeout, format })
-}
-
-/// Parses a whole command line, as ssh brings it: `paxos put k v`.
-///
-/// `usage` or `too_large`, and the format in which the client asked for its answer.
-pub fn parse_command(line: &[u8]) -> Result<Request, (Failure, Format)> {
-    let words = words::split(line).map_err(|error| {
-        let hint = "close it, or put a backslash before it";
-        (Failure::usage(format!("cannot cut the command into words: {error}"), hint), Format::Table)
-    })?;
-    let format = if grammar::asks_for_json(&words) { Format::Json } else { Format::Table };
-    match words.split_first() {
-        Some((program, words)) if names_program(program) => {
-            parse(words).map_err(|failure| (failure, format))
-        }
-        Some((program, _)) => {
-            let message = format!("\"{}\" is no command here", printable(program));
-            let hint = "commands start with the word paxos, as in: paxos status";
-            Err((Failure::usage(message, hint), format))
-        }
-        None => {
-            let failure = Failure::usage("the command is empty", "try: paxos status");
-            Err((failure, format))
-        }
-    }
-}
-
-/// `paxos`, or a path to it: what an operator's alias or a forced command may say.
-fn names_program(word: &[u8]) -> bool {
-    word.rsplit(|&byte| byte == b'/').next() == Some(b"paxos")
-}
-
-/// Parses a line of a batch; none if it is blank or a comment.
-///
-/// `timeout` is what a line gets that names none of its own.
-pub fn parse_batch_line(line: &[u8], timeout: Duration) -> Option<BatchLine> {
-    // Files that were put together have a mark in their middle, too.
-    let line = line.strip_prefix(MARK).unwrap_or(line).trim_ascii();
-    let is_blank = || std::str::from_utf8(line).is_ok_and(|text| text.trim().is_empty());
-    match line.first() {
-        // With the line ends of old Macs everything would be part of the comment.
-        Some(b'#') if line.contains(&b'\r') => {
-            return Some(BatchLine { id: None, request: Err(not_cut(WordsError::Return)) });
-        }
-        Some(b'#') => return None,
-        _ if is_blank() => return None,
-        _ => {}
-    }
-    let (id, rest) = match split_id(line) {
-        Ok(parts) => parts,
-        Err(failure) => return Some(BatchLine { id: None, request: Err(failure) }),
-    };
-    Some(BatchLine { id, request: parse_batch_request(rest, timeout) })
-}
-
 /// The ID of a line that starts with `@ID`, and the rest of the line.
 pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
     let Some(tail) = line.strip_prefix(MARK).unwrap_or(line).trim_ascii_start().strip_prefix(b"@")
@@ -157,57 +78,13 @@ pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
     Ok((Some(id), &tail[end..]))
 }
 
-fn not_cut(error: WordsError) -> Failure {
-    let hint = match error {
-        WordsError::Return => "save the file with Unix or Windows line ends",
-        _ => "close it, or put a backslash before it; a request may not span lines",
-    };
-    Failure::usage(format!("cannot cut the line into words: {error}"), hint)
-}
-
-fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<Request, Failure> {
-    let words = words::split_line(line).map_err(not_cut)?;
-    let request = parse_within(&words, timeout)?;
-    if request.format == Some(Format::Table) {
-        return Err(Failure::usage("a batch answers in JSON only", "leave out -o table"));
-    }
-    if request.verb.is_endless() {
-        let message = "a line of a batch has one answer, and what is streamed has no such end";
-        return Err(Failure::usage(message, "do this by itself, outside of the batch"));
-    }
-    if request.verb.reads_stdin() {
-        let message = "standard input holds the batch itself, so a line of it cannot read there";
-        return Err(Failure::usage(message, "write the value into the line, or do this one alone"));
-    }
-    Ok(request)
-}
-
-fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
+/// The verbs that are not about keys.
+pub(super) fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let operand = |index: usize| sorted.operands.get(index).map(Vec::as_slice);
     Ok(match spec.name {
         "status" => Verb::Status,
         "health" => parse_health(sorted)?,
         "members" => member_words::parse(spec, sorted)?,
-        "put" => Verb::Put {
-            key: parse_key(operand(0).unwrap_or_default())?,
-            value: match operand(1).unwrap_or_default() {
-                b"-" => ValueSource::Stdin,
-                value => ValueSource::Given(parse_value(value)?),
-            },
-            condition: parse_condition(sorted)?,
-            request_id: parse_request_id(sorted)?,
-        },
-        "get" => Verb::Get {
-            key: parse_key(operand(0).unwrap_or_default())?,
-            raw: sorted.has("--raw"),
-            consistency: parse_consistency(sorted)?,
-        },
-        "delete" => Verb::Delete {
-            key: parse_key(operand(0).unwrap_or_default())?,
-            condition: parse_condition(sorted)?,
-            request_id: parse_request_id(sorted)?,
-        },
-        "list" => parse_list(sorted)?,
         "batch" => Verb::Batch {
             window: parse_number(sorted, "--window", 1, BATCH_WINDOW_MAX as u64)?.unwrap_or(1)
                 as usize,
@@ -241,17 +118,6 @@ fn parse_health(sorted: &Sorted) -> Result<Verb, Failure> {
             "ask one at a time: the exit status is the answer",
         )),
     }
-}
-
-fn parse_list(sorted: &Sorted) -> Result<Verb, Failure> {
-    let prefix = sorted.operands.first().map_or(&[][..], Vec::as_slice);
-    Ok(Verb::List {
-        prefix: if prefix.is_empty() { Bytes::new() } else { parse_key(prefix)? },
-        after: sorted.value("--after").map(parse_key).transpose()?,
-        limit: parse_number(sorted, "--limit", 1, LIST_LIMIT_MAX)?,
-        keys_only: sorted.has("--keys-only"),
-        consistency: parse_consistency(sorted)?,
-    })
 }
 
 fn parse_leader(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure> {
@@ -332,14 +198,6 @@ fn parse_version(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure>
     }
 }
 
-fn parse_key(word: &[u8]) -> Result<Bytes, Failure> {
-    if word.is_empty() {
-        return Err(Failure::usage("the key is empty", "a key holds at least one byte"));
-    }
-    check_key_length(word.len())?;
-    Ok(Bytes::copy_from_slice(word))
-}
-
 /// Refuses a key over its limit.
 ///
 /// # Errors
@@ -350,11 +208,6 @@ pub fn check_key_length(bytes: usize) -> Result<(), Failure> {
     }
     let message = format!("the key has {bytes} bytes, more than {KEY_BYTES_MAX}");
     Err(Failure::new(Code::TooLarge, message, "use a shorter key, and put the rest into the value"))
-}
-
-fn parse_value(word: &[u8]) -> Result<Bytes, Failure> {
-    check_value_length(word.len())?;
-    Ok(Bytes::copy_from_slice(word))
 }
 
 /// Refuses a value over its limit.
@@ -369,36 +222,6 @@ pub fn check_value_length(bytes: usize) -> Result<(), Failure> {
 pub fn value_too_large(bytes: &str) -> Failure {
     let message = format!("the value has {bytes} bytes, more than {VALUE_BYTES_MAX}");
     Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
-}
-
-fn parse_condition(sorted: &Sorted) -> Result<Condition, Failure> {
-    let mut conditions = Vec::new();
-    if sorted.has("--if-absent") {
-        conditions.push(Condition::Absent);
-    }
-    if let Some(value) = sorted.value("--if-value") {
-        conditions.push(Condition::Value(parse_value(value)?));
-    }
-    if let Some(revision) = parse_number(sorted, "--if-revision", 0, u64::MAX)? {
-        // A key that does not exist was last changed at revision 0, as lists and answers number
-        // them.
-        conditions.push(match revision {
-            0 => Condition::Absent,
-            _ => Condition::Revision(revision),
-        });
-    }
-    match conditions.len() {
-        0 => Ok(Condition::Always),
-        1 => Ok(conditions.remove(0)),
-        _ => Err(Failure::usage(
-            "more than one condition is given",
-            "use one of --if-absent, --if-value and --if-revision",
-        )),
-    }
-}
-
-fn parse_request_id(sorted: &Sorted) -> Result<Option<String>, Failure> {
-    sorted.value("--request-id").map(|word| parse_id(word, "--request-id")).transpose()
 }
 
 /// Ids are stored, echoed and logged, so they are short and visible.
@@ -417,7 +240,7 @@ pub(crate) fn parse_id(word: &[u8], what: &str) -> Result<String, Failure> {
     }
 }
 
-fn parse_consistency(sorted: &Sorted) -> Result<Consistency, Failure> {
+pub(super) fn parse_consistency(sorted: &Sorted) -> Result<Consistency, Failure> {
     match sorted.value("--consistency") {
         None | Some(b"linearizable") => Ok(Consistency::Linearizable),
         Some(b"local") => Ok(Consistency::Local),
@@ -439,7 +262,7 @@ fn parse_metrics_format(sorted: &Sorted) -> Result<MetricsFormat, Failure> {
     }
 }
 
-fn parse_format(sorted: &Sorted) -> Result<Option<Format>, Failure> {
+pub(super) fn parse_format(sorted: &Sorted) -> Result<Option<Format>, Failure> {
     let named = match sorted.value("--output") {
         None => None,
         Some(b"json") => Some(Format::Json),

@@ -7,6 +7,7 @@ use super::request::{
     ConfigVerb, Consistency, Format, MetricsFormat, Request, SnapshotVerb, ValueSource, Verb,
 };
 use crate::store::command::Condition;
+use std::time::Duration;
 
 impl Request {
     /// The words that [`parse`](super::request::parse) makes into this request again: how the local
@@ -15,22 +16,34 @@ impl Request {
     /// A value goes into the words as it is; a caller that sends it separately sets
     /// [`ValueSource::Stdin`] first.
     pub fn to_words(&self) -> Vec<Vec<u8>> {
-        let mut words = Words(Vec::new());
-        words.option("--timeout", format!("{}ns", self.timeout.as_nanos()).as_bytes());
-        match self.format {
-            Some(Format::Json) => words.option("-o", b"json"),
-            Some(Format::Table) => words.option("-o", b"table"),
-            None => {}
-        }
-        words.verb(&self.verb);
-        words.0
+        [common_flags(self.timeout, self.format), of_verb(&self.verb)].concat()
     }
 
     /// The whole command line, as ssh sends it.
     pub fn to_line(&self) -> Vec<u8> {
-        let words = self.to_words();
-        super::join(std::iter::once(&b"paxos"[..]).chain(words.iter().map(Vec::as_slice)))
+        line(&self.to_words())
     }
+}
+
+pub(super) fn common_flags(timeout: Duration, format: Option<Format>) -> Vec<Vec<u8>> {
+    let mut words = Words(Vec::new());
+    words.option("--timeout", format!("{}ns", timeout.as_nanos()).as_bytes());
+    match format {
+        Some(Format::Json) => words.option("-o", b"json"),
+        Some(Format::Table) => words.option("-o", b"table"),
+        None => {}
+    }
+    words.0
+}
+
+pub(super) fn of_verb(verb: &Verb) -> Vec<Vec<u8>> {
+    let mut words = Words(Vec::new());
+    words.verb(verb);
+    words.0
+}
+
+pub(super) fn line(words: &[Vec<u8>]) -> Vec<u8> {
+    super::join(std::iter::once(&b"paxos"[..]).chain(words.iter().map(Vec::as_slice)))
 }
 
 /// Words being put together.

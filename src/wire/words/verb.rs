@@ -1,11 +1,15 @@
 //! What can be asked for, as types. Words become one of them in [`request`](super::request), and
 //! they become words again in [`spelling`](super::spelling). What a verb is (a write, endless,
 //! worth asking again) is said here once, and nowhere by its name.
+//!
+//! [`Verb`] is released and gets no new variants. Its four verbs about keys are adapters for
+//! [`Request`](crate::store::request::Request), which the program itself uses.
 
 use super::grammar::VerbSpec;
 use super::logs::LogQuery;
 use crate::paxos::members::change::MemberChange;
 use crate::store::command::Condition;
+pub use crate::store::request::Consistency;
 use crate::wire::show::probe::Probe;
 use bytes::Bytes;
 
@@ -27,16 +31,6 @@ pub enum MetricsFormat {
     OpenMetrics,
     /// The older one, which node_exporter reads from files.
     Prometheus,
-}
-
-/// Which reads will do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Consistency {
-    /// What this node has applied, without a question to another.
-    Local,
-    /// At least everything acknowledged before the request arrived.
-    #[default]
-    Linearizable,
 }
 
 /// Where the value of a put is.

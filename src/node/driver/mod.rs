@@ -6,35 +6,37 @@
 //! durable that far, apply a slot twice or out of order, or answer a write before its slot was
 //! applied here.
 
-use super::members::Members;
-use super::members::autopilot::Autopilot;
-use super::members::contacts::Contacts;
-use super::observe::lag::Lag;
-use super::observe::measures::Measures;
-use super::observe::recorder::Recorder;
-use super::observe::report::{self, Identity};
-use super::observe::status::NodeStatus;
-use super::observe::trace::Traces;
-use super::requests::admission::Admission;
-use super::requests::downstream::Downstreams;
-use super::requests::leadership_transfer::Transfers;
-use super::requests::removal::{self, Removal, RemovedIds};
-use super::requests::submit::Handout;
-use super::requests::upkeep::UpkeepTimer;
-use super::requests::upstream::Upstream;
-use super::snapshots::{Newest, NodeSnapshots};
-pub use super::start::parts::Parts;
-use super::state::acceptor_log::AcceptorLog;
-use super::state::applied::{Foundation, PREFETCHED_MAX, free_elsewhere};
-pub use super::state::applied::{Judge, RebuildError, StoreView};
-use super::state::event::{Event, RequestError, Write};
-use super::state::network::Network;
-use super::state::node::Node;
-use super::state::own_votes::witnesses;
-use super::state::world::{Peers, World};
+mod stores;
+
 use crate::disk::engine::MemoryEngine;
-use crate::disk::snapshots::{Loaded, SnapshotEvent};
+use crate::disk::snapshots::SnapshotEvent;
 use crate::disk::{Log, ReadBack};
+use crate::node::members::Members;
+use crate::node::members::autopilot::Autopilot;
+use crate::node::members::contacts::Contacts;
+use crate::node::observe::lag::Lag;
+use crate::node::observe::measures::Measures;
+use crate::node::observe::recorder::Recorder;
+use crate::node::observe::report::{self, Identity};
+use crate::node::observe::status::NodeStatus;
+use crate::node::observe::trace::Traces;
+use crate::node::requests::admission::Admission;
+use crate::node::requests::downstream::Downstreams;
+use crate::node::requests::leadership_transfer::Transfers;
+use crate::node::requests::removal::{self, Removal, RemovedIds};
+use crate::node::requests::submit::Handout;
+use crate::node::requests::upkeep::UpkeepTimer;
+use crate::node::requests::upstream::Upstream;
+use crate::node::snapshots::NodeSnapshots;
+pub use crate::node::start::parts::Parts;
+use crate::node::state::acceptor_log::AcceptorLog;
+use crate::node::state::applied::{Foundation, PREFETCHED_MAX};
+pub use crate::node::state::applied::{Judge, RebuildError, StoreView};
+use crate::node::state::event::{Event, Input, RequestError, Submission};
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::own_votes::witnesses;
+use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::{Note, Token};
@@ -44,10 +46,10 @@ use crate::paxos::replica::Replica;
 use crate::paxos::rollback::{HighestPledge, Memory};
 use crate::paxos::timing::Timing;
 use crate::store::Store;
+use crate::store::command::Outcome;
 use crate::transport::pki::identity::node_principal;
 use crate::transport::pki::succession::Published;
 use crate::wire::peer::PeerMessage;
-use crate::wire::peer::store_call::StoreCall;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -130,8 +132,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.snapshots.set_large_store(bytes);
     }
 
-    /// The store as clients read it, renewed at the end of each batch; none on a node that keeps no
-    /// store.
+    /// The store as clients read it, none on a node that keeps no store, and for a reader on
+    /// another thread while slots are applied.
     pub fn views(&self) -> Arc<ArcSwapOption<StoreView>> {
         self.node.applied.views()
     }
@@ -202,7 +204,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     /// The time of day, for people.
-    pub(super) fn wall(&self) -> Duration {
+    pub(crate) fn wall(&self) -> Duration {
         self.node.wall()
     }
 
@@ -226,8 +228,22 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// Takes in one event. Its consequences leave with [`Driver::finish`] at the latest.
     pub fn handle(&mut self, event: Event) {
+        self.take_in(Input::Event(event));
+    }
+
+    /// The same for requests that no event can hold.
+    pub(crate) fn take_in(&mut self, input: Input) {
         let now = self.now();
-        let Some(event) = self.unless_refused(event, now) else { return };
+        let Some(input) = self.unless_refused(input, now) else { return };
+        match input {
+            Input::Event(event) => self.on_event(event, now),
+            Input::Write(write) => self.on_write(write, now),
+            Input::View(reply) => reply(Ok(self.views().load_full())),
+        }
+        self.execute();
+    }
+
+    fn on_event(&mut self, event: Event, now: Duration) {
         let Driver { node, network, handout, recorder, measures, .. } = self;
         match event {
             Event::Peer(from, message) => self.on_peer(from, message, now),
@@ -253,7 +269,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                     }
                 }
             }
-            Event::Write(write) => self.on_write(write, now),
+            Event::Write(write) => self.on_write(write.into(), now),
             Event::Read(read) => handout.requests.push_read(read),
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
             Event::Leave(token) => self.upstream.leave(token, network),
@@ -288,23 +304,15 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::Autopilot(settings) => self.autopilot.set(settings),
             Event::Tick => self.tick(now),
         }
-        self.execute();
     }
 
     /// A node that belongs to no cluster refuses reads and writes at once.
-    fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
-        let refusal = match self.node.replica() {
-            None => RequestError::no_genesis,
-            Some(_) if self.removal.was_known_at(now) => removal::refusal,
-            Some(_) => return Some(event),
-        };
-        match event {
-            Event::Write(write) => (write.reply)(Err(refusal())),
-            Event::Read(read) => (read.reply)(Err(refusal())),
-            Event::Lookup(lookup) => (lookup.reply)(Err(refusal())),
-            other => return Some(other),
+    fn unless_refused(&self, input: Input, now: Duration) -> Option<Input> {
+        match self.node.replica() {
+            None => input.refuse(RequestError::no_genesis),
+            Some(_) if self.removal.was_known_at(now) => input.refuse(removal::refusal),
+            Some(_) => Some(input),
         }
-        None
     }
 
     /// Ends a batch of events: sends what gathered, answers what became known.
@@ -322,32 +330,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.upstream.call(&self.node, &self.handout, &mut self.network);
         self.transfers.answer(&self.node);
         self.log.learned(self.applied(), self.node.effects.end(), self.now());
-    }
-
-    /// A learner without a store goes on building one.
-    fn build_store(&mut self) {
-        let Some(rebuild) = self.snapshots.rebuild() else { return };
-        if let Some(read) = rebuild.next_read(&self.node) {
-            self.log.read_for_peer(read);
-        }
-        if self.snapshots.finish_rebuild(&mut self.node) {
-            self.skipped_slots();
-        }
-    }
-
-    /// The store includes slots whose outcomes this node did not see.
-    fn skipped_slots(&mut self) {
-        self.admission.loaded(&self.node);
-        // A session is named by the slot that opened it. Of a later one, which the upstream told,
-        // the store knows nothing yet, and this node will apply every write itself.
-        let is_later = matches!(
-            self.handout.ask_outcomes(),
-            StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0
-        );
-        if !is_later {
-            self.handout.installed(&mut self.node);
-        }
-        self.handout.answer(&self.node.applied);
     }
 
     fn on_persisted(&mut self, position: LogPosition, took: Duration) {
@@ -394,8 +376,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     /// A client of this node writes.
-    fn on_write(&mut self, write: Write, now: Duration) {
-        if self.snapshots.stops_writes() {
+    fn on_write(&mut self, write: Submission, now: Duration) {
+        let version = self.node.applied.cluster_version();
+        if write.action.facts().is_some_and(|facts| facts.cluster_version > version) {
+            // Older nodes would skip it, and their stores would differ.
+            (write.reply)(Ok(Outcome::ClusterVersion(version)));
+        } else if self.snapshots.stops_writes() {
             (write.reply)(Err(RequestError::stores_differ()));
         } else if self.log.is_full() {
             (write.reply)(Err(RequestError::Busy(
@@ -487,14 +473,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             if chosen.is_empty() && rejected.is_empty() && reads.is_empty() {
                 return;
             }
-            if let (Some((first, _)), Some((last, _))) = (chosen.first(), chosen.last()) {
-                self.recorder.learned(self.node.wall(), *first, *last);
-                self.measures.chosen(*last, self.now());
-            }
-            for group in chosen.chunks(PREFETCHED_MAX) {
-                self.node.applied.prefetch(group.iter().map(|(_, entry)| entry));
-                group.iter().for_each(|(slot, entry)| self.apply(*slot, entry));
-            }
+            self.apply_all(&chosen);
             if let Some(due) = self.node.applied.take_due_snapshot() {
                 self.snapshots.take(due, &self.node);
                 self.log.sync();
@@ -535,41 +514,17 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.send(&[to], Message::Statement(fetched));
     }
 
-    /// A peer's snapshot is durable on this node: goes on from there, if it still reaches further
-    /// than what is known here. Nothing chosen may be applied between the first step and the last:
-    /// writes of this node may have been executed in slots that it never applies.
-    fn install(&mut self, loaded: Loaded) {
-        if self.snapshots.rejects(&loaded, &self.node) {
-            return free_elsewhere(loaded);
+    /// Changes the store in place: readers have no view of it meanwhile.
+    fn apply_all(&mut self, chosen: &[(Slot, Arc<Entry<Bytes>>)]) {
+        let (Some((first, _)), Some((last, _))) = (chosen.first(), chosen.last()) else { return };
+        self.recorder.learned(self.node.wall(), *first, *last);
+        self.measures.chosen(*last, self.now());
+        self.node.applied.withdraw();
+        for group in chosen.chunks(PREFETCHED_MAX) {
+            self.node.applied.prefetch(group.iter().map(|(_, entry)| entry));
+            group.iter().for_each(|(slot, entry)| self.apply(*slot, entry));
         }
-        let source = self.snapshots.progress().map(|progress| progress.from);
-        // A node without a store keeps the head alone.
-        let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
-        let newest = Newest::of(&loaded.head, bytes);
-        if self.snapshots.rebuild().is_none() {
-            return self.go_on_from(newest, loaded, source);
-        }
-        let head = Loaded { head: loaded.head.clone(), store: None, digest: 0 };
-        self.go_on_from(newest, head, source);
-        self.snapshots.rebuild_from(newest, loaded, &mut self.node);
-    }
-
-    fn go_on_from(&mut self, newest: Newest, loaded: Loaded, source: Option<NodeId>) {
-        let Some((replica, effects)) = self.node.protocol() else { return };
-        if !replica.install(loaded.head.point.clone(), effects) {
-            return free_elsewhere(loaded);
-        }
-        if let Some(source) = source {
-            replica.fetch_after_snapshot(source, effects);
-        }
-        self.snapshots.installed(newest, effects.end());
-        self.recorder.skipped(newest.slot);
-        let digest = loaded.digest;
-        self.node.applied.go_on_from(loaded, self.node.steady());
-        if self.store().is_some() {
-            self.snapshots.compare(newest.slot, digest, &mut self.node);
-        }
-        self.skipped_slots();
+        self.node.applied.publish();
     }
 
     fn apply(&mut self, slot: Slot, entry: &Arc<Entry<Bytes>>) {

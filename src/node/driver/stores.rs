@@ -1,0 +1,75 @@
+//! The driver's part when the store is replaced: by a peer's snapshot, or by one that was built.
+
+use super::Driver;
+use crate::disk::Log;
+use crate::disk::snapshots::Loaded;
+use crate::node::snapshots::Newest;
+use crate::node::state::applied::free_elsewhere;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::NodeId;
+use crate::wire::peer::store_call::StoreCall;
+
+impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
+    /// A peer's snapshot is durable on this node: goes on from there, if it still reaches further
+    /// than what is known here. Nothing chosen may be applied between the first step and the last:
+    /// writes of this node may have been executed in slots that it never applies.
+    pub(super) fn install(&mut self, loaded: Loaded) {
+        if self.snapshots.rejects(&loaded, &self.node) {
+            return free_elsewhere(loaded);
+        }
+        let source = self.snapshots.progress().map(|progress| progress.from);
+        // A node without a store keeps the head alone.
+        let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
+        let newest = Newest::of(&loaded.head, bytes);
+        if self.snapshots.rebuild().is_none() {
+            return self.go_on_from(newest, loaded, source);
+        }
+        let head = Loaded { head: loaded.head.clone(), store: None, digest: 0 };
+        self.go_on_from(newest, head, source);
+        self.snapshots.rebuild_from(newest, loaded, &mut self.node);
+    }
+
+    fn go_on_from(&mut self, newest: Newest, loaded: Loaded, source: Option<NodeId>) {
+        let Some((replica, effects)) = self.node.protocol() else { return };
+        if !replica.install(loaded.head.point.clone(), effects) {
+            return free_elsewhere(loaded);
+        }
+        if let Some(source) = source {
+            replica.fetch_after_snapshot(source, effects);
+        }
+        self.snapshots.installed(newest, effects.end());
+        self.recorder.skipped(newest.slot);
+        let digest = loaded.digest;
+        self.node.applied.go_on_from(loaded, self.node.steady());
+        if self.store().is_some() {
+            self.snapshots.compare(newest.slot, digest, &mut self.node);
+        }
+        self.skipped_slots();
+    }
+
+    /// A learner without a store goes on building one.
+    pub(super) fn build_store(&mut self) {
+        let Some(rebuild) = self.snapshots.rebuild() else { return };
+        if let Some(read) = rebuild.next_read(&self.node) {
+            self.log.read_for_peer(read);
+        }
+        if self.snapshots.finish_rebuild(&mut self.node) {
+            self.skipped_slots();
+        }
+    }
+
+    /// The store includes slots whose outcomes this node did not see.
+    fn skipped_slots(&mut self) {
+        self.admission.loaded(&self.node);
+        // A session is named by the slot that opened it. Of a later one, which the upstream told,
+        // the store knows nothing yet, and this node will apply every write itself.
+        let is_later = matches!(
+            self.handout.ask_outcomes(),
+            StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0
+        );
+        if !is_later {
+            self.handout.installed(&mut self.node);
+        }
+        self.handout.answer(&self.node.applied);
+    }
+}

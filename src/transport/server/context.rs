@@ -1,0 +1,18 @@
+//! What all accepted connections of a node share.
+
+use super::{PeerEvents, Sessions};
+use crate::transport::LocalNode;
+use crate::transport::counters::Counters;
+use crate::transport::pki::live::LiveTrust;
+use crate::transport::settings::Settings;
+use arc_swap::ArcSwap;
+use std::sync::Arc;
+
+pub(crate) struct GuestContext {
+    pub(crate) local: LocalNode,
+    pub(crate) settings: Arc<ArcSwap<Settings>>,
+    pub(crate) trust: Arc<LiveTrust>,
+    pub(crate) peers: Arc<dyn PeerEvents>,
+    pub(crate) sessions: Arc<dyn Sessions>,
+    pub(crate) counters: Arc<Counters>,
+}

@@ -13,7 +13,7 @@
 
 use super::ballot::{Ballot, ClusterTime, NodeId, Slot, VoterGeneration};
 use super::configuration::{Configuration, ConfigurationNumber};
-use super::proposer::stamps::Mark;
+use super::proposer::mark::Mark;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;

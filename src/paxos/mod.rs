@@ -28,6 +28,7 @@ pub mod replica;
 pub mod rollback;
 pub mod snapshot;
 pub mod timing;
+mod truncation;
 
 #[doc(hidden)]
 pub use crate::released::paxos::*;

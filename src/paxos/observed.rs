@@ -1,7 +1,10 @@
 //! What the driver observes and the protocol cannot: how long things take, which peers can be
-//! reached, how the disk does. All of it is about progress, and none of it about safety.
+//! reached, how the disk does, how deep the queues are. All of it is about progress, and none of it
+//! about safety.
 
+use super::acceptor::{Acceptor, open_votes_max};
 use super::ballot::NodeId;
+use super::depths::Depth;
 use super::effects::{Effects, Note};
 use super::message::{DiskHealth, Value};
 use super::proposer::Proposer;
@@ -10,6 +13,19 @@ use super::timing::Timing;
 use std::collections::BTreeSet;
 
 impl<V: Value> Replica<V> {
+    /// All queues of the core.
+    pub fn depths(&self) -> Vec<Depth> {
+        let window = usize::try_from(self.configurations.window()).unwrap_or(usize::MAX);
+        let mut depths = self.learner.depths(window);
+        depths.extend(self.acceptor.as_ref().map(|acceptor| Acceptor::depth(acceptor, window)));
+        let votes = self.configurations.newest().quorums().acceptors() * open_votes_max(window);
+        depths.extend(self.proposer.iter().flat_map(|proposer| proposer.depths(votes)));
+        depths.push(self.loopback.depth());
+        depths.push(self.reads.depth());
+        depths.push(self.forwards_depth());
+        depths
+    }
+
     /// Waits that suit measured round trips and disk times.
     pub fn retime(&mut self, timing: Timing) {
         self.election.retime(timing);

@@ -15,7 +15,7 @@ use super::sessions::{TIMED_IDS_VERSION, is_old_id};
 use super::upkeep::Upkeep;
 use super::view::View;
 use crate::paxos::ballot::{ClusterTime, Slot};
-use crate::paxos::proposer::stamps::Mark;
+use crate::paxos::proposer::mark::Mark;
 use bytes::Bytes;
 use std::ops::Bound;
 

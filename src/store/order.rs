@@ -11,7 +11,7 @@
 
 use super::upkeep::Upkeep;
 use crate::paxos::ballot::Slot;
-use crate::paxos::proposer::stamps::{Leadership, Mark};
+use crate::paxos::proposer::mark::{Leadership, Mark};
 
 /// What the slots so far say about one more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

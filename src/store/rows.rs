@@ -9,7 +9,7 @@ use super::engine::Space;
 use super::view::KeyValue;
 use crate::paxos::ballot::{Ballot, ClusterTime, Incarnation, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
-use crate::paxos::proposer::stamps::Leadership;
+use crate::paxos::proposer::mark::Leadership;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The layout of all rows together, kept in the meta row. A program that finds another one must

@@ -18,7 +18,7 @@ use paxos_ssh::disk::snapshots::{Snapshot, SnapshotHead, Snapshots};
 use paxos_ssh::paxos::ballot::{ClusterTime, Slot, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, Genesis};
 use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::paxos::proposer::stamps::{Leadership, Mark};
+use paxos_ssh::paxos::proposer::mark::{Leadership, Mark};
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::command::{Command, Operation, Outcome, SessionId};

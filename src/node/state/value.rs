@@ -2,7 +2,7 @@
 
 use super::world::TICK;
 use crate::paxos::message::{RequestNumber, Value};
-use crate::paxos::proposer::stamps::Mark;
+use crate::paxos::proposer::mark::Mark;
 use crate::wire::log::command::request_number;
 use crate::wire::log::marks::{marked, split_time_left};
 use bytes::Bytes;

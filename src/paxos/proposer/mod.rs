@@ -20,6 +20,7 @@
 
 pub(crate) mod candidate;
 mod found;
+pub mod mark;
 mod pipeline;
 mod queue;
 pub(crate) mod reads;

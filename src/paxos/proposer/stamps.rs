@@ -7,31 +7,12 @@
 //! them like any other value. The state machine uses the mark to skip what an earlier leader left
 //! behind: see `store::order`.
 
+use super::mark::{Leadership, Mark};
 use super::{Leading, Phase, Proposer};
-use crate::paxos::ballot::{Ballot, ClusterTime, Slot};
-use crate::paxos::configuration::ConfigurationNumber;
+use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::paxos::message::{Entry, Payload, Value};
 use crate::paxos::replica::Replica;
 use std::sync::Arc;
-
-/// One term of a leader. A later one compares higher: ballots rise within a configuration, and the
-/// acceptors of the next one may begin with lower ones.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Leadership {
-    /// The configuration that elected the leader.
-    pub configuration: ConfigurationNumber,
-    /// Its ballot.
-    pub ballot: Ballot,
-}
-
-/// Says which leader proposed an entry first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Mark {
-    /// The leader's term.
-    pub leadership: Leadership,
-    /// The leader's node had applied this slot, and no slot up to it names a later term.
-    pub applied: Slot,
-}
 
 /// What the driver knows of the state machine and its clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -13,7 +13,7 @@
 
 use crate::paxos::ballot::{Ballot, Incarnation, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
-use crate::paxos::proposer::stamps::{Leadership, Mark};
+use crate::paxos::proposer::mark::{Leadership, Mark};
 use crate::store::upkeep::Upkeep;
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;

@@ -9,7 +9,7 @@ use super::{EntryDigest, Machine, violated};
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{ClusterTime, Slot};
 use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::paxos::proposer::stamps::Leadership;
+use paxos_ssh::paxos::proposer::mark::Leadership;
 use paxos_ssh::wire::log::marks::split_mark;
 use std::collections::HashMap;
 

@@ -1,8 +1,11 @@
 //! A Multi-Paxos coordination service whose only transport is SSH.
 //!
-//! This page is the map. It says in which order to read the modules, which of them may import
-//! which, and what you will not find where. The protocol itself is explained in `docs/protocol.md`,
-//! and why things are as they are in `docs/decisions/`.
+//! Programs that use a cluster need only [`client`]. The other modules are shown with the feature
+//! `internal-docs`.
+//!
+//! The rest of this page is their map. It says in which order to read the modules, which of them
+//! may import which, and what you will not find where. The protocol itself is explained in
+//! `docs/protocol.md`, and why things are as they are in `docs/decisions/`.
 //!
 //! # Reading order
 //!
@@ -10,10 +13,10 @@
 //!    (`acceptor`, `proposer`, `learner`), `election`, and last `replica`, which puts them
 //!    together. `effects` says what the protocol wants done, and in which order.
 //! 2. [`gossip`]: how the state of nodes without a vote becomes known to all. It decides nothing.
-//! 3. [`store`]: the replicated state machine: keys with revisions, and the sessions that make a
-//!    retried command apply once.
+//! 3. [`store`]: the requests of clients, and the replicated state machine: keys with revisions,
+//!    and the sessions that make a retried command apply once.
 //! 4. [`wire`]: bytes to types and back: frames, messages, records, commands, and the words in
-//!    which clients ask. The only serialisation there is.
+//!    which clients ask.
 //! 5. [`disk`]: the log that makes promises durable, its recovery, snapshots that take the place of
 //!    its beginning, and doubles that lose and tear what was not synced.
 //! 6. [`transport`]: SSH: identities and certificates, the server that listens, the links that
@@ -30,7 +33,7 @@
 //!
 //! [`planted`] holds the mistakes that the simulator must find; it is empty in every program.
 //! [`telemetry`] (logging and metrics) is used from [`disk`] upwards, and [`files`] reads what
-//! people write.
+//! people write. `released` keeps the paths of modules that have moved.
 //!
 //! # Arrows
 //!
@@ -62,15 +65,7 @@
 //!           paxos            (telemetry: beside them, imports nothing)
 //! ```
 //!
-//! # A write, from the client to the disk and back
-//!
-//! `api` reads the words, checks the rights of the principal, and hands the operation to `node`.
-//! The driver gives it a session and a sequence number and proposes it; a node that does not lead
-//! forwards it. The leader's proposer puts it into a batch of slots; one frame goes to every
-//! acceptor, the leader's own included. Each acceptor's vote is a record in its log, and leaves
-//! once that record is durable. A quorum of votes makes the slot chosen, at the leader first. Every
-//! learner applies chosen slots in order. The node that holds the request answers from its own copy
-//! or, if it keeps none, from what a learner sends it.
+//! `docs/architecture.md` follows a write through these modules, and says how to add a verb.
 //!
 //! # What is absent
 //!
@@ -83,13 +78,13 @@
 //!   once.
 //! * No quorum system exists whose quorums may miss each other, and no configuration without a
 //!   proposer and a learner: the types cannot be built.
-//! * No file, flag or rumour decides which nodes vote. The log does.
-//! * No vote counts because of a node's name alone: it counts in the life of the log that the
+//! * No file, flag or gossip decides which nodes vote. The log does.
+//! * No vote counts because of a node's name alone: it counts in the voter generation that the
 //!   configuration names, so a node that lost its disk cannot vote twice.
 //! * No assertion is off in release, and none is about what a peer sent: that is data, and is
 //!   refused, counted and reported.
-//! * Nothing but [`wire`] turns types into bytes, and nothing without a version number is written
-//!   or sent.
+//! * No message and no record of the log is encoded outside [`wire`], or without a version number.
+//!   Rows are laid out by [`store`], and the files around records and rows by [`disk`].
 //! * Nothing but [`transport`] knows that the network is SSH, and nothing above it asks for keys,
 //!   certificates or addresses to identify a client or a peer.
 //! * No safety rests on the transport. It may drop, repeat and reorder.
@@ -97,7 +92,8 @@
 //!   deadline.
 //! * No queue is without a bound, and no retry without a limit or a deadline.
 //! * No failed sync is tried again. The process ends, and the log is read anew.
-//! * No wall clock decides anything about data. Replicated time is carried by entries.
+//! * No wall clock decides anything about data, except the first revision after a restore or a
+//!   recovery. Replicated time is carried by entries.
 //! * There is no `unsafe` code, no second SSH implementation, and no TLS.
 
 #[macro_use]

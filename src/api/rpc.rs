@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 /// their sender.
 const IN_FLIGHT_MAX: usize = 1024;
 
-/// Bytes of requests of one channel that may run at once.
+/// Bytes of one channel's requests and unsent values from which on no more requests are read.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 
 /// Answers that are ready go out together, up to about this many bytes.
@@ -54,8 +54,10 @@ struct State {
     last_ticket: u64,
     /// Not encoded yet: values are shared with the store until then.
     unsent: VecDeque<(Call, Result<Response, Failure>)>,
-    /// Bytes of the requests that are running or unsent.
+    /// Bytes of the requests that are running or unsent, and of the values in `unsent`.
     bytes: usize,
+    /// Whether `unsent` holds a list. No other is read meanwhile, for each is a copy.
+    has_unsent_list: bool,
     /// For the task to read.
     lists: Vec<(u64, Scan, Instant)>,
     /// More input is being read, so more answers are about to come.
@@ -151,12 +153,17 @@ impl<B: Backend> Calls<B> {
     /// A request has its answer, unless it was given up before.
     fn end(&self, ticket: u64, result: Result<Response, Failure>) {
         let state = &mut *self.lock();
-        let Some(call) = state.running.remove(&ticket) else { return };
+        let Some(mut call) = state.running.remove(&ticket) else { return };
         self.executor.count(call.name, call.started, result.as_ref().err());
         let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_held;
         if is_alone && self.send_at_once(&call, &result) {
             state.bytes -= call.bytes;
         } else {
+            if let Ok(Response::Value(stored)) = &result {
+                call.bytes += stored.value.len();
+                state.bytes += stored.value.len();
+            }
+            state.has_unsent_list |= matches!(result, Ok(Response::Listed(_)));
             state.unsent.push_back((call, result));
             self.attention.notify_one();
         }
@@ -182,6 +189,7 @@ impl<B: Backend> Calls<B> {
             let mut state = self.lock();
             let Some((call, result)) = state.unsent.pop_front() else { break };
             state.bytes -= call.bytes;
+            state.has_unsent_list &= !matches!(result, Ok(Response::Listed(_)));
             // Not under the lock, which the driver's thread takes too.
             drop(state);
             rpc::put_response(call.id, result.as_ref(), &mut out);
@@ -266,6 +274,7 @@ pub(super) async fn serve<B: Backend>(
         lists.extend(scans.into_iter().map(|(ticket, scan, deadline)| async move {
             calls.end(ticket, calls.executor.collect(&calls.access, scan, deadline).await);
         }));
+        let may_list = !lists.is_empty() && !calls.lock().has_unsent_list;
         if let Some(alarm) = alarm.filter(|alarm| timer.deadline().into_std() != *alarm) {
             timer.as_mut().reset(alarm.into());
         }
@@ -275,7 +284,7 @@ pub(super) async fn serve<B: Backend>(
             biased;
             () = &mut gone => return finish(output, Code::Interrupted.exit()).await,
             () = &mut timer, if alarm.is_some() => calls.end_overdue(timer.deadline().into_std()),
-            Some(()) = lists.next(), if !lists.is_empty() => {}
+            Some(()) = lists.next(), if may_list => {}
             () = calls.attention.notified() => {}
             () = stdin.changed() => {}
             () = std::future::ready(()), if has_sent => {}

@@ -276,7 +276,10 @@ impl RpcClient {
             Err(TrySendError::Full(request)) => tokio::select! {
                 biased;
                 sent = self.queue.send(request) => sent.is_ok(),
-                lost = &mut answer => return lost,
+                lost = &mut answer => match &self.shared.lock().broken {
+                    Some(reason) => return Err(CallError::NotSent(reason.clone())),
+                    None => return lost,
+                },
             },
         };
         if is_queued {

@@ -5,6 +5,7 @@ macro_rules! resolve {
     ($($($module:ident)::+ { $($item:ident)* })*) => {
         $(const _: () = {
             #[allow(unused_imports, reason = "to import it is the test")]
+            #[allow(clippy::unsafe_removed_from_name, reason = "no item is given a name")]
             use paxos_ssh::$($module)::+::{self as _, $($item as _),*};
         };)*
     };

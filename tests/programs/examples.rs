@@ -161,6 +161,21 @@ fn a_program_can_tell_errors_apart() {
 }
 
 #[test]
+fn a_dropped_client_ends_its_connection() {
+    let cluster = one_node();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let client = paxos_ssh::client::Client::open(cluster.ssh_config()).unwrap();
+    runtime.block_on(client.put("k", "v")).unwrap();
+    assert!(runtime.metrics().num_alive_tasks() > 0, "a task holds the connection");
+    runtime.block_on(async { drop(client) });
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while runtime.metrics().num_alive_tasks() > 0 {
+        assert!(Instant::now() < deadline, "the connection's task still runs");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
 fn a_repeated_write_is_applied_once() {
     let cluster = one_node();
     // The first node of the file does not run.

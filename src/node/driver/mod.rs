@@ -138,6 +138,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.applied.views()
     }
 
+    /// The status that readers see is current, so they know whether this node has a store.
+    pub(crate) fn status_published(&mut self) {
+        self.node.applied.announced();
+    }
+
     /// The newest valid trust bundle of the log.
     pub fn bundles(&self) -> watch::Receiver<Option<Published>> {
         self.node.applied.bundles()
@@ -309,6 +314,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// A node that belongs to no cluster refuses reads and writes at once.
     fn unless_refused(&self, input: Input, now: Duration) -> Option<Input> {
         match self.node.replica() {
+            // As if the reader had found the view published.
+            _ if matches!(input, Input::View(_)) => Some(input),
             None => input.refuse(RequestError::no_genesis),
             Some(_) if self.removal.was_known_at(now) => input.refuse(removal::refusal),
             Some(_) => Some(input),

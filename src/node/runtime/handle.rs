@@ -2,7 +2,8 @@
 //! can be read without asking.
 //!
 //! Cloned freely. The store's view and the node's status are published whole by the node's thread
-//! and read here without a lock, so they answer even when that thread is busy or stuck.
+//! and read here without a lock, so they answer even when that thread is busy or stuck. Only while
+//! it applies slots is the view withdrawn, and a reader waits for it.
 //!
 //! The node's thread ends every request by its deadline. Should that thread be stuck, writes and
 //! reads still wait for it here: their callers have a timer of their own (as `api` does), and a

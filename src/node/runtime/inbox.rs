@@ -1,7 +1,8 @@
 //! The one queue between connections, disk and clients on one side and the driver on the other.
 //!
-//! Three lanes, so that a flood in one starves no other: what the node's own disk and clock say,
-//! and that a list is over; what peers say; and what clients want. Each is bounded. The
+//! Four lanes, so that a flood in one starves no other: what the node's own disk and clock say,
+//! and that a list is over; what peers say; what clients want; and local reads that came while the
+//! store's view was withdrawn. Each is bounded. The
 //! driver takes everything that waits at once, which is what makes batches: one wake-up, one lock,
 //! for as many events as gathered meanwhile.
 //!
@@ -28,6 +29,7 @@ struct Lanes {
     own: VecDeque<Event>,
     peers: VecDeque<Event>,
     clients: VecDeque<Input>,
+    views: VecDeque<Input>,
     closed: bool,
     /// Of the driver's task, while it waits: only the first event of a batch wakes it.
     reader: Option<Waker>,
@@ -35,7 +37,7 @@ struct Lanes {
 
 impl Lanes {
     fn has_news(&self) -> bool {
-        self.closed || !(self.own.is_empty() && self.peers.is_empty() && self.clients.is_empty())
+        self.closed || self.own.len() + self.peers.len() + self.clients.len() + self.views.len() > 0
     }
 }
 
@@ -80,7 +82,10 @@ impl Inbox {
 
     /// From a client. Hands the event back if there is no room.
     pub fn push_client(&self, event: Event) -> Result<(), Event> {
-        let Some(mut lanes) = self.with_room_for_client() else { return Err(event) };
+        let mut lanes = self.lock();
+        if lanes.clients.len() >= CLIENT_EVENTS_MAX || lanes.closed {
+            return Err(event);
+        }
         lanes.clients.push_back(Input::Event(event));
         wake(lanes);
         Ok(())
@@ -88,16 +93,19 @@ impl Inbox {
 
     /// A client's read or write. It is answered `busy` if there is no room.
     pub(crate) fn push_request(&self, request: Input) {
-        let Some(mut lanes) = self.with_room_for_client() else {
+        let mut lanes = self.lock();
+        let is_closed = lanes.closed;
+        let lane = match request {
+            Input::View(_) => &mut lanes.views,
+            Input::Event(_) | Input::Write(_) => &mut lanes.clients,
+        };
+        if lane.len() >= CLIENT_EVENTS_MAX || is_closed {
+            drop(lanes);
             request.refuse(RequestError::inbox_full);
             return;
-        };
-        lanes.clients.push_back(request);
+        }
+        lane.push_back(request);
         wake(lanes);
-    }
-
-    fn with_room_for_client(&self) -> Option<MutexGuard<'_, Lanes>> {
-        Some(self.lock()).filter(|lanes| lanes.clients.len() < CLIENT_EVENTS_MAX && !lanes.closed)
     }
 
     /// Takes no more requests, and ends the driver's task once it looks.
@@ -136,6 +144,7 @@ impl Inbox {
     pub(crate) fn take_inputs(&self, batch: &mut Vec<Input>) -> bool {
         let mut lanes = self.lock();
         batch.extend(lanes.own.drain(..).map(Input::Event));
+        batch.extend(lanes.views.drain(..));
         batch.extend(lanes.peers.drain(..).map(Input::Event));
         let clients = lanes.clients.len().min(CLIENT_EVENTS_PER_BATCH);
         batch.extend(lanes.clients.drain(..clients));
@@ -163,6 +172,16 @@ mod tests {
         assert!(matches!(batch[0], Event::Tick));
         assert!(matches!(batch[1], Event::LinkUp(NodeId(1))));
         assert_eq!(batch.len(), 2 + CLIENT_EVENTS_PER_BATCH);
+    }
+
+    #[test]
+    fn a_local_read_passes_a_flood_of_writes() {
+        let inbox = Inbox::default();
+        while inbox.push_client(Event::Tick).is_ok() {}
+        inbox.push_request(Input::View(Box::new(|_| panic!("the read was refused"))));
+        let mut batch = Vec::new();
+        inbox.take_inputs(&mut batch);
+        assert!(matches!(batch[0], Input::View(_)));
     }
 
     #[tokio::test]

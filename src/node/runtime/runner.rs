@@ -149,10 +149,11 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         ticked
     }
 
-    fn publish(&self, gauges: &mut Gauges) {
+    fn publish(&mut self, gauges: &mut Gauges) {
         let status = self.driver.status(&self.identity);
         gauges.set(&self.driver, &status);
         self.status.store(Arc::new(status));
+        self.driver.status_published();
     }
 
     /// Writes what happened to the program's log; says whether anything did.

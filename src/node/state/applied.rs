@@ -149,6 +149,8 @@ pub(crate) struct Applied {
     cluster_version: u16,
     judge: Judge,
     views: Arc<ArcSwapOption<StoreView>>,
+    /// The published status does not tell of the store yet, so only its view shows that it exists.
+    is_store_new: bool,
     bundles: watch::Sender<Option<Published>>,
     /// None on a node that was never given a genesis.
     snapshots: Option<DueSnapshots>,
@@ -171,6 +173,7 @@ impl Applied {
             cluster_version: 1,
             judge,
             views: Arc::default(),
+            is_store_new: false,
             bundles: watch::Sender::new(None),
             snapshots: genesis.map(|genesis| DueSnapshots::new(genesis, snapshot_after)),
         };
@@ -200,6 +203,7 @@ impl Applied {
         (self.store, self.snapshots) = (built.store, built.snapshots);
         (self.time, self.order) = (built.time, built.order);
         self.cluster_version = built.cluster_version;
+        self.is_store_new = true;
         self.publish();
     }
 
@@ -438,9 +442,14 @@ impl Applied {
     /// Takes the view from readers until the next [`Applied::publish`]. While a view shares the
     /// tree, each write copies the nodes on its path.
     pub(crate) fn withdraw(&self) {
-        if self.store.is_some() {
+        if self.store.is_some() && !self.is_store_new {
             self.views.store(None);
         }
+    }
+
+    /// The published status tells of the store.
+    pub(crate) fn announced(&mut self) {
+        self.is_store_new = false;
     }
 
     /// Shows readers the store as it is now.

@@ -92,7 +92,9 @@ struct Inflow {
 }
 
 /// Answers how many of the bytes it took.
-struct Sink(Box<dyn FnMut(&[u8]) -> usize + Send>);
+type Take = dyn FnMut(&[u8]) -> usize + Send;
+
+struct Sink(Box<Take>);
 
 impl std::fmt::Debug for Sink {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

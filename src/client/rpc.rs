@@ -217,9 +217,12 @@ impl RpcClient {
     pub async fn open(connection: &Connection) -> Result<RpcClient, ChannelError> {
         let mut channel = connection.direct_subsystem(RPC_SUBSYSTEM).await?;
         let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
-        let (mut decoder, shared) = (FrameDecoder::new(), Arc::clone(&client.shared));
+        // Weak: the connection's task keeps this closure, and ends only when its channels are gone.
+        let (mut decoder, shared) = (FrameDecoder::new(), Arc::downgrade(&client.shared));
         let receiver = channel.receive(move |bytes| {
-            if let Err(reason) = answer(&mut decoder, bytes, &shared) {
+            if let Some(shared) = shared.upgrade()
+                && let Err(reason) = answer(&mut decoder, bytes, &shared)
+            {
                 shared.finish(&reason);
             }
         });

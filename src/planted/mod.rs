@@ -229,6 +229,10 @@ mod switch {
         DisputeForgotten = "dispute-forgotten",
         /// Logs drop the entries of a snapshot that another store contradicts.
         DisputedEntriesDropped = "disputed-entries-dropped",
+        /// In a dispute, a learner that lags does not get the snapshot on which the stores agreed.
+        AgreedSnapshotWithheld = "agreed-snapshot-withheld",
+        /// A node that lags asks for a snapshot only at the members that its own log names.
+        OnlyKnownStoresAsked = "only-known-stores-asked",
         /// The log drops entries before the snapshot that includes them is durable.
         TruncatedBeforeSnapshot = "truncated-before-snapshot",
         /// A node goes on from a snapshot that is older than what it knows.

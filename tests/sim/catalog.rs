@@ -75,6 +75,8 @@ pub const SCENARIOS: &[Scenario] = named![
     storage::stores::a_learner_leaves_only_when_enough_others_hold_its_data,
     storage::stores::a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute,
     storage::stores::a_sound_store_catches_up_from_the_log_during_a_dispute,
+    storage::stores::a_learner_far_behind_catches_up_during_a_dispute,
+    storage::stores::a_learner_gets_a_snapshot_from_a_store_that_joined_later,
     storage::stores::a_copied_store_is_no_second_opinion,
     storage::stores::damaged_stores_are_found_within_an_hour,
     storage::stores::a_snapshot_takes_the_place_of_an_unreadable_entry,

@@ -45,6 +45,8 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
         &[Bug::DisputedSnapshotSent, Bug::DisputeForgotten],
     ),
     (stores::logs_keep_their_entries_in_a_dispute, &[Bug::DisputedEntriesDropped]),
+    (stores::a_laggard_gets_the_snapshot_before_a_dispute, &[Bug::AgreedSnapshotWithheld]),
+    (stores::a_laggard_knows_none_of_the_stores, &[Bug::OnlyKnownStoresAsked]),
     (stores::a_copy_outvotes_no_store, &[Bug::CopyIsSecondOpinion]),
     (stores::an_unreadable_entry_is_replaced, &[Bug::DamagedEntryStays]),
     (slow_disk::schedule, &[Bug::SlowPromiseGivenUp]),

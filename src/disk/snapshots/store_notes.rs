@@ -5,12 +5,13 @@
 //! ```text
 //! file   "PAXOSCMP" | slot u64 | source u64 | peer u64 | slot u64 | … | crc32c u32
 //! ```
-//! All integers are little-endian. The first slot is 0 if the store is not a copy.
+//! All integers are little-endian. The first slot is 0 if the store is not a copy. A peer's slot
+//! has its highest bit set if that peer's store was not a copy.
 
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
 use crate::paxos::ballot::{NodeId, Slot};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 const MAGIC: [u8; 8] = *b"PAXOSCMP";
@@ -23,6 +24,9 @@ const WRITTEN: &str = "comparison-written";
 /// No file is longer: 16 bytes for each member that a cluster can have, and as much to spare.
 const FILE_BYTES_MAX: u64 = 128 << 10;
 
+/// In a peer's slot: see [`StoreNotes::originals`].
+const ORIGINAL: u64 = 1 << 63;
+
 /// See the module's documentation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreNotes {
@@ -30,12 +34,15 @@ pub struct StoreNotes {
     pub(crate) copy: Option<(Slot, NodeId)>,
     /// The peers whose store differs while no majority backs this one, and at which slot.
     pub(crate) differing: BTreeMap<NodeId, Slot>,
+    /// Those of them whose store was not a copy then.
+    pub(crate) originals: BTreeSet<NodeId>,
 }
 
 impl StoreNotes {
     fn encode(&self) -> Vec<u8> {
         let copy = self.copy.map_or([0, 0], |(slot, source)| [slot.0, source.0]);
-        let differing = self.differing.iter().flat_map(|(peer, slot)| [peer.0, slot.0]);
+        let flag = |peer| if self.originals.contains(peer) { ORIGINAL } else { 0 };
+        let differing = self.differing.iter().flat_map(|(id, slot)| [id.0, slot.0 | flag(id)]);
         let mut bytes = MAGIC.to_vec();
         bytes.extend(copy.into_iter().chain(differing).flat_map(u64::to_le_bytes));
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
@@ -48,9 +55,11 @@ impl StoreNotes {
         let (words, _) = content.strip_prefix(&MAGIC).filter(|_| is_whole)?.as_chunks::<8>();
         let mut pairs = words.as_chunks::<2>().0.iter().map(|pair| pair.map(u64::from_le_bytes));
         let [slot, source] = pairs.next()?;
+        let originals = pairs.clone().filter(|[_, slot]| slot & ORIGINAL != 0);
         Some(StoreNotes {
             copy: (slot > 0).then_some((Slot(slot), NodeId(source))),
-            differing: pairs.map(|[peer, slot]| (NodeId(peer), Slot(slot))).collect(),
+            originals: originals.map(|[peer, _]| NodeId(peer)).collect(),
+            differing: pairs.map(|[peer, slot]| (NodeId(peer), Slot(slot & !ORIGINAL))).collect(),
         })
     }
 
@@ -69,7 +78,7 @@ impl StoreNotes {
         let notes = file.read(&mut bytes, 0).ok().and_then(|()| StoreNotes::decode(&bytes));
         Ok(notes.unwrap_or_else(|| {
             tracing::warn!(path = %path.display(), "a file is damaged; check this node's disk");
-            StoreNotes { copy: Some((Slot(1), NodeId(u64::MAX))), differing: BTreeMap::new() }
+            StoreNotes { copy: Some((Slot(1), NodeId(u64::MAX))), ..StoreNotes::default() }
         }))
     }
 
@@ -95,10 +104,11 @@ mod tests {
 
     #[test]
     fn notes_round_trip_and_damage_is_detected() {
-        let differing = BTreeMap::from([(NodeId(3), Slot(9))]);
-        let notes = StoreNotes { copy: Some((Slot(7), NodeId(2))), differing };
+        let differing = BTreeMap::from([(NodeId(3), Slot(9)), (NodeId(4), Slot(9))]);
+        let originals = BTreeSet::from([NodeId(4)]);
+        let notes = StoreNotes { copy: Some((Slot(7), NodeId(2))), differing, originals };
         let bytes = notes.encode();
-        assert_eq!(bytes[8..40], [7_u64, 2, 3, 9].map(u64::to_le_bytes).concat());
+        assert_eq!(bytes[8..56], [7, 2, 3, 9, 4, 9 | ORIGINAL].map(u64::to_le_bytes).concat());
         assert_eq!(StoreNotes::decode(&bytes), Some(notes));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();

@@ -18,6 +18,7 @@ use crate::paxos::replica::Replica;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::peer::PeerMessage;
 use crate::wire::peer::store_claim::{Holding, StoreClaim};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tracing::error;
 
@@ -331,7 +332,8 @@ impl Comparison {
         self.held.stores().iter().any(|id| keeps_up(*id) && !has_told(*id))
     }
 
-    /// Whether this peer gets no snapshot from here. One without a store reads only the head.
+    /// Whether this peer gets no snapshot from here, except one that a majority has backed. A peer
+    /// without a store reads only the head.
     pub(super) fn withholds(
         &self,
         to: NodeId,
@@ -346,10 +348,19 @@ impl Comparison {
         is_contested && needs_rows && !planted!(DisputedSnapshotSent)
     }
 
-    /// Whether this node takes no snapshot with rows from any peer. One that lacks the newest
-    /// members cannot know how a dispute ended, and leaves the decision to the sender.
-    pub(super) fn awaits_verdict(&self, node: &Node<impl World>) -> bool {
-        self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent)
+    /// The members from which this node takes no snapshot with rows.
+    ///
+    /// In a dispute, only a peer that knows its store to be disputed is asked: it sends a snapshot
+    /// from before. The quorum that ends the dispute may need this node's vote. A node that lacks
+    /// the newest members cannot know how a dispute ended, and leaves the decision to the sender.
+    pub(super) fn shunned(&self, node: &Node<impl World>) -> BTreeSet<NodeId> {
+        let mut shunned = self.held.outvoted_peers();
+        if self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent) {
+            let knows = |id| self.held.all().any(|(of, held)| of == id && held.is_disputed);
+            let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
+            shunned.extend(members.filter(|id| **id == node.id() || !knows(**id)));
+        }
+        shunned
     }
 
     /// Whether another store differs from this snapshot of a peer, and no majority backs it.

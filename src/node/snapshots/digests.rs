@@ -34,6 +34,8 @@ pub(crate) struct HeldSnapshots {
     peers: BTreeMap<NodeId, Holding>,
     /// The peers whose store differs from this node's, and the last slot at which it did.
     differing: BTreeMap<NodeId, Slot>,
+    /// Those of them whose store was not a copy at that slot. If it is one later, it was replaced.
+    originals: BTreeSet<NodeId>,
     /// The snapshot that was copied and its source, until another store has agreed.
     copy: Option<(Slot, NodeId)>,
     /// What that was before a transfer whose snapshot has not replaced the store yet.
@@ -46,13 +48,15 @@ pub(crate) struct HeldSnapshots {
 
 impl HeldSnapshots {
     /// Of a node that starts with these notes.
-    pub(crate) fn new(me: NodeId, StoreNotes { copy, differing }: StoreNotes) -> HeldSnapshots {
+    pub(crate) fn new(me: NodeId, notes: StoreNotes) -> HeldSnapshots {
+        let StoreNotes { copy, differing, originals } = notes;
         HeldSnapshots {
             me,
             stores: BTreeSet::new(),
             own: VecDeque::new(),
             peers: BTreeMap::new(),
             differing: if planted!(DisputeForgotten) { BTreeMap::new() } else { differing },
+            originals,
             copy,
             copy_before: None,
             settled_at: Slot(0),
@@ -63,7 +67,10 @@ impl HeldSnapshots {
     /// What must outlast a restart.
     pub(crate) fn notes(&self) -> StoreNotes {
         let differing = self.differing.iter().filter(|(_, slot)| **slot > self.backed_at);
-        StoreNotes { copy: self.copy, differing: differing.map(|(id, at)| (*id, *at)).collect() }
+        let differing: BTreeMap<_, _> = differing.map(|(id, at)| (*id, *at)).collect();
+        let originals =
+            differing.keys().filter(|id| self.originals.contains(id)).copied().collect();
+        StoreNotes { copy: self.copy, differing, originals }
     }
 
     pub(crate) fn stores(&self) -> &BTreeSet<NodeId> {
@@ -93,6 +100,11 @@ impl HeldSnapshots {
     /// Whether this node's store differs from another, and no majority backs it.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.differing.values().any(|slot| *slot > self.backed_at)
+    }
+
+    /// The newest snapshot of this node that a majority was seen to hold too.
+    pub(super) fn backed(&self) -> Option<Slot> {
+        Some(self.backed_at).filter(|slot| *slot > Slot(0) && !planted!(AgreedSnapshotWithheld))
     }
 
     /// The other learners that have yet to tell of this slot, unless a majority agrees already.
@@ -245,6 +257,11 @@ impl HeldSnapshots {
         if !self.stores.contains(&peer) || self.peers.insert(peer, held) == Some(held) {
             return false;
         }
+        // The store that differed was replaced, and this node missed the news that it was gone.
+        let is_later = self.differing.get(&peer).is_some_and(|slot| *slot < held.slot);
+        if is_later && held.is_copy && !held.is_disputed && self.originals.contains(&peer) {
+            self.differing.remove(&peer);
+        }
         let own = self.own.iter().find(|(slot, _)| *slot == held.slot).copied();
         let differs = own.is_some_and(|(slot, own)| self.compare(peer, slot, own == held.digest));
         self.weigh();
@@ -260,7 +277,14 @@ impl HeldSnapshots {
                 self.differing.remove(&peer);
                 false
             }
-            _ => self.differing.insert(peer, slot).is_none(),
+            _ => {
+                self.originals.remove(&peer);
+                self.originals.retain(|id| self.differing.contains_key(id));
+                if self.peers.get(&peer).is_some_and(|held| !held.is_copy) {
+                    self.originals.insert(peer);
+                }
+                self.differing.insert(peer, slot).is_none()
+            }
         }
     }
 
@@ -335,6 +359,22 @@ mod tests {
         assert_eq!((held.outvoted_at(), held.disputing(|_| true).len()), (None, 3));
         held.told(OTHER, at(10, 9));
         assert_eq!((held.outvoted_at(), held.disputing(|_| true).len()), (Some(Slot(10)), 0));
+    }
+
+    #[test]
+    fn a_dispute_ends_when_the_other_store_was_replaced_while_this_node_was_down() {
+        for (differed, is_open) in [(at(10, 9), false), (copy_at(10, 9), true)] {
+            let mut before = among(3);
+            before.taken(Slot(10), 7);
+            before.told(PEER, differed);
+            let mut held = HeldSnapshots::new(ME, before.notes());
+            held.set_stores(BTreeSet::from([ME, PEER, OTHER]));
+            held.taken(Slot(10), 7);
+            held.told(OTHER, at(20, 5));
+            assert!(held.is_in_doubt());
+            held.told(PEER, copy_at(20, 5));
+            assert_eq!(!held.disputing(|_| true).is_empty(), is_open, "{differed:?}");
+        }
     }
 
     #[test]

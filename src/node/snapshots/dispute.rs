@@ -1,5 +1,5 @@
-//! Stores differ, and no majority says which is right. No snapshot is sent or installed then, and
-//! nothing is written: the outcome of a write would depend on the store that gives it.
+//! Stores differ, and no majority says which is right. No later snapshot is sent or installed then,
+//! and nothing is written: the outcome of a write would depend on the store that gives it.
 //!
 //! A dispute ends when a majority agrees, or when an operator takes the role of learner from the
 //! nodes whose stores are damaged.

@@ -193,12 +193,7 @@ impl NodeSnapshots {
             Some(StoreRebuild::Replaying(_)) | None => None,
         };
         if rows_from.is_some() || node.lacks_entries() {
-            let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
-            self.transfer.shun(if self.comparison.awaits_verdict(node) {
-                members.copied().collect()
-            } else {
-                self.held().outvoted_peers()
-            });
+            self.transfer.shun(self.comparison.shunned(node));
         }
         self.transfer.tick(rows_from, node, network);
     }
@@ -214,8 +209,8 @@ impl NodeSnapshots {
         self.viewed = origin;
     }
 
-    /// No entry is dropped while stores are in dispute: a store that lags gets no snapshot then,
-    /// and the store here may be discarded.
+    /// No entry is dropped while stores are in dispute: a store that lags gets no new snapshot
+    /// then, and the store here may be discarded.
     fn truncate(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
         let is_awaited = |slot| self.comparison.awaits_digests(slot, node, network);
         self.own.await_comparison(node.now(), is_awaited);
@@ -272,6 +267,8 @@ impl NodeSnapshots {
             }
             SnapshotMessage::Ask { slot, offset } => {
                 let takes_part = node.newest().is_some_and(|newest| newest.takes_part(from));
+                let is_withheld = self.comparison.withholds(from, node, network);
+                let slot = slot.or(self.held().backed().filter(|_| is_withheld));
                 self.readers.ask(PieceWanted { to: from, slot, offset }, takes_part);
                 self.readers.serve(&mut *self.disk, node.now());
             }
@@ -347,7 +344,9 @@ impl NodeSnapshots {
                 }
             }
             SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes }) => {
-                if self.changes.is_damaged() || self.comparison.withholds(to, node, network) {
+                let is_withheld = self.comparison.withholds(to, node, network)
+                    && self.held().backed() != Some(slot);
+                if self.changes.is_damaged() || is_withheld {
                     // The peer turns to another node.
                     bytes.clear();
                 }

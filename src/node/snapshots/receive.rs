@@ -426,7 +426,12 @@ impl SnapshotTransfer {
     /// The peers that may have a snapshot which is of use here.
     fn sources(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> Vec<NodeId> {
         let Some(newest) = node.newest() else { return Vec::new() };
-        let peers = newest.members().keys().copied().filter(|id| {
+        let mut peers: BTreeSet<NodeId> = newest.members().keys().copied().collect();
+        // All stores may be at nodes that joined in slots which this node lacks.
+        if node.replica().is_some_and(Replica::is_outdated) && !planted!(OnlyKnownStoresAsked) {
+            peers.extend(network.outlook.stores());
+        }
+        let peers = peers.into_iter().filter(|id| {
             *id != node.id() && network.outlook.link(*id) != Some(false) && !self.shuns(*id, node)
         });
         let (mut sources, others): (Vec<NodeId>, Vec<NodeId>) = peers.partition(|id| {

@@ -259,6 +259,11 @@ impl PeerTable {
         }
     }
 
+    /// The peers that said last that they keep a store.
+    pub(crate) fn stores(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(|(_, peer)| peer.keeps_store == Some(true)).map(|(id, _)| *id)
+    }
+
     /// Whether a learner has reported a store since it became one.
     pub(crate) fn has_reported_store(&self, id: NodeId) -> bool {
         self.peer(id)

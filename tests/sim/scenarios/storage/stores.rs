@@ -40,8 +40,17 @@ const NEVER: u64 = 1 << 40;
 
 /// Node 1 leads, and all stores have the balance.
 fn cluster(seed: u64, roles: &[Mix], snapshot_after: u64, tape: &Tape) -> World {
+    let mut world = World::new(seed, shape(roles, snapshot_after), tape);
+    world.run_until_raised();
+    world.make_leader(A);
+    world.write_balance(A);
+    world.rest(MOMENT);
+    world
+}
+
+fn shape(roles: &[Mix], snapshot_after: u64) -> Shape {
     let majority = roles.iter().filter(|mix| mix.accepts).count() as u16 / 2 + 1;
-    let shape = Shape {
+    Shape {
         roles: roles.to_vec(),
         phase1: majority,
         phase2: majority,
@@ -50,13 +59,7 @@ fn cluster(seed: u64, roles: &[Mix], snapshot_after: u64, tape: &Tape) -> World 
         // Half of one takes the writes of a second.
         segment_bytes: 512 * 1024,
         ..Shape::calm(3)
-    };
-    let mut world = World::new(seed, shape, tape);
-    world.run_until_raised();
-    world.make_leader(A);
-    world.write_balance(A);
-    world.rest(MOMENT);
-    world
+    }
 }
 
 fn with_snapshots(seed: u64, roles: &[Mix], tape: &Tape) -> World {
@@ -245,6 +248,38 @@ pub fn logs_keep_their_entries_in_a_dispute(seed: u64, tape: &Tape) {
     assert!(world.has_balance(B, SOUND), "[digests] the sound store is gone");
 }
 
+/// The third store needs a snapshot, and returns after the other two have begun to differ.
+pub fn a_laggard_gets_the_snapshot_before_a_dispute(seed: u64, tape: &Tape) {
+    let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
+    world.crash(C);
+    world.write_until_snapshot(A);
+    world.write_until_snapshot(B);
+    world.damage_memory_of(A);
+    world.write_until("in dispute", |world| world.why_of(B).contains("differ"));
+    world.restart(C);
+    world.wait_until_level(C, B);
+    assert!(world.has_balance(C, SOUND), "[digests] the damage was copied");
+}
+
+/// While a learner is down, a new one joins, and the only other one that it knows stops.
+pub fn a_laggard_knows_none_of_the_stores(seed: u64, tape: &Tape) {
+    let shape = shape(&[VOTER, Mix::LEARNER, Mix::LEARNER, Mix::CLIENT], 8 * 1024);
+    let mut world = World::new(seed, Shape { joining: 1, ..shape }, tape);
+    world.faulty = false;
+    world.rest(LOGGED_WITHIN);
+    world.crash(C);
+    let (id, name) = (NodeId(4), || "node4".to_owned());
+    world.change_and_wait(A, MemberChange::Add { name: name(), id, address: name() });
+    let to = RoleSet { learner: true, ..RoleSet::default() };
+    world.change_and_wait(A, MemberChange::Promote { name: name(), to });
+    world.rest(LOGGED_WITHIN);
+    world.crash(B);
+    world.write_until_snapshot(id);
+    world.write_until("dropped", |world| world.log_begins_at(A) > Slot(1));
+    world.restart(C);
+    world.wait_until_level(C, id);
+}
+
 /// The damaged store is copied before the sound one has a snapshot to compare it with.
 pub fn a_copy_outvotes_no_store(seed: u64, tape: &Tape) {
     let witnesses = [NodeId(4), NodeId(5)];
@@ -357,6 +392,14 @@ pub fn a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute(runner: &Ru
 
 pub fn a_sound_store_catches_up_from_the_log_during_a_dispute(runner: &Runner) {
     runner.for_each_seed(SEEDS, logs_keep_their_entries_in_a_dispute);
+}
+
+pub fn a_learner_far_behind_catches_up_during_a_dispute(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_laggard_gets_the_snapshot_before_a_dispute);
+}
+
+pub fn a_learner_gets_a_snapshot_from_a_store_that_joined_later(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_laggard_knows_none_of_the_stores);
 }
 
 pub fn a_copied_store_is_no_second_opinion(runner: &Runner) {

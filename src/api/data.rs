@@ -8,7 +8,6 @@ use super::list;
 use crate::node::state::event::RequestError;
 use crate::store::command::Outcome;
 use crate::store::request::{Effect, Response, Scan};
-use crate::store::sessions::REQUEST_IDS_FULL;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::not_found;
@@ -130,10 +129,8 @@ fn written(outcome: Result<Outcome, RequestError>, key: &[u8]) -> Result<u64, Fa
         )),
         Outcome::RequestIdsFull => Err(Failure::new(
             Code::Busy,
-            format!(
-                "the write was not made: its request id is new, and the cluster already keeps \
-                     {REQUEST_IDS_FULL} ids of the last minutes"
-            ),
+            "the write was not made: its request id is new, and the cluster has no room for more \
+             ids of the last minutes",
             "send it again under the same id in a few seconds",
         )),
         Outcome::ClusterVersion(version) => Err(Failure::new(

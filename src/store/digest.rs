@@ -98,6 +98,7 @@ pub(super) fn action_digest(action: &Action) -> u64 {
             digest.bytes(&nonce.to_be_bytes());
         }
         Action::CloseSession => digest.word(2),
+        Action::RefuseId => digest.word(0),
         Action::Request(request) => keys::digest(request, &mut digest),
         Action::RaiseVersion { to } => {
             digest.word(5);

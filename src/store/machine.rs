@@ -301,6 +301,7 @@ impl<E: ReadEngine> Draft<'_, E> {
                 Outcome::SessionClosed
             }
             Action::Request(request) => draft.write(request),
+            Action::RefuseId => Outcome::RequestIdsFull,
             Action::RaiseVersion { to } => draft.raise_version(*to),
             Action::PublishBundle { epoch, signed } => draft.publish_bundle(slot, *epoch, signed),
         })

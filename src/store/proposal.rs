@@ -26,10 +26,20 @@ pub(crate) struct Proposal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
     Request(Request),
-    OpenSession { nonce: u128 },
+    OpenSession {
+        nonce: u128,
+    },
     CloseSession,
-    RaiseVersion { to: u16 },
-    PublishBundle { epoch: u64, signed: Bytes },
+    RaiseVersion {
+        to: u16,
+    },
+    PublishBundle {
+        epoch: u64,
+        signed: Bytes,
+    },
+    /// Takes the place of a forwarded write whose request id has no room. It uses up the write's
+    /// number in its session, so no other copy of the write is executed.
+    RefuseId,
 }
 
 impl Action {
@@ -124,7 +134,7 @@ impl Action {
             Action::Request(Request::Delete { key, condition }) => {
                 Operation::Delete { key, condition }
             }
-            Action::Request(_) => return None,
+            Action::Request(_) | Action::RefuseId => return None,
             Action::OpenSession { nonce } => Operation::OpenSession { nonce },
             Action::CloseSession => Operation::CloseSession,
             Action::RaiseVersion { to } => Operation::RaiseVersion { to },

@@ -26,6 +26,10 @@
 //! a node also drops forwarded writes that add data once the limit is exceeded by an eighth, which
 //! the default leaves room for. Their clients are told that the outcome is unknown: a copy may have
 //! gone another way.
+//!
+//! A node without a store cannot see the request ids either. From cluster version 4 on, a
+//! forwarded write whose new id has no room is replaced by its refusal. That goes through the log
+//! and outlasts other copies of the write, so the client is told `busy`.
 
 use super::id_budget::IdBudget;
 use super::waiting::{Requests, scoped_id};
@@ -39,9 +43,9 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
 use crate::settings::StoreLimit;
 use crate::store::Store;
-use crate::store::proposal::Proposal;
+use crate::store::proposal::{Action, Proposal};
 use crate::store::request::Facts;
-use crate::wire::log::command::decode_proposal;
+use crate::wire::log::command::{decode_proposal, encode_timed};
 use crate::wire::peer::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MemberSpace};
 use crate::wire::show::report::mebibytes;
@@ -271,8 +275,8 @@ impl Admission {
         }
     }
 
-    /// Takes out the forwarded commands that would add data or request ids to a store which has
-    /// far too much of them.
+    /// Takes out or refuses the forwarded commands that would add data or request ids to a store
+    /// which has far too much of them.
     pub(crate) fn hold_back(
         &self,
         commands: &mut Vec<Bytes>,
@@ -289,14 +293,17 @@ impl Admission {
         if !has_too_much && !has_too_many_ids {
             return;
         }
-        commands.retain(|command| {
-            let Ok(Proposal { action, request_id, .. }) = decode_proposal(command) else {
-                return true;
-            };
-            let adds_id = || request_id.is_some_and(|id| !store.has_request_id(&id));
-            let Some(facts) = action.facts() else { return true };
+        commands.retain_mut(|command| {
+            let Ok(proposal) = decode_proposal(command) else { return true };
+            let Some(facts) = proposal.action.facts() else { return true };
+            let is_new = |id: &String| !store.has_request_id(id);
+            if has_too_many_ids && proposal.request_id.as_ref().is_some_and(is_new) {
+                let (user, request_id, action) = (None, None, Action::RefuseId);
+                *command = encode_timed(&Proposal { user, request_id, action, ..proposal }, None);
+                return node.applied.has_marks();
+            }
             let grows = || facts.adds().is_some_and(|value| store.growth(facts.key(), value) > 0);
-            !((has_too_much && grows()) || (has_too_many_ids && adds_id()))
+            !(has_too_much && grows())
         });
     }
 

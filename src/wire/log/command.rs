@@ -27,6 +27,8 @@ const RAISE_VERSION: u8 = 4;
 const PUBLISH_BUNDLE: u8 = 5;
 /// From cluster version 4 on.
 const ANY_REQUEST: u8 = 6;
+/// From cluster version 4 on: an array of the envelope alone.
+const REFUSE_ID: u8 = 7;
 
 const ALWAYS: u8 = 0;
 const ABSENT: u8 = 1;
@@ -127,6 +129,7 @@ pub(crate) fn encode_timed(command: &Proposal, left: Option<Duration>) -> Bytes 
             let fields = AnyRequest(envelope, user, newer.clone());
             encode(COMMAND_VERSION, ANY_REQUEST, &fields, &mut out);
         }
+        Action::RefuseId => encode(COMMAND_VERSION, REFUSE_ID, &(envelope,), &mut out),
         Action::RaiseVersion { to } => {
             let fields = RaiseVersion(envelope, *to);
             encode(COMMAND_VERSION, RAISE_VERSION, &fields, &mut out);
@@ -143,6 +146,11 @@ pub(crate) fn encode_timed(command: &Proposal, left: Option<Duration>) -> Bytes 
 /// looks for these alone among thousands.
 pub fn publishes_bundle(input: &Bytes) -> bool {
     matches!(split(COMMAND, COMMAND_VERSION, unwrapped(input)), Ok((PUBLISH_BUNDLE, _)))
+}
+
+/// Whether this command stands for a write that was refused because its request id had no room.
+pub fn refuses_request_id(input: &Bytes) -> bool {
+    decode_proposal(input).is_ok_and(|command| command.action == Action::RefuseId)
 }
 
 /// The key that a command puts or deletes. Limits are not checked.
@@ -180,7 +188,8 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
 /// # Errors
 /// When the bytes are no command of a known version, or break a limit.
 pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
-    let newer = DecodeError::Kind { what: COMMAND, found: ANY_REQUEST };
+    let (found, _) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;
+    let newer = DecodeError::Kind { what: COMMAND, found };
     decode_proposal(input)?.into_command().ok_or(newer)
 }
 
@@ -205,6 +214,7 @@ pub(crate) fn decode_proposal(input: &Bytes) -> Result<Proposal, DecodeError> {
             let condition = condition.check(input)?;
             (envelope, Action::Request(Request::Delete { key: share(input, key), condition }))
         }
+        REFUSE_ID => (decode::<(Envelope<'_>,)>(COMMAND, fields)?.0, Action::RefuseId),
         RAISE_VERSION => {
             let RaiseVersion(envelope, to) = decode(COMMAND, fields)?;
             (envelope, Action::RaiseVersion { to })

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::store::command::Operation;
-use paxos_ssh::wire::log::command::decode_command;
+use paxos_ssh::wire::log::command::{decode_command, refuses_request_id};
 use paxos_ssh::wire::log::marks::{decode_upkeep, split_mark};
 use std::collections::{BTreeSet, HashSet};
 
@@ -41,7 +41,10 @@ impl Validity {
             Payload::Noop | Payload::Configuration(_) | Payload::TruncationPoint(_) => return,
         };
         // Ticks, and what else nodes propose by themselves.
-        if split_mark(bytes).1.is_empty() || decode_upkeep(bytes).is_ok() {
+        if split_mark(bytes).1.is_empty()
+            || decode_upkeep(bytes).is_ok()
+            || refuses_request_id(bytes)
+        {
             return;
         }
         let Ok(command) = decode_command(bytes) else {

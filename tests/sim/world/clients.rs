@@ -370,7 +370,8 @@ impl World {
             Waiting::Write { request, answer } => match answer.look() {
                 Told::Nothing if !late => Some(Waiting::Write { request, answer }),
                 told => {
-                    self.settle(client, request, told);
+                    let is_full = matches!(told, Told::Answer(Outcome::RequestIdsFull));
+                    self.settle(client, request, if is_full { Told::Full } else { told });
                     None
                 }
             },

@@ -195,11 +195,15 @@ pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
     world.write_until_snapshot(A);
     world.crash(C);
+    world.write_until_snapshot(A);
     world.damage_memory_of(A);
     world.make_leader(A);
-    world.write_until_snapshot(A);
-    // The sound store is silent, and so only the damaged one could send a snapshot.
+    world.write_until("in dispute", |world| world.why_of(A).contains("differ"));
+    world.rest(LOGGED_WITHIN);
+    // The sound store is silent, and so only the damaged one could send a snapshot. After its
+    // restart it no longer knows on which one they agreed.
     world.crash(B);
+    world.restart(A);
     world.restart(C);
     for _ in 0..2 {
         world.rest(4 * TOLD_WITHIN);
@@ -269,7 +273,7 @@ pub fn a_laggard_knows_none_of_the_stores(seed: u64, tape: &Tape) {
     world.rest(LOGGED_WITHIN);
     world.crash(C);
     let (id, name) = (NodeId(4), || "node4".to_owned());
-    world.change_and_wait(A, MemberChange::Add { name: name(), id, address: name() });
+    world.change_and_wait(A, MemberChange::Add { name: name(), id, address: "node4:1".to_owned() });
     let to = RoleSet { learner: true, ..RoleSet::default() };
     world.change_and_wait(A, MemberChange::Promote { name: name(), to });
     world.rest(LOGGED_WITHIN);

@@ -38,10 +38,18 @@ pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) {
 }
 
 impl NodeManager<'_> {
-    /// Whether a node reports a leader and a quorum, now or soon.
+    /// Whether a node reports a leader and a quorum, now or soon. It waits for all that answer,
+    /// for a restart is refused while one of them has yet to find the others.
     pub(crate) fn comes_to_serve(&self) -> bool {
-        let serves = || self.ask_all().values().flatten().any(takes_part).then_some(());
-        poll_until(FIND_LIMIT, LOOK_EVERY, || Ok::<_, Infallible>(serves())) == Ok(Some(()))
+        let mut serves = false;
+        let _in_time = poll_until(FIND_LIMIT, LOOK_EVERY, || {
+            let answers = self.ask_all();
+            serves = answers.values().flatten().any(takes_part);
+            Ok::<_, Infallible>(
+                (serves && answers.values().flatten().all(takes_part)).then_some(()),
+            )
+        });
+        serves
     }
 }
 

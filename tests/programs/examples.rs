@@ -3,7 +3,7 @@
 //! Examples in Rust are modules here, and run as processes of their own: [`rust`] starts this
 //! program of tests anew. So they are never older than the library, and no cargo runs inside tests.
 
-use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, free_port, run};
+use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, free_port, poll_until, run};
 use crate::skip::skip;
 use paxos_ssh::client::Error;
 use paxos_ssh::client::blocking::Client;
@@ -168,11 +168,9 @@ fn a_dropped_client_ends_its_connection() {
     runtime.block_on(client.put("k", "v")).unwrap();
     assert!(runtime.metrics().num_alive_tasks() > 0, "a task holds the connection");
     runtime.block_on(async { drop(client) });
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while runtime.metrics().num_alive_tasks() > 0 {
-        assert!(Instant::now() < deadline, "the connection's task still runs");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    poll_until("the connection's task ends", || {
+        (runtime.metrics().num_alive_tasks() == 0).then_some(())
+    });
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! A [`Host`] answers calls: inspect the machine, write a file, start or stop a process.
 //! [`operations`] has a method for each [`Call`](agent_call::Call). The implementations are in
-//! [`agent`](super::agent) and [`reach`](super::reach); nothing here imports them.
+//! `agent` and `reach`; nothing here imports them.
 //!
 //! * What a host reports: [`HostState`] with its parts in `found`; `probed`, `examine` and
 //!   [`mount`] for a check; [`remains`] for a recovery.

@@ -35,7 +35,7 @@ pub struct Probed {
     /// Its file system; none from older agents, or if unknown.
     #[serde(default)]
     pub mount: Option<Mount>,
-    /// The key with which the host will log in at others; see [`trial_login`].
+    /// The key with which the host will log in at others; see `agent::trial_login`.
     pub caller: Result<String, String>,
 }
 

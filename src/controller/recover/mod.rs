@@ -16,7 +16,7 @@
 //! keys can repeat the command to finish it. A recovery that began from one log never continues
 //! from another.
 //!
-//! `look` finds the survivors and their [`Remains`](super::host::remains::Remains). [`survivors`]
+//! `look` finds the survivors and their `Remains`. [`survivors`]
 //! chooses the log to continue from, `roles` their new roles, and `decision` builds the recovery
 //! file. `advice` decides when `paxos-ctl status` suggests a recovery.
 

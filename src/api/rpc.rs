@@ -3,7 +3,7 @@
 //! A request has no task, channel or timer of its own. It is begun in the connection's loop, where
 //! its bytes arrive. If it is the only one, its answer goes into russh's queue from the thread that
 //! has it. One task for each channel does the rest: it sends the answers of a busy channel
-//! together, reads lists, takes up input that had to wait, and notices a stuck driver by one timer.
+//! together, reads lists, resumes input that had to wait, and detects a stuck driver by one timer.
 
 use super::access::Access;
 use super::backend::Backend;

@@ -48,7 +48,7 @@ impl StoreCopies {
         self.dropped = self.dropped.max(slot);
     }
 
-    /// The link to a peer stands. It may have started anew, over another disk.
+    /// The link to a peer is up. The peer may have restarted with another disk.
     pub(crate) fn link_up(&mut self, peer: NodeId) {
         self.durable.remove(&peer);
         self.untold.insert(peer);

@@ -19,14 +19,14 @@ COPY . .
 # "cargo rustc" links only this program statically; procedural macros cannot be.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo rustc --release --locked --bin paxos -- -C target-feature=+crt-static && \
-    strip -o /paxos target/release/paxos
+    cargo rustc --profile dist --locked --bin paxos -- -C target-feature=+crt-static && \
+    strip -o /paxos target/dist/paxos
 
 FROM build AS build-controller
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo rustc --release --locked --bin paxos-ctl -- -C target-feature=+crt-static && \
-    strip -o /paxos-ctl target/release/paxos-ctl
+    cargo rustc --profile dist --locked --bin paxos-ctl -- -C target-feature=+crt-static && \
+    strip -o /paxos-ctl target/dist/paxos-ctl
 
 FROM debian:trixie-slim AS controller
 RUN apt-get update && \

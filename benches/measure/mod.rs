@@ -23,7 +23,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub const VALUE: &[u8] = &[b'v'; 256];
 
 /// Keys that are written and read.
-const KEYS: u64 = 10_000;
+pub const KEYS: u64 = 10_000;
 
 /// Clients that write every key once before anything is measured.
 pub const FILLING: usize = 64;
@@ -98,11 +98,11 @@ pub async fn connect(
     to: To,
     consistency: Consistency,
 ) -> Vec<NodeClient> {
-    let leader = tokio::task::block_in_place(|| cluster.leader());
+    let leader = (to != To::All).then(|| tokio::task::block_in_place(|| cluster.leader()));
     let nodes = cluster.nodes.iter().copied().filter(|node| match to {
         To::All => true,
-        To::Leader => *node == leader,
-        To::Follower => *node != leader,
+        To::Leader => Some(*node) == leader,
+        To::Follower => Some(*node) != leader,
     });
     let nodes: Vec<&str> = nodes.collect();
     let config = SshConfig::load(&cluster.ssh_config()).expect("the controller wrote it");

@@ -134,6 +134,8 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         }
     }
 
+    // Not inlined, like `publish`: `benches/instructions.rs` leaves both out by their names.
+    #[inline(never)]
     fn tick(&mut self, next_tick: &mut Duration) -> bool {
         let now = self.driver.now();
         let mut ticked = false;
@@ -149,6 +151,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         ticked
     }
 
+    #[inline(never)]
     fn publish(&mut self, gauges: &mut Gauges) {
         let status = self.driver.status(&self.identity);
         gauges.set(&self.driver, &status);

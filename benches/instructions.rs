@@ -1,0 +1,136 @@
+//! Instructions that three nodes together execute for a put, a linearizable get and a local get.
+//!
+//! `cargo bench --bench instructions`. The nodes run under Valgrind's callgrind, and 64 clients
+//! with a connection each send values of 256 bytes. The ticks of the nodes' clocks are left out.
+//! Unlike a time, the count hardly depends on the machine's speed.
+//!
+//! `PAXOS_TEST_CTL` names another build to measure. `PAXOS_BENCH_PROFILES` names a folder that gets
+//! the profiles, for `callgrind_annotate`.
+
+#[allow(dead_code, reason = "the tests use more of it")]
+#[path = "../tests/clusters/harness.rs"]
+mod harness;
+#[allow(dead_code, reason = "other benchmarks use more of it")]
+mod measure;
+
+use harness::{Cluster, Guarded, poll_until, poll_within, run};
+use measure::{KEYS, NodeClient, To, connect, fill};
+use paxos_ssh::controller::bench::load::{Client, Kind};
+use paxos_ssh::wire::words::request::Consistency;
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
+
+const CLIENTS: usize = 64;
+
+/// Requests of each client in one row; a tenth as many go before, uncounted.
+const REQUESTS: u64 = 100;
+
+/// Callgrind slows a node down about fifty times.
+const START_LIMIT: Duration = Duration::from_secs(120);
+
+/// The work of a tick, which does not grow with the requests.
+const TICKS: [&str; 2] = ["*runner::Runner*::tick", "*runner::Runner*::publish"];
+
+/// A node under callgrind.
+struct Counted {
+    name: &'static str,
+    process: Guarded,
+    profile: PathBuf,
+    dumps: u32,
+}
+
+impl Counted {
+    fn start(cluster: &Cluster, name: &'static str) -> Counted {
+        let config = cluster.directory(name).join("config.yaml");
+        let text = fs::read_to_string(&config).expect("it was deployed");
+        // A slow leader must not be replaced. Heartbeats keep their usual pace.
+        let text = format!("{text}\nelection_timeout: {{min: 3s}}\nheartbeat_interval: 50ms\n");
+        fs::write(&config, text).expect("the directory is ours");
+        // The deployed program has no symbols.
+        let program = std::env::var_os("PAXOS_TEST_CTL");
+        let program = program.map_or_else(|| env!("CARGO_BIN_EXE_paxos").into(), PathBuf::from);
+        let (link, profile) = (cluster.path("paxos"), cluster.path(&format!("{name}.profile")));
+        let _made_for_the_first_node = std::os::unix::fs::symlink(program, &link);
+        let log = fs::File::create(cluster.directory(name).join("paxos.log"));
+        let mut command = Command::new("valgrind");
+        command.args(["--quiet", "--tool=callgrind"]);
+        command.args(TICKS.map(|function| format!("--toggle-collect={function}")));
+        command.args(["--collect-atstart=yes", "--fair-sched=yes"]);
+        command.arg(format!("--callgrind-out-file={}", profile.display()));
+        command.arg(link).args(["node", "--config"]).arg(config);
+        command.stdin(Stdio::null()).stderr(log.expect("the directory is ours"));
+        let process = Guarded(command.spawn().expect("valgrind is installed"));
+        Counted { name, process, profile, dumps: 0 }
+    }
+
+    fn tell(&self, word: &str) {
+        let pid = format!("--pid={}", self.process.0.id());
+        run(Command::new("vgdb").args([&pid, word]), b"").expect(0);
+    }
+
+    /// The instructions since `zero`.
+    fn count(&mut self, row: &str) -> u64 {
+        self.tell("dump");
+        self.dumps += 1;
+        let path = format!("{}.{}", self.profile.display(), self.dumps);
+        let count = poll_until("callgrind has written its profile", || {
+            let text = fs::read_to_string(&path).ok()?;
+            text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok())
+        });
+        if let Some(folder) = std::env::var_os("PAXOS_BENCH_PROFILES") {
+            let name = format!("{}.{}", row.replace(' ', "-"), self.name);
+            fs::copy(&path, Path::new(&folder).join(name)).expect("the folder exists");
+        }
+        count
+    }
+}
+
+impl Drop for Counted {
+    /// Valgrind leaves its pipes behind when it is killed.
+    fn drop(&mut self) {
+        let _ended_already = kill_process(Pid::from_child(&self.process.0), Signal::TERM);
+        poll_until("the node has stopped", || self.process.0.try_wait().ok().flatten());
+    }
+}
+
+/// Each client sends so many requests, one after the other.
+async fn send(clients: &[NodeClient], kind: Kind, requests: u64) {
+    let share = |(place, mut client): (u64, NodeClient)| async move {
+        for nth in 0..requests {
+            // A large prime spreads the requests over the keys.
+            let key = (place * REQUESTS + nth) * 7919 % KEYS;
+            client.request(kind, key).await.expect("the cluster is healthy");
+        }
+    };
+    (0..).zip(clients.to_vec()).map(share).collect::<JoinSet<()>>().join_all().await;
+}
+
+fn main() {
+    let cluster = Cluster::found();
+    let runtime = Runtime::new().expect("threads can be started");
+    let open = |consistency| runtime.block_on(connect(&cluster, CLIENTS, To::All, consistency));
+    runtime.block_on(fill(open(Consistency::Linearizable)));
+    cluster.nodes.iter().for_each(|node| cluster.kill(node));
+    let mut nodes: Vec<_> = cluster.nodes.iter().map(|n| Counted::start(&cluster, n)).collect();
+    for node in &cluster.nodes {
+        let is_healthy = || cluster.status(node).filter(|status| status["health"] == "healthy");
+        poll_within(START_LIMIT, "the node is healthy under callgrind", is_healthy);
+    }
+    for (row, kind, consistency) in [
+        ("put", Kind::Put, Consistency::Linearizable),
+        ("linearizable get", Kind::Get, Consistency::Linearizable),
+        ("local get", Kind::Get, Consistency::Local),
+    ] {
+        let clients = open(consistency);
+        runtime.block_on(send(&clients, kind, REQUESTS / 10));
+        nodes.iter().for_each(|node| node.tell("zero"));
+        runtime.block_on(send(&clients, kind, REQUESTS));
+        let all: u64 = nodes.iter_mut().map(|node| node.count(row)).sum();
+        println!("{row}: {} instructions", all / (CLIENTS as u64 * REQUESTS));
+    }
+}

@@ -33,8 +33,9 @@ const REQUESTS: u64 = 100;
 /// Callgrind slows a node down about fifty times.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// The work of a tick, which does not grow with the requests.
-const TICKS: [&str; 2] = ["*runner::Runner*::tick", "*runner::Runner*::publish"];
+/// Work that grows with time and not with the requests: ticks, and the reading back of the log.
+const TICKS: [&str; 3] =
+    ["*runner::Runner*::tick", "*runner::Runner*::publish", "*log::reader::Reader::scrub"];
 
 /// A node under callgrind.
 struct Counted {

@@ -111,6 +111,7 @@ impl Reader {
     /// Checks the next piece of the segments, if it is time for that; damage is reported in
     /// [`Log::damage`](crate::disk::Log::damage). Returns whether a pass is under way. `now` is
     /// read from a clock that never goes back.
+    #[inline(never)] // benches/instructions.rs leaves it out by its name.
     pub fn scrub(&mut self, now: Duration) -> bool {
         self.scrub.step(now)
     }

@@ -27,15 +27,22 @@ use tokio::task::JoinSet;
 
 const CLIENTS: usize = 64;
 
-/// Requests of each client in one row; a tenth as many go before, uncounted.
-const REQUESTS: u64 = 100;
+/// Requests of each client in one round; a tenth as many go before, uncounted.
+const REQUESTS: u64 = 50;
+
+/// The lowest count of so many rounds is taken: work that happens now and then only adds to one.
+const ROUNDS: usize = 3;
 
 /// Callgrind slows a node down about fifty times.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// Work that grows with time and not with the requests: ticks, and the reading back of the log.
-const TICKS: [&str; 3] =
-    ["*runner::Runner*::tick", "*runner::Runner*::publish", "*log::reader::Reader::scrub"];
+/// In full, for callgrind missed one of two patterns that began with the same wildcard.
+const TICKS: [&str; 3] = [
+    "paxos_ssh::node::runtime::runner::Runner<L,P,W>::tick",
+    "paxos_ssh::node::runtime::runner::Runner<L,P,W>::publish",
+    "paxos_ssh::disk::log::reader::Reader::scrub",
+];
 
 /// A node under callgrind.
 struct Counted {
@@ -129,9 +136,12 @@ fn main() {
     ] {
         let clients = open(consistency);
         runtime.block_on(send(&clients, kind, REQUESTS / 10));
-        nodes.iter().for_each(|node| node.tell("zero"));
-        runtime.block_on(send(&clients, kind, REQUESTS));
-        let all: u64 = nodes.iter_mut().map(|node| node.count(row)).sum();
+        let round = |_| {
+            nodes.iter().for_each(|node| node.tell("zero"));
+            runtime.block_on(send(&clients, kind, REQUESTS));
+            nodes.iter_mut().map(|node| node.count(row)).sum::<u64>()
+        };
+        let all = (0..ROUNDS).map(round).min().expect("there are rounds");
         println!("{row}: {} instructions", all / (CLIENTS as u64 * REQUESTS));
     }
 }

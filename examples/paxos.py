@@ -3,6 +3,8 @@
 Copy this file beside your program. docs/programs.md is the manual.
 """
 
+from __future__ import annotations
+
 import base64
 import collections
 import json
@@ -10,8 +12,13 @@ import re
 import shlex
 import subprocess
 import tempfile
+import threading
 import time
 import uuid
+from typing import Any, Dict, Iterator, Sequence, Union
+
+Text = Union[str, bytes]
+Fields = Dict[str, Any]
 
 Entry = collections.namedtuple("Entry", "key value revision")  # key and value are bytes
 
@@ -61,6 +68,24 @@ class UnknownOutcome(Error):
     code = "unknown_outcome"
 
 
+class Compacted(Error):
+    """The history no longer has the revision. `revision` is the oldest that would work."""
+    code = "compacted"
+
+
+class NotAcquired(Error):
+    """Another holds the lock, and the wait is over."""
+    code = "not_acquired"
+
+
+class Lost(Error):
+    """The lease ended while it waited for a lock."""
+    code = "lost"
+
+
+# `type` is "put" or "delete"; `value` and `previous` are None where there is none.
+Event = collections.namedtuple("Event", "type key value revision previous")
+
 # What ssh says when it did not get as far as sending the command.
 NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
 
@@ -97,6 +122,159 @@ class Client:
     def delete(self, key, request_id=None):
         return self._write("delete", [key], request_id)
 
+    def get_at(self, key: Text, revision: int) -> Entry:
+        return entry(self._call("get", [key], [f"--revision={revision}"]))
+
+    def count(self, prefix: Text = "") -> int:
+        return self._call("list", [prefix], ["--count"])["count"]
+
+    def put_with(self, key: Text, value: Text, lease: str | None = None,
+                 ttl: float | None = None) -> int:
+        """Writes a key that ends with this lease, or after `ttl` seconds."""
+        flag = f"--lease={lease}" if lease else f"--ttl={ttl}"
+        return self._write("put", [key, value], None, flag)
+
+    def delete_prefix(self, prefix: Text) -> int:
+        return self._write("delete", [prefix], None, "--prefix")
+
+    def compact(self, revision: int) -> None:
+        self._write("compact", [str(revision)], None)
+
+    def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
+            otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
+        """Takes and returns the objects of the JSON form. Keys and values may be bytes."""
+        text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise})).encode()
+        request_id = request_id or uuid.uuid4().hex
+        operand, stdin = (text, b"") if len(text) <= 8192 else (b"-", text)
+        try:
+            return self._call("txn", [operand], [f"--request-id={request_id}"], stdin)
+        except UnknownOutcome as error:
+            error.request_id = request_id  # type: ignore[attr-defined]
+            raise
+
+    def export(self, prefix: Text = "") -> bytes:
+        lines = self._at_any_node("export", [prefix])
+        return "".join(json.dumps(line) + "\n" for line in lines).encode()
+
+    def import_lines(self, lines: bytes) -> int:
+        """Writes the keys of an export, and returns how many. It does no harm twice."""
+        return self._at_any_node("import", [], lines)[0]["imported"]
+
+    def watch(self, key: Text, prefix: bool = False, from_revision: int | None = None,
+              initial: bool = False, previous: bool = False) -> Iterator[Event]:
+        """Every change from this call on, or from a revision. Waits while the cluster is down."""
+        flags = ["--progress", *["--prefix"] * prefix, *["--prev"] * previous]
+        return self._events(key, flags, from_revision or self.txn()["revision"] + 1, initial)
+
+    def _events(self, key: Text, flags: Sequence[str], start: int,
+                initial: bool) -> Iterator[Event]:
+        # Keys whose events were given: of the first keys, or of revision `start`.
+        given: set[bytes | None] = set()
+        while True:
+            more = [f"--from-revision={start}", *["--initial"] * initial]
+            for line in self._until_cut("watch", [key], [*flags, *more]):
+                if line["type"] == "progress":
+                    if initial or line["revision"] >= start:
+                        start, given, initial = line["revision"] + 1, set(), False
+                    continue
+                if not initial and line["revision"] > start:
+                    start, given = line["revision"], set()
+                changed = field(line, "key")
+                if changed not in given:
+                    given.add(changed)
+                    before = field(line.get("previous", {}), "value")
+                    value = field(line, "value")
+                    yield Event(line["type"], changed, value, line["revision"], before)
+
+    def observe(self, name: Text) -> Iterator[Entry]:
+        """Each leader of an election; `revision` is its token."""
+        last = None
+        while True:
+            for line in self._until_cut("elect", [name], ["--observe"]):
+                leader = Entry(field(line, "key"), field(line, "value"), line["token"])
+                if leader != last:
+                    last = leader
+                    yield leader
+
+    def lease(self, ttl: float) -> Lease:
+        return Lease(self, ttl)
+
+    def lock(self, name: Text, ttl: float = 15, wait: float | None = None,
+             holders: int = 1) -> Lease:
+        """Waits for a lock, at most `wait` seconds. The lease that it returns has its `token`."""
+        return self._hold("lock", [name], [f"--holders={holders}"], ttl, wait)
+
+    def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None) -> Lease:
+        return self._hold("elect", [name, value], [], ttl, wait)
+
+    def _hold(self, verb: str, operands: Sequence[Text], flags: Sequence[str], ttl: float,
+              wait: float | None) -> Lease:
+        deadline = None if wait is None else time.monotonic() + wait
+        lease = Lease(self, ttl)
+        try:
+            while True:
+                left = [] if deadline is None else [max(deadline - time.monotonic(), 0)]
+                more = [f"--lease={lease.id}", *[f"--wait={seconds:.3f}" for seconds in left]]
+                for held in [*self._until_cut(verb, operands, [*flags, *more])]:
+                    lease.token, lease.key = held["token"], field(held, "key")
+                    if lease.is_lost():
+                        raise Lost("the lease was not renewed in time", "take the lock again")
+                    return lease
+                if left == [0]:
+                    raise NoQuorum("no node answered before the wait was over")
+        except BaseException:
+            lease.release()
+            raise
+
+    def _at_any_node(self, verb: str, operands: Sequence[Text],
+                     stdin: bytes = b"") -> Sequence[Fields]:
+        """All lines of a command that does no harm twice. Each node is tried once."""
+        errors: dict[str, Error] = {}
+        for _ in range(len(self.nodes)):
+            try:
+                return [*self._stream(verb, operands, [], stdin)]
+            except (NoQuorum, Busy, UnknownOutcome) as error:
+                last = errors[error.code] = error
+                self.nodes.rotate(-1)
+        raise errors.get(UnknownOutcome.code, last)
+
+    def _until_cut(self, verb: str, operands: Sequence[Text],
+                   flags: Sequence[str]) -> Iterator[Fields]:
+        """The lines of a command. If its node fails they end, and the next node is first."""
+        try:
+            yield from self._stream(verb, operands, flags)
+        except (NoQuorum, Busy, UnknownOutcome):
+            self.nodes.rotate(-1)
+            time.sleep(0.2)
+
+    def _stream(self, verb: str, operands: Sequence[Text], flags: Sequence[str],
+                stdin: bytes = b"") -> Iterator[Fields]:
+        """The lines of a command at the first node, on a connection of its own."""
+        words = ["paxos", verb, "-ojson", f"--timeout={self.timeout}", *flags, "--", *operands]
+        own = ["-o", "ControlPath=none", "-o", "ServerAliveInterval=2"]
+        node, command = self.nodes[0], b" ".join(map(quoted, words))
+        with tempfile.TemporaryFile() as given, tempfile.TemporaryFile() as errors:
+            given.write(stdin)
+            given.seek(0)
+            with subprocess.Popen(["ssh", *own, *self.options, node, command], stdin=given,
+                                  stdout=subprocess.PIPE, stderr=errors) as ssh:
+                try:
+                    for line in filter(lambda line: line.endswith(b"\n"), ssh.stdout or ()):
+                        answer = json.loads(line)
+                        if "error" in answer:
+                            error = answer["error"]
+                            details = error["message"], error["hint"], error.get("revision")
+                            raise failure(error["code"], *details)
+                        yield answer
+                    if ssh.wait() == 0:
+                        return
+                finally:
+                    ssh.kill()
+            errors.seek(0)
+            reason = errors.read().decode(errors="replace").strip()
+        kind = Denied if "Permission denied" in reason else UnknownOutcome if stdin else NoQuorum
+        raise kind(f"{node} did not answer to the end: {reason}")
+
     def _write(self, verb, operands, request_id, *flags):
         """Gives the write a request id: with it, it may be sent again and is applied once."""
         request_id = request_id or uuid.uuid4().hex
@@ -115,7 +293,8 @@ class Client:
         """Asks one node after the other until one has an answer or the time is up."""
         deadline = time.monotonic() + self.timeout
         share = max(self.timeout / len(self.nodes), 2)
-        lost = UnknownOutcome if verb in ("put", "delete") else NoQuorum
+        writes = any(flag.startswith("--request-id") for flag in flags)
+        lost = UnknownOutcome if writes else NoQuorum
         unknown = None
         while True:
             limit = max(min(share, deadline - time.monotonic()), 0.1)
@@ -163,6 +342,89 @@ class Client:
         raise failure(error["code"], error["message"], error["hint"], error.get("revision"))
 
 
+class Lease:
+    """A lease that a thread renews until `release`, or the end of its `with` block.
+
+    That of a lock has the fencing `token`, and the lock's `key`.
+    """
+
+    def __init__(self, client: Client, ttl: float) -> None:
+        self.client, self._sent = client, clocks()
+        flags = [f"--request-id={uuid.uuid4().hex}"]
+        granted = client._call("lease", ["grant", str(ttl)], flags)
+        self.id: str = granted["lease"]
+        self.ttl: int = granted["ttl_seconds"]
+        self.token: int | None = None
+        self.key: bytes | None = None
+        self._ended = threading.Event()
+        threading.Thread(target=self._renew, daemon=True).start()
+
+    def is_lost(self) -> bool:
+        """Whether its holder must stop: a fifth of the TTL before it can end, at most 5 s."""
+        age = max(now - then for now, then in zip(clocks(), self._sent))
+        return self._ended.is_set() or age > 0.99 * self.ttl - min(self.ttl / 5, 5)
+
+    def lost(self) -> None:
+        """Waits until it is lost."""
+        while not self.is_lost():
+            self._ended.wait(0.05)
+
+    def release(self) -> None:
+        """Revokes it. If no node answers, it ends by its TTL."""
+        self._ended.set()
+        try:
+            self.client._call("lease", ["revoke", self.id])
+        except Error:
+            pass
+
+    def __enter__(self) -> Lease:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.release()
+
+    def _renew(self) -> None:
+        pause = self.ttl / 3
+        while not self._ended.wait(pause):
+            sent, pause = clocks(), self.ttl / 3
+            try:
+                self.client._call("lease", ["renew", self.id])
+                # A holder that was told to stop stays so.
+                if self.key and self.is_lost():
+                    break
+                self._sent = sent
+                if self.key:
+                    self.client.get(self.key)
+            except (NotFound, Denied):
+                break
+            except Error:
+                pause = 0.2
+        self._ended.set()
+
+
+def clocks() -> Sequence[float]:
+    """One that time daemons do not slow, and one that runs while the machine is suspended."""
+    names = "CLOCK_MONOTONIC_RAW", "CLOCK_BOOTTIME"
+    return [time.clock_gettime(getattr(time, name, time.CLOCK_MONOTONIC)) for name in names]
+
+
+def field(item: Fields, name: str) -> bytes | None:
+    """A key or a value in an answer. What is not UTF-8 comes as base64."""
+    if f"{name}_base64" in item:
+        return base64.b64decode(item[f"{name}_base64"])
+    return item[name].encode() if name in item else None
+
+
+def with_base64(value: Any) -> Any:
+    """The same objects, with bytes in base64 under the name that says so."""
+    if isinstance(value, (list, tuple)):
+        return [with_base64(one) for one in value]
+    if not isinstance(value, dict):
+        return value
+    return dict((f"{name}_base64", base64.b64encode(one).decode()) if isinstance(one, bytes)
+                else (name, with_base64(one)) for name, one in value.items())
+
+
 def as_bytes(text):
     return text.encode() if isinstance(text, str) else text
 
@@ -183,7 +445,5 @@ def failure(code, *details):
 
 
 def entry(item):
-    """A key in an answer. What is not UTF-8 comes as base64."""
-    def field(name):
-        return item[name].encode() if name in item else base64.b64decode(item[f"{name}_base64"])
-    return Entry(field("key"), field("value"), item["revision"])
+    """A key in an answer."""
+    return Entry(field(item, "key"), field(item, "value"), item["revision"])

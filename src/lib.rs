@@ -33,7 +33,8 @@
 //!
 //! [`planted`] holds the mistakes that the simulator must find; it is empty in every program.
 //! [`telemetry`] (logging and metrics) is used from [`disk`] upwards, and [`files`] reads what
-//! people write. `released` keeps the paths of modules that have moved.
+//! people write. [`recipes`] has what takes several requests, such as watches and locks, for
+//! [`api`] and [`client`] alike. `released` keeps the paths of modules that have moved.
 //!
 //! # Arrows
 //!
@@ -131,4 +132,5 @@ pub mod transport;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod wire;
 
+mod recipes;
 mod released;

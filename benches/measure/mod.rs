@@ -182,7 +182,7 @@ pub async fn measure_keys<C: Client>(
 }
 
 /// What these processes have used since they started.
-fn processor_time(pids: &[u32]) -> Duration {
+pub fn processor_time(pids: &[u32]) -> Duration {
     let of = |pid: &u32| {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
         // The name in brackets may hold blanks; what is behind it starts with the third field.

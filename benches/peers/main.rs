@@ -11,11 +11,13 @@
 //! |---|---|---|
 //! | `PAXOS_BENCH_SECONDS` | 5 | how long each row is measured in a run |
 //! | `PAXOS_BENCH_RUNS` | 5 | runs that count |
+//! | `PAXOS_BENCH_PART` | | `keys` or `coordination`, for one of the two tables |
 //! | `PAXOS_BENCH_ETCD` | | the program `etcd` |
 //! | `PAXOS_BENCH_ZOOKEEPER` | | the class path of ZooKeeper |
 //! | `PAXOS_BENCH_JSON` | | a file for all figures |
 //! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
 
+mod coordination;
 mod etcd;
 mod floor;
 #[allow(dead_code, reason = "the tests use more of it")]
@@ -142,6 +144,13 @@ fn main() {
     let runs = from_environment("PAXOS_BENCH_RUNS", 5).max(1);
     let (program, class_path) =
         (PathBuf::from(variable("PAXOS_BENCH_ETCD")), variable("PAXOS_BENCH_ZOOKEEPER"));
+    let part = std::env::var("PAXOS_BENCH_PART").unwrap_or_default();
+    if part != "keys" {
+        compare_coordination(&program, runs, length);
+    }
+    if part == "coordination" {
+        return;
+    }
     let cluster = Cluster::found();
     let etcd = etcd::start(&cluster, &program);
     let zookeeper = zookeeper::start(&cluster, &class_path);
@@ -159,6 +168,26 @@ fn main() {
     if let Some(file) = std::env::var_os("PAXOS_BENCH_JSON") {
         std::fs::write(&file, format!("{:#}\n", figures(&measured, &table, length)))
             .unwrap_or_else(|error| panic!("cannot write {}: {error}", file.display()));
+    }
+}
+
+/// Each run has new clusters, for it measures memory.
+fn compare_coordination(program: &std::path::Path, runs: u64, length: Duration) {
+    let run = |run| {
+        let cluster = Cluster::found();
+        let figures = coordination::run(&cluster, &etcd::start(&cluster, program), length);
+        eprintln!("run {run}: {figures:.2?}");
+        figures
+    };
+    let measured: Vec<_> = (1..=runs).map(run).collect();
+    println!("| work | this | etcd | ratio |\n|---|---|---|---|");
+    for (row, what) in coordination::ROWS.into_iter().enumerate() {
+        let [this, etcd] = [0, 1].map(|system| {
+            let mut figures: Vec<f64> = measured.iter().map(|run| run[system][row]).collect();
+            figures.sort_by(f64::total_cmp);
+            figures[figures.len() / 2]
+        });
+        println!("| {what} | {this:.2} | {etcd:.2} | {:.2} |", this / etcd);
     }
 }
 

@@ -29,6 +29,10 @@ pub fn check(data: &[u8]) {
     if let Err(failure) = parse_timeout(data) {
         check_failure(&failure, Format::Table);
     }
+    // As the standard input of a transaction.
+    if let Err(failure) = parse(&[b"txn".to_vec(), b"--".to_vec(), data.to_vec()]) {
+        check_failure(&failure, Format::Table);
+    }
     if let Ok(cut) = words::split(data) {
         check_words(&cut);
     }

@@ -172,6 +172,22 @@ tests:
           - {labels: 'ALERTS{alertname="PaxosMemberLagging",alertstate="firing",cluster="c",node="node2",severity="warning"}', value: 1}
 
   # node3 keeps no store.
+  - name: PaxosHistoryShort and PaxosWatchersLagging fire only when it lasts
+    interval: 1m
+    input_series:
+      - {series: 'paxos_history_short{cluster="c",node="a"}', values: 1x20}
+      - {series: 'paxos_watchers_lagging{cluster="c",node="a"}', values: 2x20}
+      - {series: 'paxos_watchers_lagging{cluster="c",node="b"}', values: 1x2 0x17}
+    promql_expr_test:
+      - expr: ALERTS{alertname=~"PaxosHistoryShort|PaxosWatchersLagging",alertstate="firing"}
+        eval_time: 4m
+        exp_samples: []
+      - expr: ALERTS{alertname=~"PaxosHistoryShort|PaxosWatchersLagging",alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosHistoryShort",alertstate="firing",cluster="c",severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="PaxosWatchersLagging",alertstate="firing",cluster="c",node="a",severity="warning"}', value: 1}
+
   - name: PaxosStoreNearlyFull fires above 80 % of the smallest limit
     interval: 15s
     input_series:

@@ -94,6 +94,22 @@ groups:
           summary: The data of Paxos cluster {{ $labels.cluster }} reaches its limit
           description: "The store takes {{ $value | humanizePercentage }} of the memory that it may take on one of the nodes of {{ $labels.cluster }}. At 100 % writes that add data fail."
           runbook_url: docs/runbooks.md#paxosstorenearlyfull
+      - alert: PaxosHistoryShort
+        expr: max by (cluster) (paxos_history_short) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Paxos cluster {{ $labels.cluster }} keeps less than five minutes of history
+          description: "Changes are dropped early for lack of memory in {{ $labels.cluster }}. Watchers that are away for a few minutes have to read their keys again."
+          runbook_url: docs/runbooks.md#paxoshistoryshort
+      - alert: PaxosWatchersLagging
+        expr: max by (cluster, node) (paxos_watchers_lagging) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Watchers at Paxos node {{ $labels.node }} fall behind
+          description: "{{ $value }} watches at {{ $labels.node }} of {{ $labels.cluster }} are more than five seconds behind."
+          runbook_url: docs/runbooks.md#paxoswatcherslagging
       - alert: PaxosDiskFull
         expr: max by (cluster, node) (paxos_log_disk_full) == 1
         for: 1m

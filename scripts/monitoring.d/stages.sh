@@ -2,7 +2,8 @@
 
 # In this order: the cluster does not recover from the last two.
 readonly FAULTS="members settings certificate sidecar_certificate leaders slow_disks stalled_disk
-    slow_node full_store full_disk single_store damaged_memory old_log damaged_log"
+    slow_node short_history slow_watcher full_store full_disk single_store damaged_memory old_log
+    damaged_log"
 
 # Nothing outside of the node's own disk hangs.
 freeze() { fsfreeze -f "$place/disks/$1"; }
@@ -153,6 +154,31 @@ fault_slow_node() {
     fires PaxosMemberLagging
     rm "$place/slow"
     sleep 5
+    query quiet
+}
+
+fault_short_history() {
+    say "a history that has little memory"
+    local file
+    file=$(directory node2)/config.yaml
+    cp "$file" "$place/config.yaml"
+    printf 'history_bytes_max: 64KiB\n' >>"$file"
+    write 2000 100
+    fires PaxosHistoryShort
+    cp "$place/config.yaml" "$file"
+    query quiet
+}
+
+# It ends by itself, after a minute.
+fault_slow_watcher() {
+    say "a watcher that takes ten events a second"
+    local watcher
+    on node1 watch --prefix bulk/ --limit 600 | while read -r _; do sleep 0.1; done &
+    watcher=$!
+    sleep 1
+    write 1000 10000
+    fires PaxosWatchersLagging
+    wait "$watcher"
     query quiet
 }
 

@@ -1,10 +1,13 @@
 //! The client's identity, and what it may do. Checked before anything is proposed, read or shown.
 
-use crate::store::request::Effect;
+use crate::store::leases::LeaseInfo;
+use crate::store::range::{KeyRange, LeaseId};
+use crate::store::request::{Part, Request};
 use crate::transport::pki::identity::Principal;
 use crate::transport::pki::rights::Rights;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::escape::printable;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A client and its rights.
@@ -47,13 +50,100 @@ impl Access {
         &self.name
     }
 
-    /// Refuses a request with this effect unless the client has the right to it.
-    pub(super) fn allow(&self, effect: Effect<'_>) -> Result<(), Failure> {
-        match effect {
-            Effect::Write { key, .. } => self.write(key),
-            Effect::Read { key, .. } => self.read(key),
-            Effect::Stream(scan) => self.list(&scan.prefix),
+    /// Refuses a request unless the client has the right to all that it may touch. That to the
+    /// keys of a lease is checked later, by [`Access::use_lease`].
+    pub(super) fn allow(&self, request: &Request) -> Result<(), Failure> {
+        if self.may(Rights::admin) {
+            return Ok(());
         }
+        let mut allowed = match request {
+            // Even one without keys shows the revision.
+            Request::Txn { .. } => self.needs(Rights::may_read_any, "run transactions", "read"),
+            _ => Ok(()),
+        };
+        request.parts(&mut |part| {
+            if allowed.is_ok() {
+                allowed = self.allow_part(part);
+            }
+        });
+        allowed
+    }
+
+    fn allow_part(&self, part: Part<'_>) -> Result<(), Failure> {
+        match part {
+            Part::Reads(KeyRange::Key(key)) => self.read(key),
+            Part::Reads(KeyRange::Prefix(prefix)) => self.list(prefix),
+            Part::Writes(KeyRange::Key(key)) => self.write(key),
+            Part::Reads(keys) if !self.may(|rights| rights.may_read_all(keys)) => {
+                Err(self.denied_range("read", keys))
+            }
+            Part::Writes(keys) if !self.may(|rights| rights.may_write_all(keys)) => {
+                Err(self.denied_range("write", keys))
+            }
+            Part::Grants(_) | Part::UsesLease(_) => {
+                self.needs(Rights::may_write_any, "use leases", "write")
+            }
+            Part::ReadsLeases => self.needs(Rights::may_read_any, "look at leases", "read"),
+            Part::Compacts => self.needs(Rights::may_compact, "compact the history", "compact"),
+            Part::Reads(_)
+            | Part::Writes(_)
+            | Part::Adds(..)
+            | Part::Compares(_)
+            | Part::After(_)
+            | Part::Revision(_) => Ok(()),
+        }
+    }
+
+    fn needs(&self, has: fn(&Rights) -> bool, what: &str, right: &str) -> Result<(), Failure> {
+        if self.may(has) {
+            return Ok(());
+        }
+        let hint = format!("use a key with the right {right}");
+        Err(self.refuse(format!("{} may not {what}", self.name), hint))
+    }
+
+    /// Whether the client's right to the request, or to its answer, depends on the keys of a lease.
+    pub(super) fn depends_on_leases(&self, request: &Request) -> bool {
+        request.facts().cluster_version > 1
+            && (matches!(request, Request::ShowLease { keys: true, .. })
+                || !self.leases_to_check(request).is_empty())
+    }
+
+    /// The leases that the request renews, revokes or attaches keys to, unless the client may write
+    /// every key anyway.
+    pub(super) fn leases_to_check(&self, request: &Request) -> BTreeSet<LeaseId> {
+        let mut leases = BTreeSet::new();
+        if !self.may(|rights| rights.may_write_all(KeyRange::Prefix(b""))) {
+            request.parts(&mut |part| {
+                if let Part::UsesLease(id) = part {
+                    leases.insert(id);
+                }
+            });
+        }
+        leases
+    }
+
+    /// Refuses a lease with keys that the client may not write, without naming them.
+    pub(super) fn use_lease(&self, lease: &LeaseInfo) -> Result<(), Failure> {
+        if !lease.more_keys && lease.keys.iter().all(|key| self.may(|r| r.may_write(key))) {
+            return Ok(());
+        }
+        let why = if lease.more_keys { "too many keys to check" } else { "keys of others" };
+        let message = format!("{} may not use the lease {}: it has {why}", self.name, lease.id);
+        Err(self.refuse(message, "use a key with the right to write all of its keys".to_owned()))
+    }
+
+    fn denied_range(&self, right: &str, keys: KeyRange<&[u8]>) -> Failure {
+        let start = printable(keys.start());
+        let what = match keys {
+            KeyRange::Key(_) | KeyRange::Prefix(_) => format!("everything under \"{start}\""),
+            KeyRange::Between(_, end) => format!("from \"{start}\" up to \"{}\"", printable(end)),
+            KeyRange::From(_) => format!("everything from \"{start}\" on"),
+        };
+        self.refuse(
+            format!("{} may not {right} {what}", self.name),
+            format!("use a key with the right {right}, or {right}:PREFIX for a prefix of it"),
+        )
     }
 
     /// # Errors

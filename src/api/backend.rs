@@ -7,7 +7,7 @@ use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, ViewOrigin};
-use crate::node::state::event::{Reply, RequestError};
+use crate::node::state::event::{Answered, Reply, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
@@ -63,6 +63,17 @@ pub trait Backend: Clone + Send + Sync + 'static {
         tokio::spawn(async move {
             reply(node.write(&principal, operation, request_id, deadline).await)
         });
+    }
+
+    /// Begins any other request, with its request id, and calls `reply` once.
+    fn start_request(
+        &self,
+        _principal: &Arc<str>,
+        _request: (Request, Option<String>),
+        _deadline: Instant,
+        reply: Reply<Answered>,
+    ) {
+        reply(Err(RequestError::newer_than_adapter()));
     }
 
     /// Begins to read one key, and calls `reply` once. A node needs no task for it.
@@ -162,6 +173,16 @@ impl Backend for NodeHandle {
         reply: Reply<Outcome>,
     ) {
         NodeHandle::start_write(self, principal, request, request_id, deadline, reply);
+    }
+
+    fn start_request(
+        &self,
+        principal: &Arc<str>,
+        request: (Request, Option<String>),
+        deadline: Instant,
+        reply: Reply<Answered>,
+    ) {
+        NodeHandle::start_request(self, principal, request, deadline, reply);
     }
 
     fn start_read(

@@ -11,7 +11,8 @@ use super::{finish, send};
 use crate::files::encoding::{self, Decoder};
 use crate::transport::server::session::{Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::show::answer::{Answer, LineId, write_line};
+use crate::wire::show::answer::LineId;
+use crate::wire::show::shown::{Shown, write_line};
 use crate::wire::words::line::{self, Line};
 use crate::wire::words::request::{self, LINE_BYTES_MAX};
 use futures::StreamExt;
@@ -155,7 +156,7 @@ impl Job {
         self,
         executor: &Executor<B>,
         access: &Access,
-    ) -> (LineId, Result<Answer, Failure>) {
+    ) -> (LineId, Result<Shown, Failure>) {
         let result = match self.request {
             Ok(request) => {
                 let deadline = Instant::now() + request.timeout;

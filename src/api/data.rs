@@ -5,13 +5,13 @@ use super::access::Access;
 use super::backend::Backend;
 use super::execute::{Executor, failure, in_time};
 use super::list;
+use super::refusals::{Subject, refused};
 use crate::node::state::event::RequestError;
 use crate::store::command::Outcome;
-use crate::store::request::{Effect, Response, Scan};
+use crate::store::request::{Effect, Request, Response};
 use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::not_found;
-use crate::wire::show::escape::printable;
 use crate::wire::words::data;
 use std::time::Instant;
 use tokio::sync::oneshot;
@@ -20,74 +20,140 @@ impl<B: Backend> Executor<B> {
     /// Refuses what is beyond a limit or the client's rights.
     pub(super) fn admit(&self, access: &Access, asked: &ClientRequest) -> Result<(), Failure> {
         asked.check()?;
-        access.allow(asked.request.facts().effect)
+        access.allow(&asked.request)
     }
 
     /// Begins a request that was admitted. `done` is called once, on any thread, and must not wait.
-    /// A stream needs a task, so it is given back, for [`Executor::collect`].
+    /// One that needs a task is given back, for [`Executor::finish`].
     pub(super) fn start(
+        &self,
+        access: &Access,
+        asked: ClientRequest,
+        deadline: Instant,
+        done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
+    ) -> Option<Box<ClientRequest>> {
+        if asked.request.facts().scan().is_some() || access.depends_on_leases(&asked.request) {
+            return Some(Box::new(asked));
+        }
+        self.hand_on(access, asked, deadline, done);
+        None
+    }
+
+    fn hand_on(
         &self,
         access: &Access,
         ClientRequest { request, request_id }: ClientRequest,
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
-    ) -> Option<Scan> {
-        match request.facts().effect {
-            Effect::Write { key, respond, .. } => {
-                let key = key.clone();
-                let reply = Box::new(move |outcome| done(written(outcome, &key).map(respond)));
-                self.backend().start_write(
-                    access.shared_name(),
-                    request,
-                    request_id,
-                    deadline,
-                    reply,
-                );
+    ) {
+        let (node, client, subject) = (self.backend(), access.shared_name(), Subject::of(&request));
+        let facts = request.facts();
+        match facts.effect {
+            Effect::Write { respond: Some(respond) } => {
+                let reply = Box::new(move |outcome| {
+                    done(match outcome {
+                        Ok(Outcome::Put { revision } | Outcome::Deleted { revision }) => {
+                            Ok(respond(revision))
+                        }
+                        Ok(outcome) => Err(refused(outcome, &subject)),
+                        Err(error) => Err(failure(error, "write")),
+                    });
+                });
+                node.start_write(client, request, request_id, deadline, reply);
             }
-            Effect::Read { key, consistency, respond } => {
-                let asked = key.clone();
-                self.backend().start_read(key.clone(), consistency, deadline, move |stored| {
-                    let stored = stored.map_err(|error| failure(error, "read"));
-                    done(
-                        stored.and_then(|stored| {
-                            stored.map(respond).ok_or_else(|| not_found(&asked))
-                        }),
-                    );
+            Effect::Read(consistency) => {
+                node.start_read(facts.key.clone(), consistency, deadline, move |stored| {
+                    done(match stored {
+                        Ok(Some(stored)) => Ok(Response::Value(stored)),
+                        Ok(None) => Err(not_found(&subject.key)),
+                        Err(error) => Err(failure(error, "read")),
+                    });
                 });
             }
-            Effect::Stream(scan) => return Some(scan.clone()),
+            Effect::Write { respond: None }
+            | Effect::Stream(_)
+            | Effect::Query(_)
+            | Effect::Watch(_)
+            | Effect::Renew(_) => {
+                let is_query = matches!(facts.effect, Effect::Query(_));
+                let what = if is_query && subject.is_about_keys() { "read" } else { "write" };
+                let reply = Box::new(move |answered| {
+                    done(match answered {
+                        Ok(Ok(Response::Missing)) => Err(not_found(&subject.key)),
+                        Ok(Ok(response)) => Ok(response),
+                        Ok(Err(outcome)) => Err(refused(outcome, &subject)),
+                        Err(error) => Err(failure(error, what)),
+                    });
+                });
+                node.start_request(client, (request, request_id), deadline, reply);
+            }
         }
-        None
     }
 
-    /// A stream as one response, as far as it fits.
-    pub(super) async fn collect(
+    /// Runs a request that [`Executor::start`] gave back.
+    pub(super) async fn finish(
         &self,
         access: &Access,
-        scan: Scan,
+        asked: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        list::open(self, access, scan, deadline).await?.collect().await.map(Response::Listed)
+        if let Some(scan) = asked.request.facts().scan() {
+            let listing = list::open(self, access, scan.clone(), deadline).await?;
+            return listing.collect().await.map(Response::Listed);
+        }
+        for id in access.leases_to_check(&asked.request) {
+            let shown = Request::ShowLease { id, keys: true };
+            match self.wait_for(access, shown.into(), deadline).await {
+                Ok(Response::Lease(lease)) => access.use_lease(&lease)?,
+                // The branch that names it may not be taken.
+                Err(failure) if failure.code == Code::NotFound => {}
+                Err(failure) => return Err(failure),
+                Ok(_) => return Err(crate::wire::rpc::mismatch()),
+            }
+        }
+        let mut response = self.wait_for(access, asked, deadline).await?;
+        if let Response::Lease(lease) = &mut response {
+            lease.keys.retain(|key| access.may_read(key));
+        }
+        Ok(response)
     }
 
-    /// Runs a request to its end, and counts it.
+    /// The node's response to a request whose rights are checked.
+    pub(super) async fn wait_for(
+        &self,
+        access: &Access,
+        asked: ClientRequest,
+        deadline: Instant,
+    ) -> Result<Response, Failure> {
+        let ((sender, response), writes) = (oneshot::channel(), asked.writes());
+        self.hand_on(access, asked, deadline, |done| _ = sender.send(done));
+        let response = in_time(deadline, async { response.await.map_err(drop) }, || ()).await;
+        response.unwrap_or_else(|()| Err(unanswered(writes)))
+    }
+
+    /// Runs a request to its end.
+    pub(super) async fn ask(
+        &self,
+        access: &Access,
+        asked: ClientRequest,
+        deadline: Instant,
+    ) -> Result<Response, Failure> {
+        self.admit(access, &asked)?;
+        if asked.request.facts().scan().is_some() || access.depends_on_leases(&asked.request) {
+            return Box::pin(self.finish(access, asked, deadline)).await;
+        }
+        self.wait_for(access, asked, deadline).await
+    }
+
+    /// The same, and counts it.
     pub(super) async fn run_data(
         &self,
         access: &Access,
         asked: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        let (started, name, writes) = (Instant::now(), name(&asked), asked.writes());
-        let running = async {
-            self.admit(access, &asked)?;
-            let (sender, response) = oneshot::channel();
-            if let Some(scan) = self.start(access, asked, deadline, |done| _ = sender.send(done)) {
-                return Box::pin(self.collect(access, scan, deadline)).await;
-            }
-            let response = in_time(deadline, async { response.await.map_err(drop) }, || ()).await;
-            response.unwrap_or_else(|()| Err(unanswered(writes)))
-        };
-        let result = running.await;
+        let (started, name) = (Instant::now(), name(&asked));
+        let result = self.ask(access, asked, deadline).await;
         self.count(name, started, result.as_ref().err());
         result
     }
@@ -105,59 +171,4 @@ pub(super) fn unanswered(writes: bool) -> Failure {
     } else {
         failure(RequestError::NoQuorum("the node did not answer a read".to_owned()), "read")
     }
-}
-
-/// The number in the outcome of a write that was made.
-fn written(outcome: Result<Outcome, RequestError>, key: &[u8]) -> Result<u64, Failure> {
-    match outcome.map_err(|error| failure(error, "write"))? {
-        Outcome::Put { revision } | Outcome::Deleted { revision } => Ok(revision),
-        Outcome::NotFound => Err(not_found(key)),
-        Outcome::ConditionFailed { revision } => Err(condition_failed(key, revision)),
-        Outcome::SessionUnknown => Err(Failure::new(
-            Code::SessionExpired,
-            "the session under which the write was made is over; nothing was written",
-            "send it again",
-        )),
-        Outcome::WindowFull => Err(Failure::new(
-            Code::Busy,
-            "too many writes wait for their outcome; this one was not made",
-            "send it again a little later",
-        )),
-        Outcome::RequestIdReused => Err(Failure::usage(
-            "this request id was used for another request; nothing was written",
-            "use another id; one id serves for repeating the very same request",
-        )),
-        Outcome::RequestIdsFull => Err(Failure::new(
-            Code::Busy,
-            "the write was not made: its request id is new, and the cluster has no room for more \
-             ids of the last minutes",
-            "send it again under the same id in a few seconds",
-        )),
-        Outcome::ClusterVersion(version) => Err(Failure::new(
-            Code::ConditionFailed,
-            format!(
-                "this request needs a newer cluster version than {version}; nothing was written"
-            ),
-            "raise the version: paxos-ctl upgrade --raise",
-        )),
-        outcome @ (Outcome::SessionOpened(_)
-        | Outcome::SessionClosed
-        | Outcome::BundleEpoch(_)
-        | Outcome::SequenceAcknowledged) => Err(Failure::new(
-            Code::Internal,
-            format!("the write got the outcome of another operation: {outcome:?}"),
-            "repeat it under the same --request-id, and report this as a defect",
-        )),
-    }
-}
-
-fn condition_failed(key: &[u8], revision: Option<u64>) -> Failure {
-    let key = printable(key);
-    let now = match revision {
-        Some(revision) => format!("it was last changed at revision {revision}"),
-        None => "it does not exist".to_owned(),
-    };
-    let message = format!("the condition on \"{key}\" does not hold: {now}; nothing was written");
-    let hint = "read the key again, and retry with what it holds now";
-    Failure { revision, ..Failure::new(Code::ConditionFailed, message, hint) }
 }

@@ -3,8 +3,7 @@
 use super::access::Access;
 use super::backend::Backend;
 use super::execute::Executor;
-use super::{batch, complain, data, finish, list, logs, rpc, send, snapshot};
-use crate::store::command::VALUE_BYTES_MAX;
+use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot};
 use crate::transport::RPC_SUBSYSTEM;
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
@@ -12,7 +11,7 @@ use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::render_failure;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, Line, Subject};
-use crate::wire::words::request::{Format, SnapshotVerb, Verb, value_too_large};
+use crate::wire::words::request::{Format, SnapshotVerb, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,6 +25,13 @@ pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: Exec
     let access = Access::of(&session.principal);
     let ExecSession { request, stdin, output, .. } = session;
     match forced(&session.principal).unwrap_or(request) {
+        // The local socket knows only commands.
+        ExecRequest::Exec(line)
+            if line == RPC_SUBSYSTEM.as_bytes()
+                && matches!(session.principal, Principal::Local) =>
+        {
+            rpc::serve(Arc::clone(executor), access, stdin, output).await;
+        }
         ExecRequest::Exec(line) => serve_command(executor, &access, &line, stdin, output).await,
         ExecRequest::Shell => {
             let _gone = complain(&output, Bytes::from_static(help::no_shell().as_bytes())).await;
@@ -70,10 +76,18 @@ async fn serve_command<B: Backend>(
         let way = batch::Way { window, raw, timeout: request.timeout };
         return batch::serve(executor, access, way, stdin, output).await;
     }
-    let ended = tokio::select! {
-        biased;
-        () = output.gone() => Ok(Code::Interrupted.exit()),
-        ended = serve_one(executor, access, request, format, stdin, &output) => ended,
+    let ended = if let Subject::Recipe(recipe, _) = &request.subject {
+        let asked = (recipe, request.timeout, format);
+        match Box::pin(recipes::serve((executor, access), asked, stdin, &output)).await {
+            Ok(exit) => Ok(exit),
+            Err(failure) => answer_failure(&output, &failure, format).await,
+        }
+    } else {
+        tokio::select! {
+            biased;
+            () = output.gone() => Ok(Code::Interrupted.exit()),
+            ended = serve_one(executor, access, request, format, stdin, &output) => ended,
+        }
     };
     match ended {
         Ok(exit) => finish(output, exit).await,
@@ -100,7 +114,7 @@ async fn serve_one<B: Backend>(
     let started = Instant::now();
     let deadline = started + timeout;
     if let Subject::Data(words) = &subject
-        && let Some(scan) = words.asked.request.facts().scan()
+        && let Some(scan) = words.listing()
     {
         let opened = match executor.admit(access, &words.asked) {
             Ok(()) => list::open(executor, access, scan.clone(), deadline).await,
@@ -161,8 +175,8 @@ pub(crate) async fn read_value(subject: &mut Subject, mut stdin: Stdin) -> Resul
                 ));
             }
         }
-        if bytes.len() > VALUE_BYTES_MAX {
-            return Err(value_too_large(&format!("at least {}", bytes.len())));
+        if bytes.len() > words.stdin_bytes_max() {
+            break;
         }
     }
     words.set_value(bytes)

@@ -3,25 +3,30 @@
 use super::access::Access;
 use super::backend::Backend;
 use super::protocol::{self, Show, Tape};
+use super::recipes::ForClient;
 use super::{health, logs, settings, snapshot, status};
 use crate::node::observe::recorder::Recorded;
 use crate::node::observe::status::NodeStatus;
 use crate::node::state::event::RequestError;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
+use crate::recipes::command::take;
 use crate::store::command::{Operation, Outcome};
-use crate::telemetry::metrics::{self, ApiMetrics, VerbMetrics};
+use crate::telemetry::coordination_metrics::CoordinationMetrics;
+use crate::telemetry::metrics::{self, ApiMetrics, Metrics, VerbMetrics};
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
+use crate::wire::show::shown::Shown;
 use crate::wire::show::trace::TraceReport;
 use crate::wire::words::grammar::VERBS;
+use crate::wire::words::help;
 use crate::wire::words::line::{DataWords, Subject};
 use crate::wire::words::logs::LogQuery;
+use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::{Consistency, Format, MetricsFormat, Verb};
-use crate::wire::words::{data, help};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -44,6 +49,7 @@ pub(super) struct Executor<B> {
     /// Each client that copies the store holds one of these.
     copies: Arc<Semaphore>,
     verbs: BTreeMap<&'static str, VerbMetrics>,
+    coordination: CoordinationMetrics,
 }
 
 /// The numbers of each verb, which are on the page from now on.
@@ -53,10 +59,10 @@ pub(super) fn numbers(metrics: &ApiMetrics) -> BTreeMap<&'static str, VerbMetric
 }
 
 impl<B: Backend> Executor<B> {
-    pub(super) fn new(backend: B, metrics: &ApiMetrics, log_path: PathBuf) -> Executor<B> {
-        let verbs = numbers(metrics);
+    pub(super) fn new(backend: B, metrics: &Metrics, log_path: PathBuf) -> Executor<B> {
+        let (verbs, coordination) = (numbers(&metrics.api), metrics.coordination.clone());
         let (settings_turn, copies) = (Arc::default(), snapshot::turns());
-        Executor { backend, log_path, settings_turn, copies, verbs }
+        Executor { backend, log_path, settings_turn, copies, verbs, coordination }
     }
 
     /// Runs a request that needs nothing but itself: no batch, and no value from standard input.
@@ -65,19 +71,28 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         subject: Subject,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Shown, Failure> {
         match subject {
             Subject::Data(DataWords { asked, raw, .. }) => {
-                let key = asked.request.facts().key().clone();
-                let response = self.run_data(access, asked, deadline).await?;
-                Ok(data::answer(response, key, raw))
+                let request = asked.request.clone();
+                Ok(Shown::of(request, self.run_data(access, asked, deadline).await?, raw))
             }
+            Subject::Recipe(Recipe::Take(plan, lease), _) => {
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                let node = ForClient { executor: self, access, timeout, output: None };
+                let taken = Box::pin(take(&node, &plan, lease, std::future::pending())).await?;
+                Ok(taken.expect("it is not stopped"))
+            }
+            Subject::Recipe(..) => unreachable!("a stream is no line of a batch"),
             Subject::Node(verb) => {
                 let (name, started) = (verb.name(), Instant::now());
                 // Boxed, or each put and get would carry the state of the largest of them.
                 let result = Box::pin(self.answer(access, verb, deadline)).await;
                 self.count(name, started, result.as_ref().err());
-                result
+                Ok(match (result?, status::coordination(&self.coordination)) {
+                    (Answer::Status(report), Some(more)) => Shown::Status(report, more),
+                    (answer, _) => answer.into(),
+                })
             }
         }
     }

@@ -6,8 +6,10 @@
 
 use super::connections::{Connections, HttpPermit};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use http_body_util::{BodyExt, Either, Full, LengthLimitError, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper::header::CONTENT_TYPE;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -17,10 +19,11 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 /// A request with its whole body.
@@ -28,6 +31,22 @@ pub type Request = hyper::Request<Bytes>;
 
 /// An answer with its whole body.
 pub type Response = hyper::Response<Bytes>;
+
+/// The body of a [`stream`], among the extensions of its response.
+#[derive(Clone)]
+struct Pieces(Arc<Mutex<Option<mpsc::Receiver<Bytes>>>>);
+
+type Body = Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
+
+/// What the requests of one connection share.
+struct Served<'a> {
+    service: &'a dyn Service,
+    limits: Limits,
+    place: &'a HttpPermit,
+    stop: &'a CancellationToken,
+    /// Held while a response is made or streamed; the connection is not too old meanwhile.
+    busy: Arc<()>,
+}
 
 /// How long a client may take for the head of a request, and how long a connection may stay idle
 /// between two: longer than the usual scrape interval, so that Prometheus keeps its connection.
@@ -39,6 +58,9 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A connection ends after this time, so that one whose client reads nothing does not keep its
 /// place for ever. Clients connect again by themselves.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// How often an old connection is looked at while it streams, or waits for a lock.
+const BUSY_LOOK_EVERY: Duration = Duration::from_secs(7);
 
 /// How long the request in progress may take when the server stops.
 const STOP_ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -150,7 +172,9 @@ async fn serve_connection(
     stop: CancellationToken,
 ) {
     place.set_idle();
-    let answer = service_fn(|request| answer(service.as_ref(), limits, place, request));
+    let served =
+        Served { service: service.as_ref(), limits, place, stop: &stop, busy: Arc::default() };
+    let answer = service_fn(|request| answer(&served, request));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_WAIT_MAX)
@@ -159,7 +183,7 @@ async fn serve_connection(
     let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        answer_max = ends(&stop) => {
+        answer_max = ends(&served) => {
             connection.as_mut().graceful_shutdown();
             let last = tokio::time::timeout(answer_max, connection).await;
             last.unwrap_or(Ok(()))
@@ -171,19 +195,22 @@ async fn serve_connection(
 }
 
 /// Resolves when a connection has to end. Answers how long the request in progress may still take.
-async fn ends(stop: &CancellationToken) -> Duration {
-    match tokio::time::timeout(CONNECTION_TIME_MAX, stop.cancelled()).await {
-        Ok(()) => STOP_ANSWER_MAX,
-        Err(_elapsed) => LAST_ANSWER_MAX,
+async fn ends(served: &Served<'_>) -> Duration {
+    let mut wait = CONNECTION_TIME_MAX;
+    while tokio::time::timeout(wait, served.stop.cancelled()).await.is_err() {
+        if Arc::strong_count(&served.busy) == 1 {
+            return LAST_ANSWER_MAX;
+        }
+        wait = BUSY_LOOK_EVERY;
     }
+    STOP_ANSWER_MAX
 }
 
 async fn answer(
-    service: &dyn Service,
-    limits: Limits,
-    place: &HttpPermit,
+    served: &Served<'_>,
     request: hyper::Request<Incoming>,
-) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
+) -> Result<hyper::Response<Body>, Infallible> {
+    let Served { service, limits, place, .. } = *served;
     // A client that sends its body too slowly counts as idle since now.
     place.set_idle();
     let (parts, body) = request.into_parts();
@@ -194,7 +221,23 @@ async fn answer(
                 // The connection is closed in a moment, and no request may be begun on it.
                 std::future::pending::<()>().await;
             }
+            let busy = Arc::clone(&served.busy);
             let response = service.answer(Request::from_parts(parts, body.to_bytes())).await;
+            let pieces = response.extensions().get::<Pieces>();
+            if let Some(mut pieces) = pieces.and_then(|pieces| pieces.0.lock().ok()?.take()) {
+                // A task holds `busy`: the body is not polled while its client takes nothing.
+                let (pass, mut passed) = mpsc::channel(1);
+                tokio::spawn(served.stop.clone().run_until_cancelled_owned(async move {
+                    let _busy = busy;
+                    while let Some(Some(piece)) = until_closed(&pass, pieces.recv()).await
+                        && pass.send_timeout(piece, LAST_ANSWER_MAX).await.is_ok()
+                    {
+                    }
+                }));
+                let frames = futures::stream::poll_fn(move |context| passed.poll_recv(context));
+                let frames = frames.map(|piece| Ok(Frame::data(piece))).boxed();
+                return Ok(response.map(|_| Either::Right(StreamBody::new(frames))));
+            }
             place.set_idle();
             response
         }
@@ -210,7 +253,26 @@ async fn answer(
             service.refuse(StatusCode::REQUEST_TIMEOUT, why)
         }
     };
-    Ok(response.map(Full::new))
+    Ok(response.map(|body| Either::Left(Full::new(body))))
+}
+
+/// None if the receiver is gone first.
+async fn until_closed<T>(sender: &mpsc::Sender<Bytes>, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        () = sender.closed() => None,
+        done = work => Some(done),
+    }
+}
+
+/// An answer whose body comes piece by piece, until the sender is dropped. Its connection ends
+/// with it.
+pub(crate) fn stream(media_type: &'static str, pieces: mpsc::Receiver<Bytes>) -> Response {
+    let mut response = with_type(StatusCode::OK, media_type, Bytes::new());
+    for (name, value) in [(header::CONNECTION, "close"), (header::CACHE_CONTROL, "no-store")] {
+        response.headers_mut().insert(name, header::HeaderValue::from_static(value));
+    }
+    response.extensions_mut().insert(Pieces(Arc::new(Mutex::new(Some(pieces)))));
+    response
 }
 
 /// An answer in plain text.

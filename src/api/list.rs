@@ -1,20 +1,23 @@
 //! Lists of keys: page by page out of one unchanging view, so that a list of any length takes
-//! little memory and shows the store as it was at one revision.
+//! little memory and shows the store as it was at one revision. A list of an older revision needs
+//! no view: each page is read from the history.
 
 use super::access::Access;
 use super::backend::{Backend, Reads};
 use super::execute::{Executor, failure};
 use super::send;
 use crate::node::runtime::handle::{OldView, VIEW_ENDED};
-use crate::store::request::Scan;
+use crate::store::range::Detail;
+use crate::store::request::{At, Consistency, Request, Response, Scan};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::peer::store_call::{Found, LISTED_MAX};
+use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::{Page, Record, write_record, write_row};
 use crate::wire::words::request::{Format, LIST_ANSWER_BYTES_MAX};
 use bytes::Bytes;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Keys taken from the view at a time: some tens of kilobytes with values of usual size. Another
 /// node's view gives no more at once.
@@ -27,8 +30,8 @@ const PAGE_BYTES: usize = 1 << 20;
 const OUTPUT_BYTES: usize = 64 << 10;
 
 /// A list being read.
-pub(super) struct Listing<'a, V> {
-    view: OldView<Arc<V>>,
+pub(super) struct Listing<'a, B: Backend> {
+    source: Source<'a, B>,
     access: &'a Access,
     prefix: Bytes,
     after: Option<Bytes>,
@@ -42,11 +45,17 @@ pub(super) struct Listing<'a, V> {
     revision: u64,
 }
 
-impl<V: Reads> Listing<'_, V> {
-    /// Reads the next keys.
-    async fn read(&mut self) -> Result<(), Failure> {
+/// Where pages come from.
+enum Source<'a, B: Backend> {
+    View(OldView<Arc<B::View>>),
+    /// With the time for each page.
+    History(&'a Executor<B>, At, Consistency, Duration),
+}
+
+impl<B: Backend> Listing<'_, B> {
+    async fn page_of_view(&self, view: &OldView<Arc<B::View>>) -> Result<Found, Failure> {
         let left = self.left.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS as u64) as usize);
-        let view = self.view.with(|view| Arc::clone(view)).ok_or_else(|| {
+        let view = view.with(|view| Arc::clone(view)).ok_or_else(|| {
             let hint = "list again and read the output at once, or in parts: --limit N --after KEY";
             Failure::new(Code::Busy, format!("the list is incomplete: {VIEW_ENDED}"), hint)
         })?;
@@ -56,6 +65,25 @@ impl<V: Reads> Listing<'_, V> {
         if view.origin().is_some() {
             shorten(&mut found, self.keys_only);
         }
+        Ok(found)
+    }
+
+    /// Reads the next keys.
+    async fn read(&mut self) -> Result<(), Failure> {
+        let found = match &self.source {
+            Source::View(view) => self.page_of_view(view).await?,
+            Source::History(executor, at, consistency, timeout) => {
+                // Later pages are read at the revision of the first.
+                let at = if self.revision > 0 { At::Revision(self.revision) } else { *at };
+                let (prefix, after, limit) = (self.prefix.clone(), self.after.clone(), self.left);
+                let (detail, consistency) = (Detail::of(self.keys_only), *consistency);
+                let asked = Request::List(Scan { prefix, after, limit, detail, consistency, at });
+                let response =
+                    executor.wait_for(self.access, asked.into(), Instant::now() + *timeout);
+                let Response::Listed(page) = response.await? else { return Err(mismatch()) };
+                Found { revision: page.revision, records: page.items, ended: !page.more }
+            }
+        };
         self.more = !found.ended;
         self.revision = found.revision;
         self.after = found.records.last().map(|record| record.key.clone()).or(self.after.take());
@@ -161,17 +189,26 @@ fn shorten(page: &mut Found, keys_only: bool) {
 
 /// Makes a list ready that was admitted: the read that it starts from.
 pub(super) async fn open<'a, B: Backend>(
-    executor: &Executor<B>,
+    executor: &'a Executor<B>,
     access: &'a Access,
-    Scan { prefix, after, limit, keys_only, consistency }: Scan,
+    Scan { prefix, after, limit, detail, consistency, at }: Scan,
     deadline: Instant,
-) -> Result<Listing<'a, B::View>, Failure> {
-    let view = executor.view(consistency, deadline).await?;
-    let origin = view.origin();
-    let view = OldView::new(Arc::new(view), origin);
-    let (left, ready, more, revision) = (limit, None, true, 0);
+) -> Result<Listing<'a, B>, Failure> {
+    let source = if at == At::Newest {
+        let view = executor.view(consistency, deadline).await?;
+        let origin = view.origin();
+        Source::View(OldView::new(Arc::new(view), origin))
+    } else {
+        Source::History(
+            executor,
+            at,
+            consistency,
+            deadline.saturating_duration_since(Instant::now()),
+        )
+    };
+    let (left, keys_only, ready, more, revision) = (limit, detail == Detail::Keys, None, true, 0);
     let mut listing =
-        Listing { view, access, prefix, after, left, keys_only, ready, more, revision };
+        Listing { source, access, prefix, after, left, keys_only, ready, more, revision };
     listing.read().await?;
     Ok(listing)
 }

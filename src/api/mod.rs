@@ -6,6 +6,7 @@
 //! * [`data`] runs one request about keys, and [`execute`] any other command. [`exec`] is one
 //!   `ssh node paxos …`, and [`list`] streams its long answers. [`batch`] and [`rpc`] are many
 //!   requests on one channel. [`snapshot`] copies the whole store.
+//! * [`recipes`] runs watches and locks for a client. [`refusals`] explains what the store refuses.
 //! * [`health`] answers supervisors: is the node alive, has it started, does it serve.
 //! * [`http`] is a small server for clients that do not speak SSH, as the kubelet.
 //! * [`local`] is the socket that only root and the node's owner can open; [`socket`] binds it.
@@ -30,6 +31,8 @@ mod list;
 pub mod local;
 mod logs;
 mod protocol;
+mod recipes;
+mod refusals;
 mod rpc;
 mod settings;
 mod snapshot;
@@ -74,7 +77,7 @@ impl<B> Clone for Api<B> {
 impl<B: Backend> Api<B> {
     /// Answers from `backend`; `log_path` is the node's own log, for `paxos logs`.
     pub fn new(backend: B, metrics: Arc<Metrics>, log_path: PathBuf) -> Api<B> {
-        let executor = Executor::new(backend, &metrics.api, log_path);
+        let executor = Executor::new(backend, &metrics, log_path);
         Api { executor: Arc::new(executor), metrics }
     }
 

@@ -9,9 +9,11 @@ use super::access::Access;
 use super::backend::Backend;
 use super::execute::{Executor, GRACE};
 use super::{data, exec, finish, send};
-use crate::store::request::{Response, Scan};
+use crate::store::events::{Events, Position};
+use crate::store::request::{Effect, Response};
 use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
+use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
 use crate::wire::rpc::{self, Framed};
@@ -26,6 +28,9 @@ use tokio::sync::Notify;
 /// Requests of one channel whose answers are not sent yet. More are not read, and so held back at
 /// their sender.
 const IN_FLIGHT_MAX: usize = 1024;
+
+/// Polls of watches that wait on one channel. They are idle, so they do not count as in flight.
+const POLLS_MAX: usize = 32 * 1024;
 
 /// Bytes of one channel's requests and unsent values from which on no more requests are read.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
@@ -45,6 +50,8 @@ struct Call {
     started: Instant,
     /// From when on the driver counts as stuck; none for a list, which has its own timers.
     overdue: Option<Instant>,
+    /// Where its watch is, if it is a poll.
+    watch: Option<Position>,
 }
 
 #[derive(Default)]
@@ -52,14 +59,16 @@ struct State {
     /// By tickets of our own, for a client may use an id twice.
     running: BTreeMap<u64, Call>,
     last_ticket: u64,
+    /// How many of them are polls.
+    polls: usize,
     /// Not encoded yet: values are shared with the store until then.
     unsent: VecDeque<(Call, Result<Response, Failure>)>,
     /// Bytes of the requests that are running or unsent, and of the values in `unsent`.
     bytes: usize,
     /// Whether `unsent` holds a list. No other is read meanwhile, for each is a copy.
     has_unsent_list: bool,
-    /// For the task to read.
-    lists: Vec<(u64, Scan, Instant)>,
+    /// For the task to run.
+    lists: Vec<(u64, Box<ClientRequest>, Instant)>,
     /// More input is being read, so more answers are about to come.
     has_more: bool,
     /// Input waits for room.
@@ -72,7 +81,7 @@ struct State {
 
 impl State {
     fn in_flight(&self) -> usize {
-        self.running.len() + self.unsent.len()
+        self.running.len() - self.polls + self.unsent.len()
     }
 
     fn has_room(&self) -> bool {
@@ -122,17 +131,23 @@ impl<B: Backend> Calls<B> {
         let Framed { id, timeout, asked } = request;
         let (deadline, facts) = (started + timeout, asked.request.facts());
         let overdue = facts.scan().is_none().then(|| deadline + GRACE);
-        let call =
-            Call { id, bytes, name: data::name(&asked), writes: facts.writes(), started, overdue };
-        let ticket = self.enter(call, has_more);
+        let watch = if let Effect::Watch(poll) = facts.effect { Some(poll.from) } else { None };
+        let (name, writes) = (data::name(&asked), facts.writes());
+        let bytes = if watch.is_some() { 0 } else { bytes };
+        let ticket =
+            self.enter(Call { id, bytes, name, writes, started, overdue, watch }, has_more);
+        if watch.is_some() && self.lock().polls > POLLS_MAX {
+            let message = format!("this connection has {POLLS_MAX} watches already");
+            return self.end(ticket, Err(Failure::new(Code::Busy, message, "use another one")));
+        }
         if let Err(failure) = self.executor.admit(&self.access, &asked) {
             return self.end(ticket, Err(failure));
         }
         // The driver must not keep the channel of a client that is gone.
         let calls = Arc::downgrade(self);
         let done = move |result| calls.upgrade().map_or((), |calls| calls.end(ticket, result));
-        if let Some(scan) = self.executor.start(&self.access, asked, deadline, done) {
-            self.lock().lists.push((ticket, scan, deadline));
+        if let Some(asked) = self.executor.start(&self.access, asked, deadline, done) {
+            self.lock().lists.push((ticket, asked, deadline));
             self.attention.notify_one();
         }
     }
@@ -145,36 +160,40 @@ impl<B: Backend> Calls<B> {
         }
         state.has_more = has_more;
         state.bytes += call.bytes;
+        state.polls += usize::from(call.watch.is_some());
         state.last_ticket += 1;
         state.running.insert(state.last_ticket, call);
         state.last_ticket
     }
 
     /// A request has its answer, unless it was given up before.
-    fn end(&self, ticket: u64, result: Result<Response, Failure>) {
+    fn end(&self, ticket: u64, mut result: Result<Response, Failure>) {
         let state = &mut *self.lock();
         let Some(mut call) = state.running.remove(&ticket) else { return };
-        self.executor.count(call.name, call.started, result.as_ref().err());
+        state.polls -= usize::from(call.watch.is_some());
+        match (call.watch, &mut result) {
+            // A slow client must not keep history in memory; it asks for these events again.
+            (Some(next), Ok(events)) if state.bytes >= IN_FLIGHT_BYTES_MAX => {
+                *events = Response::Events(Events { events: Vec::new(), next });
+            }
+            (Some(_), _) => {}
+            (None, _) => self.executor.count(call.name, call.started, result.as_ref().err()),
+        }
+        let is_list = matches!(result, Ok(Response::Listed(_)));
+        let bytes = result.as_ref().map_or(0, Response::bytes);
         let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_held;
-        if is_alone && self.send_at_once(&call, &result) {
+        if is_alone && !is_list && self.send_at_once(&call, &result, ANSWER_BYTES + bytes) {
             state.bytes -= call.bytes;
         } else {
-            if let Ok(Response::Value(stored)) = &result {
-                call.bytes += stored.value.len();
-                state.bytes += stored.value.len();
-            }
-            state.has_unsent_list |= matches!(result, Ok(Response::Listed(_)));
+            call.bytes += bytes;
+            state.bytes += bytes;
+            state.has_unsent_list |= is_list;
             state.unsent.push_back((call, result));
             self.attention.notify_one();
         }
     }
 
-    fn send_at_once(&self, call: &Call, result: &Result<Response, Failure>) -> bool {
-        let bytes = match result {
-            Ok(Response::Value(stored)) => ANSWER_BYTES + stored.value.len(),
-            Ok(Response::Listed(_)) => return false,
-            _ => ANSWER_BYTES,
-        };
+    fn send_at_once(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
         bytes <= SHORTCUT_BYTES_MAX && {
             let mut out = Vec::with_capacity(bytes);
             rpc::put_response(call.id, result.as_ref(), &mut out);
@@ -262,7 +281,7 @@ pub(super) async fn serve<B: Backend>(
             (
                 std::mem::take(&mut state.lists),
                 state.corrupt.clone(),
-                state.in_flight() == 0,
+                state.in_flight() + state.polls == 0,
                 state.alarm,
             )
         };
@@ -271,8 +290,8 @@ pub(super) async fn serve<B: Backend>(
         } else if has_ended && is_idle {
             return finish(output, 0).await;
         }
-        lists.extend(scans.into_iter().map(|(ticket, scan, deadline)| async move {
-            calls.end(ticket, calls.executor.collect(&calls.access, scan, deadline).await);
+        lists.extend(scans.into_iter().map(|(ticket, asked, deadline)| async move {
+            calls.end(ticket, calls.executor.finish(&calls.access, *asked, deadline).await);
         }));
         let may_list = !lists.is_empty() && !calls.lock().has_unsent_list;
         if let Some(alarm) = alarm.filter(|alarm| timer.deadline().into_std() != *alarm) {

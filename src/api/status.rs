@@ -4,9 +4,11 @@ use crate::node::observe::status::{
     AutopilotStatus, Gossiped, Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName,
     SnapshotStatus, TransferStatus,
 };
+use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::watchdog::Stall;
 use crate::transport::pki::keyring::{CertificateLife, Standing};
 use crate::wire::build::Build;
+use crate::wire::show::coordination::CoordinationReport;
 use crate::wire::show::report::{
     AutopilotReport, BallotReport, BundleReport, CertificateReport, CertificatesReport,
     GossipReport, HealthReport, HttpReport, JsonId, MemberReport, QuorumReport, SnapshotReport,
@@ -202,4 +204,21 @@ fn peer_state(state: PeerState) -> &'static str {
 /// Whole microseconds: no measurement here is finer, and long fractions are hard to read.
 fn seconds(span: Duration) -> f64 {
     span.as_micros() as f64 / 1e6
+}
+
+/// History, watches and leases; none without a store, or below cluster version 4.
+pub(super) fn coordination(metrics: &CoordinationMetrics) -> Option<CoordinationReport> {
+    let count = |gauge: i64| u64::try_from(gauge).unwrap_or_default();
+    let report = CoordinationReport {
+        history_oldest_revision: count(metrics.history_oldest_revision.get()),
+        history_seconds: count(metrics.history_seconds.get()),
+        history_bytes: count(metrics.history_bytes.get()),
+        history_bytes_max: count(metrics.history_bytes_max.get()),
+        history_short: metrics.history_short.get() > 0,
+        watchers: count(metrics.watchers.get()),
+        watchers_lagging: count(metrics.watchers_lagging.get()),
+        leases: count(metrics.leases.get()),
+        leases_expired: metrics.leases_expired.get(),
+    };
+    (report.history_bytes_max > 0).then_some(report)
 }

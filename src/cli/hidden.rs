@@ -1,6 +1,7 @@
 //! Words that this program says to itself, and that no help mentions.
 
 use super::daemon::supervise;
+use super::paxos::guard;
 use super::{exit, output, survey};
 use crate::controller::agent;
 use crate::controller::agent::background::{self, DAEMONISE, SUPERVISE};
@@ -22,6 +23,8 @@ pub(super) fn run(args: &[OsString]) -> Option<u8> {
         AGENT => Some(become_agent()),
         SURVEY => Some(survey::run(rest)),
         TUNNEL => Some(become_tunnel(rest)),
+        guard::GUARD => Some(guard::guard()),
+        guard::GATE => Some(guard::gate(rest)),
         _ => None,
     }
 }

@@ -12,7 +12,7 @@ use super::rpc::{CallError, RpcClient};
 use super::ssh_config::Node;
 use crate::transport::client::{self, Connection, DialError};
 use crate::transport::settings::Settings;
-use crate::wire::client_request::{ClientRequest, Response};
+use crate::wire::client_request::{ClientRequest, ClientSequence, Response};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::rpc::{Call, Reply};
 use std::future::Future;
@@ -208,6 +208,13 @@ impl<N: Opens> Cluster<N> {
         may_be_applied: &mut bool,
     ) -> Result<Refusal, Failure> {
         match error {
+            CallError::Lost(reason) | CallError::NotSent(reason) if is_too_old(call, &reason) => {
+                let message =
+                    "this request needs cluster version 4, and a node runs an older program";
+                let hint =
+                    "upgrade the nodes, then raise the version: see paxos-ctl upgrade --help";
+                Err(Failure::new(Code::ConditionFailed, message, hint))
+            }
             CallError::NotSent(reason) => {
                 self.leave(generation).await;
                 Ok(Refusal::Unserved(reason))
@@ -221,6 +228,10 @@ impl<N: Opens> Cluster<N> {
                 Ok(Refusal::Unserved(reason))
             }
             CallError::Failed(failure) => match failure.code {
+                // The client's own session has ended, so no node can serve this id.
+                Code::SessionExpired if is_in_session(call) => {
+                    Err(if *may_be_applied { out_of_time(&failure.message, true) } else { failure })
+                }
                 // The node knows that nothing was applied; another may do better.
                 Code::NoQuorum | Code::SessionExpired => {
                     self.leave(generation).await;
@@ -294,6 +305,17 @@ impl<N: Opens> Cluster<N> {
     }
 }
 
+/// Whether a node of a released version has ended the channel because it does not know the request.
+/// While such a node is a member, the cluster is below version 4.
+fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
+    const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
+    call.request.facts().cluster_version > 1 && SAID.iter().any(|said| reason.contains(said))
+}
+
+fn is_in_session(call: &ClientRequest) -> bool {
+    call.request_id.as_deref().and_then(ClientSequence::parse).is_some()
+}
+
 fn left_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
@@ -341,6 +363,16 @@ fn out_of_time(last: &str, may_be_applied: bool) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_released_node_is_recognised_by_how_it_refuses_a_newer_request() {
+        use crate::wire::client_request::{Request, Scan};
+        let said = "the node ended it with 65 paxos: the stream of requests cannot be read any \
+                    further: reading a rpc request failed: there is no kind 5; upgrade this node";
+        assert!(is_too_old(&Request::ListLeases.into(), said));
+        assert!(!is_too_old(&Request::ListLeases.into(), "the connection was reset"));
+        assert!(!is_too_old(&Request::List(Scan::default()).into(), said));
+    }
 
     /// The client has to know that it should come again, and not look for a quorum.
     #[test]

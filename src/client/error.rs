@@ -4,7 +4,7 @@
 //! After [`Error::UnknownOutcome`] a write may have been applied. After all others that have a name
 //! here it was not; [`Error::Other`] says in its text what to do.
 
-use crate::wire::failure::{Code, Failure};
+use crate::wire::failure::{Code, Failure, NewCode};
 use thiserror::Error;
 
 /// A failed call. The [`Failure`] says what was tried, what went wrong and what to do next.
@@ -39,9 +39,18 @@ pub enum Error {
     #[error("{}", text(.0))]
     NoSpace(Failure),
     /// A key, a value or a request id is not valid: empty, too long, or an id that another write
-    /// had.
+    /// had. Or a revision is in the future.
     #[error("{}", text(.0))]
     Invalid(Failure),
+    /// The history no longer has the revision; `revision` is the oldest that would work.
+    #[error("{}", text(.0))]
+    Compacted(Failure),
+    /// Another holds the lock, and the wait is over.
+    #[error("{}", text(.0))]
+    NotAcquired(Failure),
+    /// A lease or a lock must count as ended; its holder has to stop.
+    #[error("{}", text(.0))]
+    Lost(Failure),
     /// The ssh_config, or a file that it names, cannot be used.
     #[error("{}", text(.0))]
     Settings(Failure),
@@ -54,10 +63,23 @@ fn text(failure: &Failure) -> String {
     format!("{}; {}", failure.message, failure.hint)
 }
 
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
+        Error::new(failure, None)
+    }
+}
+
 impl Error {
     /// The error for a failure; of a write, with the request id that it had.
     pub(super) fn new(failure: Failure, request_id: Option<String>) -> Error {
+        match failure.new_code() {
+            Some(NewCode::Compacted) => return Error::Compacted(failure),
+            Some(NewCode::FutureRevision) => return Error::Invalid(failure),
+            Some(NewCode::Lost) => return Error::Lost(failure),
+            None => {}
+        }
         match (failure.code, request_id) {
+            (Code::NotAcquired, _) => Error::NotAcquired(failure),
             (Code::UnknownOutcome, Some(request_id)) => {
                 Error::UnknownOutcome { failure, request_id }
             }

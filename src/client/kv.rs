@@ -5,11 +5,15 @@
 
 use super::cluster::Cluster;
 use super::command::Command;
-use super::endpoint::AskError;
+use super::endpoint::{AskError, NodeEndpoint};
 use super::error::Error;
 use super::login::Login;
+use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
-use crate::wire::client_request::{ClientRequest, Condition, Consistency, Request, Response, Scan};
+use crate::recipes::Ask;
+use crate::wire::client_request::{
+    At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
+};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::rpc;
 use crate::wire::show::answer::Record;
@@ -48,6 +52,7 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub struct Client {
     cluster: Arc<Cluster<Login>>,
+    session: Arc<Session>,
     timeout: Duration,
     request_id: Option<String>,
 }
@@ -107,8 +112,13 @@ impl Client {
 
     /// A client of these nodes, of which there is at least one.
     pub(crate) fn of(nodes: Vec<Node>) -> Client {
-        let cluster = Arc::new(Cluster::new(nodes.into_iter().map(Login::new).collect()));
-        Client { cluster, timeout: TIMEOUT_DEFAULT, request_id: None }
+        Client::over(nodes.into_iter().map(|node| NodeEndpoint::Node(Box::new(node))).collect())
+    }
+
+    /// The same for nodes and local sockets.
+    pub(crate) fn over(endpoints: Vec<NodeEndpoint>) -> Client {
+        let cluster = Arc::new(Cluster::new(endpoints.into_iter().map(Login::new).collect()));
+        Client { cluster, session: Arc::default(), timeout: TIMEOUT_DEFAULT, request_id: None }
     }
 
     /// The same client with another time limit for each call instead of 5 seconds; at most
@@ -131,8 +141,11 @@ impl Client {
     /// # Errors
     /// [`Error::NotFound`] if it does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
-        let key = copy(key);
-        let request = Request::Get { key: key.clone(), consistency: Consistency::Linearizable };
+        self.read_key(copy(key), At::Newest).await
+    }
+
+    pub(super) async fn read_key(&self, key: Bytes, at: At) -> Result<Entry, Error> {
+        let request = Request::Get { key: key.clone(), consistency: Consistency::Linearizable, at };
         match self.read(request, self.timeout).await? {
             Response::Value(stored) => {
                 Ok(Entry { key, value: stored.value, revision: stored.mod_revision })
@@ -146,12 +159,7 @@ impl Client {
     /// # Errors
     /// [`Error::UnknownOutcome`] if it may have been written.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<u64, Error> {
-        self.write(Request::Put {
-            key: copy(key),
-            value: copy(value),
-            condition: Condition::Always,
-        })
-        .await
+        self.put_with(key, value, Attach::None).await
     }
 
     /// Compare and set: writes a key only if `revision` is still that of its last change, or, with
@@ -166,7 +174,8 @@ impl Client {
         value: impl AsRef<[u8]>,
     ) -> Result<u64, Error> {
         let condition = Condition::unchanged_since(revision);
-        self.write(Request::Put { key: copy(key), value: copy(value), condition }).await
+        let (key, value) = (copy(key), copy(value));
+        self.write(Request::Put { key, value, condition, lease: Attach::None }).await
     }
 
     /// Removes a key. Returns the revision of this change.
@@ -191,8 +200,9 @@ impl Client {
                 prefix: prefix.clone(),
                 after: entries.last().map(|entry| entry.key.clone()),
                 limit: None,
-                keys_only: false,
+                detail: Detail::Values,
                 consistency: Consistency::Linearizable,
+                at: At::Newest,
             };
             let left = deadline.saturating_duration_since(Instant::now());
             let response = self.read(Request::List(scan), left).await?;
@@ -209,15 +219,20 @@ impl Client {
         self.ask(&mut request.into(), timeout).await.map_err(|failure| Error::new(failure, None))
     }
 
-    async fn write(&self, request: Request) -> Result<u64, Error> {
-        let id = self.request_id.as_deref().map(|id| parse_id(id.as_bytes(), "--request-id"));
-        let request_id = id.transpose().map_err(|failure| Error::new(failure, None))?;
-        let mut asked = ClientRequest { request, request_id };
-        match self.ask(&mut asked, self.timeout).await {
-            Ok(Response::Written { revision }) => Ok(revision),
-            Ok(_) => Err(mismatch()),
-            Err(failure) => Err(Error::new(failure, asked.request_id)),
+    pub(super) async fn write(&self, request: Request) -> Result<u64, Error> {
+        match self.call(request).await? {
+            Response::Written { revision } => Ok(revision),
+            _ => Err(mismatch()),
         }
+    }
+
+    /// Any request; a write has the request id that the program chose, if it did.
+    pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
+        let id = self.request_id.as_deref().filter(|_| request.facts().writes());
+        let request_id = id.map(|id| parse_id(id.as_bytes(), "--request-id")).transpose()?;
+        let mut asked = ClientRequest { request, request_id };
+        let answered = self.ask(&mut asked, self.timeout).await;
+        answered.map_err(|failure| Error::new(failure, asked.request_id))
     }
 
     /// Runs a command at a node, as `ssh node COMMAND` does, on the connection that calls use.
@@ -238,14 +253,43 @@ impl Client {
         timeout: Duration,
     ) -> Result<Response, Failure> {
         asked.check()?;
-        if !asked.is_repeatable() {
-            asked.request_id = Some(format!("{:032x}", rand::random::<u128>()));
+        if asked.is_repeatable() {
+            return self.cluster.ask(asked, timeout).await;
         }
-        self.cluster.ask(asked, timeout).await
+        let started = Instant::now();
+        if let Some(numbered) = self.session.next(started) {
+            asked.request_id = Some(numbered.id());
+            let answered = self.cluster.ask(asked, timeout).await;
+            match answered.as_ref().map_err(|failure| failure.code) {
+                // Nothing was written, so it is sent once more, outside of the session.
+                Err(Code::SessionExpired) => numbered.end_session(),
+                Err(Code::UnknownOutcome) => {
+                    numbered.end_session();
+                    return answered;
+                }
+                Err(_) => return answered,
+                Ok(_) => {
+                    numbered.succeeded();
+                    return answered;
+                }
+            }
+        }
+        asked.request_id = Some(random_id());
+        self.cluster.ask(asked, timeout.saturating_sub(started.elapsed())).await
     }
 }
 
-fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
+impl Ask for Client {
+    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+        Client::ask(self, &mut request.into(), timeout).await
+    }
+
+    fn timeout(&self) -> Duration {
+        self.timeout
+    }
+}
+
+pub(super) fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(bytes.as_ref())
 }
 
@@ -260,7 +304,7 @@ fn settings(error: ConfigError) -> Failure {
     Failure::told(Code::BadSettings, &error.to_string(), hint)
 }
 
-fn mismatch() -> Error {
+pub(super) fn mismatch() -> Error {
     Error::Other(rpc::mismatch())
 }
 
@@ -269,7 +313,7 @@ mod tests {
     use super::*;
     use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
     use crate::transport::pki::certify;
-    use crate::wire::client_request::Kind;
+    use crate::wire::client_request::{KeyRange, Kind, Op, Txn};
 
     /// The match is exhaustive, so a new request needs a method here.
     #[tokio::test]
@@ -286,6 +330,15 @@ mod tests {
                 Kind::Get => client.get(key).await.err(),
                 Kind::Delete => client.delete(key).await.err(),
                 Kind::List => client.list(key).await.err(),
+                Kind::Txn => client.txn(Txn::of(vec![Op::get(key)])).await.err(),
+                Kind::Watch => client.watch(KeyRange::key(key), Default::default()).await.err(),
+                Kind::Lease => client.lease(Duration::MAX).await.err(),
+                Kind::Lock => client.lock(key, Default::default()).await.err(),
+                Kind::Elect => client.elect(key, "v", Default::default()).await.err(),
+                Kind::Export => client.export(key).await.err(),
+                Kind::Import => client.import(&key).await.err(),
+                // It names no key.
+                Kind::Compact => continue,
             };
             assert!(matches!(error, Some(Error::Invalid(_))), "{kind:?}: {error:?}");
         }

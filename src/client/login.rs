@@ -2,34 +2,42 @@
 //! instead of dialling until its deadline.
 
 use super::cluster::{Open, Opens, connect};
-use super::endpoint::AskError;
-use super::ssh_config::Node;
+use super::endpoint::{AskError, NodeEndpoint};
+use super::rpc::RpcClient;
+use crate::transport::RPC_SUBSYSTEM;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// A node to log in at.
 pub(super) struct Login {
-    node: Node,
+    endpoint: NodeEndpoint,
+    name: String,
     refused_key: AtomicBool,
 }
 
 impl Login {
     /// Nothing is dialled yet.
-    pub(super) fn new(node: Node) -> Login {
-        Login { node, refused_key: AtomicBool::new(false) }
+    pub(super) fn new(endpoint: NodeEndpoint) -> Login {
+        Login { name: endpoint.name(), endpoint, refused_key: AtomicBool::new(false) }
     }
 }
 
 impl Opens for Login {
     async fn open(&self, limit: Duration) -> Result<Open, String> {
-        let opened = connect(&self.node, limit).await;
+        let opened = match &self.endpoint {
+            NodeEndpoint::Node(node) => connect(node, limit).await,
+            socket => socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await.map(|stream| Open {
+                client: RpcClient::start(stream.input, stream.output),
+                connection: None,
+            }),
+        };
         let refused = matches!(opened, Err(AskError::Denied(_)));
         self.refused_key.store(refused, Ordering::Relaxed);
         opened.map_err(|error| error.to_string())
     }
 
     fn name(&self) -> &str {
-        &self.node.name
+        &self.name
     }
 
     fn refused_key(&self) -> bool {

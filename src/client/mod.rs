@@ -1,7 +1,7 @@
 //! The Rust client: how a program reaches a cluster's nodes.
 //!
-//! Programs use [`Client`], or [`blocking::Client`] without `async`: `get`, `put`, `cas`, `delete`
-//! and `list`. `docs/programs.md` is its manual. Below it:
+//! Programs use [`Client`], or [`blocking::Client`] without `async`: keys, transactions,
+//! watches, leases and locks. `docs/programs.md` is its manual. Below it:
 //!
 //! * [`ssh_config`] reads which nodes there are, from the same file that the stock ssh uses.
 //! * [`endpoint`] is a node over SSH, or the socket of the node on this machine. It takes one
@@ -22,13 +22,23 @@ pub(crate) mod command;
 pub mod endpoint;
 mod error;
 pub mod first;
+mod guards;
+mod history;
 mod kv;
 mod login;
 pub mod rpc;
+mod session;
 pub mod ssh_config;
+mod watch;
 
+pub use crate::wire::client_request::{
+    Attach, Compare, Detail, Event, Item, Items, KeyRange, LeaseId, LeaseInfo, Op, OpResult,
+    RangeRead, Relation, SortBy, Target, Txn, TxnResult,
+};
 pub use error::Error;
+pub use guards::{Lease, Lock, LockOptions};
 pub use kv::{Client, Entry, TIMEOUT_MAX};
+pub use watch::{Watch, WatchOptions};
 
 /// The names that [`endpoint`] was released with.
 #[doc(hidden)]

@@ -6,6 +6,7 @@
 //! channel breaks, every call under way ends with [`CallError::Lost`], which says that it may have
 //! been heard.
 
+use super::endpoint::{StreamInput, StreamOutput};
 use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
@@ -77,6 +78,18 @@ impl Sends for ChannelSender {
 impl Sends for DirectChannel {
     async fn send(&mut self, bytes: Bytes) -> bool {
         DirectChannel::send(self, bytes).await.is_ok()
+    }
+}
+
+impl Sends for StreamInput {
+    async fn send(&mut self, bytes: Bytes) -> bool {
+        StreamInput::send(self, bytes).await.is_ok()
+    }
+}
+
+impl Receives for StreamOutput {
+    async fn next(&mut self) -> ChannelEvent {
+        StreamOutput::next(self).await
     }
 }
 
@@ -158,9 +171,7 @@ impl Shared {
 
     /// Sends a small request without the writer's task, if that is idle.
     fn send_at_once(&self, id: u64, timeout: Duration, asked: &ClientRequest) -> bool {
-        let facts = asked.request.facts();
-        let parts = [Some(facts.key()), facts.adds(), facts.compares()];
-        let bytes = REQUEST_BYTES + parts.into_iter().flatten().map(Bytes::len).sum::<usize>();
+        let bytes = REQUEST_BYTES + asked.request.bytes();
         self.shortcut.as_ref().is_some_and(|shortcut| {
             bytes <= SHORTCUT_BYTES_MAX && {
                 let mut out = Vec::with_capacity(bytes);

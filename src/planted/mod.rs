@@ -297,5 +297,43 @@ mod switch {
         LostReadWaits = "lost-read-waits",
         /// A recovery carries votes of the other survivors, and not what they know to be chosen.
         LearnedNotCarried = "learned-not-carried",
+        /// A transaction executes only its first operation.
+        TxnTorn = "txn-torn",
+        /// The first compare of a transaction always holds.
+        FirstCompareIgnored = "first-compare-ignored",
+        /// The reads of a transaction do not see its writes.
+        TxnReadsMissItsWrites = "txn-reads-miss-its-writes",
+        /// A read of the past leaves out the keys that were changed since.
+        PastShowsOnlyUnchanged = "past-shows-only-unchanged",
+        /// A compaction drops the changes at its own revision too.
+        CompactsTooMuch = "compacts-too-much",
+        /// A watch from a compacted revision begins at the oldest change instead.
+        WatchSkipsCompacted = "watch-skips-compacted",
+        /// A watch goes on at the revision of its last event.
+        WatchRepeatsRevision = "watch-repeats-revision",
+        /// A watch of a prefix is not woken, and moves on.
+        PrefixWatchNotWoken = "prefix-watch-not-woken",
+        /// A snapshot holds no history.
+        SnapshotWithoutHistory = "snapshot-without-history",
+        /// A lease gets a second less than it was granted.
+        LeaseEndsEarly = "lease-ends-early",
+        /// No slot ends the leases that are due.
+        LeasesNeverEnd = "leases-never-end",
+        /// Each new leader gives all leases their whole time again.
+        ElectionResetsLeases = "election-resets-leases",
+        /// All the time of an outage counts for leases.
+        OutageUsesLeases = "outage-uses-leases",
+        /// A renewal is answered, and changes nothing.
+        RenewalIgnored = "renewal-ignored",
+        /// A node answers a renewal from its own store, without the log.
+        RenewalFromMemory = "renewal-from-memory",
+        /// A key that is written again still ends with its old lease.
+        KeyStaysAttached = "key-stays-attached",
+        /// A contender whose key is gone takes the lock once nobody is before it.
+        LockWithoutOwnKey = "lock-without-own-key",
+        /// A lock is granted to one holder more than it has room for.
+        OneHolderTooMany = "one-holder-too-many",
+        /// A holder believes in its lease for longer than its time.
+        HolderTrustsTooLong = "holder-trusts-too-long",
     }
 }

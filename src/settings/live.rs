@@ -57,7 +57,7 @@ pub struct Standing {
 /// The receiver of new settings.
 struct Node {
     /// Applies settings to the parts of the node.
-    apply: Box<dyn Fn(&Settings) + Send>,
+    apply: Box<dyn Fn(&Loaded) + Send>,
     metrics: ConfigMetrics,
 }
 
@@ -118,8 +118,17 @@ impl LiveSettings {
     /// Applies the values in force to the parts of the node, now and after each change, and counts
     /// reloads in the node's metrics.
     pub fn connect(&self, metrics: ConfigMetrics, apply: impl Fn(&Settings) + Send + 'static) {
+        self.connect_all(metrics, move |loaded| apply(&loaded.settings));
+    }
+
+    /// The same with the values that [`Settings`] has no field for.
+    pub(crate) fn connect_all(
+        &self,
+        metrics: ConfigMetrics,
+        apply: impl Fn(&Loaded) + Send + 'static,
+    ) {
         let mut turn = self.turn();
-        apply(&self.standing.load().loaded.settings);
+        apply(&self.standing.load().loaded);
         turn.node = Some(Node { apply: Box::new(apply), metrics });
     }
 
@@ -228,10 +237,10 @@ impl LiveSettings {
         };
         let changes = changes(&before.loaded, &new);
         let loaded = merge(&before.loaded, new);
-        if loaded.settings != before.loaded.settings
+        if (&loaded.settings, &loaded.added) != (&before.loaded.settings, &before.loaded.added)
             && let Some(node) = &turn.node
         {
-            (node.apply)(&loaded.settings);
+            (node.apply)(&loaded);
         }
         let told = |reloads: bool| {
             let told = changes.iter().filter(|change| change.definition.reloads == reloads);
@@ -255,9 +264,8 @@ fn content(read: &io::Result<Vec<u8>>) -> Content {
 
 /// The settings whose values differ. Derived values are not listed.
 fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
-    let (mut before, mut after) = (old.settings.clone(), new.settings.clone());
     let change = |definition: &'static Definition| {
-        let (before, after) = (definition.kind.show(&mut before), definition.kind.show(&mut after));
+        let (before, after) = (old.value(definition), new.value(definition));
         let is_given = [old, new].iter().any(|loaded| loaded.source(definition) != Source::Default);
         (before != after && is_given).then_some(Change { definition, before, after })
     };
@@ -268,7 +276,10 @@ fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
 fn merge(old: &Loaded, mut new: Loaded) -> Loaded {
     let mut merged = old.clone();
     for definition in DEFINITIONS.iter().filter(|definition| definition.reloads) {
-        definition.kind.copy(&mut new.settings, &mut merged.settings);
+        match definition.is_added() {
+            true => definition.kind.copy(&mut new.added, &mut merged.added),
+            false => definition.kind.copy(&mut new.settings, &mut merged.settings),
+        }
         match new.sources.get(definition.key) {
             Some(source) => merged.sources.insert(definition.key, *source),
             None => merged.sources.remove(definition.key),

@@ -19,6 +19,8 @@ const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 pub struct Loaded {
     /// The values.
     pub settings: Settings,
+    /// Those of [added](Definition::is_added) settings.
+    pub(super) added: Settings,
     /// The source of each setting that is given.
     pub(super) sources: BTreeMap<&'static str, Source>,
 }
@@ -44,7 +46,7 @@ impl Loaded {
         finder.file(&encoding::decode_lossy(bytes)).map_err(|problem| vec![problem])?;
         let is_empty = finder.given.is_empty() && finder.problems.is_empty();
         finder.environment(environment);
-        let mut reader = Reader { finder, settings: Settings::blank() };
+        let mut reader = Reader::new(finder);
         let missing = reader.values();
         if is_empty && !missing.is_empty() {
             let what = "the file is empty, or was not written to its end; write it again";
@@ -57,10 +59,10 @@ impl Loaded {
         reader.follow(environment.memory);
         reader.find_itself(environment.host.as_deref());
         reader.compare();
-        let Reader { finder, settings } = reader;
+        let Reader { finder, settings, added } = reader;
         if finder.problems.is_empty() {
             let sources = finder.given.iter().map(|(key, given)| (*key, given.source));
-            Ok(Loaded { settings, sources: sources.collect() })
+            Ok(Loaded { settings, added, sources: sources.collect() })
         } else {
             Err(finder.problems)
         }
@@ -68,7 +70,7 @@ impl Loaded {
 
     /// The defaults; settings without one are empty.
     pub(super) fn defaults() -> Settings {
-        let mut reader = Reader { finder: Finder::default(), settings: Settings::blank() };
+        let mut reader = Reader::new(Finder::default());
         let _all_that_is_needed = reader.values();
         reader.follow(None);
         reader.settings
@@ -85,6 +87,17 @@ impl Loaded {
         lines.collect()
     }
 
+    /// The value of a setting, as it can be written.
+    pub fn value(&self, definition: &Definition) -> String {
+        let settings = if definition.is_added() { &self.added } else { &self.settings };
+        definition.kind.show(&mut settings.clone())
+    }
+
+    /// Memory that the history may take, in bytes.
+    pub(crate) fn history_bytes_max(&self) -> u64 {
+        self.added.store_bytes_max as u64
+    }
+
     /// Where the value of a setting comes from.
     pub fn source(&self, definition: &Definition) -> Source {
         self.sources.get(definition.key).copied().unwrap_or(Source::Default)
@@ -99,11 +112,11 @@ impl Loaded {
 pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Vec<Problem>> {
     let mut finder = Finder::default();
     finder.entries("", entries);
-    let mut reader = Reader { finder, settings: Settings::blank() };
+    let mut reader = Reader::new(finder);
     let _not_among_these = reader.values();
     reader.follow(None);
     reader.compare();
-    let Reader { finder, mut settings } = reader;
+    let Reader { finder, mut settings, .. } = reader;
     if !finder.problems.is_empty() {
         return Err(finder.problems);
     }
@@ -168,9 +181,14 @@ fn nodes_here(settings: &Settings) -> u64 {
 struct Reader {
     finder: Finder,
     settings: Settings,
+    added: Settings,
 }
 
 impl Reader {
+    fn new(finder: Finder) -> Reader {
+        Reader { finder, settings: Settings::blank(), added: Settings::blank() }
+    }
+
     fn is_given(&self, key: &str) -> bool {
         self.finder.given.contains_key(key)
     }
@@ -186,12 +204,13 @@ impl Reader {
     fn values(&mut self) -> Vec<&'static Definition> {
         let mut missing = Vec::new();
         for definition in DEFINITIONS {
+            let settings = if definition.is_added() { &mut self.added } else { &mut self.settings };
             let read = match (self.finder.given.get(definition.key), definition.otherwise) {
-                (Some(given), _) => definition.kind.read(&given.node, &mut self.settings),
+                (Some(given), _) => definition.kind.read(&given.node, settings),
                 (None, Otherwise::Is(text)) => {
                     let scalar = Scalar { text: text.to_owned(), form: Form::Quoted };
                     let node = Node { line: 0, value: Value::Scalar(scalar) };
-                    definition.kind.read(&node, &mut self.settings)
+                    definition.kind.read(&node, settings)
                 }
                 (None, Otherwise::Follows(_)) => Ok(()),
                 (None, Otherwise::Needed) => {

@@ -13,12 +13,11 @@ use std::path::Path;
 /// The values in force, and differing values in the file.
 pub fn show(live: &LiveSettings) -> SettingsReport {
     let standing = live.standing();
-    let mut settings = standing.loaded.settings.clone();
-    let mut setting = |definition: &Definition| {
+    let setting = |definition: &Definition| {
         let waiting = standing.waiting.iter().find(|c| c.definition.key == definition.key);
         SettingReport {
             key: definition.key.to_owned(),
-            value: definition.kind.show(&mut settings),
+            value: standing.loaded.value(definition),
             source: standing.loaded.source(definition).name().to_owned(),
             next_start: waiting.map(|change| change.after.clone()),
         }
@@ -26,7 +25,7 @@ pub fn show(live: &LiveSettings) -> SettingsReport {
     SettingsReport {
         file: live.path().display().to_string(),
         problem: standing.refused.clone(),
-        settings: DEFINITIONS.iter().map(&mut setting).collect(),
+        settings: DEFINITIONS.iter().map(setting).collect(),
     }
 }
 

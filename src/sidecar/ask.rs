@@ -1,15 +1,16 @@
-//! What an HTTP request asks of the keys: the route of each [`Request`], and how it is read.
+//! What an HTTP request asks of the keys: how the released routes are read.
 //!
 //! HTTP's own means are used where they fit: `If-Match` with a revision and `If-None-Match: *` are
 //! conditions, and `Idempotency-Key` is the request id.
 
-use super::target::{KEYS, Query, decode};
+use super::target::Query;
 use crate::client::TIMEOUT_MAX;
 use crate::store::command::Condition;
-use crate::wire::client_request::{ClientRequest, Kind, Request, Scan};
+use crate::wire::client_request::{At, Attach, ClientRequest, Detail, Request, Scan};
 use crate::wire::failure::Failure;
 use crate::wire::show::escape::printable;
 use crate::wire::words::line::verb_of;
+use crate::wire::words::operands::{parse_lease, parse_ttl};
 use crate::wire::words::request::{
     Consistency, LIST_LIMIT_MAX, Verb, number, parse_id, parse_timeout,
 };
@@ -67,59 +68,40 @@ pub(super) struct HttpCall {
     pub(super) has_precondition: bool,
 }
 
-/// Where and how one kind of request is asked for.
-pub(super) struct Route {
-    pub(super) method: &'static str,
-    path: &'static str,
-    /// Whether a slash and a key follow the path.
-    has_key: bool,
-    pub(super) read: fn(Parts<'_>) -> Result<HttpCall, Failure>,
-}
-
-/// The match is exhaustive, so a new request does not compile without its route.
-fn route(kind: Kind) -> Route {
-    match kind {
-        Kind::Put => Route { method: "PUT", path: KEYS, has_key: true, read: read_put },
-        Kind::Get => Route { method: "GET", path: KEYS, has_key: true, read: read_get },
-        Kind::Delete => Route { method: "DELETE", path: KEYS, has_key: true, read: read_delete },
-        Kind::List => Route { method: "GET", path: KEYS, has_key: false, read: read_list },
-    }
-}
-
-/// The routes at a path, one for each method, and the key in it.
-pub(super) fn routes(path: &str) -> Result<(Vec<Route>, Bytes), Failure> {
-    let (mut routes, mut key) = (Vec::new(), "");
-    for route in Kind::ALL.iter().map(|kind| route(*kind)) {
-        let rest = path.strip_prefix(route.path);
-        let rest = rest.and_then(|rest| rest.strip_prefix('/').or(rest.is_empty().then_some(rest)));
-        if let Some(rest) = rest.filter(|rest| rest.is_empty() != route.has_key) {
-            key = rest;
-            routes.push(route);
-        }
-    }
-    Ok((routes, decode(key, false)?.into()))
-}
-
-fn read_get(parts: Parts<'_>) -> Result<HttpCall, Failure> {
-    let query = Query::parse(parts.query, &["consistency", "timeout"])?;
-    let asked = Request::Get { key: parts.key, consistency: consistency(&query)? }.into();
+pub(super) fn read_get(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let query = Query::parse(parts.query, &["revision", "consistency", "timeout"])?;
+    let (consistency, at) = (consistency(&query)?, at(&query)?);
+    let asked = Request::Get { key: parts.key, consistency, at }.into();
     Ok(HttpCall { asked, timeout: limit(&query, parts.timeout)?, has_precondition: false })
 }
 
-fn read_put(parts: Parts<'_>) -> Result<HttpCall, Failure> {
-    let value = parts.body.clone();
-    read_write(parts, |key, condition| Request::Put { key, value, condition })
+fn at(query: &Query) -> Result<At, Failure> {
+    let revision = query.get("revision").map(|text| number(text, "revision", 1, u64::MAX >> 1));
+    Ok(revision.transpose()?.map_or(At::Newest, At::Revision))
 }
 
-fn read_delete(parts: Parts<'_>) -> Result<HttpCall, Failure> {
-    read_write(parts, |key, condition| Request::Delete { key, condition })
+pub(super) fn read_put(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let query = Query::parse(parts.query, &["revision", "lease", "ttl", "timeout"])?;
+    let lease = match (query.get("lease"), query.get("ttl")) {
+        (Some(_), Some(_)) => return Err(Failure::usage("lease and ttl are given", "give one")),
+        (Some(id), None) => Attach::Lease(parse_lease(id)?),
+        (None, Some(ttl)) => Attach::Ttl(parse_ttl(ttl, "ttl")?),
+        (None, None) => Attach::None,
+    };
+    let value = parts.body.clone();
+    read_write(parts, &query, |key, condition| Request::Put { key, value, condition, lease })
+}
+
+pub(super) fn read_delete(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let query = Query::parse(parts.query, &["revision", "timeout"])?;
+    read_write(parts, &query, |key, condition| Request::Delete { key, condition })
 }
 
 fn read_write(
     parts: Parts<'_>,
+    query: &Query,
     request: impl FnOnce(Bytes, Condition) -> Request,
 ) -> Result<HttpCall, Failure> {
-    let query = Query::parse(parts.query, &["revision", "timeout"])?;
     let precondition = precondition(parts.headers)?;
     let has_precondition = precondition.is_some();
     let condition = match (precondition, query.get("revision")) {
@@ -134,11 +116,12 @@ fn read_write(
     };
     let request_id = parts.headers.idempotency_key.map(request_id).transpose()?;
     let asked = ClientRequest { request: request(parts.key, condition), request_id };
-    Ok(HttpCall { asked, timeout: limit(&query, parts.timeout)?, has_precondition })
+    Ok(HttpCall { asked, timeout: limit(query, parts.timeout)?, has_precondition })
 }
 
-fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
-    let known = ["prefix", "limit", "after", "keys_only", "consistency", "timeout"];
+pub(super) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let known =
+        ["prefix", "limit", "after", "keys_only", "count", "revision", "consistency", "timeout"];
     let query = Query::parse(parts.query, &known)?;
     let bytes = |name| query.get(name).map(Bytes::copy_from_slice).filter(|text| !text.is_empty());
     let limit_of_keys = query.get("limit").map(|text| number(text, "limit", 1, LIST_LIMIT_MAX));
@@ -146,8 +129,13 @@ fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
         prefix: bytes("prefix").unwrap_or_default(),
         after: bytes("after"),
         limit: limit_of_keys.transpose()?,
-        keys_only: query.is_on("keys_only")?,
+        detail: if query.is_on("count")? {
+            Detail::Count
+        } else {
+            Detail::of(query.is_on("keys_only")?)
+        },
         consistency: consistency(&query)?,
+        at: at(&query)?,
     };
     let asked = Request::List(scan).into();
     Ok(HttpCall { asked, timeout: limit(&query, parts.timeout)?, has_precondition: false })
@@ -164,12 +152,12 @@ pub fn about_key(
     headers: Headers<'_>,
     timeout: Duration,
 ) -> Result<Ask, Failure> {
-    let (kind, body) = match action {
-        Action::Read => (Kind::Get, Bytes::new()),
-        Action::Write(value) => (Kind::Put, value),
-        Action::Delete => (Kind::Delete, Bytes::new()),
-    };
-    released(kind, Parts { key: key.into(), body, query, headers, timeout })
+    let parts = |body| Parts { key: key.into(), body, query, headers, timeout };
+    released(match action {
+        Action::Read => read_get(parts(Bytes::new())),
+        Action::Write(value) => read_put(parts(value)),
+        Action::Delete => read_delete(parts(Bytes::new())),
+    }?)
 }
 
 /// What a GET of all keys means.
@@ -178,11 +166,10 @@ pub fn about_key(
 /// `usage` names the parameter that is wrong.
 pub fn about_keys(query: &str, timeout: Duration) -> Result<Ask, Failure> {
     let (key, body, headers) = Default::default();
-    released(Kind::List, Parts { key, body, query, headers, timeout })
+    released(read_list(Parts { key, body, query, headers, timeout })?)
 }
 
-fn released(kind: Kind, parts: Parts<'_>) -> Result<Ask, Failure> {
-    let HttpCall { asked, timeout, has_precondition } = (route(kind).read)(parts)?;
+fn released(HttpCall { asked, timeout, has_precondition }: HttpCall) -> Result<Ask, Failure> {
     Ok(Ask { verb: verb_of(asked, true)?, timeout, has_precondition })
 }
 
@@ -222,7 +209,7 @@ pub fn revision_of(tag: &[u8]) -> Option<u64> {
 }
 
 /// With or without the quotes that a structured header has.
-fn request_id(given: &[u8]) -> Result<String, Failure> {
+pub(super) fn request_id(given: &[u8]) -> Result<String, Failure> {
     let inner = given.strip_prefix(b"\"").and_then(|given| given.strip_suffix(b"\""));
     parse_id(inner.unwrap_or(given), "Idempotency-Key")
 }
@@ -238,7 +225,7 @@ fn consistency(query: &Query) -> Result<Consistency, Failure> {
     }
 }
 
-fn limit(query: &Query, otherwise: Duration) -> Result<Duration, Failure> {
+pub(super) fn limit(query: &Query, otherwise: Duration) -> Result<Duration, Failure> {
     let Some(text) = query.get("timeout") else { return Ok(otherwise) };
     match parse_timeout(text) {
         Ok(timeout) if timeout <= TIMEOUT_MAX => Ok(timeout),

@@ -5,11 +5,13 @@
 //! copy files one by one. So the files are looked at, not watched, and new keys are taken up only
 //! when they can be read and no node refuses them. Until then the old ones serve.
 
+use super::floor::Floor;
 use super::metrics::Metrics;
 use crate::client::Client;
 use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
 use crate::client::ssh_config::Node;
+use crate::store::history::HISTORY_VERSION;
 use crate::transport::client::ClientIdentity;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
@@ -19,6 +21,7 @@ use bytes::{Bytes, BytesMut};
 use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
@@ -26,6 +29,9 @@ use tracing::{info, warn};
 /// How often files and cluster are looked at. New keys are handed out hours before the old ones
 /// expire, and probes ask every few seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// How often the cluster's version is asked for while it is below 4. The answer may be long.
+const STATUS_EVERY: Duration = Duration::from_secs(30);
 
 /// How long a node may take to say how it is. Nodes answer this from memory.
 const LOOK_MAX: Duration = Duration::from_secs(5);
@@ -49,6 +55,7 @@ pub struct Cluster {
 /// A client, and what its keys were read from.
 struct Login {
     client: Client,
+    floor: Arc<Floor>,
     nodes: Vec<Node>,
     files: Vec<Stamp>,
     /// When the certificate is valid, in seconds since 1970.
@@ -116,7 +123,7 @@ impl Login {
         // are taken up.
         let fixed = |node: Node| Node::new(node.name, node.endpoint, node.identity);
         let nodes: Vec<Node> = nodes.into_iter().map(fixed).collect();
-        Ok(Login { client: Client::of(nodes.clone()), nodes, files, dates })
+        Ok(Login { client: Client::of(nodes.clone()), floor: Arc::default(), nodes, files, dates })
     }
 
     /// Logs in at each node by itself: a client of all takes the first that accepts its key, and
@@ -173,6 +180,11 @@ impl Cluster {
         self.login.load().client.clone()
     }
 
+    pub(super) fn client_and_floor(&self) -> (Client, Arc<Floor>) {
+        let login = self.login.load();
+        (login.client.clone(), Arc::clone(&login.floor))
+    }
+
     /// What the last look found.
     pub fn state(&self) -> ClusterHealth {
         self.lock().clone()
@@ -184,11 +196,27 @@ impl Cluster {
 
     /// Keeps the connection, and takes up new keys, until it is dropped.
     pub async fn keep(&self) {
-        let mut refused = None;
+        let (mut refused, mut asked) = (None, None::<Instant>);
         loop {
             refused = self.renew(refused).await;
             self.look().await;
+            let is_due = asked.is_none_or(|asked| asked.elapsed() >= STATUS_EVERY);
+            if is_due && self.state().trouble.is_none() {
+                asked = Some(Instant::now());
+                self.learn_version().await;
+            }
             tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Finds out whether local reads can name a least revision.
+    async fn learn_version(&self) {
+        let (client, floor) = self.client_and_floor();
+        if !floor.is_understood.load(Ordering::Relaxed)
+            && let Ok(told) = ask(&client, Verb::Status, LOOK_MAX).await
+            && told.json["cluster_version"].as_u64() >= Some(HISTORY_VERSION.into())
+        {
+            floor.is_understood.store(true, Ordering::Relaxed);
         }
     }
 

@@ -2,21 +2,25 @@
 //!
 //! A value is the body as it is. All other answers are JSON, as the verbs write it with `-o json`.
 
-use super::ask::{Headers, HttpCall, Parts, Route, revision_of, routes, timeout_alone};
+use super::ask::{Headers, HttpCall, Parts, revision_of, timeout_alone};
 use super::cluster::ask;
 use super::metrics::Way;
 use super::pages::Pages;
 use super::room::Room;
+use super::routes::{Route, Routed, routes};
 use super::target::{Observed, Resource, place};
-use super::{keys, token};
+use super::{keys, streams, token};
 use crate::api::http::{
     self, Answer as Answering, HeaderMap, Method, Request, Response, StatusCode,
 };
 use crate::api::http::{Service, header};
-use crate::store::command::VALUE_BYTES_MAX;
-use crate::wire::failure::{Code, Failure};
+use crate::recipes::command::Style;
+use crate::wire::failure::{Code, Failure, NewCode};
 use crate::wire::show::answer::{Answer, render_failure};
-use crate::wire::words::request::{Format, Verb, value_too_large};
+use crate::wire::show::shown::Shown;
+use crate::wire::words::recipe::Recipe;
+use crate::wire::words::request::{Format, Verb, number};
+use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;
 use bytes::Bytes;
 use header::{HeaderName, HeaderValue};
 use std::path::PathBuf;
@@ -37,6 +41,9 @@ const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
 /// The header that makes a repeated write apply once.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The header with which server-sent events are resumed.
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// Answers HTTP requests.
 pub struct Http {
@@ -59,7 +66,12 @@ pub(super) struct Refusal {
 
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Refusal {
-        Refusal::new(status(failure.code), failure)
+        let status = match failure.new_code() {
+            Some(NewCode::Compacted) => StatusCode::GONE,
+            Some(NewCode::Lost) => StatusCode::CONFLICT,
+            Some(NewCode::FutureRevision) | None => status(failure.code),
+        };
+        Refusal::new(status, failure)
     }
 }
 
@@ -104,7 +116,8 @@ impl Service for Http {
     fn refuse(&self, status: StatusCode, why: String) -> Response {
         let failure = match status {
             StatusCode::PAYLOAD_TOO_LARGE => {
-                value_too_large(&format!("at least {}", VALUE_BYTES_MAX + 1))
+                let message = format!("the body has more than {TXN_TEXT_BYTES_MAX} bytes");
+                Failure::new(Code::TooLarge, message, "split it; a value holds at most 1.5 MiB")
             }
             _ => Failure::usage(why, "nothing was written; send the whole request again"),
         };
@@ -129,7 +142,6 @@ impl Http {
                 _ => failure.into(),
             })?;
         }
-        let _place = self.room.enter()?;
         answering.await
     }
 
@@ -155,22 +167,56 @@ impl Http {
             idempotency_key: text_of(headers, &IDEMPOTENCY_KEY),
         };
         let (body, query, timeout) = (request.body().clone(), query_of(request), self.timeout);
-        let HttpCall { asked, timeout, has_precondition } =
-            (route.read)(Parts { key, body, query, headers: conditions, timeout })?;
-        let answer = keys::run(&self.pages.cluster.client(), asked, true, timeout).await.map_err(
-            |failure| match failure.code {
-                Code::ConditionFailed if has_precondition => {
-                    Refusal::new(StatusCode::PRECONDITION_FAILED, failure)
+        match (route.read)(Parts { key, body, query, headers: conditions, timeout })? {
+            Routed::Call(call) => self.call(call, conditions, request).await,
+            Routed::Recipe(recipe, timeout) => self.recipe(recipe, timeout, request).await,
+        }
+    }
+
+    /// It may wait for long, so it takes no place among the requests in progress.
+    async fn recipe(
+        &self,
+        mut recipe: Recipe,
+        timeout: Duration,
+        request: &Request,
+    ) -> Result<Response, Refusal> {
+        let has_events = matches!(recipe, Recipe::Watch(_) | Recipe::Observe { .. });
+        let is_events = has_events && accepts(request.headers(), "text/event-stream");
+        if let (Recipe::Watch(plan), true) = (&mut recipe, is_events) {
+            // A browser that connects again names the last revision that it has whole.
+            plan.progress = true;
+            if let Some(id) = text_of(request.headers(), &LAST_EVENT_ID) {
+                let last = number(id, "Last-Event-ID", 0, u64::MAX >> 1)?;
+                (plan.from, plan.initial) = (Some(last + 1), false);
+            }
+        }
+        let style = if is_events { Style::Events } else { Style::Lines(Format::Json) };
+        let cluster = keys::Through(Arc::clone(&self.pages.cluster), timeout);
+        Ok(streams::answer(cluster, recipe, style, request.body().clone()).await?)
+    }
+
+    async fn call(
+        &self,
+        HttpCall { asked, timeout, has_precondition }: HttpCall,
+        conditions: Headers<'_>,
+        request: &Request,
+    ) -> Result<Response, Refusal> {
+        let (_place, headers) = (self.room.enter()?, request.headers());
+        let answer =
+            keys::run(&self.pages.cluster, asked, true, timeout).await.map_err(|failure| {
+                match failure.code {
+                    Code::ConditionFailed if has_precondition => {
+                        Refusal::new(StatusCode::PRECONDITION_FAILED, failure)
+                    }
+                    _ => failure.into(),
                 }
-                _ => failure.into(),
-            },
-        )?;
+            })?;
         Ok(match &answer {
-            Answer::Value { record, .. } => {
+            Shown::Answer(Answer::Value { record, .. }) => {
                 let known = conditions.if_none_match;
                 let is_known = known.is_some_and(|tags| names(tags, record.revision));
                 let body = record.value.clone().unwrap_or_default();
-                let response = match (is_known, wants_json(headers)) {
+                let response = match (is_known, accepts(headers, JSON)) {
                     (true, _) => http::text(StatusCode::NOT_MODIFIED, Bytes::new()),
                     (false, true) => json(&answer),
                     (false, false) => {
@@ -179,7 +225,7 @@ impl Http {
                 };
                 tagged(response, record.revision)
             }
-            Answer::Written { revision, .. } if *request.method() == Method::PUT => {
+            Shown::Answer(Answer::Written { revision, .. }) if *request.method() == Method::PUT => {
                 tagged(json(&answer), *revision)
             }
             _ => json(&answer),
@@ -188,6 +234,7 @@ impl Http {
 
     /// What a node says of the cluster.
     async fn told(&self, verb: Verb, request: &Request) -> Result<Response, Refusal> {
+        let _place = self.room.enter()?;
         allow(request, READING)?;
         let timeout = timeout_alone(query_of(request), self.timeout)?;
         let told = ask(&self.pages.cluster.client(), verb, timeout).await.map_err(|failure| {
@@ -261,10 +308,11 @@ fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a [u8]> {
     headers.get(name).map(HeaderValue::as_bytes)
 }
 
-/// Whether JSON is asked for by name.
-fn wants_json(headers: &HeaderMap) -> bool {
-    text_of(headers, &header::ACCEPT)
-        .is_some_and(|accept| String::from_utf8_lossy(accept).to_ascii_lowercase().contains(JSON))
+/// Whether this media type is asked for by name.
+fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
+    text_of(headers, &header::ACCEPT).is_some_and(|accept| {
+        String::from_utf8_lossy(accept).to_ascii_lowercase().contains(media_type)
+    })
 }
 
 /// Whether `If-None-Match` names the revision, or any.
@@ -273,7 +321,7 @@ fn names(tags: &[u8], revision: u64) -> bool {
     tags.any(|tag| tag == b"*" || revision_of(tag) == Some(revision))
 }
 
-fn json(answer: &Answer) -> Response {
+fn json(answer: &Shown) -> Response {
     http::with_type(StatusCode::OK, JSON, answer.render(Format::Json))
 }
 

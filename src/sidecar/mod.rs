@@ -13,13 +13,17 @@
 //! sockets has the rights of the sidecar's certificate, and no others.
 
 pub mod ask;
+mod calls;
 pub mod cluster;
+mod floor;
 pub mod http;
 mod keys;
 pub mod metrics;
 mod pages;
 mod room;
+mod routes;
 pub mod settings;
+mod streams;
 pub mod target;
 mod token;
 mod verbs;
@@ -27,10 +31,10 @@ mod verbs;
 use crate::api::http::{Limits, serve};
 use crate::api::local::{self, LocalSocket};
 use crate::api::socket::{Socket, SocketError};
-use crate::store::command::VALUE_BYTES_MAX;
 use crate::telemetry::watchdog::Watchdog;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::local::SocketPath;
+use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;
 use cluster::Cluster;
 use http::Http;
 use metrics::Metrics;
@@ -71,7 +75,7 @@ pub async fn run(settings: Settings, stopped: impl Future<Output = ()>) -> Resul
         Arc::new(Http { pages, room, timeout, token_file })
     };
     let limits =
-        Limits { connections_max: settings.connections_max, body_bytes_max: VALUE_BYTES_MAX };
+        Limits { connections_max: settings.connections_max, body_bytes_max: TXN_TEXT_BYTES_MAX };
     if let Some(path) = &settings.api_socket {
         let socket = bind(path, |path| Socket::bind(path, settings.access))?;
         serving.spawn(serve(socket, limits, http(None), stop.clone()));

@@ -8,18 +8,20 @@
 //! what may have happened.
 
 use super::cluster::{Cluster, unasked};
-use super::keys;
 use super::metrics::{Metrics, Way};
 use super::room::Room;
+use super::{calls, keys};
 use crate::api::{answer_failure, finish, read_value, send};
 use crate::client::backoff::Backoff;
 use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
+use crate::transport::RPC_SUBSYSTEM;
 use crate::transport::client::{ChannelGone, ChannelSender};
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
+use crate::wire::show::shown::Shown;
 use crate::wire::words::line::{self, DataWords, Line, Subject};
 use crate::wire::words::request::{Format, Verb};
 use std::sync::Arc;
@@ -54,6 +56,11 @@ impl Verbs {
         let ExecSession { request: ExecRequest::Exec(line), stdin, output, .. } = session else {
             return finish(session.output, Code::Usage.exit()).await;
         };
+        if line == RPC_SUBSYSTEM.as_bytes() {
+            let exit =
+                calls::serve((&self.cluster, &self.room, &self.metrics), stdin, &output).await;
+            return finish(output, exit).await;
+        }
         let started = Instant::now();
         let (request, format) = match line::of_command(&line) {
             Ok(request) => {
@@ -68,7 +75,7 @@ impl Verbs {
             // Also without a place: a supervisor may restart a sidecar that does not answer.
             (Ok(Line { subject: Subject::Node(Verb::Probe(probe)), .. }), _) => {
                 let report = self.cluster.state().report(probe);
-                Ok(show(&Answer::Probed(report), format, &output).await)
+                Ok(show(&Answer::Probed(report).into(), format, &output).await)
             }
             (Ok(Line { subject: Subject::Node(Verb::Config(_)), .. }), _) => {
                 Err(settings_of_a_node())
@@ -108,7 +115,7 @@ impl Verbs {
             let Subject::Data(DataWords { asked, raw, .. }) = subject else {
                 unreachable!("only requests about keys are calls")
             };
-            keys::run(&self.cluster.client(), asked, raw, timeout).await
+            keys::run(&self.cluster, asked, raw, timeout).await
         };
         let answer = tokio::select! {
             biased;
@@ -165,7 +172,7 @@ impl Verbs {
 }
 
 /// Shows an answer. Answers its exit status; none if the program is gone.
-async fn show(answer: &Answer, format: Format, output: &Output) -> Option<u8> {
+async fn show(answer: &Shown, format: Format, output: &Output) -> Option<u8> {
     let sent = send(output, answer.render(format)).await;
     sent.ok().map(|()| answer.exit())
 }

@@ -15,10 +15,13 @@ use std::fmt;
 /// listings; a path of 4 KiB is as long as a file system allows.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 
-/// The longest value, in bytes. One value travels in one frame and one log record, and what shares
-/// the connection or the disk waits for it meanwhile: 1 MiB takes about a millisecond. etcd's
-/// default is near.
+/// The longest value below cluster version 4, in bytes. One value travels in one frame and one log
+/// record, and what shares the connection or the disk waits for it meanwhile: 1 MiB takes about a
+/// millisecond.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
+
+/// The longest value from cluster version 4 on, as in etcd: Kubernetes stores objects above 1 MiB.
+pub const LARGE_VALUE_BYTES_MAX: usize = 1536 * 1024;
 
 /// The longest name of a principal, in bytes: a user name and a host name, with room.
 pub const PRINCIPAL_BYTES_MAX: usize = 256;

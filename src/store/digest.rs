@@ -9,6 +9,8 @@ use super::command::Condition;
 use super::engine::{Change, Space};
 use super::keys;
 use super::proposal::Action;
+use super::range::KeyRange;
+use super::txn::{Attach, Op, Target, Txn};
 
 /// An odd constant with no pattern in its bits: 2⁶⁴ divided by the golden ratio.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -53,6 +55,63 @@ impl Digest {
         }
     }
 
+    pub(super) fn words<const N: usize>(&mut self, words: [u64; N]) {
+        words.into_iter().for_each(|word| self.word(word));
+    }
+
+    pub(super) fn attach(&mut self, lease: Attach) {
+        match lease {
+            // As in the releases without leases.
+            Attach::None => {}
+            Attach::Lease(id) => self.words([1, id.0.cast_unsigned()]),
+            Attach::Ttl(seconds) => self.words([2, seconds]),
+            Attach::Keep => self.word(3),
+        }
+    }
+
+    pub(super) fn range(&mut self, keys: &KeyRange) {
+        self.bytes(keys.start());
+        self.bytes(&keys.end().unwrap_or_default());
+    }
+
+    /// All that decides what it writes. Its reads are answered as they are asked each time.
+    pub(super) fn txn(&mut self, txn: &Txn) {
+        self.words([txn.compares.len(), txn.then.len(), txn.otherwise.len()].map(|n| n as u64 + 1));
+        for compare in &txn.compares {
+            self.range(&compare.keys);
+            self.word(compare.relation as u64 + 1);
+            match &compare.target {
+                Target::Revision(revision) => self.words([1, *revision]),
+                Target::CreateRevision(revision) => self.words([2, *revision]),
+                Target::Version(version) => self.words([3, *version]),
+                Target::Lease(id) => self.words([4, id.0.cast_unsigned()]),
+                Target::Value(value) => {
+                    self.word(5);
+                    self.bytes(value);
+                }
+            }
+        }
+        for operation in txn.then.iter().chain(&txn.otherwise) {
+            match operation {
+                Op::Put { key, value, lease, .. } => {
+                    self.word(1 + u64::from(value.is_some()));
+                    self.bytes(key);
+                    self.bytes(value.as_deref().unwrap_or_default());
+                    self.attach(*lease);
+                }
+                Op::Delete { keys, .. } => {
+                    self.word(3);
+                    self.range(keys);
+                }
+                Op::Get(_) => self.word(4),
+                Op::Txn(nested) => {
+                    self.word(5);
+                    self.txn(nested);
+                }
+            }
+        }
+    }
+
     pub(super) fn change(&mut self, change: &Change) {
         let deleted = u64::from(change.value.is_none());
         self.word(change.space as u64 * 2 + deleted);
@@ -79,6 +138,12 @@ impl RowsDigest {
     /// Takes in the next row, as one piece of bytes that says where its key ends.
     pub fn add(&mut self, space: Space, row: &[u8]) {
         self.0.word(space as u64);
+        self.0.bytes(row);
+    }
+
+    /// Takes in the next row of the history, which follows all spaces.
+    pub(crate) fn add_history(&mut self, row: &[u8]) {
+        self.0.word(Space::COUNT as u64);
         self.0.bytes(row);
     }
 

@@ -5,22 +5,21 @@
 //! are, and it must keep a batch whole: either all of its changes and its slot are there, or
 //! nothing of it. An engine in memory is rebuilt from a snapshot and the log; one on disk opens
 //! where [`Engine::applied`] says.
-//!
-//! **Versions of keys, later.** [`Space::Keys`] holds the newest version of each key and goes on
-//! doing so, so that a read stays one lookup. Older versions will get a space of their own, ordered
-//! by key and then revision, and changes by revision another; nothing that is stored now changes
-//! its place for that.
 
 use crate::paxos::ballot::Slot;
 use bytes::Bytes;
 use std::ops::Bound;
+use std::sync::Arc;
+
+/// The value of a row, in memory that the history may share.
+pub type Row = Arc<[u8]>;
 
 /// An ordered map of its own from bytes to bytes. The numbers are for engines that keep all in one
 /// map, and for snapshots: they never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Space {
-    /// One row: how far the store is.
+    /// How far the store is, and from cluster version 4 on the leases.
     Meta = 0,
     /// What clients put: key to its newest version.
     Keys = 1,
@@ -93,6 +92,16 @@ pub trait ReadEngine {
 
     /// The rows from `from` on, in the order of their keys.
     fn range(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + '_;
+
+    /// The value of one row, without a copy where the engine can.
+    fn shared(&self, space: Space, key: &[u8]) -> Option<Row> {
+        self.peek(space, key, |row| row.into())
+    }
+
+    /// How many rows come before this key.
+    fn count_before(&self, space: Space, key: &[u8]) -> u64 {
+        self.range(space, Bound::Unbounded).take_while(|(row, _)| **row < *key).count() as u64
+    }
 }
 
 /// Holds the store's data.
@@ -126,6 +135,18 @@ pub trait Engine: ReadEngine {
     /// Makes all changes of the batch, or, if the process ends meanwhile, none. Keys and values may
     /// share memory with larger buffers: an engine that keeps them copies them.
     fn commit(&mut self, batch: Batch);
+
+    /// Like [`Engine::commit`]. `changed` gets each change of [`Space::Keys`] in order: the key,
+    /// the row that it replaces, and the one that it writes.
+    fn commit_keys(&mut self, batch: Batch, mut changed: impl FnMut(&[u8], [Option<Row>; 2])) {
+        let mut written = std::collections::BTreeMap::new();
+        for Change { key, value, .. } in batch.changes.iter().filter(|c| c.space == Space::Keys) {
+            let after = value.as_deref().map(Row::from);
+            let before = written.insert(key, after.clone());
+            changed(key, [before.unwrap_or_else(|| self.shared(Space::Keys, key)), after]);
+        }
+        self.commit(batch);
+    }
 
     /// The data as it is now.
     fn snapshot(&self) -> Self::Snapshot;

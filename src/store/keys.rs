@@ -2,59 +2,130 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use super::answer::check_revision;
 use super::command::{Condition, Outcome};
 use super::digest::Digest;
 use super::draft::Draft;
 use super::engine::{ReadEngine, Space};
-use super::request::Request;
-use super::rows::{Revisions, encode_key_value, split_key_value};
-use super::view::KeyValue;
+use super::range::{KeyRange, LeaseId};
+use super::refusal::{Refusal, TxnOutcome};
+use super::request::{Part, Request};
+use super::rows::{Revisions, decode_item, encode_key_value, split_key_value};
+use super::txn::{Attach, Op, Txn};
 use bytes::Bytes;
 
 /// Adds what tells writes apart that came under one request id. Digests are kept in rows, so they
 /// may never change. The first word is 3 or 4 here, and from 7 on for new writes.
 pub(super) fn digest(request: &Request, digest: &mut Digest) {
     match request {
-        Request::Put { key, value, condition } => {
+        Request::Put { key, value, condition, lease } => {
             digest.word(3);
             digest.bytes(key);
             digest.bytes(value);
             digest.condition(condition);
+            digest.attach(*lease);
         }
         Request::Delete { key, condition } => {
             digest.word(4);
             digest.bytes(key);
             digest.condition(condition);
         }
-        Request::Get { .. } | Request::List(_) => {}
+        Request::DeleteRange(keys) => {
+            digest.word(7);
+            digest.range(keys);
+        }
+        Request::Txn { txn, .. } => {
+            digest.word(8);
+            digest.txn(txn);
+        }
+        Request::GrantLease { id, ttl_seconds } => {
+            digest.words([9, id.map_or(0, |id| id.0.cast_unsigned()), *ttl_seconds]);
+        }
+        Request::RevokeLease(id) => digest.words([10, id.0.cast_unsigned()]),
+        Request::Compact(revision) => digest.words([11, *revision]),
+        Request::Get { .. }
+        | Request::List(_)
+        | Request::Watch(_)
+        | Request::RenewLease(_)
+        | Request::ShowLease { .. }
+        | Request::ListLeases => {}
     }
 }
 
 impl<E: ReadEngine> Draft<'_, E> {
     pub(super) fn write(&mut self, request: &Request) -> Outcome {
-        match request {
-            Request::Put { key, value, condition } => self.put_key(key, value, condition),
-            Request::Delete { key, condition } => self.delete_key(key, condition),
-            Request::Get { .. } | Request::List(_) => unreachable!("the decoder refuses reads"),
-        }
+        let number = match request {
+            Request::Put { key, value, condition, lease } => {
+                return self.put_key(key, value, condition, *lease);
+            }
+            Request::Delete { key, condition } => return self.delete_key(key, condition),
+            Request::DeleteRange(keys) => {
+                self.txn(&Txn::of(vec![Op::Delete { keys: keys.clone(), previous: false }]))
+            }
+            Request::Txn { txn, .. } => {
+                request.parts(&mut |part| {
+                    if let Part::UsesLease(id) = part {
+                        self.lives(id);
+                    }
+                });
+                self.txn(txn)
+            }
+            Request::GrantLease { id, ttl_seconds } => {
+                self.grant(*id, *ttl_seconds).map(|id| id.0.cast_unsigned())
+            }
+            Request::RevokeLease(id) => self.revoke(*id),
+            Request::Compact(revision) => {
+                // As in etcd, each compaction must go further than the last.
+                let checked = check_revision(*revision, self.oldest + 1, self.meta.revision);
+                checked.map(|()| self.compact(*revision)).map(|()| *revision)
+            }
+            Request::Get { .. }
+            | Request::List(_)
+            | Request::Watch(_)
+            | Request::RenewLease(_)
+            | Request::ShowLease { .. }
+            | Request::ListLeases => unreachable!("the decoder refuses reads"),
+        };
+        number.map_or_else(Outcome::from, |revision| Outcome::Put { revision })
     }
 
-    fn put_key(&mut self, key: &Bytes, value: &Bytes, condition: &Condition) -> Outcome {
-        let current = match self.check(key, condition) {
+    fn put_key(&mut self, key: &Bytes, value: &[u8], when: &Condition, lease: Attach) -> Outcome {
+        if matches!(lease, Attach::Lease(id) if !self.lives(id)) {
+            return Refusal::NoLease.into();
+        }
+        let current = match self.check(key, when) {
+            Ok(None) if lease == Attach::Keep => return Refusal::NoKey.into(),
             Ok(current) => current,
             Err(failed) => return failed,
         };
         self.meta.revision += 1;
-        let revision = self.meta.revision;
+        self.store_row(key, value, current, lease);
+        Outcome::Put { revision: self.meta.revision }
+    }
+
+    /// Writes a key at the present revision.
+    fn store_row(&mut self, key: &Bytes, value: &[u8], current: Option<Revisions>, lease: Attach) {
+        let (mod_revision, had) = (self.meta.revision, current.and_then(|found| found.lease));
+        let lease = match lease {
+            Attach::None => None,
+            Attach::Lease(id) => Some(id),
+            Attach::Ttl(seconds) => self.grant(None, seconds).ok(),
+            Attach::Keep => had,
+        };
+        self.attach(key, had, lease);
         let (create_revision, version) = match &current {
             Some(found) => (found.create_revision, found.version + 1),
-            None => (revision, 1),
+            None => (mod_revision, 1),
         };
         self.meta.keys += u64::from(current.is_none());
-        let value = value.clone();
-        let row = KeyValue { value, create_revision, mod_revision: revision, version };
-        self.put(Space::Keys, key.clone(), encode_key_value(&row));
-        Outcome::Put { revision }
+        let numbers = Revisions { create_revision, mod_revision, version, lease };
+        self.put(Space::Keys, key.clone(), encode_key_value(numbers, value));
+    }
+
+    fn remove_row(&mut self, key: Bytes, lease: Option<LeaseId>) {
+        self.attach(&key, lease, None);
+        self.meta.keys -= 1;
+        self.delete(Space::Keys, key);
     }
 
     /// The revisions that the key has now, if the condition holds of it.
@@ -71,14 +142,70 @@ impl<E: ReadEngine> Draft<'_, E> {
 
     fn delete_key(&mut self, key: &Bytes, condition: &Condition) -> Outcome {
         match self.check(key, condition) {
-            Ok(Some(_)) => {}
+            Ok(Some(current)) => self.remove_row(key.clone(), current.lease),
             Ok(None) => return Outcome::NotFound,
             Err(failed) => return failed,
         }
         self.meta.revision += 1;
-        self.meta.keys -= 1;
-        self.delete(Space::Keys, key.clone());
         Outcome::Deleted { revision: self.meta.revision }
+    }
+
+    /// Judges all compares, checks the operations on the path that is taken, and then writes.
+    fn txn(&mut self, txn: &Txn) -> Result<u64, Refusal> {
+        self.index_changes();
+        let mut path = Vec::new();
+        let succeeded = self.choose(txn, &mut path);
+        path.iter().try_for_each(|operation| self.check_operation(operation))?;
+        let revision = self.meta.revision + 1;
+        for operation in path.into_iter().take(if planted!(TxnTorn) { 1 } else { usize::MAX }) {
+            match operation {
+                Op::Put { key, value, lease, .. } => {
+                    let row = self.get(Space::Keys, key);
+                    let current = row.as_deref().map(split_key_value);
+                    let value = value.as_deref().or(current.map(|(_, value)| value));
+                    self.meta.revision = revision;
+                    self.store_row(key, value.unwrap_or_default(), current.map(|c| c.0), *lease);
+                }
+                Op::Delete { keys, .. } => {
+                    for (key, row) in self.rows(Space::Keys, keys) {
+                        self.meta.revision = revision;
+                        self.remove_row(key, split_key_value(&row).0.lease);
+                    }
+                }
+                Op::Get(_) | Op::Txn(_) => {}
+            }
+        }
+        let wrote = self.meta.revision == revision;
+        Ok(TxnOutcome { revision: self.meta.revision, succeeded, wrote }.number())
+    }
+
+    /// Adds the operations of the branch that is taken, with those of nested transactions.
+    fn choose<'t>(&self, txn: &'t Txn, path: &mut Vec<&'t Op>) -> bool {
+        let items = |keys: &KeyRange| {
+            self.rows(Space::Keys, keys).into_iter().map(|(key, row)| decode_item(key, row))
+        };
+        let mut compares = txn.compares.iter().skip(planted!(FirstCompareIgnored).into());
+        let succeeded = compares.all(|compare| compare.holds_of(items(&compare.keys)));
+        for operation in txn.branch(succeeded) {
+            match operation {
+                Op::Txn(nested) => _ = self.choose(nested, path),
+                Op::Put { .. } | Op::Delete { .. } | Op::Get(_) => path.push(operation),
+            }
+        }
+        succeeded
+    }
+
+    fn check_operation(&mut self, operation: &Op) -> Result<(), Refusal> {
+        match operation {
+            Op::Put { lease: Attach::Lease(id), .. } if !self.lives(*id) => Err(Refusal::NoLease),
+            Op::Put { key, value, lease, .. } if value.is_none() || *lease == Attach::Keep => {
+                self.peek(Space::Keys, key, |_| ()).ok_or(Refusal::NoKey)
+            }
+            Op::Get(read) => read.revision.map_or(Ok(()), |revision| {
+                check_revision(revision, self.oldest, self.meta.revision)
+            }),
+            Op::Put { .. } | Op::Delete { .. } | Op::Txn(_) => Ok(()),
+        }
     }
 }
 

@@ -2,22 +2,27 @@
 
 use super::bundles::{BUNDLES_VERSION, EarlyBundles, published};
 use super::command::{Command, Outcome, SessionId};
-use super::draft::Draft;
+use super::draft::{Draft, HistoryEdits};
 use super::engine::{Batch, Change, Engine, ReadEngine, Space};
+use super::events::Event;
+use super::history::{HISTORY_VERSION, History, HistoryLoader, KeyChange};
+use super::leases::{self, LeaseInfo, LeaseTotals, Renewal};
 use super::order::{Order, Verdict};
 use super::proposal::{Action, Proposal};
+use super::range::LeaseId;
 use super::rows::{
     BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta, Session,
     decode_bundle, decode_leadership, decode_number, decode_outcome, encode_leadership, has_layout,
     nonce_key, number_key, pair_key, request_key, session_key,
 };
-use super::sessions::{TIMED_IDS_VERSION, is_old_id};
+use super::sessions::{ClientSequence, TIMED_IDS_VERSION, is_old_id};
 use super::upkeep::Upkeep;
 use super::view::View;
 use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::paxos::proposer::mark::Mark;
 use bytes::Bytes;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// What belongs to the clients and the trust of one cluster, and not to its data.
 const OF_ONE_CLUSTER: [Space; 7] = [
@@ -36,6 +41,7 @@ pub(crate) struct Contents {
     pub(crate) mark: Option<Mark>,
     pub(crate) command: Option<Proposal>,
     pub(crate) upkeep: Option<Upkeep>,
+    pub(crate) renewal: Option<Renewal>,
 }
 
 /// The replicated state, in an engine.
@@ -43,12 +49,14 @@ pub(crate) struct Contents {
 pub struct Store<E> {
     engine: E,
     meta: Meta,
+    leases: LeaseTotals,
+    history: History,
     order: Order,
     early_bundles: EarlyBundles,
 }
 
 impl<E: Engine> Store<E> {
-    /// Goes on where the engine is.
+    /// Goes on where the engine is, without the history that led there.
     ///
     /// # Panics
     /// When the engine holds something that no store wrote.
@@ -61,7 +69,8 @@ impl<E: Engine> Store<E> {
             "the engine and its data are at different slots"
         );
         let order = Order::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
-        Store { engine, meta, order, early_bundles: EarlyBundles::default() }
+        let (leases, history) = (LeaseTotals::of(&engine), History::after(meta.revision));
+        Store { engine, meta, leases, history, order, early_bundles: EarlyBundles::default() }
     }
 
     /// Goes on from rows that a snapshot held, each of which [`has_layout`].
@@ -77,6 +86,17 @@ impl<E: Engine> Store<E> {
             return Err("the rows are those of another slot");
         }
         Ok(Store::new(engine))
+    }
+
+    /// The same store with the history that a snapshot held.
+    pub(crate) fn with_history(self, rows: HistoryLoader) -> Result<Store<E>, &'static str> {
+        Ok(Store { history: rows.finish(&self.engine, self.meta.revision)?, ..self })
+    }
+
+    /// The same store over other rows of the same slot; for tests that damage them.
+    #[must_use]
+    pub fn with_rows(self, engine: E) -> Store<E> {
+        Store { history: self.history, ..Store::new(engine) }
     }
 
     /// The store with which another cluster begins, at this version or a later one. Keys keep their
@@ -100,13 +120,19 @@ impl<E: Engine> Store<E> {
         Store::new(engine)
     }
 
-    /// The same store, whose revisions continue from this one unless they are higher already.
+    /// The same store, whose revisions continue from this one unless they are higher already. Every
+    /// lease has its whole time again.
     #[must_use]
     pub fn continue_at_revision(self, revision: u64) -> Store<E> {
-        let Store { mut engine, mut meta, .. } = self;
+        let Store { mut engine, mut meta, leases, mut early_bundles, .. } = self;
         meta.revision = meta.revision.max(revision);
-        let row = Change { space: Space::Meta, key: META_KEY, value: Some(meta.encode()) };
-        engine.commit(Batch { applied: meta.applied, changes: vec![row] });
+        let mut draft = Draft::new(&engine, (meta, leases, 0), &mut early_bundles);
+        if meta.cluster_version >= HISTORY_VERSION {
+            draft.restart_leases();
+        }
+        draft.put(Space::Meta, META_KEY, meta.encode());
+        let changes = draft.into_changes();
+        engine.commit(Batch { applied: meta.applied, changes });
         Store::new(engine)
     }
 
@@ -157,9 +183,11 @@ impl<E: Engine> Store<E> {
         (self.meta.requests, spaces.into_iter().map(memory).sum())
     }
 
-    /// Whether a command had this request id, as far as that is remembered.
+    /// Whether this request id needs no room: a command had it, or it names a client's session.
     pub(crate) fn has_request_id(&self, id: &str) -> bool {
-        self.engine.peek(Space::Requests, &request_key(id), |_| ()).is_some()
+        let in_session = ClientSequence::of(id, self.meta.cluster_version);
+        in_session.is_some_and(|numbers| numbers.sequence > 0)
+            || self.engine.peek(Space::Requests, &request_key(id), |_| ()).is_some()
     }
 
     /// Whether a request id will have been kept for as long as promised at this time.
@@ -172,6 +200,36 @@ impl<E: Engine> Store<E> {
     /// Whether anything waits to expire. A request id is old long before its session ends.
     pub(crate) fn has_sessions(&self) -> bool {
         self.meta.sessions > 0
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// The changes that its history has of later revisions, without previous rows.
+    pub fn changes_after(&self, revision: u64) -> impl Iterator<Item = Event> {
+        let changes = self.history.from(self.history.index_of(revision + 1));
+        changes.map(|change| Event::of(change, false))
+    }
+
+    /// Frees some of the memory of compacted history.
+    pub(crate) fn free_history(&mut self) {
+        self.history.free();
+    }
+
+    pub(crate) fn leases(&self) -> LeaseTotals {
+        self.leases
+    }
+
+    /// What is known of a lease, but for its keys.
+    pub fn lease(&self, id: LeaseId) -> Option<LeaseInfo> {
+        leases::info(&self.engine, id, self.meta.time)
+    }
+
+    /// Whether a slot with this stamp would end a lease.
+    pub(crate) fn has_lease_due(&self, stamp: ClusterTime) -> bool {
+        self.leases.count > 0
+            && leases::next_due(&self.engine).is_some_and(|due| due <= self.leases.time(stamp))
     }
 
     /// The latest leader that the log has named.
@@ -223,7 +281,7 @@ impl<E: Engine> Store<E> {
 
     /// The state as it is now.
     pub fn view(&self) -> View<E::Snapshot> {
-        View::new(self.engine.snapshot(), self.meta)
+        View::new(self.engine.snapshot(), self.meta, self.history.clone())
     }
 
     /// Applies the next slot. `command` is none for a slot without one, and for one that cannot be
@@ -262,7 +320,8 @@ impl<E: Engine> Store<E> {
     ) -> Option<Outcome> {
         let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
-        let mut draft = Draft::new(&self.engine, self.meta, &mut self.early_bundles);
+        let sums = (self.meta, self.leases, self.history.oldest());
+        let mut draft = Draft::new(&self.engine, sums, &mut self.early_bundles);
         let before = self.order.latest();
         let counts = self.order.judge(mark, upkeep) == Verdict::Counts;
         match self.order.latest() {
@@ -271,7 +330,10 @@ impl<E: Engine> Store<E> {
             None => draft.delete(Space::Meta, LEADERSHIP_KEY),
         }
         if counts {
-            draft.meta.time = draft.meta.time.max(stamp);
+            draft.pass_time(stamp);
+        }
+        if planted!(ElectionResetsLeases) && self.order.latest() != before {
+            draft.restart_leases();
         }
         // Time passes before the command runs: a command for a session that has just expired fails.
         draft.expire_sessions();
@@ -280,12 +342,41 @@ impl<E: Engine> Store<E> {
         if let Some(upkeep) = upkeep {
             draft.keep_up(upkeep);
         }
+        draft.expire_leases();
+        if let Some(renewal) = contents.renewal.as_ref().filter(|_| counts) {
+            draft.renew(&renewal.leases);
+        }
         let outcome = command.filter(|_| counts).map(|command| draft.run(slot, command));
-        let (batch, meta) = draft.finish(slot);
+        let (batch, sums, edits) = draft.finish(slot);
         batch.changes.iter().filter(|change| change.space == Space::Keys).for_each(changed);
-        self.engine.commit(batch);
-        self.meta = meta;
+        let has_history = self.meta.cluster_version >= HISTORY_VERSION;
+        (self.meta, self.leases) = sums;
+        if has_history {
+            self.commit(batch, &edits, command.and_then(|command| command.user.as_ref()));
+        } else {
+            self.engine.commit(batch);
+            self.history.compact(u64::MAX, self.meta.revision);
+        }
         outcome
+    }
+
+    /// Changes the rows, and adds the changes of keys to the history.
+    fn commit(&mut self, batch: Batch, edits: &HistoryEdits, user: Option<&Arc<str>>) {
+        let Store { engine, history, meta, .. } = self;
+        let (mut own, mut changed) = (&edits.own_revisions[..], 0);
+        engine.commit_keys(batch, |key, [before, after]| {
+            own = &own[own.partition_point(|(end, _)| *end <= changed)..];
+            changed += 1;
+            let (revision, user) = match own.first() {
+                Some((_, revision)) => (*revision, Arc::default()),
+                None => (meta.revision, user.cloned().unwrap_or_default()),
+            };
+            let (time, key) = (meta.time, key.into());
+            history.push(KeyChange { revision, time, key, user, before, after });
+        });
+        if edits.keep_from > 0 {
+            history.compact(edits.keep_from, meta.revision);
+        }
     }
 }
 

@@ -6,21 +6,33 @@
 //! [`digest`](machine::Store::digest) shows it when they are not.
 //!
 //! Everything replicated is in the [`Engine`](engine::Engine), under spaces of its own: keys,
-//! sessions, outcomes, request ids, time, and from cluster version 3 on trust bundles. A snapshot
-//! of the engine is therefore a snapshot of the store.
+//! sessions, outcomes, request ids, time, leases and trust bundles. Only the `history` of the keys
+//! lies beside it.
+//!
+//! A [`request`] is executed by `keys`, `txn` and [`leases`], or answered from a view by `answer`.
+//! [`events`] are what watches get, and [`locks`] are made of transactions.
 
+pub(crate) mod answer;
 pub mod bundles;
 pub mod command;
 mod digest;
 mod draft;
 pub mod engine;
+pub mod events;
+pub(crate) mod history;
 mod keys;
+pub mod leases;
+pub mod locks;
 pub mod machine;
 pub(crate) mod order;
+mod past;
 pub(crate) mod proposal;
+pub mod range;
+pub mod refusal;
 pub mod request;
 mod rows;
 pub mod sessions;
+pub mod txn;
 pub mod upkeep;
 pub mod view;
 

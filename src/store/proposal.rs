@@ -1,10 +1,11 @@
 //! What one slot of the log asks of the store, and the session under which it is executed once.
 
 use super::command::{
-    Command, KEY_BYTES_MAX, LimitError, Operation, PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX,
-    SessionId, VALUE_BYTES_MAX,
+    Command, LimitError, Operation, PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX, SessionId,
+    VALUE_BYTES_MAX,
 };
-use super::request::{Facts, Request};
+use super::request::{Facts, Request, limit};
+use super::txn::Attach;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ pub(crate) struct Proposal {
     pub(crate) acknowledged_below: u64,
     /// The owner of the session: usually the node that took the request.
     pub(crate) principal: String,
-    /// The client that asked. The released layouts of put and delete do not carry it.
+    /// The client that asked. The log carries it from cluster version 4 on.
     pub(crate) user: Option<Arc<str>>,
     pub(crate) request_id: Option<String>,
     pub(crate) action: Action,
@@ -45,46 +46,38 @@ pub(crate) enum Action {
 impl Action {
     /// The facts of a client's request. No limit on load or space applies to the other actions.
     pub(crate) fn facts(&self) -> Option<Facts<'_>> {
-        let Action::Request(request) = self else { return None };
-        Some(request.facts())
+        self.request().map(Request::facts)
     }
 
-    /// Bytes of the key and the value that it writes.
+    /// Bytes of its keys and values.
     pub(crate) fn bytes(&self) -> usize {
         if let Action::PublishBundle { signed, .. } = self {
             return signed.len();
         }
-        self.facts().map_or(0, |facts| facts.key().len() + facts.adds().map_or(0, Bytes::len))
+        self.request().map_or(0, Request::bytes)
     }
 
-    fn check_limits(&self) -> Result<(), LimitError> {
-        let Some(facts) = self.facts() else {
+    pub(crate) fn request(&self) -> Option<&Request> {
+        let Action::Request(request) = self else { return None };
+        Some(request)
+    }
+
+    fn check_limits(&self, value_bytes_max: usize) -> Result<(), LimitError> {
+        let Some(request) = self.request() else {
             return limit("trust bundle", self.bytes(), VALUE_BYTES_MAX);
         };
-        limit("value", facts.adds().map_or(0, Bytes::len), VALUE_BYTES_MAX)?;
-        if facts.key().is_empty() {
-            return Err(LimitError::EmptyKey);
-        }
-        limit("key", facts.key().len(), KEY_BYTES_MAX)?;
-        limit("value of the condition", facts.compares().map_or(0, Bytes::len), VALUE_BYTES_MAX)
+        request.check_lengths(value_bytes_max)
     }
 }
 
 impl Proposal {
     /// Checks every length. The decoder calls this, and the store relies on it.
-    pub(crate) fn check_limits(&self) -> Result<(), LimitError> {
+    pub(crate) fn check_limits(&self, value_bytes_max: usize) -> Result<(), LimitError> {
         limit("principal's name", self.principal.len(), PRINCIPAL_BYTES_MAX)?;
         limit("user's name", self.user.as_deref().map_or(0, str::len), PRINCIPAL_BYTES_MAX)?;
         limit("request id", self.request_id.as_deref().map_or(0, str::len), SCOPED_ID_BYTES_MAX)?;
-        self.action.check_limits()
+        self.action.check_limits(value_bytes_max)
     }
-}
-
-fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), LimitError> {
-    if bytes > bytes_max {
-        return Err(LimitError::TooLong { what, bytes, bytes_max });
-    }
-    Ok(())
 }
 
 impl Command {
@@ -93,7 +86,7 @@ impl Command {
     /// # Errors
     /// Names the part that is too long.
     pub fn check_limits(&self) -> Result<(), LimitError> {
-        Proposal::from(self.clone()).check_limits()
+        Proposal::from(self.clone()).check_limits(VALUE_BYTES_MAX)
     }
 }
 
@@ -103,7 +96,7 @@ impl Operation {
     /// # Errors
     /// Names the part that is too long.
     pub fn check_limits(&self) -> Result<(), LimitError> {
-        Action::from(self.clone()).check_limits()
+        Action::from(self.clone()).check_limits(VALUE_BYTES_MAX)
     }
 }
 
@@ -111,7 +104,7 @@ impl From<Operation> for Action {
     fn from(operation: Operation) -> Action {
         match operation {
             Operation::Put { key, value, condition } => {
-                Action::Request(Request::Put { key, value, condition })
+                Action::Request(Request::Put { key, value, condition, lease: Attach::None })
             }
             Operation::Delete { key, condition } => {
                 Action::Request(Request::Delete { key, condition })
@@ -128,7 +121,7 @@ impl Action {
     /// The same as the released type, if that can say it.
     pub(crate) fn into_operation(self) -> Option<Operation> {
         Some(match self {
-            Action::Request(Request::Put { key, value, condition }) => {
+            Action::Request(Request::Put { key, value, condition, lease: Attach::None }) => {
                 Operation::Put { key, value, condition }
             }
             Action::Request(Request::Delete { key, condition }) => {

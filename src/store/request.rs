@@ -1,14 +1,32 @@
 //! What clients ask of the data, and what they get. Words, frames and HTTP all translate to
 //! [`Request`], and the store executes it.
 //!
-//! All that other code may know of a request stands in [`Request::facts`]. That match has no
-//! default arm, so a new request does not compile until its facts are stated.
+//! All that other code may know of a request stands in [`Request::facts`] and [`Request::parts`].
+//! Those matches have no default arm, so a new request does not compile until both are stated.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use super::command::Condition;
+use super::command::{
+    Condition, KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX, LimitError, VALUE_BYTES_MAX,
+};
+use super::events::{Events, Poll};
+use super::history::HISTORY_VERSION;
+use super::leases::LeaseInfo;
+use super::range::{Detail, Item, KeyRange, LeaseId};
+use super::refusal::TxnOutcome;
+use super::txn::{Attach, Op, OpResult, Target, Txn, TxnResult};
 use super::view::KeyValue;
 use bytes::Bytes;
+use std::sync::Arc;
+
+/// Bytes of the keys and values of a transaction: the longest value, and room for keys.
+pub const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
+
+/// Bytes of a put with the value that it compares, as they could be in the first release.
+const PUT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX;
+
+/// What each part of a request counts beside its bytes, so that their number is bounded too.
+const PART_BYTES: usize = 16;
 
 /// A request about keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +40,8 @@ pub enum Request {
         value: Bytes,
         /// What must hold of the key.
         condition: Condition,
+        /// The lease that the key ends with.
+        lease: Attach,
     },
     /// Read a value.
     Get {
@@ -29,6 +49,8 @@ pub enum Request {
         key: Bytes,
         /// How fresh the value must be.
         consistency: Consistency,
+        /// At which revision.
+        at: At,
     },
     /// Remove a key.
     Delete {
@@ -39,6 +61,39 @@ pub enum Request {
     },
     /// Read many keys.
     List(Scan),
+    /// Remove all keys of a range, in one revision.
+    DeleteRange(KeyRange),
+    /// Compare, and then write and read.
+    Txn {
+        /// The transaction.
+        txn: Arc<Txn>,
+        /// How fresh the store must be, if it only reads.
+        consistency: Consistency,
+    },
+    /// Wait for the next events of a watch.
+    Watch(Poll),
+    /// Make a lease.
+    GrantLease {
+        /// Its id; without one the cluster picks it.
+        id: Option<LeaseId>,
+        /// How long it lasts without a renewal.
+        ttl_seconds: u64,
+    },
+    /// Give a lease its whole time again.
+    RenewLease(LeaseId),
+    /// End a lease, and remove its keys.
+    RevokeLease(LeaseId),
+    /// Tell of a lease.
+    ShowLease {
+        /// Which.
+        id: LeaseId,
+        /// With its keys.
+        keys: bool,
+    },
+    /// Tell of all leases.
+    ListLeases,
+    /// Drop the history before this revision.
+    Compact(u64),
 }
 
 /// What a request gets that succeeds.
@@ -52,13 +107,73 @@ pub enum Response {
     },
     /// What the key holds.
     Value(KeyValue),
+    /// The key does not exist; clients get a failure for it.
+    Missing,
     /// Keys in order.
     Listed(Page),
+    /// How many keys there are.
+    Counted {
+        /// Their number.
+        count: u64,
+        /// The revision at which they were counted.
+        revision: u64,
+    },
+    /// A range is removed.
+    Deleted {
+        /// How many keys it had; none if the history no longer tells.
+        count: Option<u64>,
+        /// The store's revision afterwards.
+        revision: u64,
+    },
+    /// What a transaction did.
+    Txn(TxnResult),
+    /// The next events of a watch.
+    Events(Events),
+    /// One lease.
+    Lease(LeaseInfo),
+    /// All leases.
+    Leases {
+        /// As many as fit into an answer.
+        leases: Vec<LeaseInfo>,
+        /// How many there are.
+        count: u64,
+    },
+}
+
+impl Response {
+    /// About the bytes of its keys and values.
+    pub(crate) fn bytes(&self) -> usize {
+        fn of_results(results: &[OpResult]) -> usize {
+            let of = |result: &OpResult| match result {
+                OpResult::Put { previous } => previous.iter().map(Item::bytes).sum(),
+                OpResult::Delete { previous, .. } => previous.iter().map(Item::bytes).sum(),
+                OpResult::Get(found) => found.items.iter().map(Item::bytes).sum(),
+                OpResult::Txn { results, .. } => of_results(results),
+            };
+            results.iter().map(|result| PART_BYTES + of(result)).sum()
+        }
+        let of_record = |record: &Record| {
+            PART_BYTES + record.key.len() + record.value.as_ref().map_or(0, Bytes::len)
+        };
+        match self {
+            Response::Value(stored) => stored.value.len(),
+            Response::Listed(page) => page.items.iter().map(of_record).sum(),
+            Response::Txn(result) => of_results(result.results.as_deref().unwrap_or_default()),
+            Response::Events(page) => page.events.iter().map(super::events::Event::bytes).sum(),
+            Response::Lease(lease) => lease.keys.iter().map(|key| PART_BYTES + key.len()).sum(),
+            Response::Leases { leases, .. } => leases.len() * 2 * PART_BYTES,
+            Response::Written { .. }
+            | Response::Missing
+            | Response::Counted { .. }
+            | Response::Deleted { .. } => 0,
+        }
+    }
 }
 
 macro_rules! kinds {
     ($($kind:ident),*) => {
-        /// A request without its arguments. Each interface has one exhaustive match over it.
+        /// A verb about keys. Each interface has one exhaustive match over it. The last ones are
+        /// made of several requests.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum Kind { $($kind),* }
 
@@ -69,29 +184,235 @@ macro_rules! kinds {
     };
 }
 
-kinds!(Put, Get, Delete, List);
+kinds!(Put, Get, Delete, List, Txn, Watch, Lease, Compact, Lock, Elect, Export, Import);
+
+/// The key of a request that names none.
+static NO_KEY: Bytes = Bytes::new();
 
 impl Request {
-    /// All that admission, rights, retries and limits need to know of the request.
+    /// A transaction that sees all writes before it.
+    pub fn txn(txn: Txn) -> Request {
+        Request::Txn { txn: Arc::new(txn), consistency: Consistency::Linearizable }
+    }
+
+    /// Which verb the request belongs to, and which way it takes.
     pub(crate) fn facts(&self) -> Facts<'_> {
-        let written = |revision| Response::Written { revision };
-        let (kind, cluster_version, effect) = match self {
-            Request::Put { key, value, condition } => (
-                Kind::Put,
-                1,
-                Effect::Write { key, adds: Some(value), condition, respond: written },
-            ),
-            Request::Get { key, consistency } => (
-                Kind::Get,
-                1,
-                Effect::Read { key, consistency: *consistency, respond: Response::Value },
-            ),
-            Request::Delete { key, condition } => {
-                (Kind::Delete, 1, Effect::Write { key, adds: None, condition, respond: written })
+        const NEW: u16 = HISTORY_VERSION;
+        let written = Effect::Write { respond: Some(|revision| Response::Written { revision }) };
+        let (computed, fresh) = (Effect::Write { respond: None }, Consistency::Linearizable);
+        let is_large = |value: &Bytes| value.len() > VALUE_BYTES_MAX;
+        let compares_large = |when: &Condition| matches!(when, Condition::Value(v) if is_large(v));
+        let version = |is_new: bool| if is_new { NEW } else { 1 };
+        let (kind, cluster_version, key, effect) = match self {
+            Request::Put { key, value, condition, lease } => {
+                let is_new = *lease != Attach::None || is_large(value) || compares_large(condition);
+                (Kind::Put, version(is_new), key, written)
             }
-            Request::List(scan) => (Kind::List, 1, Effect::Stream(scan)),
+            Request::Get { key, consistency, at: At::Newest } => {
+                (Kind::Get, 1, key, Effect::Read(*consistency))
+            }
+            Request::Get { key, consistency, .. } => {
+                (Kind::Get, NEW, key, Effect::Query(*consistency))
+            }
+            Request::Delete { key, condition } => {
+                (Kind::Delete, version(compares_large(condition)), key, written)
+            }
+            Request::List(scan) if scan.at == At::Newest && scan.detail != Detail::Count => {
+                (Kind::List, 1, &scan.prefix, Effect::Stream(scan))
+            }
+            Request::List(scan) => (Kind::List, NEW, &scan.prefix, Effect::Query(scan.consistency)),
+            Request::DeleteRange(keys) => (Kind::Delete, NEW, keys.start(), computed),
+            Request::Txn { txn, .. } if txn.may_write() => (Kind::Txn, NEW, &NO_KEY, computed),
+            Request::Txn { consistency, .. } => {
+                (Kind::Txn, NEW, &NO_KEY, Effect::Query(*consistency))
+            }
+            Request::Watch(poll) => (Kind::Watch, NEW, poll.keys.start(), Effect::Watch(poll)),
+            Request::GrantLease { .. } => (Kind::Lease, NEW, &NO_KEY, computed),
+            Request::RenewLease(id) => (Kind::Lease, NEW, &NO_KEY, Effect::Renew(*id)),
+            Request::RevokeLease(_) => (Kind::Lease, NEW, &NO_KEY, written),
+            Request::ShowLease { .. } | Request::ListLeases => {
+                (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh))
+            }
+            Request::Compact(_) => (Kind::Compact, NEW, &NO_KEY, written),
         };
-        Facts { kind, cluster_version, effect }
+        Facts { kind, cluster_version, key, effect }
+    }
+
+    /// Calls `visit` with everything that the request may touch, in both branches of a transaction.
+    /// Rights, limits and admission follow from these parts.
+    pub(crate) fn parts<'a>(&'a self, visit: &mut impl FnMut(Part<'a>)) {
+        let mut write = |key: &'a Bytes, condition: &'a Condition| {
+            visit(Part::Writes(KeyRange::Key(key)));
+            if let Condition::Value(value) = condition {
+                visit(Part::Compares(value));
+            }
+        };
+        match self {
+            Request::Put { key, value, condition, lease } => {
+                write(key, condition);
+                put_parts(key, value, *lease, visit);
+            }
+            Request::Delete { key, condition } => write(key, condition),
+            Request::Get { key, at, .. } => read_parts(KeyRange::Key(key), *at, visit),
+            Request::List(scan) => {
+                read_parts(KeyRange::Prefix(&scan.prefix), scan.at, visit);
+                scan.after.iter().for_each(|after| visit(Part::After(after)));
+            }
+            Request::DeleteRange(keys) => visit(Part::Writes(keys.borrowed())),
+            Request::Txn { txn, .. } => txn_parts(txn, visit),
+            Request::Watch(poll) => visit(Part::Reads(poll.keys.borrowed())),
+            Request::GrantLease { ttl_seconds, .. } => visit(Part::Grants(*ttl_seconds)),
+            Request::RenewLease(id) | Request::RevokeLease(id) => visit(Part::UsesLease(*id)),
+            Request::ShowLease { .. } | Request::ListLeases => visit(Part::ReadsLeases),
+            Request::Compact(_) => visit(Part::Compacts),
+        }
+    }
+
+    /// The response to a write with this number in its outcome, unless that takes the history.
+    pub(crate) fn response_to(&self, number: u64) -> Option<Response> {
+        let TxnOutcome { revision, succeeded, .. } = TxnOutcome::from_number(number);
+        if let Request::GrantLease { ttl_seconds, .. } = self {
+            let id = LeaseId(number.cast_signed());
+            return Some(Response::Lease(LeaseInfo::fresh(id, *ttl_seconds)));
+        }
+        let Request::Txn { txn, .. } = self else { return None };
+        let result = |operation: &Op| {
+            matches!(operation, Op::Put { previous: false, .. })
+                .then_some(OpResult::Put { previous: None })
+        };
+        let results = Some(txn.branch(succeeded).iter().map(result).collect::<Option<_>>()?);
+        Some(Response::Txn(TxnResult { succeeded, revision, results }))
+    }
+
+    /// Bytes of its keys and values.
+    pub(crate) fn bytes(&self) -> usize {
+        let mut bytes = 0;
+        self.parts(&mut |part| bytes += part.bytes());
+        bytes
+    }
+
+    /// Checks the length of each key and value, and of all together.
+    pub(crate) fn check_lengths(&self, value_bytes_max: usize) -> Result<(), LimitError> {
+        let (mut bytes, mut checked) = (0, Ok(()));
+        self.parts(&mut |part| {
+            bytes += part.bytes();
+            if checked.is_ok() {
+                checked = part.check_length(value_bytes_max);
+            }
+        });
+        checked?;
+        let most = if self.facts().kind == Kind::Txn { TXN_BYTES_MAX } else { PUT_BYTES_MAX };
+        limit("request", bytes, most)
+    }
+}
+
+pub(super) fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), LimitError> {
+    if bytes > bytes_max {
+        return Err(LimitError::TooLong { what, bytes, bytes_max });
+    }
+    Ok(())
+}
+
+fn put_parts<'a>(key: &'a [u8], value: &'a [u8], lease: Attach, visit: &mut impl FnMut(Part<'a>)) {
+    visit(Part::Adds(key, value));
+    match lease {
+        Attach::Lease(id) => visit(Part::UsesLease(id)),
+        Attach::Ttl(seconds) => visit(Part::Grants(seconds)),
+        Attach::None | Attach::Keep => {}
+    }
+}
+
+fn read_parts<'a>(keys: KeyRange<&'a [u8]>, at: At, visit: &mut impl FnMut(Part<'a>)) {
+    visit(Part::Reads(keys));
+    match at {
+        At::Revision(revision) | At::AtLeast(revision) => visit(Part::Revision(revision)),
+        At::Newest => {}
+    }
+}
+
+fn txn_parts<'a>(txn: &'a Txn, visit: &mut impl FnMut(Part<'a>)) {
+    visit(Part::Compares(&[]));
+    for compare in &txn.compares {
+        visit(Part::Reads(compare.keys.borrowed()));
+        if let Target::Value(value) = &compare.target {
+            visit(Part::Compares(value));
+        }
+    }
+    for operation in txn.then.iter().chain(&txn.otherwise) {
+        match operation {
+            Op::Put { key, value, lease, .. } => {
+                visit(Part::Writes(KeyRange::Key(key)));
+                put_parts(key, value.as_deref().unwrap_or_default(), *lease, visit);
+            }
+            Op::Delete { keys, .. } => visit(Part::Writes(keys.borrowed())),
+            Op::Get(read) => {
+                let at = read.revision.map_or(At::Newest, At::Revision);
+                read_parts(read.keys.borrowed(), at, visit);
+                read.after.iter().for_each(|after| visit(Part::After(after)));
+            }
+            Op::Txn(nested) => txn_parts(nested, visit),
+        }
+    }
+}
+
+/// See [`Request::parts`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Part<'a> {
+    Reads(KeyRange<&'a [u8]>),
+    Writes(KeyRange<&'a [u8]>),
+    /// A key and its new value; they count against the store's limit.
+    Adds(&'a [u8], &'a [u8]),
+    /// A value that a condition holds.
+    Compares(&'a [u8]),
+    /// The key after which a read begins.
+    After(&'a [u8]),
+    /// The store must have reached this revision.
+    Revision(u64),
+    /// A new lease of so many seconds.
+    Grants(u64),
+    /// Renews it, revokes it or attaches a key to it.
+    UsesLease(LeaseId),
+    ReadsLeases,
+    Compacts,
+}
+
+impl Part<'_> {
+    fn bytes(self) -> usize {
+        let of_range = |keys: KeyRange<&[u8]>| match keys {
+            KeyRange::Between(start, end) => start.len() + end.len(),
+            KeyRange::Key(key) | KeyRange::Prefix(key) | KeyRange::From(key) => key.len(),
+        };
+        match self {
+            Part::Reads(keys) | Part::Writes(keys) => PART_BYTES + of_range(keys),
+            Part::Adds(_, bytes) | Part::After(bytes) => bytes.len(),
+            Part::Compares(value) => PART_BYTES + value.len(),
+            Part::Revision(_)
+            | Part::Grants(_)
+            | Part::UsesLease(_)
+            | Part::ReadsLeases
+            | Part::Compacts => 0,
+        }
+    }
+
+    fn check_length(self, value_bytes_max: usize) -> Result<(), LimitError> {
+        let key = |key: &[u8]| limit("key", key.len(), KEY_BYTES_MAX);
+        match self {
+            Part::Reads(keys) | Part::Writes(keys) => match keys {
+                KeyRange::Key([]) => Err(LimitError::EmptyKey),
+                KeyRange::Between(start, end) => key(start).and(key(end)),
+                KeyRange::Key(start) | KeyRange::Prefix(start) | KeyRange::From(start) => {
+                    key(start)
+                }
+            },
+            Part::After(after) => key(after),
+            Part::Adds(_, value) => limit("value", value.len(), value_bytes_max),
+            Part::Compares(value) => limit("value of the condition", value.len(), value_bytes_max),
+            Part::Revision(_)
+            | Part::Grants(_)
+            | Part::UsesLease(_)
+            | Part::ReadsLeases
+            | Part::Compacts => Ok(()),
+        }
     }
 }
 
@@ -101,70 +422,45 @@ pub(crate) struct Facts<'a> {
     pub(crate) kind: Kind,
     /// The first cluster version at which all nodes know the request.
     pub(crate) cluster_version: u16,
+    /// The key or the prefix that messages name; empty if there is none.
+    pub(crate) key: &'a Bytes,
     pub(crate) effect: Effect<'a>,
 }
 
-/// What a request does. This decides the right that it needs and the way that it takes.
+/// The way that a request takes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Effect<'a> {
     /// Goes through the log, and can be repeated only under a request id.
     Write {
-        key: &'a Bytes,
-        /// The value that the key gets; it counts against the store's limit.
-        adds: Option<&'a Bytes>,
-        condition: &'a Condition,
-        /// Makes the response from the number in the outcome.
-        respond: fn(u64) -> Response,
+        /// Makes the response from the number in the outcome; none if that takes more.
+        respond: Option<fn(u64) -> Response>,
     },
-    /// Is answered from what one key holds.
-    Read { key: &'a Bytes, consistency: Consistency, respond: fn(KeyValue) -> Response },
+    /// Is answered from what its key holds now.
+    Read(Consistency),
     /// Is answered page by page, from one view of the store.
     Stream(&'a Scan),
+    /// Is answered from one view and its history.
+    Query(Consistency),
+    /// Waits for changes.
+    Watch(&'a Poll),
+    /// Goes through the log with others of its kind, and does no harm twice.
+    Renew(LeaseId),
 }
 
 impl<'a> Facts<'a> {
     pub(crate) fn writes(&self) -> bool {
-        match self.effect {
-            Effect::Write { .. } => true,
-            Effect::Read { .. } | Effect::Stream(_) => false,
-        }
-    }
-
-    /// The key that the request names, or the prefix.
-    pub(crate) fn key(&self) -> &'a Bytes {
-        match self.effect {
-            Effect::Write { key, .. } | Effect::Read { key, .. } => key,
-            Effect::Stream(scan) => &scan.prefix,
-        }
-    }
-
-    /// The value that it adds to the store.
-    pub(crate) fn adds(&self) -> Option<&'a Bytes> {
-        match self.effect {
-            Effect::Write { adds, .. } => adds,
-            Effect::Read { .. } | Effect::Stream(_) => None,
-        }
-    }
-
-    /// The value that its condition compares.
-    pub(crate) fn compares(&self) -> Option<&'a Bytes> {
-        match self.effect {
-            Effect::Write { condition: Condition::Value(value), .. } => Some(value),
-            Effect::Write { .. } | Effect::Read { .. } | Effect::Stream(_) => None,
-        }
+        matches!(self.effect, Effect::Write { .. })
     }
 
     /// The keys that it streams.
     pub(crate) fn scan(&self) -> Option<&'a Scan> {
-        match self.effect {
-            Effect::Stream(scan) => Some(scan),
-            Effect::Write { .. } | Effect::Read { .. } => None,
-        }
+        let Effect::Stream(scan) = self.effect else { return None };
+        Some(scan)
     }
 }
 
 /// Which keys to read, in order.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Scan {
     /// What they start with; empty for all.
@@ -173,10 +469,24 @@ pub struct Scan {
     pub after: Option<Bytes>,
     /// At most so many; none for all.
     pub limit: Option<u64>,
-    /// Without values.
-    pub keys_only: bool,
+    /// How much of each.
+    pub detail: Detail,
     /// How fresh they must be.
     pub consistency: Consistency,
+    /// At which revision.
+    pub at: At,
+}
+
+/// At which revision keys are read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum At {
+    /// The newest that the node has.
+    #[default]
+    Newest,
+    /// The same, after the node has caught up if it is below this one.
+    AtLeast(u64),
+    /// This one.
+    Revision(u64),
 }
 
 /// Which reads will do.
@@ -205,6 +515,11 @@ pub struct Record {
 }
 
 impl Record {
+    pub(crate) fn of(item: Item, has_value: bool) -> Record {
+        let Item { key, value, revision, create_revision, version, .. } = item;
+        Record { key, value: has_value.then_some(value), revision, create_revision, version }
+    }
+
     /// As the store keeps it.
     pub fn new(key: Bytes, stored: KeyValue) -> Record {
         Record {

@@ -6,6 +6,8 @@
 
 use super::command::{Outcome, SessionId};
 use super::engine::Space;
+use super::leases;
+use super::range::{Item, LeaseId};
 use super::view::KeyValue;
 use crate::paxos::ballot::{Ballot, ClusterTime, Incarnation, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -36,6 +38,9 @@ const META_BYTES: usize = 1 + 7 * 8 + 2;
 
 /// Bytes of a key's row before the value: three numbers.
 pub(super) const KEY_VALUE_BYTES: usize = 3 * 8;
+
+/// In a key's version: eight bytes with the id of its lease follow.
+const HAS_LEASE: u64 = 1 << 63;
 
 /// Bytes of an outcome: its kind and a number.
 const OUTCOME_BYTES: usize = 1 + 8;
@@ -114,11 +119,18 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
             value.len() == META_BYTES && value.first() == Some(&ROWS_VERSION)
         }
         Space::Meta if *key == LEADERSHIP_KEY => value.len() == LEADERSHIP_BYTES,
-        Space::Meta => value.len() >= 8,
-        Space::Keys => value.len() >= KEY_VALUE_BYTES,
+        Space::Meta => leases::has_layout(key, value).unwrap_or(value.len() >= 8),
+        Space::Keys => {
+            let has_lease = || decode_number(&value[16..]) & HAS_LEASE != 0;
+            value.len() >= KEY_VALUE_BYTES && (value.len() >= KEY_VALUE_BYTES + 8 || !has_lease())
+        }
         Space::Sessions => {
             let principal = value.get(2 * 8 + 16..);
             key.len() == 8 && principal.is_some_and(|name| std::str::from_utf8(name).is_ok())
+        }
+        // In a client's session the digest of the write follows.
+        Space::Outcomes if value.len() == OUTCOME_BYTES + 8 => {
+            key.len() == 2 * 8 && is_outcome(&value[..OUTCOME_BYTES])
         }
         Space::Outcomes => key.len() == 2 * 8 && is_outcome(value),
         Space::Nonces => key.len() >= 16 && value.len() == 8,
@@ -184,34 +196,51 @@ pub(super) fn decode_bundle(row: Bytes) -> (u64, Bytes) {
     (decode_number(&row), row.slice(8..))
 }
 
-pub(super) fn encode_key_value(found: &KeyValue) -> Bytes {
-    let mut row = BytesMut::with_capacity(KEY_VALUE_BYTES + found.value.len());
-    for field in [found.create_revision, found.mod_revision, found.version] {
+pub(super) fn encode_key_value(numbers: Revisions, value: &[u8]) -> Bytes {
+    let Revisions { create_revision, mod_revision, version, lease } = numbers;
+    let lease_bytes = lease.map_or(0, |_| 8);
+    let mut row = BytesMut::with_capacity(KEY_VALUE_BYTES + lease_bytes + value.len());
+    for field in [create_revision, mod_revision, version | lease.map_or(0, |_| HAS_LEASE)] {
         row.put_u64(field);
     }
-    row.put_slice(&found.value);
+    if let Some(LeaseId(id)) = lease {
+        row.put_i64(id);
+    }
+    row.put_slice(value);
     row.freeze()
 }
 
-/// The numbers of a [`KeyValue`].
+/// The numbers of a key's row.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Revisions {
     pub create_revision: u64,
     pub mod_revision: u64,
     pub version: u64,
+    pub lease: Option<LeaseId>,
 }
 
 /// A key's row: its numbers, and the value.
 pub(super) fn split_key_value(row: &[u8]) -> (Revisions, &[u8]) {
     let mut row = Row(row);
     let (create_revision, mod_revision, version) = (row.u64(), row.u64(), row.u64());
-    (Revisions { create_revision, mod_revision, version }, row.0)
+    let lease = (version & HAS_LEASE != 0).then(|| LeaseId(row.u64().cast_signed()));
+    (Revisions { create_revision, mod_revision, version: version & !HAS_LEASE, lease }, row.0)
 }
 
-pub(super) fn decode_key_value(mut value: Bytes) -> KeyValue {
-    let Revisions { create_revision, mod_revision, version } = split_key_value(&value).0;
-    value.advance(KEY_VALUE_BYTES);
+fn decode_row(mut row: Bytes) -> (Revisions, Bytes) {
+    let (numbers, value) = split_key_value(&row);
+    row.advance(row.len() - value.len());
+    (numbers, row)
+}
+
+pub(super) fn decode_key_value(row: Bytes) -> KeyValue {
+    let (Revisions { create_revision, mod_revision, version, .. }, value) = decode_row(row);
     KeyValue { value, create_revision, mod_revision, version }
+}
+
+pub(super) fn decode_item(key: Bytes, row: Bytes) -> Item {
+    let (Revisions { create_revision, mod_revision, version, lease }, value) = decode_row(row);
+    Item { key, value, revision: mod_revision, create_revision, version, lease }
 }
 
 /// What is known of an open session.

@@ -11,6 +11,9 @@
 //! Everything ends by rules that all nodes share: sessions by replicated time, and by age when
 //! there are too many; request ids by replicated time as well.
 //!
+//! **Sessions of clients.** A client that writes much names a session of its own in its request
+//! ids: see [`ClientSequence`]. Such an id takes no room once the client has acknowledged it.
+//!
 //! **Request ids and the cluster version.** At cluster version 1 the store drops an id as soon as
 //! [`REQUEST_IDS_MAX`] newer ones exist. Under load that takes seconds, and a retry that comes
 //! later is executed again. From [`TIMED_IDS_VERSION`] on the store keeps every id for
@@ -26,7 +29,9 @@ use super::command::{Outcome, SESSION_WINDOW, SessionId};
 use super::digest::action_digest;
 use super::draft::Draft;
 use super::engine::{ReadEngine, Space};
+use super::history::HISTORY_VERSION;
 use super::proposal::{Action, Proposal};
+use super::refusal::Refusal;
 use super::rows::{
     IDS_TIMED_KEY, NamedRequest, Session, decode_number, decode_outcome, decode_pair,
     decode_request_time, encode_outcome, nonce_key, number_key, pair_key, request_key, session_key,
@@ -79,6 +84,44 @@ const IDS_DROPPED_MAX: u64 = 4;
 
 /// How many request ids a slot drops that was proposed for this: about a millisecond of work.
 const IDS_DROPPED_ON_REQUEST_MAX: usize = 1024;
+
+/// Clients open no session while so many are open, so that they end none of a node.
+const CLIENT_SESSIONS_MAX: u64 = SESSIONS_MAX / 4 * 3;
+
+/// A request id of the form `session-NONCE-SEQUENCE-ACKNOWLEDGED`.
+///
+/// Sequence 0 is an ordinary id whose write also opens the session. Below cluster version 4 all of
+/// them are ordinary ids, so a client need not know the version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ClientSequence {
+    pub(crate) nonce: u128,
+    pub(crate) sequence: u64,
+    /// The client will not ask again for anything below this sequence.
+    pub(crate) acknowledged_below: u64,
+}
+
+impl ClientSequence {
+    pub(crate) fn id(self) -> String {
+        format!("session-{:032x}-{}-{}", self.nonce, self.sequence, self.acknowledged_below)
+    }
+
+    /// The numbers in an id as a client sent it.
+    pub(crate) fn parse(id: &str) -> Option<ClientSequence> {
+        let (nonce, numbers) = id.strip_prefix("session-")?.split_at_checked(32)?;
+        let (sequence, acknowledged) = numbers.strip_prefix('-')?.split_once('-')?;
+        Some(ClientSequence {
+            nonce: u128::from_str_radix(nonce, 16).ok()?,
+            sequence: sequence.parse().ok()?,
+            acknowledged_below: acknowledged.parse().ok()?,
+        })
+    }
+
+    /// The numbers in an id as a command carries it, if they count at this cluster version.
+    pub(super) fn of(scoped_id: &str, cluster_version: u16) -> Option<ClientSequence> {
+        let (_, id) = scoped_id.split_once('\n').filter(|_| cluster_version >= HISTORY_VERSION)?;
+        ClientSequence::parse(id)
+    }
+}
 
 /// Whether a request id was kept for as long as promised, by its key in [`Space::RequestAges`].
 pub(super) fn is_old_id(engine: &impl ReadEngine, age: &Bytes, now: ClusterTime) -> bool {
@@ -139,31 +182,85 @@ impl<E: ReadEngine> Draft<'_, E> {
         command: &Proposal,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
-        let session = self.session(command.session);
-        let session = session.filter(|session| session.principal == command.principal);
+        let numbers = (command.session, command.sequence, command.acknowledged_below);
+        self.once_in_session(&command.principal, numbers, &[], |draft| match &command.request_id {
+            None => execute(draft),
+            Some(id) => match ClientSequence::of(id, draft.meta.cluster_version) {
+                None => draft.once_by_request_id(slot, id, &command.action, execute),
+                Some(numbers) => draft.once_for_client(slot, (id, numbers), command, execute),
+            },
+        })
+    }
+
+    /// `digest` is kept after the outcome, and tells a repetition from another write.
+    fn once_in_session(
+        &mut self,
+        principal: &str,
+        (id, sequence, acknowledged_below): (SessionId, u64, u64),
+        digest: &[u8],
+        execute: impl FnOnce(&mut Self) -> Outcome,
+    ) -> Outcome {
+        let session = self.session(id).filter(|session| session.principal == principal);
         let Some(mut session) = session else {
             return Outcome::SessionUnknown;
         };
-        self.use_session(command.session, &mut session, command.acknowledged_below);
-        let Some(ahead) = command.sequence.checked_sub(session.acknowledged_below) else {
+        self.use_session(id, &mut session, acknowledged_below);
+        let Some(ahead) = sequence.checked_sub(session.acknowledged_below) else {
             return Outcome::SequenceAcknowledged;
         };
-        let key = pair_key(command.session.0, command.sequence);
+        let key = pair_key(id.0, sequence);
         if let Some(row) = self.get(Space::Outcomes, &key) {
-            return decode_outcome(&row);
+            let is_same = digest.is_empty() || row.ends_with(digest);
+            return if is_same { decode_outcome(&row) } else { Outcome::RequestIdReused };
         }
         if ahead >= SESSION_WINDOW as u64 {
             return Outcome::WindowFull;
         }
-        let outcome = match &command.request_id {
-            None => execute(self),
-            Some(id) => self.once_by_request_id(slot, id, &command.action, execute),
-        };
+        let outcome = execute(self);
         // A command that closed its session leaves nothing behind.
         if outcome != Outcome::SessionClosed && !planted!(OutcomeNotKept) {
-            self.put(Space::Outcomes, key, encode_outcome(&outcome));
+            let row = encode_outcome(&outcome);
+            let row = if digest.is_empty() { row } else { [&row, digest].concat().into() };
+            self.put(Space::Outcomes, key, row);
         }
         outcome
+    }
+
+    fn once_for_client(
+        &mut self,
+        slot: Slot,
+        (request_id, numbers): (&str, ClientSequence),
+        command: &Proposal,
+        execute: impl FnOnce(&mut Self) -> Outcome,
+    ) -> Outcome {
+        let ClientSequence { nonce, sequence, acknowledged_below } = numbers;
+        // With the line feed, it is the name of no node.
+        let client = &request_id[..=request_id.find('\n').unwrap_or_default()];
+        if sequence == 0 {
+            return self.once_by_request_id(slot, request_id, &command.action, |draft| {
+                if draft.meta.sessions < CLIENT_SESSIONS_MAX {
+                    draft.open_session(slot, client, nonce);
+                }
+                execute(draft)
+            });
+        }
+        let digest = action_digest(&command.action);
+        let Some(id) = self.peek(Space::Nonces, &nonce_key(nonce, client), decode_number) else {
+            // It may have been executed before the cluster version was raised.
+            let first = self.peek(Space::Requests, request_id.as_bytes(), NamedRequest::decode);
+            return match first {
+                Some(first) if first.operation == digest => first.outcome,
+                Some(_) => Outcome::RequestIdReused,
+                None => Refusal::NoSession.into(),
+            };
+        };
+        let numbers = (SessionId(id), sequence, acknowledged_below);
+        match self.once_in_session(client, numbers, &digest.to_be_bytes(), execute) {
+            Outcome::SessionUnknown | Outcome::SequenceAcknowledged | Outcome::WindowFull => {
+                Refusal::NoSession.into()
+            }
+            outcome => outcome,
+        }
     }
 
     fn once_by_request_id(

@@ -14,6 +14,10 @@ pub enum Upkeep {
     DropRequestIds,
     /// After an unsafe recovery: revisions continue from this one, unless they are higher already.
     RevisionJump(u64),
+    /// The history is too old or too large: the changes before this revision are dropped.
+    Compact(u64),
+    /// More leases are due than the slots so far could end.
+    EndLeases,
 }
 
 /// The first cluster version at which revisions jump.
@@ -22,12 +26,18 @@ const REVISION_JUMP_VERSION: u16 = 4;
 impl<E: ReadEngine> Draft<'_, E> {
     pub(super) fn keep_up(&mut self, upkeep: Upkeep) {
         match upkeep {
-            Upkeep::Version(_) => {}
+            Upkeep::Version(_) | Upkeep::EndLeases => {}
+            Upkeep::Compact(keep_from) => self.compact(keep_from),
             Upkeep::DropRequestIds => self.drop_old_request_ids(),
             Upkeep::RevisionJump(_) if planted!(RevisionsRepeat) => {}
             // A recovery without a store does not know the version; older programs skip this.
             Upkeep::RevisionJump(_) if self.meta.cluster_version < REVISION_JUMP_VERSION => {}
-            Upkeep::RevisionJump(to) => self.meta.revision = self.meta.revision.max(to),
+            Upkeep::RevisionJump(to) if to <= self.meta.revision => {}
+            Upkeep::RevisionJump(to) => {
+                self.meta.revision = to;
+                self.compact(u64::MAX);
+                self.restart_leases();
+            }
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The store as it was at one slot, for readers that do not wait for it.
 
 use super::engine::{ReadEngine, Space};
+use super::history::History;
+use super::leases::LeaseTotals;
 use super::rows::{Meta, decode_key_value};
 use crate::paxos::ballot::{ClusterTime, Slot};
 use bytes::Bytes;
@@ -11,7 +13,7 @@ use std::ops::Bound;
 pub struct KeyValue {
     /// The bytes that were put.
     pub value: Bytes,
-    /// The revision at which the key came to be; a key that was deleted comes to be anew.
+    /// The revision at which the key came to be; a key that was deleted starts again.
     pub create_revision: u64,
     /// The revision at which it was last put.
     pub mod_revision: u64,
@@ -25,11 +27,32 @@ pub struct KeyValue {
 pub struct View<S> {
     snapshot: S,
     meta: Meta,
+    history: History,
 }
 
 impl<S: ReadEngine> View<S> {
-    pub(super) fn new(snapshot: S, meta: Meta) -> View<S> {
-        View { snapshot, meta }
+    pub(super) fn new(snapshot: S, meta: Meta, history: History) -> View<S> {
+        View { snapshot, meta, history }
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// The same keys, for a reader that may be slow and has no use for their history.
+    pub(crate) fn without_history(&self) -> View<S>
+    where
+        S: Clone,
+    {
+        View::new(self.snapshot.clone(), self.meta, History::after(self.meta.revision))
+    }
+
+    pub(crate) fn leases(&self) -> LeaseTotals {
+        LeaseTotals::of(&self.snapshot)
+    }
+
+    pub(crate) fn cluster_version(&self) -> u16 {
+        self.meta.cluster_version
     }
 
     /// The rows, for a snapshot on disk.

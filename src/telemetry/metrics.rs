@@ -15,6 +15,7 @@ pub use super::collected::{Levels, Totals};
 use super::collected::{LevelsSource, TotalsSource};
 pub use super::config_metrics::ConfigMetrics;
 pub use super::consensus_metrics::{AutopilotMetrics, ConsensusMetrics};
+use super::coordination_metrics::CoordinationMetrics;
 pub use super::gossip_metrics::GossipMetrics;
 pub use super::log_metrics::LogMetrics;
 pub use super::loop_metrics::LoopMetrics;
@@ -43,6 +44,7 @@ pub struct Metrics {
     pub loops: LoopMetrics,
     /// Counted when settings are reloaded.
     pub config: ConfigMetrics,
+    pub(crate) coordination: CoordinationMetrics,
     /// Locked for writing only while the node is assembled.
     registry: RwLock<Registry>,
 }
@@ -74,9 +76,11 @@ impl Metrics {
             api: ApiMetrics::default(),
             loops: LoopMetrics::default(),
             config: ConfigMetrics::loaded(),
+            coordination: CoordinationMetrics::default(),
             registry: RwLock::default(),
         };
         metrics.consensus.register(&mut registry);
+        metrics.coordination.register(&mut registry);
         metrics.peers.register(&mut registry);
         metrics.gossip.register(&mut registry);
         metrics.log.register(&mut registry);

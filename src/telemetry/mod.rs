@@ -13,6 +13,7 @@ mod api_metrics;
 mod collected;
 mod config_metrics;
 mod consensus_metrics;
+pub(crate) mod coordination_metrics;
 pub mod gossip_metrics;
 pub mod histogram;
 pub mod labelled;

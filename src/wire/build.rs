@@ -15,7 +15,7 @@ static MARK: &str =
     concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-4;");
 
 /// The second line: a word for each [`Capability`]. Readers ignore words that they do not know.
-static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot;";
+static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history;";
 
 /// The length of the second line's prefix, with its space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;
@@ -60,10 +60,13 @@ pub(crate) enum Capability {
     StoreLimit,
     /// It accepts the settings under `autopilot`.
     Autopilot,
+    /// It accepts the setting `history_bytes_max`.
+    History,
 }
 
 impl Capability {
-    const ALL: [Capability; 3] = [Self::LiveSettings, Self::StoreLimit, Self::Autopilot];
+    const ALL: [Capability; 4] =
+        [Self::LiveSettings, Self::StoreLimit, Self::Autopilot, Self::History];
 
     /// Its word in the second line. A released word never changes.
     fn word(self) -> &'static str {
@@ -71,14 +74,16 @@ impl Capability {
             Self::LiveSettings => "live-settings",
             Self::StoreLimit => "store-limit",
             Self::Autopilot => "autopilot",
+            Self::History => "history",
         }
     }
 
     /// The text that shows it in a program without the second line.
-    fn old_text(self) -> &'static str {
+    fn old_text(self) -> Option<&'static str> {
         black_box(match self {
-            Self::LiveSettings => OLD_LIVE_SETTINGS,
-            Self::StoreLimit | Self::Autopilot => OLD_AUTOPILOT,
+            Self::LiveSettings => Some(OLD_LIVE_SETTINGS),
+            Self::StoreLimit | Self::Autopilot => Some(OLD_AUTOPILOT),
+            Self::History => None,
         })
     }
 }
@@ -98,7 +103,10 @@ impl Capabilities {
         let listed = Self::words(executable);
         let is_supported = |capability: &Capability| match listed {
             Some(words) => words.split(' ').any(|word| word == capability.word()),
-            None => memmem::find(executable, capability.old_text().as_bytes()).is_some(),
+            None => {
+                let text = capability.old_text();
+                text.is_some_and(|text| memmem::find(executable, text.as_bytes()).is_some())
+            }
         };
         Capabilities(Capability::ALL.into_iter().filter(is_supported).collect())
     }
@@ -220,7 +228,8 @@ mod tests {
         assert_eq!(of(&format!("\0{}", second_line("autopilot;"))), [Capability::Autopilot]);
         let too_long = format!("{};", "a".repeat(CAPABILITIES_BYTES_MAX + 1));
         for malformed in ["autopilot", "auto\0pilot;", &too_long] {
-            assert_eq!(of(malformed), Capability::ALL, "the old texts count");
+            let old = [Capability::LiveSettings, Capability::StoreLimit, Capability::Autopilot];
+            assert_eq!(of(malformed), old, "the old texts count");
         }
     }
 

@@ -2,7 +2,9 @@
 //! [`ClientRequest`] and [`Response`]. They get no new variants.
 
 use super::DecodeError;
-use super::client_request::{self, ClientRequest, Condition, Consistency, Response, Scan};
+use super::client_request::{
+    self, At, Attach, ClientRequest, Condition, Consistency, Detail, Response, Scan,
+};
 use super::failure::Failure;
 use super::rpc::{self, Framed};
 use super::words::line::verb_of;
@@ -117,14 +119,18 @@ impl Call {
         ClientRequest::from(self.clone()).is_repeatable()
     }
 
-    #[allow(unreachable_patterns, reason = "the last arm is for newer requests")]
     pub(crate) fn of(ClientRequest { request, request_id }: ClientRequest) -> Option<Call> {
         use client_request::Request::{Delete, Get, List, Put};
         Some(match request {
-            Put { key, value, condition } => Call::Put { key, value, condition, request_id },
+            Put { key, value, condition, lease: Attach::None } => {
+                Call::Put { key, value, condition, request_id }
+            }
             Delete { key, condition } => Call::Delete { key, condition, request_id },
-            Get { key, consistency } => Call::Get { key, consistency },
-            List(Scan { prefix, after, limit, keys_only, consistency }) => {
+            Get { key, consistency, at: At::Newest } => Call::Get { key, consistency },
+            List(Scan { prefix, after, limit, detail, consistency, at: At::Newest })
+                if detail != Detail::Count =>
+            {
+                let keys_only = detail == Detail::Keys;
                 Call::List { prefix, after, limit, keys_only, consistency }
             }
             _ => return None,
@@ -137,12 +143,13 @@ impl From<Call> for ClientRequest {
         use client_request::Request::{Delete, Get, List, Put};
         let (request, request_id) = match call {
             Call::Put { key, value, condition, request_id } => {
-                (Put { key, value, condition }, request_id)
+                (Put { key, value, condition, lease: Attach::None }, request_id)
             }
             Call::Delete { key, condition, request_id } => (Delete { key, condition }, request_id),
-            Call::Get { key, consistency } => (Get { key, consistency }, None),
+            Call::Get { key, consistency } => (Get { key, consistency, at: At::Newest }, None),
             Call::List { prefix, after, limit, keys_only, consistency } => {
-                (List(Scan { prefix, after, limit, keys_only, consistency }), None)
+                let (detail, at) = (Detail::of(keys_only), At::Newest);
+                (List(Scan { prefix, after, limit, detail, consistency, at }), None)
             }
         };
         ClientRequest { request, request_id }
@@ -151,7 +158,6 @@ impl From<Call> for ClientRequest {
 
 impl Reply {
     /// The reply that a response to a [`Call`] stands for.
-    #[allow(unreachable_patterns, reason = "the last arm is for newer responses")]
     pub(crate) fn of(response: Response) -> Result<Reply, Failure> {
         Ok(match response {
             Response::Written { revision } => Reply::Written { revision },

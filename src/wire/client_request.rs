@@ -1,19 +1,22 @@
-//! A client's request as all interfaces hand it on, and the one encoding of requests and responses.
-//!
-//! Frames ([`super::rpc`]) and commands ([`super::log::command`]) have released layouts for put,
-//! get, delete and list, and keep writing those. Everything newer is carried by both as the mirrors
-//! here encode it. A mirror lists every variant, so a new request does not compile without its
-//! encoding. Variants are encoded by name; their fields keep their order.
+//! A client's request as all interfaces hand it on, and its limits.
 
-use super::failure::Failure;
-use super::words::request::{check_key_length, check_value_length};
+use super::failure::{Code, Failure};
+use super::show::escape::printable;
+use super::words::operands::{check_key_length, empty_key, large_value};
 pub(crate) use crate::store::command::Condition;
-use crate::store::command::REQUEST_ID_BYTES_MAX;
-use crate::store::request::Page;
-pub(crate) use crate::store::request::{Consistency, Kind, Request, Response, Scan};
-use crate::store::view::KeyValue;
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
+pub use crate::store::events::Event;
+pub(crate) use crate::store::events::{Poll, Position};
+pub use crate::store::leases::LeaseInfo;
+use crate::store::leases::TTL_SECONDS_MAX;
+pub(crate) use crate::store::locks::{Contender, Standing, first_of, lock_prefix, trusted_millis};
+pub use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
+pub(crate) use crate::store::request::{At, Consistency, Effect, Kind, Request, Response, Scan};
+use crate::store::request::{Part, TXN_BYTES_MAX};
+pub(crate) use crate::store::sessions::ClientSequence;
+pub(crate) use crate::store::txn::TXN_OPERATIONS_MAX;
+pub use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
+use crate::store::txn::{TXN_DEPTH_MAX, TxnError};
 
 /// A request, and the id under which a write can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,15 +43,10 @@ impl ClientRequest {
 
     /// Refuses what is beyond a limit, with `usage` or `too_large`.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        let facts = self.request.facts();
-        match facts.scan() {
-            None if facts.key().is_empty() => return Err(empty_key()),
-            None => {}
-            Some(scan) => check_key_length(scan.after.as_ref().map_or(0, Bytes::len))?,
+        self.request.check_lengths(LARGE_VALUE_BYTES_MAX).map_err(too_long)?;
+        if self.request.facts().cluster_version > 1 {
+            check_newer(&self.request)?;
         }
-        check_key_length(facts.key().len())?;
-        check_value_length(facts.adds().map_or(0, Bytes::len))?;
-        check_value_length(facts.compares().map_or(0, Bytes::len))?;
         let id = self.request_id.as_deref();
         if id.is_some_and(|id| id.is_empty() || id.len() > REQUEST_ID_BYTES_MAX) {
             return Err(Failure::usage(
@@ -60,68 +58,54 @@ impl ClientRequest {
     }
 }
 
-pub(crate) fn empty_key() -> Failure {
-    Failure::usage("the key is empty", "a key holds at least one byte")
+fn too_long(error: LimitError) -> Failure {
+    let known = match error {
+        LimitError::EmptyKey => return empty_key(),
+        LimitError::TooLong { what: "key", bytes, .. } => check_key_length(bytes),
+        LimitError::TooLong { what: "request", .. } => Ok(()),
+        LimitError::TooLong { bytes, .. } => Err(large_value(&bytes.to_string())),
+    };
+    known.err().unwrap_or_else(|| {
+        let hint = format!("split it: a transaction holds {TXN_BYTES_MAX} bytes in all");
+        let text = error.to_string();
+        Failure::new(Code::TooLarge, text.replace("; use at most", ", more than"), hint)
+    })
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Request")]
-pub(super) enum RequestMirror {
-    Put {
-        key: Bytes,
-        value: Bytes,
-        #[serde(with = "ConditionMirror")]
-        condition: Condition,
-    },
-    Get {
-        key: Bytes,
-        #[serde(with = "ConsistencyMirror")]
-        consistency: Consistency,
-    },
-    Delete {
-        key: Bytes,
-        #[serde(with = "ConditionMirror")]
-        condition: Condition,
-    },
-    List(#[serde(with = "ScanMirror")] Scan),
+/// The rules of transactions and leases.
+fn check_newer(request: &Request) -> Result<(), Failure> {
+    if let Request::Txn { txn, .. } = request {
+        txn.check().map_err(refused_txn)?;
+    }
+    if matches!(request, Request::GrantLease { id: Some(LeaseId(0)), .. }) {
+        return Err(Failure::usage("0 is no id of a lease", "choose another, or let the cluster"));
+    }
+    let mut longest = 0;
+    request.parts(&mut |part| {
+        if let Part::Grants(seconds) = part {
+            longest = longest.max(seconds);
+        }
+    });
+    if longest > TTL_SECONDS_MAX {
+        let message = format!("a lease of {longest} s is longer than {TTL_SECONDS_MAX} s");
+        return Err(Failure::usage(message, "use a shorter one, or none"));
+    }
+    Ok(())
 }
 
-/// The skipped ones have released layouts.
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Response")]
-pub(super) enum ResponseMirror {
-    Written {
-        revision: u64,
-    },
-    #[serde(skip)]
-    Value(KeyValue),
-    #[serde(skip)]
-    Listed(Page),
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Condition")]
-enum ConditionMirror {
-    Always,
-    Absent,
-    Value(Bytes),
-    Revision(u64),
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Consistency")]
-enum ConsistencyMirror {
-    Local,
-    Linearizable,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Scan")]
-struct ScanMirror {
-    prefix: Bytes,
-    after: Option<Bytes>,
-    limit: Option<u64>,
-    keys_only: bool,
-    #[serde(with = "ConsistencyMirror")]
-    consistency: Consistency,
+pub(crate) fn refused_txn(error: TxnError) -> Failure {
+    let too_large = |message| Failure::new(Code::TooLarge, message, "split it into several");
+    match error {
+        TxnError::TooManyOperations => too_large(format!(
+            "the transaction has more than {TXN_OPERATIONS_MAX} compares, or operations in a \
+             branch; a nested one has as many less as its parent uses"
+        )),
+        TxnError::TooDeep => {
+            too_large(format!("the transaction is nested more than {TXN_DEPTH_MAX} levels deep"))
+        }
+        TxnError::ChangedTwice(key) => Failure::usage(
+            format!("a branch of the transaction may change \"{}\" twice", printable(&key)),
+            "put a key once, and do not delete it in the same branch",
+        ),
+    }
 }

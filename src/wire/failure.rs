@@ -5,7 +5,8 @@
 //! `unknown_outcome` means perhaps.
 
 use super::show::redact::without_private_keys;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 
 /// What kind of failure it is, in the words that programs compare.
@@ -17,6 +18,7 @@ pub enum Code {
     /// There is no such key, member or file.
     NotFound,
     /// The condition of a write did not hold; nothing was written.
+    #[serde(alias = "compacted", alias = "future_revision")]
     ConditionFailed,
     /// Another client holds it.
     NotAcquired,
@@ -31,6 +33,7 @@ pub enum Code {
     /// The request may have been applied.
     UnknownOutcome,
     /// Too much at once; certainly not applied, try again.
+    #[serde(alias = "lost")]
     Busy,
     /// No space for more data; certainly not applied. Deletions work.
     NoSpace,
@@ -108,7 +111,7 @@ impl Code {
 }
 
 /// A request that was not granted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Failure {
     /// What kind.
     pub code: Code,
@@ -117,8 +120,54 @@ pub struct Failure {
     /// What to do next; never empty.
     pub hint: String,
     /// The key's revision now, for a condition that did not hold on a key that exists.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
+    #[serde(default)]
     pub revision: Option<u64>,
+}
+
+impl Serialize for Failure {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let count = 3 + usize::from(self.revision.is_some());
+        let mut fields = serializer.serialize_struct("Failure", count)?;
+        fields.serialize_field("code", self.name())?;
+        fields.serialize_field("message", &self.message)?;
+        fields.serialize_field("hint", &self.hint)?;
+        if let Some(revision) = self.revision {
+            fields.serialize_field("revision", &revision)?;
+        }
+        fields.end()
+    }
+}
+
+/// A code of cluster version 4. [`Code`] is released and gets no new variants, so a failure has
+/// the released code with the same exit status, and its message begins with fixed words.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NewCode {
+    /// The history no longer has the revision.
+    Compacted,
+    /// The cluster has not reached the revision.
+    FutureRevision,
+    /// A lock or a lease ended while it was held.
+    Lost,
+}
+
+impl NewCode {
+    const ALL: [NewCode; 3] = [NewCode::Compacted, NewCode::FutureRevision, NewCode::Lost];
+
+    /// Its name, its released code, and how its messages begin.
+    fn row(self) -> (&'static str, Code, &'static str) {
+        match self {
+            NewCode::Compacted => ("compacted", Code::ConditionFailed, "the history is compacted"),
+            NewCode::FutureRevision => {
+                ("future_revision", Code::ConditionFailed, "the revision is in the future")
+            }
+            NewCode::Lost => ("lost", Code::Busy, "the lease or lock is lost"),
+        }
+    }
+
+    pub(crate) fn failure(self, details: &str, hint: impl Into<String>) -> Failure {
+        let (_, code, start) = self.row();
+        Failure::new(code, format!("{start}: {details}"), hint)
+    }
 }
 
 /// How the text of a failure begins.
@@ -153,9 +202,21 @@ impl Failure {
         Failure::new(Code::Usage, message, hint)
     }
 
+    pub(crate) fn new_code(&self) -> Option<NewCode> {
+        NewCode::ALL.into_iter().find(|new| {
+            let (_, code, start) = new.row();
+            self.code == code && self.message.starts_with(start)
+        })
+    }
+
+    /// The code as programs see it.
+    fn name(&self) -> &'static str {
+        self.new_code().map_or(self.code.name(), |new| new.row().0)
+    }
+
     /// Two lines for a person: the message, and the hint below it.
     pub fn to_text(&self) -> String {
-        format!("{START}{} ({})\n{HINT}{}\n", self.message, self.code.name(), self.hint)
+        format!("{START}{} ({})\n{HINT}{}\n", self.message, self.name(), self.hint)
     }
 
     /// The failure with which a text ends, as [`Failure::to_text`] writes it; none if it ends

@@ -21,6 +21,7 @@ pub mod failure;
 pub mod frame;
 pub mod local;
 pub mod log;
+mod mirrors;
 pub mod peer;
 pub mod rpc;
 pub mod show;
@@ -36,9 +37,9 @@ use std::io;
 /// MessagePack integers up to here are a single byte, which is what versions and kinds are.
 const FIXINT_MAX: u8 = 0x7f;
 
-/// How deep an input may nest arrays. The deepest layout of ours has four levels; the decoder is
+/// How deep an input may nest arrays: three levels for each of a transaction. The decoder is
 /// recursive, so the bound protects the stack.
-const NESTING_MAX: usize = 16;
+const NESTING_MAX: usize = 16 + 3 * crate::store::txn::TXN_DEPTH_MAX;
 
 /// Why bytes are not what they should be.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

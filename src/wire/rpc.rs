@@ -7,12 +7,11 @@
 pub use super::calls::{
     Call, Reply, Request, decode_answer, decode_request, encode_answer, encode_request,
 };
-use super::client_request::{
-    self, ClientRequest, Consistency, RequestMirror, Response, ResponseMirror, Scan,
-};
+use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::failure::{Code, Failure};
 use super::frame::{FrameKind, HEADER_BYTES, frame_header};
 use super::log::command::WireCondition;
+use super::mirrors::{RequestMirror, ResponseMirror};
 use super::words::request::TIMEOUT_MAX;
 use super::{DecodeError, decode, encode, share, split};
 use crate::store::request::{Page, Record};
@@ -150,13 +149,12 @@ pub(crate) fn mismatch() -> Failure {
 }
 
 /// Appends a request's body.
-#[allow(unreachable_patterns, reason = "the last arm is for newer requests")]
 pub(super) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, out: &mut Vec<u8>) {
     use client_request::Request::{Delete, Get, List, Put};
     let timeout = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     let request_id = asked.request_id.as_deref();
     match &asked.request {
-        Put { key, value, condition } => {
+        Put { key, value, condition, lease: Attach::None } => {
             let fields = PutFields(id, timeout, key, value, condition.into(), request_id);
             encode(RPC_VERSION, PUT, &fields, out);
         }
@@ -164,14 +162,17 @@ pub(super) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, o
             let fields = DeleteFields(id, timeout, key, condition.into(), request_id);
             encode(RPC_VERSION, DELETE, &fields, out);
         }
-        Get { key, consistency } => {
+        Get { key, consistency, at: At::Newest } => {
             let local = *consistency == Consistency::Local;
             encode(RPC_VERSION, GET, &GetFields(id, timeout, key, local), out);
         }
-        List(Scan { prefix, after, limit, keys_only, consistency }) => {
+        List(Scan { prefix, after, limit, detail, consistency, at: At::Newest })
+            if *detail != Detail::Count =>
+        {
             let local = *consistency == Consistency::Local;
             let after = after.as_deref().unwrap_or_default();
-            let fields = ListFields(id, timeout, prefix, after, *limit, *keys_only, local);
+            let fields =
+                ListFields(id, timeout, prefix, after, *limit, *detail == Detail::Keys, local);
             encode(RPC_VERSION, LIST, &fields, out);
         }
         newer => {
@@ -191,7 +192,12 @@ pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
                 decode(REQUEST, fields)?;
             let condition = condition.check(body)?;
             let (key, value) = (share(body, key), share(body, value));
-            AnyRequestFields(id, timeout, request_id, Put { key, value, condition })
+            AnyRequestFields(
+                id,
+                timeout,
+                request_id,
+                Put { key, value, condition, lease: Attach::None },
+            )
         }
         DELETE => {
             let DeleteFields(id, timeout, key, condition, request_id) = decode(REQUEST, fields)?;
@@ -201,14 +207,15 @@ pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
         GET => {
             let GetFields(id, timeout, key, local) = decode(REQUEST, fields)?;
             let (key, consistency) = (share(body, key), consistency(local));
-            AnyRequestFields(id, timeout, None, Get { key, consistency })
+            AnyRequestFields(id, timeout, None, Get { key, consistency, at: At::Newest })
         }
         LIST => {
             let ListFields(id, timeout, prefix, after, limit, keys_only, local) =
                 decode(REQUEST, fields)?;
             let after = (!after.is_empty()).then(|| share(body, after));
             let (prefix, consistency) = (share(body, prefix), consistency(local));
-            let scan = Scan { prefix, after, limit, keys_only, consistency };
+            let (detail, at) = (Detail::of(keys_only), At::Newest);
+            let scan = Scan { prefix, after, limit, detail, consistency, at };
             AnyRequestFields(id, timeout, None, List(scan))
         }
         ANY_REQUEST => decode(REQUEST, fields)?,
@@ -224,7 +231,6 @@ fn consistency(local: bool) -> Consistency {
 }
 
 /// Appends an answer's body.
-#[allow(unreachable_patterns, reason = "the last arm is for newer responses")]
 pub(super) fn encode_response(id: u64, answer: Result<&Response, &Failure>, out: &mut Vec<u8>) {
     match answer {
         Ok(Response::Written { revision }) => {

@@ -7,6 +7,7 @@
 //! clients were told the truth.
 
 mod bench;
+mod coordination;
 #[allow(dead_code, reason = "tests/library uses more of it")]
 #[path = "../library/disk_fixture.rs"]
 mod disk_fixture;

@@ -234,7 +234,7 @@ fn each_method_has_its_statuses() {
     sidecar.ask("DELETE /v1/kv/once").expect(404);
 
     // Bounds and mistakes.
-    let most = vec![b'v'; 1 << 20];
+    let most = vec![b'v'; 3 << 19];
     put("PUT /v1/kv/long", "", &most).expect(200);
     assert_eq!(sidecar.ask("GET /v1/kv/long").body, most);
     let long = [&most[..], b"v"].concat();
@@ -497,4 +497,79 @@ fn a_sidecar_that_cannot_start_says_why() {
     assert!(missing.contains("cannot read the ssh_config missing"), "{missing}");
     fs::write(folder.path().join("s.yaml"), "acess: group\n").unwrap();
     assert!(sidecar(&["--config", "s.yaml"]).expect(78).said().contains("did you mean access"));
+}
+
+impl Sidecar {
+    /// The lines of a response as they come, those of its head and of its chunks' sizes too.
+    fn stream(&self, target: &str, headers: &str) -> impl Iterator<Item = String> + use<> {
+        let mut stream = UnixStream::connect(self.folder.join("http.sock")).unwrap();
+        stream.set_read_timeout(Some(crate::harness::PATIENCE)).unwrap();
+        stream.write_all(&request(target, headers, b"")).unwrap();
+        std::io::BufRead::lines(std::io::BufReader::new(stream)).map(Result::unwrap)
+    }
+}
+
+#[test]
+fn transactions_leases_locks_and_watches_work_through_a_sidecar() {
+    let _machine = beside_others();
+    let cluster = Cluster::found();
+    let sidecar = Sidecar::start(&cluster, &[]);
+    let post =
+        |target: &str, body: &str| sidecar.ask_with(&format!("POST {target}"), "", body.as_bytes());
+    let mut lines = sidecar.stream("GET /v1/watch?prefix=/app/a", "");
+    assert!(lines.next().unwrap().contains("200"));
+    let done = post("/v1/txn", "if absent /app/a\nthen put /app/a 1\nthen put /app/ab 2")
+        .expect(200)
+        .json();
+    assert_eq!(done["succeeded"], true);
+    cluster.kill("node1");
+    assert_eq!(sidecar.ask("DELETE /v1/kv?prefix=/app/a").expect(200).json()["deleted"], 2);
+    let kinds = lines
+        .filter_map(|line| Some(serde_json::from_str::<Value>(&line).ok()?.get("type")?.clone()));
+    assert_eq!(kinds.take(4).collect::<Vec<_>>(), ["put", "put", "delete", "delete"]);
+    let resumed = format!("accept: text/event-stream\r\nlast-event-id: {}\r\n", done["revision"]);
+    let events = sidecar.stream("GET /v1/watch?prefix=/app/a", &resumed);
+    let fields: Vec<String> =
+        events.filter(|it| it.starts_with("id:") || it.starts_with("event:")).take(3).collect();
+    assert_eq!(fields, ["event: delete", "id: 2", "event: delete"]);
+    assert_eq!(sidecar.ask(&format!("GET /v1/kv//app/a?revision={}", done["revision"])).body, b"1");
+
+    let grant =
+        || post("/v1/lease?ttl=1h", "").expect(200).json()["lease"].as_str().unwrap().to_owned();
+    let (first, second) = (grant(), grant());
+    let token =
+        post(&format!("/v1/election//app/m?lease={first}"), "me").expect(200).json()["token"]
+            .clone();
+    assert!(
+        sidecar.stream("GET /v1/election//app/m", "").any(|line| line.contains(r#""value":"me""#))
+    );
+    assert_eq!(
+        post(&format!("/v1/lock//app/m?lease={second}&wait=0s"), "").expect(409).code(),
+        "not_acquired"
+    );
+    sidecar.ask(&format!("PUT /v1/lease/{first}")).expect(200);
+    sidecar.ask(&format!("DELETE /v1/lease/{first}")).expect(200);
+    sidecar.ask(&format!("GET /v1/lease/{first}")).expect(404);
+    let words: [&[u8]; 5] = [b"lock", b"/app/m", b"--", b"printenv", b"PAXOS_LOCK_TOKEN"];
+    assert!(sidecar.paxos(&words, b"").expect(0).out().trim().parse::<u64>().ok() > token.as_u64());
+
+    assert_eq!(
+        post("/v1/import", r#"{"key":"/app/i","value":"v"}"#).expect(200).json()["imported"],
+        1
+    );
+    assert!(sidecar.stream("GET /v1/export?prefix=/app/", "").any(|line| line.contains("/app/i")));
+    assert_eq!(sidecar.ask("GET /v1/kv?prefix=/app/&count").json()["count"], 1);
+    for (target, status) in [
+        ("GET /v1/watch//app/a?from_revision=99", 409),
+        ("GET /v1/watch//app/a?limit=0", 400),
+        ("POST /v1/compact?revision=1", 403),
+        ("POST /v1/lock//app/m", 400),
+        ("POST /v1/txn", 400),
+        ("DELETE /v1/kv", 400),
+        ("DELETE /v1/kv?prefix=", 400),
+    ] {
+        sidecar.ask(target).expect(status).code();
+    }
+    cluster.ssh("node2", "paxos compact 3").expect(0);
+    assert_eq!(sidecar.ask("GET /v1/watch//app/a?from_revision=1").expect(410).code(), "compacted");
 }

@@ -186,9 +186,10 @@ async fn standard_input_keeps_every_byte() {
 #[tokio::test]
 async fn a_value_at_the_limit_passes_and_one_above_is_too_large() {
     let fake = Fake::new();
-    let value = vec![7; (1 << 20) + 1];
-    assert_eq!(ask_with(&fake, "paxos put k -", &value[1..]).await.exit, 0);
-    assert_eq!(ask(&fake, "paxos get k --raw").await.out, value[1..]);
+    // The imitation has the limit of the released versions; tests/clusters tries that of version 4.
+    let value = vec![7; (3 << 19) + 1];
+    assert_eq!(ask_with(&fake, "paxos put k -", &value[..1 << 20]).await.exit, 0);
+    assert_eq!(ask(&fake, "paxos get k --raw").await.out, value[..1 << 20]);
     let (mut far, serving) = open_command(&fake, "paxos put big - --json");
     far.push(&value).await;
     // The input has not ended: the answer does not wait for the rest of it.

@@ -339,7 +339,9 @@ fn words_of_other_tools_are_answered_with_ours() {
         ("endpoint health", "paxos health"),
         ("get k --prefix", "paxos list PREFIX"),
         ("get -recurse k", "paxos list PREFIX"),
-        ("delete k --prefix", "paxos list PREFIX --keys-only"),
+        ("delete k -recurse", "paxos delete --prefix PREFIX"),
+        ("watch k --rev 3", "--from-revision R"),
+        ("lock m ls -l", "behind --"),
         ("get k --endpoints h:1", "paxos -F SSH_CONFIG --to NODE get"),
         ("get k -w json", "-o json"),
         ("get k --version", "paxos version"),
@@ -371,12 +373,10 @@ fn lookalike_characters_are_named() {
 
 #[test]
 fn a_planned_verb_is_distinguished_from_a_typo() {
-    for word in ["watch", "lock", "txn", "lease", "elect", "top"] {
-        let failure = parse(&format!("{word} k")).unwrap_err();
-        assert_eq!(failure.code, Code::Usage, "{word}");
-        assert_eq!(failure.message, format!("\"{word}\" is not in this version"));
-        assert_eq!(failure.hint, "\"paxos help\" lists the verbs that are");
-    }
+    let failure = parse("top").unwrap_err();
+    assert_eq!(failure.code, Code::Usage);
+    assert_eq!(failure.message, "\"top\" is not in this version");
+    assert_eq!(failure.hint, "\"paxos help\" lists the verbs that are");
 }
 
 #[test]

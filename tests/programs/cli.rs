@@ -118,7 +118,7 @@ fn values_keep_every_byte_both_ways() {
     let odd = "it's \"$HOME\" \\ #1; `x` *\n";
     assert_eq!(code(&node.run(&["put", "--", "-odd key #", odd])), 0);
     assert_eq!(node.fake.value(b"-odd key #").unwrap(), odd);
-    value.push(b'x');
+    value.resize((3 << 19) + 1, b'x');
     let output = node.run_with(&["put", "k", "-"], &value);
     assert_eq!(code(&output), 64);
     assert!(text(&output.stderr).contains("(too_large)"), "{output:?}");

@@ -31,6 +31,8 @@ pub struct Stats {
     /// Acceptors that lost a pledge which a peer had seen, and were fenced.
     pub fenced: u64,
     pub faults: BTreeMap<&'static str, u64>,
+    /// How often the promises of cluster version 4 were checked.
+    pub coordination: BTreeMap<&'static str, u64>,
     /// Machines that refused a damaged log or lost it.
     pub lost_machines: u64,
     /// Snapshots that nodes took, and those that they went on from.
@@ -87,6 +89,9 @@ impl Stats {
         for (kind, count) in &other.faults {
             *self.faults.entry(kind).or_default() += count;
         }
+        for (what, count) in &other.coordination {
+            *self.coordination.entry(what).or_default() += count;
+        }
         self.confirmed += other.confirmed;
         self.campaigns_after_healing.extend(&other.campaigns_after_healing);
         self.millis_until_served.extend(&other.millis_until_served);
@@ -120,6 +125,7 @@ impl Stats {
             "register histories: {} operations, {} of unknown outcome, {} searches given up",
             self.operations, self.unknown, self.given_up
         );
+        println!("checked: {:?}", self.coordination);
         let faults: Vec<String> =
             self.faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         println!(

@@ -25,6 +25,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{io, slice};
 
+/// Said after writes were lost.
+pub(super) const LOCKS_UNKNOWN: &str =
+    "locks taken in lost writes are unknown: stop their holders\n";
+
 /// Why a restored cluster continues at the revision of its backup.
 const CANNOT_JUMP: &str = "the program in paxos_binary is too old to make revisions jump";
 
@@ -202,7 +206,7 @@ pub(super) fn restore(
     let revision = restore::revision(cluster)?;
     reply.json["revision"] = json!(revision.unwrap_or(stored));
     let line = match revision {
-        Some(revision) => format!("revisions continue at {revision}\n"),
+        Some(revision) => format!("revisions continue at {revision}\n{LOCKS_UNKNOWN}"),
         None => format!("{CANNOT_JUMP}: those after the backup are given out again\n"),
     };
     reply.text.insert_str(0, &line);

@@ -155,6 +155,9 @@ fn told(cluster: &Cluster, lost: &[String], recovered: &Recovered) -> Reply {
         Some(revision) => text.push_str(&format!("revisions continue at {revision}\n")),
         None => text.push_str(CANNOT_JUMP),
     }
+    if !recovered.loses_nothing {
+        text.push_str(super::backup::LOCKS_UNKNOWN);
+    }
     for role in &recovered.promoted {
         text.push_str(&format!("{role}; if the inventory has groups for roles, add it there\n"));
     }

@@ -6,7 +6,7 @@ use crate::node::runtime::clock::SystemWorld;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::links::Departures;
 use crate::node::runtime::runner::Runner;
-use crate::node::state::event::Event;
+use crate::node::state::event::{Event, Input};
 use crate::node::state::settings::transport;
 use crate::settings::live::LiveSettings;
 use crate::settings::{Environment, Settings, SettingsError};
@@ -50,13 +50,15 @@ impl Live {
         let (log, inbox) = (self.log.clone(), Arc::clone(&runner.inbox));
         let programs = Arc::clone(programs);
         let transports = [server.settings(), links.settings()].map(Arc::clone);
-        self.file.connect(runner.metrics.config.clone(), move |settings| {
+        self.file.connect_all(runner.metrics.config.clone(), move |loaded| {
+            let settings = &loaded.settings;
             set_log_level(&log, settings);
             let new = Arc::new(transport(settings));
             transports.iter().for_each(|in_force| in_force.store(Arc::clone(&new)));
             programs.set_max(settings.local_connections_max);
             inbox.push_own(Event::Timeouts(settings.timeouts()));
             inbox.push_own(Event::StoreLimit(settings.store_limit()));
+            inbox.push_own_input(Input::HistoryLimit(loaded.history_bytes_max()));
             inbox.push_own(Event::Autopilot(settings.autopilot.clone()));
         });
         handle.set_settings(Arc::clone(&self.file));

@@ -176,7 +176,7 @@ async fn serve(
     threads.server().spawn(turn_with_the_runtime(watchdog.watch(watched_runtime())));
     threads.workers().spawn(take_up_files(hangup, Arc::clone(&keyring), live));
     let node = spawn_vital(async move {
-        let driver = runner.run().await;
+        let driver = Box::pin(runner.run()).await;
         // Dropping the log flushes it.
         tokio::task::spawn_blocking(move || drop(driver)).await
     });

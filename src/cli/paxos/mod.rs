@@ -10,7 +10,11 @@
 //! Words are understood here first, so that mistakes cost no connection, and so that what is sent
 //! is what was meant, whatever quoting it needs.
 
+pub(super) mod guard;
+mod locked;
+mod recipes;
 mod relay;
+mod signals;
 pub(crate) mod snapshot_file;
 
 use super::output;
@@ -20,7 +24,6 @@ use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::SshConfig;
 use crate::controller::host::process::SUPERVISED;
 use crate::settings::report as settings;
-use crate::store::command::VALUE_BYTES_MAX;
 use crate::transport::client::config_text::ANY_NODE;
 use crate::wire::build::Build;
 use crate::wire::failure::{Code, Failure};
@@ -30,7 +33,8 @@ use crate::wire::words::grammar::asks_for_json;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, Line, Subject};
 use crate::wire::words::logs::LogQuery;
-use crate::wire::words::request::{ConfigVerb, Format, SnapshotVerb, Verb, value_too_large};
+use crate::wire::words::recipe::Recipe;
+use crate::wire::words::request::{ConfigVerb, Format, SnapshotVerb, Verb};
 use std::ffi::OsString;
 use std::io::{IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
@@ -69,11 +73,15 @@ pub fn run(args: Vec<OsString>) -> u8 {
     if words.first().is_some_and(|word| word == b"sidecar") {
         return super::sidecar::run(words.into_iter().skip(1).map(OsString::from_vec).collect());
     }
-    match prepare(words) {
-        Ok(Plan::Say(answer)) => output::answer(&answer, format),
-        Ok(Plan::Ask(endpoints, request)) => relay::run(&endpoints, request, format),
-        Err(failure) => output::failure(&failure, format),
-    }
+    let ended = prepare(words).and_then(|plan| match plan {
+        Plan::Say(answer) => Ok(output::answer(&answer, format)),
+        Plan::Ask(endpoints, Line { subject: Subject::Recipe(recipe, _), timeout, .. }) => {
+            recipes::run(endpoints, &recipe, timeout, format)
+        }
+        Plan::Ask(endpoints, request) => Ok(relay::run(&endpoints, request, format)),
+        Plan::Export(file, prefix) => recipes::export_file(&file, &prefix),
+    });
+    ended.unwrap_or_else(|failure| output::failure(&failure, format))
 }
 
 /// What to do.
@@ -82,6 +90,8 @@ enum Plan {
     Say(Answer),
     /// Ask the first node that can be reached.
     Ask(Vec<NodeEndpoint>, Line),
+    /// The keys under a prefix, from a backup.
+    Export(PathBuf, Vec<u8>),
 }
 
 fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
@@ -96,6 +106,9 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
         return Ok(Plan::Say(answer));
     }
     let way = match &request.subject {
+        Subject::Recipe(Recipe::Export { prefix, file: Some(file), .. }, _) => {
+            return Ok(Plan::Export(OsString::from_vec(file.to_vec()).into(), prefix.to_vec()));
+        }
         Subject::Node(Verb::Logs(LogQuery { node: Some(node), .. })) => way.narrowed(node)?,
         _ => way,
     };
@@ -311,14 +324,11 @@ fn read_value(subject: &mut Subject) -> Result<(), Failure> {
         return Ok(());
     }
     let mut bytes = Vec::new();
-    let limit = VALUE_BYTES_MAX as u64 + 1;
+    let limit = words.stdin_bytes_max() as u64 + 1;
     std::io::stdin().lock().take(limit).read_to_end(&mut bytes).map_err(|error| {
         let message = format!("cannot read standard input: {error}");
         Failure::new(Code::Internal, message, "check what is redirected to it")
     })?;
-    if bytes.len() > VALUE_BYTES_MAX {
-        return Err(value_too_large(&format!("at least {}", bytes.len())));
-    }
     words.set_value(bytes)
 }
 

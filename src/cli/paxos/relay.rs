@@ -67,16 +67,15 @@ enum End {
 
 /// Asks, and answers the exit status.
 pub(crate) fn run(endpoints: &[NodeEndpoint], request: Line, format: Format) -> u8 {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let result = match runtime {
-        Ok(runtime) => runtime.block_on(ask(endpoints, request)),
-        Err(error) => Err(Failure::new(
-            Code::Internal,
-            format!("cannot start: {error}"),
-            "check the limits on open files and processes",
-        )),
-    };
+    let result = runtime().and_then(|runtime| runtime.block_on(ask(endpoints, request)));
     result.unwrap_or_else(|failure| output::failure(&failure, format))
+}
+
+pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
+        let hint = "check the limits on open files and processes";
+        Failure::new(Code::Internal, format!("cannot start: {error}"), hint)
+    })
 }
 
 async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failure> {
@@ -349,7 +348,7 @@ async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
 
 /// Standard input, piece by piece, from a thread of its own: reading it cannot be cancelled, and
 /// must not keep the program from ending.
-fn stdin_pieces() -> mpsc::Receiver<Bytes> {
+pub(super) fn stdin_pieces() -> mpsc::Receiver<Bytes> {
     let (pieces, receiver) = mpsc::channel(STDIN_PIECES);
     std::thread::spawn(move || {
         let mut stdin = std::io::stdin().lock();

@@ -1,7 +1,9 @@
 //! Checks a snapshot's file on this machine, for `paxos snapshot info FILE` and for backups.
 
-use crate::disk::snapshots::backup::digest_text;
+use crate::disk::files::Kernel;
+use crate::disk::snapshots::backup::{digest_text, read_store};
 use crate::disk::snapshots::reader::{Checked, SnapshotError, check as check_file};
+use crate::store::range::Item;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::log::genesis::Restored;
@@ -40,6 +42,23 @@ pub(crate) fn check(path: &Path) -> Result<CheckedFile, Failure> {
     let cluster_version = head.cluster_version.max(SNAPSHOTS_VERSION);
     let restored = Restored { slot, time: head.time.0, cluster_version, digest };
     Ok(CheckedFile { report, restored })
+}
+
+/// Gives the keys of a file that start with `prefix`, page by page, while `take` says yes.
+pub(super) fn each_page(
+    path: &Path,
+    prefix: &[u8],
+    mut take: impl FnMut(&[Item]) -> bool,
+) -> Result<(), Failure> {
+    let (store, _) = read_store(path, &Kernel).map_err(|error| failure(path, error))?;
+    let (view, mut after) = (store.view(), None);
+    loop {
+        let mut page = view.page(prefix, after);
+        if !take(&page.items) || !page.more {
+            return Ok(());
+        }
+        after = page.items.pop().map(|item| item.key);
+    }
 }
 
 fn failure(path: &Path, error: SnapshotError) -> Failure {

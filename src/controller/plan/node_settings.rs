@@ -34,6 +34,7 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
     let mut node = node.clone();
     node.tuning.retain(|key, _| match *key {
         "store_bytes_max" => program.has(Capability::StoreLimit),
+        "history_bytes_max" => program.has(Capability::History),
         key if key.starts_with("autopilot.") => program.has(Capability::Autopilot),
         _ => true,
     });

@@ -14,7 +14,7 @@ pub(crate) mod tree;
 pub(crate) mod tree_keys;
 
 use crate::paxos::ballot::Slot;
-use crate::store::engine::{Batch, Engine, ReadEngine, Space};
+use crate::store::engine::{Batch, Change, Engine, ReadEngine, Row, Space};
 use bytes::Bytes;
 use old_views::{Age, OldViews, ViewOrigin};
 use std::ops::Bound;
@@ -64,6 +64,28 @@ impl MemoryEngine {
         self.spaces[space as usize].append(rows);
     }
 
+    /// Counts a change, which replaced a value of this length.
+    fn count_change(&mut self, Change { space, key, value }: &Change, before: Option<usize>) {
+        if let Some(value) = value {
+            self.rows += 1;
+            self.bytes[*space as usize] += (key.len() + value.len()) as u64;
+        }
+        if let Some(before) = before {
+            self.rows -= 1;
+            self.bytes[*space as usize] -= (key.len() + before) as u64;
+            self.replaced += (key.len() + before) as u64 + MemoryEngine::ROW_OVERHEAD;
+        }
+    }
+
+    fn change(&mut self, change: &Change) {
+        let tree = &mut self.spaces[change.space as usize];
+        let before = match &change.value {
+            Some(value) => tree.insert(&change.key, &value[..]),
+            None => tree.remove(&change.key).map(|value| value.len()),
+        };
+        self.count_change(change, before);
+    }
+
     /// Finishes loading a snapshot that ends with this slot.
     pub(super) fn loaded(self, applied: Slot) -> MemoryEngine {
         MemoryEngine { applied, ..self }
@@ -87,6 +109,14 @@ impl ReadEngine for MemoryEngine {
         self.space(space).range(from).map(|(key, value)| {
             (Bytes::from(key.whole().into_owned()), Bytes::from_owner(Value::clone(value)))
         })
+    }
+
+    fn shared(&self, space: Space, key: &[u8]) -> Option<Row> {
+        self.space(space).get(key).cloned()
+    }
+
+    fn count_before(&self, space: Space, key: &[u8]) -> u64 {
+        self.space(space).count_before(key) as u64
     }
 }
 
@@ -118,21 +148,24 @@ impl Engine for MemoryEngine {
     }
 
     fn commit(&mut self, batch: Batch) {
-        for change in batch.changes {
-            let (tree, key) = (&mut self.spaces[change.space as usize], &change.key);
-            let before = match &change.value {
-                Some(value) => {
-                    self.rows += 1;
-                    self.bytes[change.space as usize] += (key.len() + value.len()) as u64;
-                    tree.insert(key, value)
-                }
-                None => tree.remove(key).map(|value| value.len()),
-            };
-            if let Some(before) = before {
-                self.rows -= 1;
-                self.bytes[change.space as usize] -= (key.len() + before) as u64;
-                self.replaced += (key.len() + before) as u64 + MemoryEngine::ROW_OVERHEAD;
+        batch.changes.iter().for_each(|change| self.change(change));
+        self.applied = batch.applied;
+    }
+
+    fn commit_keys(&mut self, batch: Batch, mut changed: impl FnMut(&[u8], [Option<Row>; 2])) {
+        for change in &batch.changes {
+            if change.space != Space::Keys {
+                self.change(change);
+                continue;
             }
+            let tree = &mut self.spaces[Space::Keys as usize];
+            let after = change.value.as_deref().map(Row::from);
+            let before = match &after {
+                Some(row) => tree.insert(&change.key, Row::clone(row)),
+                None => tree.remove(&change.key),
+            };
+            self.count_change(change, before.as_ref().map(|row| row.len()));
+            changed(&change.key, [before, after]);
         }
         self.applied = batch.applied;
     }

@@ -32,6 +32,8 @@ struct TreeNode {
     keys: TreeKeys,
     values: Vec<Value>,
     children: Vec<Arc<TreeNode>>,
+    /// Rows under the children.
+    rows_below: usize,
 }
 
 /// Reads all counts before it raises any: reads wait for memory together, atomic writes in turn.
@@ -46,14 +48,44 @@ fn touch<T>(items: &[T], word: impl Fn(&T) -> usize) -> usize {
     each_line.chain(items.last()).fold(0, |all, item| all ^ word(item))
 }
 
-/// Uses the old value's memory if it fits and nothing else holds it. Returns the old length.
-fn replace(old: &mut Value, new: &[u8]) -> usize {
-    let length = old.len();
-    match Arc::get_mut(old).filter(|_| length == new.len()) {
-        Some(bytes) => bytes.copy_from_slice(new),
-        None => *old = new.into(),
+/// What a row is to hold.
+pub(crate) trait NewValue {
+    /// What is told of the value that it replaces.
+    type Old;
+
+    fn replace(self, old: &mut Value) -> Self::Old;
+    fn into_value(self) -> Value;
+}
+
+/// Copied into the old value's memory if it fits and nothing else holds it. Tells the old length.
+impl NewValue for &[u8] {
+    type Old = usize;
+
+    fn replace(self, old: &mut Value) -> usize {
+        let length = old.len();
+        match Arc::get_mut(old).filter(|_| length == self.len()) {
+            Some(bytes) => bytes.copy_from_slice(self),
+            None => *old = self.into(),
+        }
+        length
     }
-    length
+
+    fn into_value(self) -> Value {
+        self.into()
+    }
+}
+
+/// Shared with the caller, who gets the old value.
+impl NewValue for Value {
+    type Old = Value;
+
+    fn replace(self, old: &mut Value) -> Value {
+        std::mem::replace(old, self)
+    }
+
+    fn into_value(self) -> Value {
+        self
+    }
 }
 
 /// Vectors that double would leave a third of their memory unused.
@@ -71,13 +103,17 @@ fn split_exactly<T>(items: &mut Vec<T>, at: usize) -> Vec<T> {
 impl Clone for TreeNode {
     fn clone(&self) -> TreeNode {
         let (values, children) = (share(&self.values), share(&self.children));
-        TreeNode { keys: self.keys.clone(), values, children }
+        TreeNode { keys: self.keys.clone(), values, children, rows_below: self.rows_below }
     }
 }
 
 impl TreeNode {
     fn len(&self) -> usize {
         self.values.len() + self.children.len()
+    }
+
+    fn rows(&self) -> usize {
+        self.values.len() + self.rows_below
     }
 
     fn is_leaf(&self) -> bool {
@@ -123,7 +159,10 @@ impl TreeNode {
         let keys = self.keys.part(at..self.len());
         self.keys = self.keys.part(0..at);
         let values = split_exactly(&mut self.values, at);
-        TreeNode { keys, values, children: split_exactly(&mut self.children, at) }
+        let children = split_exactly(&mut self.children, at);
+        let rows_below = children.iter().map(|child| child.rows()).sum();
+        self.rows_below -= rows_below;
+        TreeNode { keys, values, children, rows_below }
     }
 
     fn split_if_large(&mut self, at: usize) {
@@ -149,20 +188,22 @@ impl TreeNode {
         left.keys = left.keys.joined(&right.keys);
         left.values.append(&mut right.values);
         left.children.append(&mut right.children);
+        left.rows_below += right.rows_below;
     }
 
-    fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
+    fn insert<V: NewValue>(&mut self, key: &[u8], value: V) -> Option<V::Old> {
         if !self.is_leaf() {
             let at = self.child_for(key);
             let before = Arc::make_mut(&mut self.children[at]).insert(key, value);
+            self.rows_below += usize::from(before.is_none());
             self.split_if_large(at);
             return before;
         }
         match self.search(0, key) {
-            Ok(at) => Some(replace(&mut self.values[at], value)),
+            Ok(at) => Some(value.replace(&mut self.values[at])),
             Err(at) => {
                 self.splice_keys(at, at, Some(key));
-                insert_exactly(&mut self.values, at, value.into());
+                insert_exactly(&mut self.values, at, value.into_value());
                 None
             }
         }
@@ -176,6 +217,7 @@ impl TreeNode {
         }
         let at = self.child_for(key);
         let before = Arc::make_mut(&mut self.children[at]).remove(key);
+        self.rows_below -= usize::from(before.is_some());
         if self.children[at].len() == 0 {
             self.take_child(at);
         } else {
@@ -187,6 +229,7 @@ impl TreeNode {
 
     fn append(&mut self, leaf: Arc<TreeNode>) {
         let last = self.children.len() - 1;
+        self.rows_below += leaf.rows();
         if self.children[last].is_leaf() {
             return self.add_child(last + 1, leaf);
         }
@@ -224,8 +267,18 @@ impl Tree {
         black_box(values.into_iter().map(Arc::strong_count).max());
     }
 
-    /// Inserts a row. Returns the length of the value that it replaces.
-    pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
+    /// How many keys come before this one.
+    pub(crate) fn count_before(&self, key: &[u8]) -> usize {
+        let (mut node, mut count) = (&*self.0, 0);
+        while !node.is_leaf() {
+            let at = node.child_for(key);
+            count += node.children[..at].iter().map(|child| child.rows()).sum::<usize>();
+            node = &node.children[at];
+        }
+        count + node.search(0, key).unwrap_or_else(|at| at)
+    }
+
+    pub(crate) fn insert<V: NewValue>(&mut self, key: &[u8], value: V) -> Option<V::Old> {
         let before = Arc::make_mut(&mut self.0).insert(key, value);
         self.split_root_if_large();
         before
@@ -244,7 +297,7 @@ impl Tree {
         for rows in rows.chunks(NODE_KEYS_MAX) {
             let keys = TreeKeys::new(&[], rows.iter().map(|(key, _)| *key));
             let values = rows.iter().map(|(_, value)| Value::from(*value)).collect();
-            let leaf = Arc::new(TreeNode { keys, values, children: Vec::new() });
+            let leaf = Arc::new(TreeNode { keys, values, ..TreeNode::default() });
             if self.0.len() == 0 {
                 self.0 = leaf;
                 continue;
@@ -255,7 +308,7 @@ impl Tree {
         }
     }
 
-    /// Drops the leaves before the leaf of this key.
+    /// Drops the leaves before the leaf of this key. Counts are wrong afterwards.
     pub(crate) fn release_before(&mut self, key: &[u8]) {
         let mut next = &mut self.0;
         while !next.is_leaf() {
@@ -268,6 +321,7 @@ impl Tree {
     fn add_root(&mut self) -> &mut TreeNode {
         let child = std::mem::take(&mut self.0);
         let root = Arc::make_mut(&mut self.0);
+        root.rows_below = child.rows();
         root.add_child(0, child);
         root
     }
@@ -381,10 +435,13 @@ mod tests {
                     let (key, value) = (key(number % keys), Value::from(key(step)));
                     tree.prefetch(&[&key, b"", b"no such key"]);
                     assert_eq!(tree.get(&key), model.get(&key));
+                    if step % 16 == 0 {
+                        assert_eq!(tree.count_before(&key), model.range(..key.clone()).count());
+                    }
                     assert_equal(&tree, &model, Bound::Included(&key), 2);
                     assert_equal(&tree, &model, Bound::Excluded(&key), 2);
                     if random.random_bool(inserts) {
-                        let before = tree.insert(&key, &value);
+                        let before = tree.insert(&key, &value[..]);
                         assert_eq!(before, model.insert(key, value).map(|value| value.len()));
                     } else {
                         assert_eq!(tree.remove(&key), model.remove(&key));

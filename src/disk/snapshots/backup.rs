@@ -20,9 +20,10 @@ use std::time::Duration;
 pub struct SnapshotStream(Encoder);
 
 impl SnapshotStream {
-    /// The file of this snapshot, from its first byte on.
-    pub fn new(snapshot: Snapshot) -> SnapshotStream {
-        SnapshotStream(Encoder::new(snapshot, PIECE_BYTES))
+    /// The file of this snapshot without its history, from its first byte on.
+    pub fn new(Snapshot { head, store }: Snapshot) -> SnapshotStream {
+        let store = store.map(|view| view.without_history());
+        SnapshotStream(Encoder::new(Snapshot { head, store }, PIECE_BYTES))
     }
 }
 
@@ -86,10 +87,7 @@ pub(crate) fn restore_at(
     let store = backup.map(|backup| load(backup, &*storage)).transpose()?;
     let store = store.map(|store| {
         let store = store.begin_anew(head.cluster_version);
-        match revision {
-            Some(revision) => store.continue_at_revision(revision).view(),
-            None => store.view(),
-        }
+        store.continue_at_revision(revision.unwrap_or_default()).view()
     });
     let folder = SnapshotFolder {
         directory: directory.to_owned(),
@@ -106,17 +104,27 @@ fn load(
     BackupFile { path, digest }: BackupFile<'_>,
     storage: &dyn Storage,
 ) -> Result<Store<MemoryEngine>, SnapshotError> {
+    let (store, found) = read_store(path, storage)?;
+    if digest_text(found) == digest {
+        return Ok(store);
+    }
+    let why = format!("the digest of its rows is {}, not {digest}", digest_text(found));
+    Err(SnapshotError::Corrupt { path: path.to_owned(), offset: 0, why })
+}
+
+/// The store in a file, and the digest of its rows.
+pub(crate) fn read_store(
+    path: &Path,
+    storage: &dyn Storage,
+) -> Result<(Store<MemoryEngine>, u64), SnapshotError> {
     let file = storage.open(path).map_err(failed("open", path))?;
     let bytes = file.length().map_err(failed("measure", path))?;
     let mut reader =
         SnapshotReader::new(path.to_owned(), Arc::from(file), bytes, Purpose::Load, None);
     reader.read_up_to(bytes)?;
-    let contents = reader.finish()?;
-    let found = digest_text(contents.totals.digest.value());
-    let why = match contents.loaded.store {
-        Some(store) if found == digest => return Ok(store),
-        Some(_) => format!("the digest of its rows is {found}, not {digest}"),
-        None => "it has no keys: it comes from a node without a store".to_owned(),
-    };
-    Err(SnapshotError::Corrupt { path: path.to_owned(), offset: 0, why })
+    let loaded = reader.finish()?.loaded;
+    let why = "it has no keys: it comes from a node without a store".to_owned();
+    let store =
+        loaded.store.ok_or(SnapshotError::Corrupt { path: path.to_owned(), offset: 0, why });
+    Ok((store?, loaded.digest))
 }

@@ -5,6 +5,7 @@
 //! block     length u32 | crc32c u32 | kind u8 | body        both numbers are about kind and body
 //!   head    see `wire::log::snapshot_head`
 //!   rows    row | row | …           of one space, whose number is the block's kind
+//!   history length u32 | row | …     see `store::history`; from cluster version 4 on
 //!   end     rows u64 | keys u64 | bytes u64 | digest u64
 //! row       length u32 | key's length u32 | key | value     the first number is about the rest
 //! ```
@@ -15,13 +16,14 @@
 //! A node without a store writes the same file with trust bundles as its only rows. They come first
 //! in every file, so such a node needs no more than the beginning of another node's snapshot.
 
-use super::Snapshot;
+use super::{Snapshot, StoreView};
 use crate::disk::engine::MemoryEngine;
 use crate::disk::engine::tree::Tree;
 use crate::disk::engine::tree_keys::TreeKey;
 use crate::store::RowsDigest;
 use crate::store::bundles::rows_of;
 use crate::store::engine::{Batch, Engine, Space};
+use crate::store::history::{HISTORY_VERSION, History};
 use crate::wire::log::snapshot_head::{FileHead, encode_head};
 use std::ops::Bound;
 
@@ -36,14 +38,15 @@ pub(super) const START_BYTES: usize = 16;
 /// Length and checksum.
 pub(crate) const BLOCK_HEADER_BYTES: usize = 8;
 
-/// No block is longer: the last row brings a value of a mebibyte and its key at most, and the head
+/// No block is longer: the last row brings a value of 1.5 MiB and its key at most, and the head
 /// names a few hundred members.
 pub(crate) const BLOCK_BYTES_MAX: usize = 4 << 20;
 
 /// Size of the length before each row.
 pub(super) const ROW_LENGTH_BYTES: usize = 4;
 
-// Space numbers are block kinds too; these two values do not collide with them.
+// Space numbers are block kinds too; these values do not collide with them.
+pub(super) const HISTORY: u8 = 0xe0;
 pub(super) const HEAD: u8 = 0xf0;
 pub(super) const END: u8 = 0xff;
 
@@ -95,6 +98,11 @@ impl Totals {
         self.digest.add(space, row);
     }
 
+    /// Adds the next row of the history.
+    pub(super) fn add_history(&mut self, row: &[u8]) {
+        self.digest.add_history(row);
+    }
+
     /// Encodes the totals for the last block.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let numbers = [self.rows, self.keys, self.bytes, self.digest.value()];
@@ -108,6 +116,7 @@ pub(crate) struct Encoder {
     /// The rows that are not yet written. Rows that the store replaces meanwhile take memory while
     /// they are in here.
     rows: [Tree; Space::COUNT],
+    history: Option<History>,
     next: Next,
     totals: Totals,
     part: Vec<u8>,
@@ -120,6 +129,8 @@ enum Next {
     Head,
     /// Rows of the space with this index in [`SPACES`], after this key.
     Rows(usize, Option<Vec<u8>>),
+    /// Rows of the history, from this one on.
+    History(usize),
     Nothing,
 }
 
@@ -127,6 +138,7 @@ impl Encoder {
     pub(crate) fn new(snapshot: Snapshot, block_bytes: usize) -> Encoder {
         let Snapshot { head, store } = snapshot;
         let has_store = store.is_some();
+        let history = store.as_ref().and_then(history_to_write).cloned();
         let rows = store.map_or_else(
             || {
                 let mut rows = MemoryEngine::new();
@@ -145,7 +157,7 @@ impl Encoder {
             counted: head.counted,
         };
         let (next, totals, part) = (Next::Head, Totals::default(), Vec::new());
-        Encoder { head, rows: rows.into_spaces(), next, totals, part, block_bytes }
+        Encoder { head, rows: rows.into_spaces(), history, next, totals, part, block_bytes }
     }
 
     /// The next bytes of the file, about a mebibyte; none when it is complete.
@@ -160,6 +172,7 @@ impl Encoder {
                 self.next = Next::Rows(0, None);
             }
             Next::Rows(place, after) => self.add_rows(place, after),
+            Next::History(first) => self.add_history(first),
             Next::Nothing => return None,
         }
         Some(&self.part)
@@ -170,7 +183,7 @@ impl Encoder {
         &self.part
     }
 
-    /// A block of rows, or the last block if there are no more.
+    /// A block of rows, or the next block if there are no more.
     fn add_rows(&mut self, first: usize, mut after: Option<Vec<u8>>) {
         let Encoder { rows, totals, part, block_bytes, .. } = self;
         for (place, space) in SPACES.into_iter().enumerate().skip(first) {
@@ -207,6 +220,30 @@ impl Encoder {
             }
             part.clear();
         }
+        self.add_history(0);
+    }
+
+    /// A block of the history, or the last block if there is no more of it.
+    fn add_history(&mut self, first: usize) {
+        let Encoder { history, totals, part, block_bytes, .. } = self;
+        let (begin, mut next) = (begin_block(HISTORY, part), first);
+        while next == first || part.len() < *block_bytes {
+            let row = part.len() + ROW_LENGTH_BYTES;
+            part.resize(row, 0);
+            if !history.as_ref().is_some_and(|history| history.encode_row(next, part)) {
+                part.truncate(row - ROW_LENGTH_BYTES);
+                break;
+            }
+            let length = (part.len() - row) as u32;
+            part[row - ROW_LENGTH_BYTES..row].copy_from_slice(&length.to_le_bytes());
+            totals.add_history(&part[row..]);
+            next += 1;
+        }
+        if next > first {
+            self.next = Next::History(next);
+            return finish_block(begin, part);
+        }
+        part.clear();
         let begin = begin_block(END, part);
         part.extend(totals.encode());
         finish_block(begin, part);
@@ -218,9 +255,17 @@ impl Encoder {
     }
 }
 
-/// The file of these rows is longer than this only by its head, and nine bytes for each block.
-pub(super) fn bytes_min(rows: &MemoryEngine) -> u64 {
-    rows.bytes() + rows.count() * 2 * ROW_LENGTH_BYTES as u64
+/// None if a reader would assume the same: that nothing is known before the store's revision.
+fn history_to_write(view: &StoreView) -> Option<&History> {
+    let is_empty = view.history().first() > view.revision();
+    let is_kept = view.cluster_version() >= HISTORY_VERSION && !planted!(SnapshotWithoutHistory);
+    Some(view.history()).filter(|_| is_kept && !is_empty)
+}
+
+/// The file of this store is no shorter.
+pub(super) fn bytes_min(view: &StoreView) -> u64 {
+    let rows = view.rows();
+    rows.bytes() + rows.count() * 2 * ROW_LENGTH_BYTES as u64 + view.history().bytes_from(0)
 }
 
 /// Leaves room for length and checksum.

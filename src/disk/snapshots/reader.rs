@@ -5,8 +5,8 @@
 //! name the byte offset. Only a few blocks are in memory beside the rows.
 
 use super::file::{
-    BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, LAYOUT_VERSION, MAGIC, SPACES, START_BYTES,
-    Totals, file_start, split_first,
+    BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, HISTORY, LAYOUT_VERSION, MAGIC, SPACES,
+    START_BYTES, Totals, file_start, split_first,
 };
 use super::{Loaded, SnapshotHead};
 use crate::disk::LogError;
@@ -16,6 +16,7 @@ use crate::disk::read_ahead::read_ahead;
 use crate::paxos::ballot::{ClusterId, Slot};
 use crate::store::bundles::published;
 use crate::store::engine::Space;
+use crate::store::history::HistoryLoader;
 use crate::store::{Store, has_layout};
 use crate::wire::build::Build;
 use crate::wire::log::snapshot_head::{FileHead, decode_head};
@@ -136,6 +137,8 @@ pub(crate) struct SnapshotReader {
     block: Vec<u8>,
     head: Option<FileHead>,
     rows: MemoryEngine,
+    /// From its first block on; no rows of a space may follow.
+    history: Option<HistoryLoader>,
     /// The index in [`SPACES`] of the last rows.
     place: usize,
     last_key: Option<Vec<u8>>,
@@ -162,6 +165,7 @@ impl SnapshotReader {
             block: Vec::new(),
             head: None,
             rows: MemoryEngine::new(),
+            history: None,
             place: 0,
             last_key: None,
             totals: Totals::default(),
@@ -214,7 +218,8 @@ impl SnapshotReader {
         let bundles = published(&self.rows);
         let has_rows = has_store && self.purpose != Purpose::Head;
         let rows = self.rows.loaded(point.slot);
-        let store = has_rows.then(|| Store::load(rows)).transpose().map_err(damaged)?;
+        let load = || Store::load(rows)?.with_history(self.history.unwrap_or_default());
+        let store = has_rows.then(load).transpose().map_err(damaged)?;
         let revision = store.as_ref().map(Store::revision);
         let store = store.filter(|_| self.purpose == Purpose::Load);
         let head = SnapshotHead { cluster, point, time, cluster_version, bundles, counted };
@@ -282,6 +287,7 @@ impl SnapshotReader {
             (HEAD, Some(_)) => return Err(self.damaged(self.offset, "this is a second head")),
             (_, None) => return Err(self.damaged(self.offset, "the head is missing")),
             (END, Some(_)) => self.take_end(block_end, &block[1..])?,
+            (HISTORY, Some(_)) => self.take_history(body_at, &block[1..])?,
             (_, Some(_)) => self.check_rows(body_at, kind, &block[1..])?,
         }
         (self.block, self.offset) = (block, block_end);
@@ -309,7 +315,7 @@ impl SnapshotReader {
 
     fn check_rows(&mut self, at: u64, kind: u8, rows: &[u8]) -> Result<(), SnapshotError> {
         let place = SPACES.iter().position(|space| *space as u8 == kind);
-        let Some(place) = place.filter(|place| *place >= self.place) else {
+        let Some(place) = place.filter(|at| *at >= self.place && self.history.is_none()) else {
             return Err(self.damaged(at, "rows of this kind do not belong here"));
         };
         let is_same_space = place == self.place;
@@ -333,6 +339,21 @@ impl SnapshotReader {
             (last, left) = (Some(key), rest);
         }
         (self.place, self.last_key) = (place, last.map(<[u8]>::to_vec));
+        Ok(())
+    }
+
+    fn take_history(&mut self, at: u64, rows: &[u8]) -> Result<(), SnapshotError> {
+        let (mut left, is_kept) = (rows, self.purpose == Purpose::Load);
+        while !left.is_empty() {
+            let history = self.history.get_or_insert_default();
+            let taken = split_first(left).filter(|(row, _)| history.add(row, is_kept).is_some());
+            let Some((row, rest)) = taken else {
+                let row_at = at + (rows.len() - left.len()) as u64;
+                return Err(self.damaged(row_at, "this is no row of a history"));
+            };
+            self.totals.add_history(row);
+            left = rest;
+        }
         Ok(())
     }
 

@@ -107,7 +107,7 @@ impl Writing {
             None => self.file.insert(folder.create(self.name)?),
         };
         let store = self.snapshot.as_ref().and_then(|snapshot| snapshot.store.as_ref());
-        if let Some(bytes @ RESERVED_FROM_BYTES..) = store.map(|view| bytes_min(view.rows())) {
+        if let Some(bytes @ RESERVED_FROM_BYTES..) = store.map(bytes_min) {
             file.allocate(bytes)
                 .map_err(failed("make room for", &folder.directory.join(self.name)))?;
             // Not every file system can reserve.

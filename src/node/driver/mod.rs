@@ -6,6 +6,7 @@
 //! durable that far, apply a slot twice or out of order, or answer a write before its slot was
 //! applied here.
 
+mod questions;
 mod stores;
 
 use crate::disk::engine::MemoryEngine;
@@ -21,8 +22,10 @@ use crate::node::observe::report::{self, Identity};
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traces;
 use crate::node::requests::admission::Admission;
+use crate::node::requests::compaction::HISTORY_BYTES_DEFAULT;
 use crate::node::requests::downstream::Downstreams;
 use crate::node::requests::leadership_transfer::Transfers;
+use crate::node::requests::questions::Questions;
 use crate::node::requests::removal::{self, Removal, RemovedIds};
 use crate::node::requests::submit::Handout;
 use crate::node::requests::upkeep::UpkeepTimer;
@@ -46,10 +49,10 @@ use crate::paxos::replica::Replica;
 use crate::paxos::rollback::{HighestPledge, Memory};
 use crate::paxos::timing::Timing;
 use crate::store::Store;
-use crate::store::command::Outcome;
 use crate::transport::pki::identity::node_principal;
 use crate::transport::pki::succession::Published;
 use crate::wire::peer::PeerMessage;
+use crate::wire::peer::store_call::StoreCall;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -79,6 +82,10 @@ pub struct Driver<L, P, W> {
     autopilot: Autopilot,
     upkeep: UpkeepTimer,
     lag: Lag,
+    questions: Questions,
+    history_limit: u64,
+    /// A store has shown that the cluster is at version 4. A client gets no entries that would.
+    knows_new_version: bool,
 }
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
@@ -122,6 +129,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             autopilot,
             upkeep: UpkeepTimer::default(),
             lag: Lag::default(),
+            questions: Questions::default(),
+            history_limit: HISTORY_BYTES_DEFAULT,
+            knows_new_version: false,
             snapshots,
         })
     }
@@ -194,6 +204,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.upstream.depth(),
             self.transfers.depth(),
             self.members.depth(),
+            self.questions.watches.depth(),
+            self.questions.renewals.depth(),
         ]);
         depths
     }
@@ -243,6 +255,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         match input {
             Input::Event(event) => self.on_event(event, now),
             Input::Write(write) => self.on_write(write, now),
+            Input::Ask(asked) => self.on_ask(asked, now),
+            Input::HistoryLimit(bytes) => self.set_history_limit(bytes),
             Input::View(reply) => reply(Ok(self.views().load_full())),
         }
         self.execute();
@@ -278,13 +292,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::Read(read) => handout.requests.push_read(read),
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
             Event::Leave(token) => self.upstream.leave(token, network),
-            Event::StoreCall(from, call) => {
-                network.outlook.alive(from, now);
-                let requests = &mut handout.requests;
-                if let Some(answer) = self.downstreams.on_call(from, call, node, requests) {
-                    network.send(&[from], PeerMessage::Answer(answer));
-                }
-            }
+            Event::StoreCall(from, call) => self.on_store_call(from, call, now),
             Event::StoreAnswer(from, answer) => {
                 network.outlook.alive(from, now);
                 self.upstream.on_answer(from, answer, node, handout, network);
@@ -311,6 +319,16 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
+    fn on_store_call(&mut self, from: NodeId, call: StoreCall, now: Duration) {
+        let Driver { node, network, handout, downstreams, .. } = self;
+        network.outlook.alive(from, now);
+        if let Some(job) = downstreams.question(from, &call, node) {
+            job.into_iter().for_each(|job| self.ask_store(job));
+        } else if let Some(answer) = downstreams.on_call(from, call, node, &mut handout.requests) {
+            network.send(&[from], PeerMessage::Answer(answer));
+        }
+    }
+
     /// A node that belongs to no cluster refuses reads and writes at once.
     fn unless_refused(&self, input: Input, now: Duration) -> Option<Input> {
         match self.node.replica() {
@@ -326,17 +344,29 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub fn finish(&mut self) {
         self.build_store();
         self.handout.follow_leadership(&mut self.node, &mut self.network.outlook);
+        self.follow_replies();
+        self.hand_out_and_serve();
+        // Each request has a few steps, so this ends.
+        while self.follow_replies() {
+            self.hand_out_and_serve();
+        }
+        self.questions.watches.serve(self.node.applied.store(), self.node.now());
+        self.downstreams.serve(&self.node, &mut self.network);
+        self.upstream.call(&self.node, &self.handout, &mut self.network);
+        self.transfers.answer(&self.node);
+        self.log.learned(self.applied(), self.node.effects.end(), self.now());
+    }
+
+    fn hand_out_and_serve(&mut self) {
         self.handout.hand_out_held(&mut self.node);
         self.handout.hand_out_new_reads(&mut self.node);
+        let retry = self.network.election_timeout() * RETRY_ELECTIONS;
+        self.questions.renewals.propose(retry, &mut self.node);
         self.node.flush();
         self.execute();
         self.node.applied.publish();
         let served = self.handout.requests.serve_reads(self.applied());
         self.measures.reads_served(served);
-        self.downstreams.serve(&self.node, &mut self.network);
-        self.upstream.call(&self.node, &self.handout, &mut self.network);
-        self.transfers.answer(&self.node);
-        self.log.learned(self.applied(), self.node.effects.end(), self.now());
     }
 
     fn on_persisted(&mut self, position: LogPosition, took: Duration) {
@@ -385,9 +415,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// A client of this node writes.
     fn on_write(&mut self, write: Submission, now: Duration) {
         let version = self.node.applied.cluster_version();
-        if write.action.facts().is_some_and(|facts| facts.cluster_version > version) {
+        let is_newer = write.action.facts().is_some_and(|facts| facts.cluster_version > version);
+        if is_newer && !self.knows_new_version {
             // Older nodes would skip it, and their stores would differ.
-            (write.reply)(Ok(Outcome::ClusterVersion(version)));
+            self.questions.check_version(write);
         } else if self.snapshots.stops_writes() {
             (write.reply)(Err(RequestError::stores_differ()));
         } else if self.log.is_full() {
@@ -428,7 +459,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Some((replica, _)) = self.node.protocol() else { return };
         self.network.retime(replica);
         let backlogged = self.network.backlogged();
-        self.upkeep.tick(self.admission.needs_memory_of_ids(&self.node), &mut self.node);
+        let compaction = self.history_budget().and_then(|its| its.compaction(self.node.time()));
+        self.upkeep.tick(
+            self.admission.needs_memory_of_ids(&self.node),
+            compaction,
+            &mut self.node,
+        );
         self.node.tick(backlogged.clone());
         self.execute();
         let is_idle = self.pending() + self.transfers.depth().length == 0;
@@ -438,7 +474,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if self.removal.was_known_at(now.saturating_sub(self.network.election_timeout())) {
             self.handout.give_up();
             self.upstream.give_up();
+            self.questions.watches.refuse(removal::refusal, now);
         }
+        self.tick_questions(now);
         self.handout.expire(now, &why);
         self.upstream.expire(now, &why);
         self.transfers.expire(now, &why);
@@ -538,7 +576,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if let Some(rebuild) = self.snapshots.rebuild() {
             rebuild.applied(slot, entry);
         }
-        let Some((command, outcome)) = self.node.apply(slot, entry) else { return };
+        let executed = self.node.apply(slot, entry);
+        if let Some(store) = self.node.applied.store() {
+            self.questions.watches.follow(store);
+        }
+        if let Some(batch) = self.node.applied.renewed() {
+            self.questions.renewals.applied(batch, &self.node);
+        }
+        let Some((command, outcome)) = executed else { return };
         let Some(outcome) = outcome else { return self.handout.void(&command) };
         self.downstreams.applied(&command, &outcome);
         self.handout.applied(&command, outcome, &mut self.node);

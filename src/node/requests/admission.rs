@@ -43,8 +43,9 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
 use crate::settings::StoreLimit;
 use crate::store::Store;
+use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY};
 use crate::store::proposal::{Action, Proposal};
-use crate::store::request::Facts;
+use crate::store::request::{Part, Request};
 use crate::wire::log::command::{decode_proposal, encode_timed};
 use crate::wire::peer::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MemberSpace};
@@ -126,6 +127,23 @@ impl Shortage {
             Shortage::Disks(_) => "free space on these disks (reads and deletions still work)",
         }
     }
+}
+
+/// The most memory that a request adds to the store; without one, as if its keys were new.
+fn growth(request: &Request, store: Option<&Store<MemoryEngine>>) -> u64 {
+    let (mut bytes, mut attached) = (0, 0);
+    request.parts(&mut |part| match part {
+        Part::Adds(key, value) => {
+            let whole = || Store::<MemoryEngine>::memory_of(key, value);
+            let more = store.map_or_else(whole, |store| store.growth(key, value));
+            bytes += more;
+            attached = if more > 0 { ATTACHED_MEMORY + key.len() as u64 } else { 0 };
+        }
+        Part::UsesLease(_) => bytes += attached,
+        Part::Grants(_) => bytes += LEASE_MEMORY + attached,
+        _ => {}
+    });
+    bytes
 }
 
 fn is_nearly_full(bytes: u64, bytes_max: u64) -> bool {
@@ -218,8 +236,8 @@ impl Admission {
         node: &Node<impl World>,
         outlook: &PeerTable,
     ) -> Result<(), RequestError> {
-        let Some(facts) = write.action.facts() else { return Ok(()) };
-        self.check_data(facts, waiting.write_bytes(), node, outlook)?;
+        let Some(request) = write.action.request() else { return Ok(()) };
+        self.check_data(request, waiting.write_bytes(), node, outlook)?;
         let store = node.applied.store().filter(|_| write.request_id.is_some());
         let Some((store, tightest)) = store.and_then(|s| Some((s, self.tightest(node, outlook)?)))
         else {
@@ -237,12 +255,15 @@ impl Admission {
 
     fn check_data(
         &self,
-        facts: Facts<'_>,
+        request: &Request,
         under_way: usize,
         node: &Node<impl World>,
         outlook: &PeerTable,
     ) -> Result<(), RequestError> {
-        let (key, Some(value)) = (facts.key(), facts.adds()) else { return Ok(()) };
+        let whole = growth(request, None);
+        if whole == 0 {
+            return Ok(());
+        }
         let refused = |shortage: Shortage| {
             let (what, next) = (shortage.what(node), shortage.next());
             let text = format!("no data can be added: {what}; nothing was written; {next}");
@@ -253,13 +274,12 @@ impl Admission {
         }
         let Some(tightest) = self.tightest(node, outlook) else { return Ok(()) };
         let (free, under_way) = (tightest.free(), under_way as u64);
-        let whole = Store::<MemoryEngine>::memory_of(key, value);
         if whole + under_way <= free {
             // Nearly always, and without a look into the store.
             return Ok(());
         }
         let store = node.applied.store();
-        match store.map_or(whole, |store| store.growth(key, value)) {
+        match growth(request, store) {
             0 => Ok(()),
             growth if growth > free => match store.map(|s| IdBudget::new(s, tightest.bytes_max)) {
                 Some(ids) if ids.is_in_the_way_of(growth) => Err(ids.refusal()),
@@ -295,15 +315,14 @@ impl Admission {
         }
         commands.retain_mut(|command| {
             let Ok(proposal) = decode_proposal(command) else { return true };
-            let Some(facts) = proposal.action.facts() else { return true };
+            let Some(request) = proposal.action.request() else { return true };
             let is_new = |id: &String| !store.has_request_id(id);
             if has_too_many_ids && proposal.request_id.as_ref().is_some_and(is_new) {
                 let (user, request_id, action) = (None, None, Action::RefuseId);
                 *command = encode_timed(&Proposal { user, request_id, action, ..proposal }, None);
                 return node.applied.has_marks();
             }
-            let grows = || facts.adds().is_some_and(|value| store.growth(facts.key(), value) > 0);
-            !(has_too_much && grows())
+            !(has_too_much && growth(request, Some(store)) > 0)
         });
     }
 

@@ -5,11 +5,12 @@
 //! node that is gone costs nothing. Everything is bounded: one downstream node a member, and for
 //! each so many views kept for lists that are read page by page.
 
+use super::questions::Job;
 use super::waiting::Requests;
 use crate::disk::engine::MemoryEngine;
 use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 use crate::node::state::applied::StoreView;
-use crate::node::state::event::{Read, RequestError};
+use crate::node::state::event::{Answered, Read, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, World};
@@ -18,9 +19,11 @@ use crate::paxos::depths::Depth;
 use crate::store::Store;
 use crate::store::command::{Outcome, SessionId};
 use crate::store::proposal::{Action, Proposal};
+use crate::store::refusal::Refusal;
 use crate::transport::pki::identity::node_principal;
 use crate::wire::peer::PeerMessage;
 use crate::wire::peer::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall};
+use crate::wire::peer::store_question::{unwrap_question, wrap_answer};
 use crate::wire::show::answer::Record;
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
@@ -82,6 +85,10 @@ impl PagePosition {
         let PagePosition { token, page } = self;
         StoreAnswer::Unreadable { token, page, busy, why: why.to_owned() }
     }
+
+    fn failed(self, error: &RequestError) -> StoreAnswer {
+        self.unreadable(matches!(error, RequestError::Busy(_)), &error.to_string())
+    }
 }
 
 /// A look-up that waits for its round.
@@ -106,6 +113,8 @@ pub(crate) struct Downstreams {
     left: BTreeMap<(NodeId, u64), Duration>,
     /// Filled in by the replies of reads, which know nothing of this node.
     ready: Arc<Mutex<Vec<Awaited>>>,
+    /// The same for questions: who asked under which token, and the answer.
+    answers: Arc<Mutex<Vec<(NodeId, u64, StoreAnswer)>>>,
 }
 
 impl Downstreams {
@@ -156,6 +165,31 @@ impl Downstreams {
         if self.left.len() < LEFT_MAX {
             self.left.insert((from, token), now + LEFT_REMEMBERED);
         }
+    }
+
+    /// The question that a call holds, if it holds one; none in it if there is nothing to do.
+    pub(crate) fn question(
+        &mut self,
+        from: NodeId,
+        call: &StoreCall,
+        node: &Node<impl World>,
+    ) -> Option<Option<Job>> {
+        let &StoreCall::Read { token, page, patience, ref query, .. } = call else { return None };
+        let question = unwrap_question(query)?;
+        let is_served = node.is_member(from) && node.applied.store().is_some();
+        if !is_served || !self.awaited.insert((from, token)) {
+            return Some(None);
+        }
+        let answers = Arc::clone(&self.answers);
+        let reply = Box::new(move |answer: Result<Answered, RequestError>| {
+            let refusal = |outcome| Refusal::of(&outcome).expect("only refusals end a question");
+            let answer = match answer.map(|answer| wrap_answer(answer.map_err(refusal))) {
+                Ok(found) => StoreAnswer::Found { token, page, found },
+                Err(error) => PagePosition { token, page }.failed(&error),
+            };
+            answers.lock().unwrap_or_else(PoisonError::into_inner).push((from, token, answer));
+        });
+        Some(Some(Job { question, deadline: node.now() + patience.min(TIMEOUT_MAX), reply }))
     }
 
     /// A node without a store asks; the answer goes back to it.
@@ -260,13 +294,15 @@ impl Downstreams {
                 let answer = match allowed {
                     Ok(()) if self.left.contains_key(&(from, place.token)) => continue,
                     Ok(()) => self.answer_lookup(from, place, &query, &view, node.now()),
-                    Err(error) => {
-                        let busy = matches!(error, RequestError::Busy(_));
-                        place.unreadable(busy, &error.to_string())
-                    }
+                    Err(error) => place.failed(&error),
                 };
                 network.send(&[from], PeerMessage::Answer(answer));
             }
+        }
+        let answers = std::mem::take(&mut *self.answers.lock().unwrap_or_else(|e| e.into_inner()));
+        for (to, token, answer) in answers {
+            self.awaited.remove(&(to, token));
+            network.send(&[to], PeerMessage::Answer(answer));
         }
         for (id, downstream) in self.nodes.iter_mut().filter(|(_, node)| node.is_due) {
             downstream.is_due = false;
@@ -296,7 +332,7 @@ impl Downstreams {
                 return place.unreadable(true, why);
             }
             let until = now + VIEW_KEPT;
-            let view = OldView::new(Arc::clone(view), Some(view.rows().origin()));
+            let view = OldView::new(Arc::new(view.without_history()), Some(view.rows().origin()));
             self.views.insert((to, token), Kept { view, until });
         } else if let Some(kept) = self.views.get_mut(&(to, token)) {
             kept.until = kept.until.min(now + ENDED_KEPT);

@@ -5,6 +5,8 @@
 //! * **The cluster version.** A node without a store cannot tell whether a request to raise it
 //!   succeeded. Stores report it until the log shows that the leader knows.
 //! * **Old request ids** are dropped when a node needs their memory.
+//! * **Leases** get a tick twice a second, and one as soon as a lease is due.
+//! * **The history** is compacted: see `compaction`.
 
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
@@ -14,6 +16,9 @@ use std::time::Duration;
 
 /// Between two stamps while anything waits to expire. This much time may be lost in a restart.
 const TICK_EVERY: Duration = Duration::from_secs(4);
+
+/// The same while there are leases: a longer gap than two seconds does not count for them.
+const LEASE_TICK_EVERY: Duration = Duration::from_millis(500);
 
 /// The same for a leader without a store, which cannot know what waits.
 const BLIND_TICK_EVERY: Duration = Duration::from_secs(1);
@@ -31,18 +36,28 @@ pub(crate) struct UpkeepTimer {
 
 impl UpkeepTimer {
     /// A tick of the node's clock passed.
-    pub(crate) fn tick(&mut self, needs_memory_of_ids: bool, node: &mut Node<impl World>) {
+    pub(crate) fn tick(
+        &mut self,
+        needs_memory_of_ids: bool,
+        compaction: Option<Upkeep>,
+        node: &mut Node<impl World>,
+    ) {
         if !node.applied.has_marks() {
             return;
         }
         let now = node.now();
         let store = node.applied.store();
         let every = match store {
+            Some(store) if store.has_lease_due(node.time()) => Some(Duration::ZERO),
+            Some(store) if store.leases().count > 0 => Some(LEASE_TICK_EVERY),
             Some(store) => Some(TICK_EVERY).filter(|_| store.has_sessions()),
             None => Some(BLIND_TICK_EVERY),
         };
         let upkeep = store.and_then(|store| match store.order().latest() {
             None => Some(Upkeep::Version(store.cluster_version())),
+            Some(_) if compaction.is_some() => compaction,
+            // A leader without a store does not know.
+            Some(_) if store.has_lease_due(store.time()) => Some(Upkeep::EndLeases),
             Some(_) => (needs_memory_of_ids && store.has_old_request_ids(store.time()))
                 .then_some(Upkeep::DropRequestIds),
         });

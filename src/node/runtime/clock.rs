@@ -48,4 +48,11 @@ impl World for SystemWorld {
     fn random(&mut self) -> u64 {
         rand::random()
     }
+
+    fn offload(&self, work: Box<dyn FnOnce() + Send>) {
+        match tokio::runtime::Handle::try_current() {
+            Ok(runtime) => drop(runtime.spawn_blocking(work)),
+            Err(_no_runtime) => work(),
+        }
+    }
 }

@@ -66,6 +66,7 @@ impl Gauges {
         numbers.timeouts.election.set(seconds(timing.election));
         numbers.timeouts.heartbeat.set(seconds(timing.heartbeat));
         numbers.timeouts.request.set(seconds(timing.request));
+        driver.measure(&self.metrics.coordination);
         self.set_peers(status);
     }
 

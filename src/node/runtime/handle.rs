@@ -23,8 +23,8 @@ use crate::node::observe::trace::Traced;
 use crate::node::requests::upstream::list_lost;
 use crate::node::state::applied::StoreView;
 use crate::node::state::event::{
-    ChangeMembers, Event, Input, Lookup, Read, Recall, Reply, RequestError, Submission,
-    TakeSnapshot, Trace, Transfer, Write,
+    Answered, Asked, ChangeMembers, Event, Input, Lookup, Read, Recall, Reply, RequestError,
+    Submission, TakeSnapshot, Trace, Transfer, Write,
 };
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
@@ -176,6 +176,19 @@ impl NodeHandle {
         self.inbox.push_request(Input::Write(write));
     }
 
+    /// Hands any request to the driver.
+    pub(crate) fn start_request(
+        &self,
+        principal: &Arc<str>,
+        (request, request_id): (Request, Option<String>),
+        deadline: Instant,
+        reply: Reply<Answered>,
+    ) {
+        let (principal, deadline) = (Arc::clone(principal), self.on_node_clock(deadline));
+        let asked = Asked { principal, request, request_id, deadline, reply };
+        self.inbox.push_request(Input::Ask(asked));
+    }
+
     /// Reads one key, and calls `reply` once, perhaps before it returns.
     pub(crate) fn start_read(
         &self,
@@ -213,7 +226,7 @@ impl NodeHandle {
             }
             // The node may have discarded its store meanwhile.
             if let Some(view) = self.view(deadline).await? {
-                return Ok(Sight::Here(view));
+                return Ok(Sight::Here(Arc::new(view.without_history())));
             }
         }
         // The node that has the store looks at the deadline with the first question.

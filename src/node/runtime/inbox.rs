@@ -26,7 +26,7 @@ const CLIENT_EVENTS_PER_BATCH: usize = 1024;
 
 #[derive(Default)]
 struct Lanes {
-    own: VecDeque<Event>,
+    own: VecDeque<Input>,
     peers: VecDeque<Event>,
     clients: VecDeque<Input>,
     views: VecDeque<Input>,
@@ -64,8 +64,13 @@ impl Inbox {
 
     /// From the node's own disk or clock, or about something that the node itself began.
     pub fn push_own(&self, event: Event) {
+        self.push_own_input(Input::Event(event));
+    }
+
+    /// The same for what no [`Event`] can hold.
+    pub(crate) fn push_own_input(&self, input: Input) {
         let mut lanes = self.lock();
-        lanes.own.push_back(event);
+        lanes.own.push_back(input);
         wake(lanes);
     }
 
@@ -97,7 +102,7 @@ impl Inbox {
         let is_closed = lanes.closed;
         let lane = match request {
             Input::View(_) => &mut lanes.views,
-            Input::Event(_) | Input::Write(_) => &mut lanes.clients,
+            _ => &mut lanes.clients,
         };
         if lane.len() >= CLIENT_EVENTS_MAX || is_closed {
             drop(lanes);
@@ -143,7 +148,7 @@ impl Inbox {
     /// The same with requests that no [`Event`] can hold.
     pub(crate) fn take_inputs(&self, batch: &mut Vec<Input>) -> bool {
         let mut lanes = self.lock();
-        batch.extend(lanes.own.drain(..).map(Input::Event));
+        batch.extend(lanes.own.drain(..));
         batch.extend(lanes.views.drain(..));
         batch.extend(lanes.peers.drain(..).map(Input::Event));
         let clients = lanes.clients.len().min(CLIENT_EVENTS_PER_BATCH);

@@ -31,7 +31,8 @@ pub const SNAPSHOT_AFTER: u64 = 64 << 20;
 
 /// And of one part in so many of what the store takes, rounded down to a multiple of the above, so
 /// that a store which lost a few bytes is still compared at the same slots. Two snapshots and the
-/// log then stay below three times the data, and a start replays little.
+/// log then stay below three times the data, and a start replays little. The history counts whole:
+/// it grows as fast as the log, and would else be written four times as often.
 const STORE_PARTS: u64 = 4;
 
 /// Counted for each slot beside its command. All nodes must count alike, so this never changes.
@@ -142,7 +143,8 @@ impl DueSnapshots {
             (Some(_), _) if before < SNAPSHOTS_VERSION => {}
             (Some(store), payload) => {
                 self.counted = self.counted.saturating_add(SLOT_BYTES + command_bytes(payload));
-                let times = store.bytes() / STORE_PARTS / self.counted_min.max(1);
+                let size = store.bytes() / STORE_PARTS + store.history().bytes_from(0);
+                let times = size / self.counted_min.max(1);
                 if self.counted >= self.counted_min * times.max(1)
                     || (is_asked && before >= COORDINATION_VERSION)
                 {

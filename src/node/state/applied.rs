@@ -32,7 +32,7 @@ use crate::transport::pki::succession::Published;
 use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::failure::Code;
 use crate::wire::log::command::{decode_proposal, publishes_bundle, written_key};
-use crate::wire::log::marks::{decode_upkeep, split_mark};
+use crate::wire::log::marks::{decode_renewal, decode_upkeep, split_mark};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -154,6 +154,8 @@ pub(crate) struct Applied {
     bundles: watch::Sender<Option<Published>>,
     /// None on a node that was never given a genesis.
     snapshots: Option<DueSnapshots>,
+    /// The batch of renewals in the last slot, unless that was void.
+    renewed: Option<(u64, u64)>,
 }
 
 impl Applied {
@@ -176,6 +178,7 @@ impl Applied {
             is_store_new: false,
             bundles: watch::Sender::new(None),
             snapshots: genesis.map(|genesis| DueSnapshots::new(genesis, snapshot_after)),
+            renewed: None,
         };
         // A node that only came to keep a store has snapshots without rows.
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some() || !with_store) {
@@ -337,6 +340,8 @@ impl Applied {
         self.slot = slot;
         let verdict = self.order.judge(contents.mark, contents.upkeep);
         let command = contents.command.as_ref().filter(|_| verdict != Verdict::Void);
+        let renewal = contents.renewal.as_ref().filter(|_| verdict == Verdict::Counts);
+        self.renewed = renewal.map(|renewal| renewal.batch);
         let action = command.map(|command| &command.action);
         if let Some(Action::PublishBundle { epoch, signed }) = action {
             self.judge_bundle(*epoch, signed);
@@ -367,6 +372,20 @@ impl Applied {
     fn judge_bundle(&mut self, epoch: u64, signed: &[u8]) {
         if let Some(believed) = (self.judge)(epoch, signed) {
             self.bundles.send_replace(Some(believed));
+        }
+    }
+
+    /// The batch of renewals that the last slot executed.
+    pub(crate) fn renewed(&self) -> Option<(u64, u64)> {
+        self.renewed
+    }
+
+    /// Frees some of the memory of compacted history.
+    pub(crate) fn free_history(&mut self) {
+        if self.store.as_ref().is_some_and(|store| store.history().has_garbage()) {
+            self.withdraw();
+            self.store.iter_mut().for_each(Store::free_history);
+            self.publish();
         }
     }
 
@@ -481,7 +500,8 @@ fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     let is_wanted = has_store || publishes_bundle(&inner);
     let command = is_wanted.then(|| decode_proposal(&inner).ok()).flatten();
     let upkeep = command.is_none().then(|| decode_upkeep(&inner).ok()).flatten();
-    Contents { mark, command, upkeep }
+    let renewal = (has_store && command.is_none()).then(|| decode_renewal(&inner)).flatten();
+    Contents { mark, command, upkeep, renewal }
 }
 
 #[cfg(test)]

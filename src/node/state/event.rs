@@ -15,6 +15,7 @@ use crate::settings::StoreLimit;
 use crate::settings::autopilot::AutopilotSettings;
 use crate::store::command::{Operation, Outcome};
 use crate::store::proposal::Action;
+use crate::store::request::{Request, Response};
 use crate::wire::failure::Failure;
 use crate::wire::peer::member_call::{MemberMessage, MembersChanged};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -130,10 +131,31 @@ impl From<Write> for Submission {
     }
 }
 
+/// The response to a request, or the outcome that refuses it: see
+/// [`Refusal::of`](crate::store::refusal::Refusal::of).
+pub type Answered = Result<Response, Outcome>;
+
+/// Any request of a client of this node.
+pub struct Asked {
+    /// The client's name.
+    pub principal: Arc<str>,
+    /// What is asked.
+    pub request: Request,
+    /// As that of a [`Write`].
+    pub request_id: Option<String>,
+    /// On the node's clock.
+    pub deadline: Duration,
+    /// Told the answer, perhaps from another thread.
+    pub reply: Reply<Answered>,
+}
+
 /// What the driver takes in. [`Event`] is released and gets no new variants; they go here.
 pub(crate) enum Input {
     Event(Event),
     Write(Submission),
+    Ask(Asked),
+    /// The settings have this limit for the memory of the history now.
+    HistoryLimit(u64),
     /// A reader on another thread came while the view was withdrawn. None without a store.
     View(Reply<Option<Arc<StoreView>>>),
 }
@@ -144,10 +166,11 @@ impl Input {
         match self {
             Input::Write(Submission { reply, .. })
             | Input::Event(Event::Write(Write { reply, .. })) => reply(Err(error())),
+            Input::Ask(asked) => (asked.reply)(Err(error())),
             Input::View(reply) => reply(Err(error())),
             Input::Event(Event::Read(read)) => (read.reply)(Err(error())),
             Input::Event(Event::Lookup(lookup)) => (lookup.reply)(Err(error())),
-            Input::Event(_) => return Some(self),
+            Input::Event(_) | Input::HistoryLimit(_) => return Some(self),
         }
         None
     }
@@ -163,6 +186,10 @@ impl Input {
                 };
                 let principal = principal.to_string();
                 Some(Event::Write(Write { principal, operation, request_id, deadline, reply }))
+            }
+            Input::Ask(_) | Input::HistoryLimit(_) => {
+                self.refuse(RequestError::newer_than_adapter);
+                None
             }
             Input::View(reply) => {
                 let view = |taken: Option<Snapshot>| Some(Arc::new(taken?.store?));

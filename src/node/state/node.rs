@@ -110,6 +110,11 @@ impl<W: World> Node<W> {
         self.world.random()
     }
 
+    /// See [`World::offload`].
+    pub(crate) fn offload(&self, work: Box<dyn FnOnce() + Send>) {
+        self.world.offload(work);
+    }
+
     pub(crate) fn replica(&self) -> Option<&Replica<Bytes>> {
         self.replica.as_ref()
     }

@@ -28,6 +28,11 @@ pub trait World {
     }
     /// 64 random bits, from the operating system in production: identities are made of them.
     fn random(&mut self) -> u64;
+
+    /// Does work that would hold the node's thread up on another one, where there are threads.
+    fn offload(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
 }
 
 /// The way to other nodes. It may drop, duplicate, delay and reorder, but not invent.

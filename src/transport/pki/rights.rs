@@ -2,9 +2,11 @@
 //!
 //! The words are `admin`, `write` and `read`, the latter two optionally with a prefix:
 //! `write:/app1/`. To write includes to read. A prefix ends at a path boundary: `write:/app1/` and
-//! `write:/app1` both cover `/app1/x`, and neither covers `/app10`. Nothing here grants anything to
-//! a node: nodes speak the protocol and have no rights in the store.
+//! `write:/app1` both cover `/app1/x`, and neither covers `/app10`. With `read-prefix:` and
+//! `write-prefix:` it ends anywhere. `compact` is the right to drop the history. Nothing here
+//! grants anything to a node: nodes speak the protocol and have no rights in the store.
 
+use crate::wire::client_request::KeyRange;
 use std::fmt;
 use std::str::FromStr;
 
@@ -21,12 +23,26 @@ struct Grant {
     access: Access,
     /// `None` covers every key.
     prefix: Option<String>,
+    /// Whether the prefix ends at a path boundary.
+    is_path: bool,
+}
+
+impl Grant {
+    fn covers(&self, keys: KeyRange<&[u8]>) -> bool {
+        let Some(prefix) = self.prefix.as_ref().map(String::as_bytes) else { return true };
+        let Some(rest) = keys.common_prefix().strip_prefix(prefix) else { return false };
+        !self.is_path
+            || prefix.ends_with(b"/")
+            || rest.starts_with(b"/")
+            || keys == KeyRange::Key(prefix)
+    }
 }
 
 /// All rights of one client. Empty by default: no rights.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rights {
     admin: bool,
+    compacts: bool,
     grants: Vec<Grant>,
 }
 
@@ -34,7 +50,7 @@ pub struct Rights {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RightsError {
     /// Not one of the known words.
-    #[error("{0:?} is no right; use admin, write, read, write:PREFIX or read:PREFIX")]
+    #[error("{0:?} is no right; use admin, write, read, write:PREFIX, read:PREFIX or compact")]
     Unknown(String),
     /// `write:` with nothing behind it, which could be meant as "nothing" or as "everything".
     #[error("{0:?} has an empty prefix; write the word alone to cover every key")]
@@ -50,7 +66,7 @@ pub enum RightsError {
 impl Rights {
     /// All rights.
     pub fn all() -> Rights {
-        Rights { admin: true, grants: Vec::new() }
+        Rights { admin: true, ..Rights::default() }
     }
 
     /// Parses several words.
@@ -81,11 +97,15 @@ impl Rights {
                 self.admin = true;
                 return Ok(());
             }
-            ("write", _) => Access::Write,
-            ("read", _) => Access::Read,
+            ("compact", None) => {
+                self.compacts = true;
+                return Ok(());
+            }
+            ("write", _) | ("write-prefix", Some(_)) => Access::Write,
+            ("read", _) | ("read-prefix", Some(_)) => Access::Read,
             _ => return Err(RightsError::Unknown(word.to_owned())),
         };
-        let grant = Grant { access, prefix };
+        let grant = Grant { access, prefix, is_path: !verb.ends_with("-prefix") };
         if !self.grants.contains(&grant) {
             self.grants.push(grant);
         }
@@ -99,37 +119,41 @@ impl Rights {
 
     /// Whether they may read this key.
     pub fn may_read(&self, key: &[u8]) -> bool {
-        self.covers(Access::Read, key)
+        self.may_read_all(KeyRange::Key(key))
     }
 
     /// Whether they may write this key.
     pub fn may_write(&self, key: &[u8]) -> bool {
-        self.covers(Access::Write, key)
+        self.may_write_all(KeyRange::Key(key))
     }
 
     /// Whether they may list everything under `prefix`, that is, read each key that can be there.
     pub fn may_list(&self, prefix: &[u8]) -> bool {
-        let every_key_below = |grant: &Grant| match &grant.prefix {
-            None => true,
-            Some(granted) => {
-                let granted = directory(granted);
-                prefix.starts_with(granted.as_bytes())
-            }
-        };
-        self.admin || self.grants.iter().any(every_key_below)
+        self.may_read_all(KeyRange::Prefix(prefix))
     }
 
-    fn covers(&self, access: Access, key: &[u8]) -> bool {
-        let grants = |grant: &Grant| {
-            grant.access >= access
-                && match &grant.prefix {
-                    None => true,
-                    Some(prefix) => {
-                        key == prefix.as_bytes() || key.starts_with(directory(prefix).as_bytes())
-                    }
-                }
-        };
-        self.admin || self.grants.iter().any(grants)
+    pub(crate) fn may_read_all(&self, keys: KeyRange<&[u8]>) -> bool {
+        self.has(Access::Read, |grant| grant.covers(keys))
+    }
+
+    pub(crate) fn may_write_all(&self, keys: KeyRange<&[u8]>) -> bool {
+        self.has(Access::Write, |grant| grant.covers(keys))
+    }
+
+    pub(crate) fn may_read_any(&self) -> bool {
+        self.has(Access::Read, |_| true)
+    }
+
+    pub(crate) fn may_write_any(&self) -> bool {
+        self.has(Access::Write, |_| true)
+    }
+
+    pub(crate) fn may_compact(&self) -> bool {
+        self.admin || self.compacts
+    }
+
+    fn has(&self, access: Access, fits: impl Fn(&Grant) -> bool) -> bool {
+        self.admin || self.grants.iter().any(|grant| grant.access >= access && fits(grant))
     }
 
     /// The words again, in the order in which they were given, `admin` first.
@@ -138,23 +162,22 @@ impl Rights {
         if self.admin {
             words.push("admin".to_owned());
         }
-        for Grant { access, prefix } in &self.grants {
+        if self.compacts {
+            words.push("compact".to_owned());
+        }
+        for Grant { access, prefix, is_path } in &self.grants {
             let verb = match access {
                 Access::Read => "read",
                 Access::Write => "write",
             };
             words.push(match prefix {
                 None => verb.to_owned(),
-                Some(prefix) => format!("{verb}:{prefix}"),
+                Some(prefix) if *is_path => format!("{verb}:{prefix}"),
+                Some(prefix) => format!("{verb}-prefix:{prefix}"),
             });
         }
         words
     }
-}
-
-/// The prefix with its path boundary: every key under it starts with this.
-fn directory(prefix: &str) -> String {
-    if prefix.ends_with('/') { prefix.to_owned() } else { format!("{prefix}/") }
 }
 
 impl FromStr for Rights {
@@ -213,6 +236,17 @@ mod tests {
     }
 
     #[test]
+    fn a_range_needs_the_right_to_all_of_it() {
+        let between = |start: &'static [u8], end: &'static [u8]| KeyRange::Between(start, end);
+        assert!(rights("write:/a").may_write_all(between(b"/a/", b"/a0")));
+        assert!(!rights("write:/a").may_write_all(between(b"/a/", b"/a1")));
+        assert!(!rights("write:/a").may_read_all(KeyRange::From(b"/a/")));
+        assert!(!rights("read:traefik").may_read_all(between(b"traefik", b"traefil")));
+        assert!(rights("read-prefix:traefik").may_read_all(between(b"traefik", b"traefil")));
+        assert!(!rights("write").may_compact() && rights("compact").may_compact());
+    }
+
+    #[test]
     fn invalid_rights_are_refused() {
         assert!(matches!("root".parse::<Rights>(), Err(RightsError::Unknown(_))));
         assert!(matches!("admin:/x/".parse::<Rights>(), Err(RightsError::Unknown(_))));
@@ -224,7 +258,7 @@ mod tests {
 
     #[test]
     fn rights_round_trip_through_their_words() {
-        let text = "admin,write:/app1/,read";
+        let text = "admin,compact,write:/app1/,read,read-prefix:traefik";
         assert_eq!(rights(text).to_string(), text);
     }
 }

@@ -20,7 +20,7 @@
 use super::context::GuestContext;
 use super::limits::ConnectionPermit;
 use super::outbound::write_output;
-use super::session::{ExecRequest, ExecSession, FarEnds, Life, StdinFeed};
+use super::session::{ExecRequest, ExecSession, FarEnds, Life, Probe, StdinFeed};
 use super::terminal::{Keyboard, Terminal, to_screen};
 use crate::paxos::ballot::NodeId;
 use crate::transport::peers::gossip::GOSSIP_SUBSYSTEM;
@@ -172,6 +172,7 @@ impl Guest {
         let shortcut = (!words).then(|| Arc::new(Shortcut::to(&write)));
         let (mut opened, far) = ExecSession::open(principal, self.source, request, pty);
         opened.output.set_shortcut(shortcut.clone());
+        opened.output.set_probe(Probe(session.handle()));
         let FarEnds { stdin, output, life } = far;
         let keyboard = terminal.map(|terminal| terminal.keyboard(opened.output.echo()));
         let show = if keyboard.is_some() { to_screen } else { std::convert::identity };

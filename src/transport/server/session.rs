@@ -286,6 +286,8 @@ pub struct Output {
     queue: mpsc::Sender<OutputEvent>,
     life: Life,
     shortcut: Option<Arc<Shortcut>>,
+    /// The connection; none for a local socket.
+    probe: Option<Probe>,
 }
 
 /// Exit status of a session that was dropped without one: the answerer failed.
@@ -313,6 +315,25 @@ impl Output {
     /// a signal, output still arrives.
     pub async fn gone(&self) {
         self.life.unwanted.cancelled().await;
+    }
+
+    /// Whether nothing can be sent any more.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.life.is_closed()
+    }
+
+    /// Resolves when the client has answered a new question, and never if it is cut off.
+    pub(crate) async fn answered_probe(&self) {
+        if let Some(probe) = &self.probe {
+            probe.answered().await;
+        }
+        if self.life.is_closed() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    pub(super) fn set_probe(&mut self, probe: Probe) {
+        self.probe = Some(probe);
     }
 
     pub(super) fn set_shortcut(&mut self, shortcut: Option<Arc<Shortcut>>) {
@@ -355,6 +376,19 @@ impl Output {
             () = self.life.closed.cancelled() => Err(Gone),
             sent = self.queue.send(refused.into_inner()) => sent.map_err(|_| Gone),
         }
+    }
+}
+
+/// Finds out whether the client of a connection is still there.
+#[derive(Debug, Clone)]
+pub(super) struct Probe(pub(super) russh::server::Handle);
+
+impl Probe {
+    /// Resolves when the client has answered, or the connection has ended.
+    async fn answered(&self) {
+        // russh's handle has no ping. A client must answer every global request, and refuses this
+        // one (RFC 4254, sections 4 and 7.1).
+        let _refused = self.0.cancel_forward_tcpip(String::new(), 0).await;
     }
 }
 
@@ -419,7 +453,7 @@ impl ExecSession {
         let (feed, stdin) = stdin();
         let (queue, output) = mpsc::channel(OUTPUT_PIECES_MAX);
         let life = Life::default();
-        let near = Output { queue, life: life.clone(), shortcut: None };
+        let near = Output { queue, life: life.clone(), shortcut: None, probe: None };
         let session = ExecSession { principal, source, request, pty, stdin, output: near };
         (session, FarEnds { stdin: feed, output, life })
     }

@@ -4,10 +4,13 @@
 //! need not look again. All readers here look through the wrappers of [`super::marks`].
 
 use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
-use crate::store::command::{Command, Condition, SessionId};
+use crate::store::command::{
+    Command, Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX,
+};
 use crate::store::proposal::{Action, Proposal};
 use crate::store::request::Request;
-use crate::wire::client_request::RequestMirror;
+use crate::store::txn::Attach;
+use crate::wire::mirrors::RequestMirror;
 use crate::wire::{DecodeError, decode, encode, share, split};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -29,6 +32,9 @@ const PUBLISH_BUNDLE: u8 = 5;
 const ANY_REQUEST: u8 = 6;
 /// From cluster version 4 on: an array of the envelope alone.
 const REFUSE_ID: u8 = 7;
+/// From cluster version 4 on: a put and a delete with the user as their last field.
+const PUT_BY: u8 = 8;
+const DELETE_BY: u8 = 9;
 
 const ALWAYS: u8 = 0;
 const ABSENT: u8 = 1;
@@ -70,6 +76,16 @@ struct Delete<'a>(
     #[serde(borrow)] WireCondition<'a>,
 );
 
+/// envelope, key, value, condition, user. A delete has an empty value.
+#[derive(Serialize, Deserialize)]
+struct WriteBy<'a>(
+    #[serde(borrow)] Envelope<'a>,
+    #[serde(with = "serde_bytes")] &'a [u8],
+    #[serde(with = "serde_bytes")] &'a [u8],
+    #[serde(borrow)] WireCondition<'a>,
+    &'a str,
+);
+
 /// envelope, to which.
 #[derive(Serialize, Deserialize)]
 struct RaiseVersion<'a>(#[serde(borrow)] Envelope<'a>, u16);
@@ -95,7 +111,8 @@ pub fn encode_command(command: &Command) -> Bytes {
     encode_timed(&command.clone().into(), None)
 }
 
-/// The command on its way to the leader, with the time for which its client still waits.
+/// The command on its way to the leader, with the time for which its client still waits. Only a
+/// cluster at version 4 or later may be told that time, and only it gets the user of a plain write.
 pub(crate) fn encode_timed(command: &Proposal, left: Option<Duration>) -> Bytes {
     let envelope = Envelope(
         command.session.0,
@@ -116,18 +133,9 @@ pub(crate) fn encode_timed(command: &Proposal, left: Option<Duration>) -> Bytes 
         Action::CloseSession => {
             encode(COMMAND_VERSION, CLOSE_SESSION, &envelope, &mut out);
         }
-        Action::Request(Request::Put { key, value, condition }) => {
-            let fields = Put(envelope, key, value, condition.into());
-            encode(COMMAND_VERSION, PUT, &fields, &mut out);
-        }
-        Action::Request(Request::Delete { key, condition }) => {
-            let fields = Delete(envelope, key, condition.into());
-            encode(COMMAND_VERSION, DELETE, &fields, &mut out);
-        }
-        Action::Request(newer) => {
+        Action::Request(request) => {
             let user = command.user.as_deref().unwrap_or_default();
-            let fields = AnyRequest(envelope, user, newer.clone());
-            encode(COMMAND_VERSION, ANY_REQUEST, &fields, &mut out);
+            encode_request(envelope, request, (user, left.is_some()), &mut out);
         }
         Action::RefuseId => encode(COMMAND_VERSION, REFUSE_ID, &(envelope,), &mut out),
         Action::RaiseVersion { to } => {
@@ -140,6 +148,40 @@ pub(crate) fn encode_timed(command: &Proposal, left: Option<Duration>) -> Bytes 
         }
     }
     Bytes::from(out)
+}
+
+fn encode_request(
+    envelope: Envelope<'_>,
+    request: &Request,
+    (user, is_new_cluster): (&str, bool),
+    out: &mut Vec<u8>,
+) {
+    // The released layouts keep the released limits.
+    let is_plain = request.facts().cluster_version == 1;
+    match request {
+        Request::Put { key, value, condition, .. } if is_plain && is_new_cluster => {
+            let fields = WriteBy(envelope, key, value, condition.into(), user);
+            encode(COMMAND_VERSION, PUT_BY, &fields, out);
+        }
+        Request::Delete { key, condition } if is_plain && is_new_cluster => {
+            let fields = WriteBy(envelope, key, &[], condition.into(), user);
+            encode(COMMAND_VERSION, DELETE_BY, &fields, out);
+        }
+        Request::Put { key, value, condition, .. } if is_plain => {
+            encode(COMMAND_VERSION, PUT, &Put(envelope, key, value, condition.into()), out);
+        }
+        Request::Delete { key, condition } if is_plain => {
+            encode(COMMAND_VERSION, DELETE, &Delete(envelope, key, condition.into()), out);
+        }
+        newer => {
+            encode(COMMAND_VERSION, ANY_REQUEST, &AnyRequest(envelope, user, newer.clone()), out);
+        }
+    }
+}
+
+/// The client's request in a command, whichever version it needs; none in other commands.
+pub fn request_in(input: &Bytes) -> Option<Request> {
+    decode_proposal(input).ok()?.action.request().cloned()
 }
 
 /// Whether this is a command that publishes a trust bundle, if it is one at all: for a caller that
@@ -158,6 +200,7 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
     match split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()? {
         (PUT, fields) => decode(COMMAND, fields).ok().map(|Put(_, key, ..)| key),
         (DELETE, fields) => decode(COMMAND, fields).ok().map(|Delete(_, key, _)| key),
+        (PUT_BY | DELETE_BY, fields) => decode(COMMAND, fields).ok().map(|WriteBy(_, key, ..)| key),
         _ => None,
     }
 }
@@ -195,7 +238,7 @@ pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
 
 /// The same for every request.
 pub(crate) fn decode_proposal(input: &Bytes) -> Result<Proposal, DecodeError> {
-    let mut user = None;
+    let (mut user, lease) = (None, Attach::None);
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;
     let (envelope, action) = match kind {
         OPEN_SESSION => {
@@ -207,12 +250,22 @@ pub(crate) fn decode_proposal(input: &Bytes) -> Result<Proposal, DecodeError> {
             let Put(envelope, key, value, condition) = decode(COMMAND, fields)?;
             let condition = condition.check(input)?;
             let (key, value) = (share(input, key), share(input, value));
-            (envelope, Action::Request(Request::Put { key, value, condition }))
+            (envelope, Action::Request(Request::Put { key, value, condition, lease }))
         }
         DELETE => {
             let Delete(envelope, key, condition) = decode(COMMAND, fields)?;
             let condition = condition.check(input)?;
             (envelope, Action::Request(Request::Delete { key: share(input, key), condition }))
+        }
+        PUT_BY | DELETE_BY => {
+            let WriteBy(envelope, key, value, condition, name) = decode(COMMAND, fields)?;
+            let (key, condition) = (share(input, key), condition.check(input)?);
+            user = Some(name.into());
+            let request = match kind {
+                PUT_BY => Request::Put { key, value: share(input, value), condition, lease },
+                _ => Request::Delete { key, condition },
+            };
+            (envelope, Action::Request(request))
         }
         REFUSE_ID => (decode::<(Envelope<'_>,)>(COMMAND, fields)?.0, Action::RefuseId),
         RAISE_VERSION => {
@@ -225,9 +278,7 @@ pub(crate) fn decode_proposal(input: &Bytes) -> Result<Proposal, DecodeError> {
         }
         ANY_REQUEST => {
             let AnyRequest(envelope, name, request) = decode(COMMAND, fields)?;
-            if !request.facts().writes() {
-                return Err(DecodeError::invalid(COMMAND, "it holds a read"));
-            }
+            check_write(&request)?;
             user = Some(name.into());
             (envelope, Action::Request(request))
         }
@@ -243,14 +294,24 @@ pub(crate) fn decode_proposal(input: &Bytes) -> Result<Proposal, DecodeError> {
         user,
         action,
     };
-    command.check_limits().map_err(|error| DecodeError::invalid(COMMAND, error))?;
+    let most = if kind == ANY_REQUEST { LARGE_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
+    command.check_limits(most).map_err(|error| DecodeError::invalid(COMMAND, error))?;
     Ok(command)
+}
+
+fn check_write(request: &Request) -> Result<(), DecodeError> {
+    match request {
+        _ if !request.facts().writes() => Err(DecodeError::invalid(COMMAND, "it holds a read")),
+        Request::Txn { txn, .. } if txn.check().is_err() => {
+            Err(DecodeError::invalid(COMMAND, "its transaction breaks a rule"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn encoded_bytes_about(command: &Proposal) -> usize {
     let names = command.principal.len() + command.request_id.as_ref().map_or(0, String::len);
-    let compared = command.action.facts().and_then(|facts| facts.compares());
-    OVERHEAD_BYTES + names + command.action.bytes() + compared.map_or(0, Bytes::len)
+    OVERHEAD_BYTES + names + command.user.as_deref().map_or(0, str::len) + command.action.bytes()
 }
 
 impl<'a> From<&'a Condition> for WireCondition<'a> {
@@ -295,7 +356,7 @@ mod tests {
         let request = Request::Delete { key: "k".into(), condition: Condition::Always };
         assert_eq!(proposal.action, Action::Request(request));
         assert_eq!(request_number(&delete), Some((8, 2)));
-        let get = decode_proposal(&with(b"\xa3Get\x92\xc4\x01k\xa5Local"));
+        let get = decode_proposal(&with(b"\xa3Get\x93\xc4\x01k\xa5Local\xa6Newest"));
         assert_eq!(get, Err(DecodeError::invalid(COMMAND, "it holds a read")));
     }
 

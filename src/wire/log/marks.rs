@@ -8,12 +8,17 @@
 //! | 2, version | the cluster version | | log |
 //! | 3, drop request ids | | | log |
 //! | 4, revision jump | the revision | | log |
+//! | 5, compact | the first revision that is kept | | log |
+//! | 6, end leases | | | log |
+//! | 7, renewal | the node's incarnation, its batch, the leases | | log |
 //!
 //! A wrapper holds its command as it is, so unwrapping copies nothing.
 
 use crate::paxos::ballot::{Ballot, Incarnation, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::proposer::mark::{Leadership, Mark};
+use crate::store::leases::Renewal;
+use crate::store::range::LeaseId;
 use crate::store::upkeep::Upkeep;
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -29,6 +34,9 @@ const TIMED: u8 = 1;
 const VERSION: u8 = 2;
 const DROP_REQUEST_IDS: u8 = 3;
 const REVISION_JUMP: u8 = 4;
+const COMPACT: u8 = 5;
+const END_LEASES: u8 = 6;
+const RENEWAL: u8 = 7;
 
 /// No wrapper is longer: layout, kind, an array of four numbers.
 pub(super) const WRAPPER_BYTES_MAX: usize = 2 + 1 + 4 * 9;
@@ -93,8 +101,34 @@ pub fn encode_upkeep(upkeep: Upkeep) -> Bytes {
         Upkeep::Version(version) => encode(LAYOUT, VERSION, &version, &mut out),
         Upkeep::DropRequestIds => encode(LAYOUT, DROP_REQUEST_IDS, &(), &mut out),
         Upkeep::RevisionJump(to) => encode(LAYOUT, REVISION_JUMP, &to, &mut out),
+        Upkeep::Compact(keep_from) => encode(LAYOUT, COMPACT, &keep_from, &mut out),
+        Upkeep::EndLeases => encode(LAYOUT, END_LEASES, &(), &mut out),
     }
     Bytes::from(out)
+}
+
+/// A renewal on its way to the leader, with the time for which a client still waits.
+pub(crate) fn encode_renewal(renewal: &Renewal, left: Duration) -> Bytes {
+    let leases: Vec<i64> = renewal.leases.iter().map(|id| id.0).collect();
+    let mut out = Vec::new();
+    begin_timed(left, &mut out);
+    encode(LAYOUT, RENEWAL, &(renewal.batch.0, renewal.batch.1, leases), &mut out);
+    Bytes::from(out)
+}
+
+/// The renewal in a command, if it is one.
+pub(crate) fn decode_renewal(input: &[u8]) -> Option<Renewal> {
+    let fields = unwrapped(input).strip_prefix(&[LAYOUT, RENEWAL])?;
+    let (incarnation, number, leases): (u64, u64, Vec<i64>) = decode(COMMAND, fields).ok()?;
+    Some(Renewal {
+        batch: (incarnation, number),
+        leases: leases.into_iter().map(LeaseId).collect(),
+    })
+}
+
+/// The leases that a command renews; none if it is another command.
+pub fn renewed_leases(input: &[u8]) -> Option<Vec<LeaseId>> {
+    decode_renewal(input).map(|renewal| renewal.leases)
 }
 
 /// Reads a command of no client back, with or without a mark.
@@ -106,6 +140,8 @@ pub fn decode_upkeep(input: &[u8]) -> Result<Upkeep, DecodeError> {
         (VERSION, fields) => decode(COMMAND, fields).map(Upkeep::Version),
         (DROP_REQUEST_IDS, fields) => decode(COMMAND, fields).map(|()| Upkeep::DropRequestIds),
         (REVISION_JUMP, fields) => decode(COMMAND, fields).map(Upkeep::RevisionJump),
+        (COMPACT, fields) => decode(COMMAND, fields).map(Upkeep::Compact),
+        (END_LEASES, fields) => decode(COMMAND, fields).map(|()| Upkeep::EndLeases),
         (found, _) => Err(DecodeError::Kind { what: COMMAND, found }),
     }
 }
@@ -132,9 +168,12 @@ mod tests {
         assert_eq!(encode_upkeep(Upkeep::Version(4))[..], *b"\x02\x02\x04");
         assert_eq!(encode_upkeep(Upkeep::DropRequestIds)[..], *b"\x02\x03\xc0");
         assert_eq!(revision_jump(256)[..], *b"\x02\x04\xcd\x01\x00");
-        let mut timed = Vec::new();
-        begin_timed(Duration::from_micros(99), &mut timed);
-        assert_eq!(timed, b"\x02\x01\x63");
+        assert_eq!(encode_upkeep(Upkeep::Compact(9))[..], *b"\x02\x05\x09");
+        assert_eq!(encode_upkeep(Upkeep::EndLeases)[..], *b"\x02\x06\xc0");
+        let renewal = Renewal { batch: (1, 2), leases: vec![LeaseId(3), LeaseId(-1)] };
+        let timed = encode_renewal(&renewal, Duration::from_micros(99));
+        assert_eq!(timed[..], *b"\x02\x01\x63\x02\x07\x93\x01\x02\x92\x03\xff");
+        assert_eq!(decode_renewal(&timed), Some(renewal));
     }
 
     #[test]

@@ -4,7 +4,8 @@
 //!
 //! * `message`: the protocol.
 //! * `rollback`: the highest pledge that the sender saw from the receiver.
-//! * `store_call`: requests of a node without a store, and the answers.
+//! * `store_call`: requests of a node without a store, and the answers; `store_question` rides on
+//!   it.
 //! * `trace_call`: recorded events about a slot.
 //! * `snapshot_call` and `store_claim`: snapshots and the state of stores.
 //! * `member_call`: membership.
@@ -18,6 +19,7 @@ mod rollback;
 pub mod snapshot_call;
 pub mod store_call;
 pub(crate) mod store_claim;
+pub(crate) mod store_question;
 pub mod trace_call;
 
 use super::DecodeError;

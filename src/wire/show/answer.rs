@@ -207,12 +207,7 @@ struct AnswerLine<'a> {
 impl Serialize for AnswerLine<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        match self.id {
-            Some(LineId::Given(id)) => map.serialize_entry("id", id)?,
-            Some(LineId::Number(number)) => map.serialize_entry("id", number)?,
-            None => {}
-        }
-        map.serialize_entry("ok", &self.result.is_ok())?;
+        write_head(self.id, self.result.is_ok(), &mut map)?;
         match self.result {
             Err(failure) => map.serialize_entry("error", failure)?,
             Ok(answer) => write_answer(answer, self.id.is_some(), &mut map)?,
@@ -221,9 +216,23 @@ impl Serialize for AnswerLine<'_> {
     }
 }
 
+/// The fields that every line begins with.
+pub(super) fn write_head<M: SerializeMap>(
+    id: Option<&LineId>,
+    is_ok: bool,
+    map: &mut M,
+) -> Result<(), M::Error> {
+    match id {
+        Some(LineId::Given(id)) => map.serialize_entry("id", id)?,
+        Some(LineId::Number(number)) => map.serialize_entry("id", number)?,
+        None => {}
+    }
+    map.serialize_entry("ok", &is_ok)
+}
+
 /// The answer's fields. In a batch `id` is the line's, so a node's own id is called `node_id`
 /// there.
-fn write_answer<M: SerializeMap>(
+pub(super) fn write_answer<M: SerializeMap>(
     answer: &Answer,
     in_batch: bool,
     map: &mut M,
@@ -347,7 +356,11 @@ fn write_record_fields<M: SerializeMap>(record: &Record, map: &mut M) -> Result<
 }
 
 /// Under `name` if the bytes are text, else under `name_base64`.
-fn write_bytes<M: SerializeMap>(name: &str, bytes: &[u8], map: &mut M) -> Result<(), M::Error> {
+pub(super) fn write_bytes<M: SerializeMap>(
+    name: &str,
+    bytes: &[u8],
+    map: &mut M,
+) -> Result<(), M::Error> {
     match std::str::from_utf8(bytes) {
         Ok(text) => map.serialize_entry(name, text),
         Err(_) => map.serialize_entry(&format!("{name}_base64"), &BASE64_STANDARD.encode(bytes)),

@@ -1,19 +1,23 @@
 //! What people and programs are shown: answers and reports, as tables and as JSON.
 //!
-//! * `answer` has the answers to requests.
+//! * `answer` has the released answers to requests, and `shown` all of them; `coordination` shows
+//!   transactions, leases and events.
 //! * Reports: `report` and `members_table` (status), `probe` (health), `settings_report`,
 //!   `snapshot_file`, `event` and `trace`.
-//! * Formatting: `table` lays out columns, `escape` makes bytes safe for a terminal, and `redact`
-//!   removes private keys.
+//! * Formatting: `table` lays out columns, `fields` builds JSON, `escape` makes bytes safe for a
+//!   terminal, and `redact` removes private keys.
 
 pub mod answer;
+pub(crate) mod coordination;
 pub mod escape;
 pub mod event;
+pub(crate) mod fields;
 mod members_table;
 pub mod probe;
 pub(crate) mod redact;
 pub mod report;
 pub mod settings_report;
+pub(crate) mod shown;
 pub mod snapshot_file;
 mod table;
 pub mod trace;

@@ -316,6 +316,11 @@ const OLD_SECONDS: f64 = 1.0;
 impl StatusReport {
     /// The text for people.
     pub fn to_table(&self) -> String {
+        self.table_with(Vec::new())
+    }
+
+    /// The same with more rows after that of the store.
+    pub(super) fn table_with(&self, newer: Vec<(&'static str, String)>) -> String {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let q = &self.quorum;
         let mut rows = vec![
@@ -356,7 +361,7 @@ impl StatusReport {
             self.store.map(|store| ("store", store.to_text())),
         ];
         let at = rows.len() - 2;
-        rows.splice(at..at, more.into_iter().flatten());
+        rows.splice(at..at, more.into_iter().flatten().chain(newer));
         if let Some(HttpReport { address, problem: Some(problem) }) = &self.http {
             rows.push(("http", format!("not served on {address}: {problem}")));
         }

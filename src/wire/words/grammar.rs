@@ -280,7 +280,7 @@ const LAST_VERBS: &[VerbSpec] = &[
 
 /// Verbs that the design names and this version does not have. A user who types one made no
 /// mistake.
-const VERBS_TO_COME: [&str; 6] = ["elect", "lease", "lock", "top", "txn", "watch"];
+const VERBS_TO_COME: [&str; 1] = ["top"];
 
 /// The verb of that name, in small or capital letters. `--version` is what people type to every
 /// program.
@@ -357,6 +357,9 @@ pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
     if let Some(spec) = sorted.verb
         && !sorted.has("--help")
     {
+        // Over ssh an empty prefix is no word at all.
+        let is_empty_prefix = sorted.operands.is_empty() && sorted.has("--prefix");
+        sorted.operands.extend(is_empty_prefix.then(Vec::new));
         check_operands(spec, &sorted.operands)?;
     }
     Ok(sorted)

@@ -12,6 +12,8 @@ Examples:
   paxos put greeting hello
   paxos get greeting
   echo '{\"a\": 1}' | paxos put config -
+  paxos watch --prefix services/
+  paxos lock nightly -- ./backup
 ";
 
 const CLOSING: &str = "\

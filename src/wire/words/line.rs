@@ -1,18 +1,23 @@
 //! One command of `paxos`, parsed: from `ssh node paxos …`, the local program, or a line of a
 //! batch.
 //!
-//! A command is about keys, and then holds the program's one request type, or it is about a node.
+//! A command is about keys, and then holds the program's one request type or a recipe of several,
+//! or it is about a node.
 //! The released parsers at the end of this file are adapters.
 
 use super::grammar::{self, COMMON_FLAGS, Sorted};
+use super::operands::large_value;
+use super::recipe::{Meaning, Recipe};
 use super::request::{
-    BatchLine, MARK, Request, TIMEOUT_DEFAULT, parse_format, parse_id, parse_timeout, parse_verb,
-    split_id,
+    BatchLine, MARK, Request, TIMEOUT_DEFAULT, check_value_length, parse_format, parse_id,
+    parse_timeout, parse_verb, split_id,
 };
+use super::txn::{TXN_TEXT_BYTES_MAX, text_too_large};
 use super::verb::{Format, ValueSource, Verb};
 use super::{WordsError, data, spelling};
+use crate::store::command::LARGE_VALUE_BYTES_MAX;
 use crate::wire::calls::Call;
-use crate::wire::client_request::{ClientRequest, Kind};
+use crate::wire::client_request::{self, ClientRequest, Detail, Kind, Scan};
 use crate::wire::failure::Failure;
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
@@ -34,6 +39,7 @@ pub(crate) struct Line {
 #[derive(Debug)]
 pub(crate) enum Subject {
     Data(DataWords),
+    Recipe(Recipe, Sorted),
     /// Never one of the verbs about keys.
     Node(Verb),
 }
@@ -49,36 +55,77 @@ pub(crate) struct DataWords {
     reads_stdin: bool,
 }
 
-impl DataWords {
-    fn parse(kind: Kind, sorted: Sorted) -> Result<DataWords, Failure> {
-        let verb = data::verb(kind);
-        let request = (verb.parse)(&sorted)?;
-        let id = sorted.value("--request-id").map(|word| parse_id(word, "--request-id"));
-        let asked = ClientRequest { request, request_id: id.transpose()? };
-        let value = verb.value_operand.and_then(|at| sorted.operands.get(at));
-        let reads_stdin = value.is_some_and(|value| value == STDIN);
-        Ok(DataWords { asked, raw: sorted.has("--raw"), sorted, reads_stdin })
+/// Parses the words of a verb about keys.
+pub(crate) fn of_kind(kind: Kind, mut sorted: Sorted) -> Result<Subject, Failure> {
+    let verb = data::verb(kind);
+    if verb.input.is_some_and(|input| input.operand == sorted.operands.len()) {
+        sorted.operands.push(STDIN.to_vec());
     }
+    let stdin = verb.input.filter(|input| sorted.operands[input.operand] == STDIN);
+    stdin.iter().for_each(|input| sorted.operands[input.operand] = input.stand_in.to_vec());
+    let meaning = (verb.parse)(&sorted)?;
+    stdin.iter().for_each(|input| sorted.operands[input.operand] = STDIN.to_vec());
+    let request = match meaning {
+        Meaning::Request(request) => request,
+        Meaning::Recipe(recipe) => return Ok(Subject::Recipe(recipe, sorted)),
+    };
+    let id = sorted.value("--request-id").map(|word| parse_id(word, "--request-id"));
+    let asked = ClientRequest { request, request_id: id.transpose()? };
+    let (raw, reads_stdin) = (sorted.has("--raw"), stdin.is_some());
+    Ok(Subject::Data(DataWords { asked, raw, sorted, reads_stdin }))
+}
 
-    fn verb(&self) -> data::DataVerb {
-        data::verb(self.asked.request.facts().kind)
+/// The verb with its own flags and its operands.
+fn to_words(sorted: &Sorted) -> Vec<Vec<u8>> {
+    let mut words: Vec<Vec<u8>> = sorted.verb.iter().map(|verb| verb.name.into()).collect();
+    for (flag, value) in &sorted.flags {
+        if !COMMON_FLAGS.contains(flag) {
+            words.push(flag.long.into());
+            words.extend(flag.value.map(|_| value.clone()));
+        }
+    }
+    words.push(b"--".to_vec());
+    words.extend(sorted.operands.iter().cloned());
+    words
+}
+
+impl DataWords {
+    fn kind(&self) -> Kind {
+        self.asked.request.facts().kind
     }
 
     fn value_mut(&mut self) -> Option<&mut Vec<u8>> {
-        let at = self.verb().value_operand?;
-        self.sorted.operands.get_mut(at)
+        let input = data::verb(self.kind()).input?;
+        self.sorted.operands.get_mut(input.operand)
     }
 
     pub(crate) fn reads_stdin(&self) -> bool {
         self.reads_stdin
     }
 
-    /// This is what standard input held.
+    /// The most that standard input may hold.
+    pub(crate) fn stdin_bytes_max(&self) -> usize {
+        if self.kind() == Kind::Txn { TXN_TEXT_BYTES_MAX } else { LARGE_VALUE_BYTES_MAX }
+    }
+
+    /// The list that it prints, which may have any length.
+    pub(crate) fn listing(&self) -> Option<&Scan> {
+        let client_request::Request::List(scan) = &self.asked.request else { return None };
+        (scan.detail != Detail::Count).then_some(scan)
+    }
+
+    /// This is what standard input held, or its beginning if that is too long already.
     pub(crate) fn set_value(&mut self, value: Vec<u8>) -> Result<(), Failure> {
+        if value.len() > self.stdin_bytes_max() {
+            let too_large = if self.kind() == Kind::Txn { text_too_large } else { large_value };
+            return Err(too_large(&format!("at least {}", value.len())));
+        }
         if let Some(operand) = self.value_mut() {
             *operand = value;
         }
-        self.asked.request = (self.verb().parse)(&self.sorted)?;
+        if let Meaning::Request(request) = (data::verb(self.kind()).parse)(&self.sorted)? {
+            self.asked.request = request;
+        }
         self.reads_stdin = false;
         Ok(())
     }
@@ -88,48 +135,39 @@ impl DataWords {
         let value = self.value_mut().filter(|value| **value == STDIN || !fits(value))?;
         Some(std::mem::replace(value, STDIN.to_vec()).into())
     }
-
-    /// The verb with its own flags and its operands.
-    fn to_words(&self) -> Vec<Vec<u8>> {
-        let mut words = vec![self.verb().spec.name.into()];
-        for (flag, value) in &self.sorted.flags {
-            if !COMMON_FLAGS.contains(flag) {
-                words.push(flag.long.into());
-                words.extend(flag.value.map(|_| value.clone()));
-            }
-        }
-        words.push(b"--".to_vec());
-        words.extend(self.sorted.operands.iter().cloned());
-        words
-    }
 }
 
 impl Subject {
-    fn ask(&self, of_data: fn(&DataWords) -> bool, of_node: fn(&Verb) -> bool) -> bool {
-        match self {
-            Subject::Data(words) => of_data(words),
-            Subject::Node(verb) => of_node(verb),
-        }
-    }
-
     /// Whether it may change anything.
     pub(crate) fn is_write(&self) -> bool {
-        self.ask(|words| words.asked.writes(), Verb::is_write)
+        match self {
+            Subject::Data(words) => words.asked.writes(),
+            Subject::Recipe(..) => true,
+            Subject::Node(verb) => verb.is_write(),
+        }
     }
 
     /// Whether it can be asked again, elsewhere, without anything happening twice.
     pub(crate) fn is_repeatable(&self) -> bool {
-        self.ask(|words| words.asked.is_repeatable(), Verb::is_repeatable)
+        match self {
+            Subject::Data(words) => words.asked.is_repeatable(),
+            Subject::Recipe(..) => false,
+            Subject::Node(verb) => verb.is_repeatable(),
+        }
     }
 
     /// Whether it is worth waiting for until a node is there.
     pub(crate) fn wants_keys(&self) -> bool {
-        self.ask(|_| true, Verb::wants_keys)
+        if let Subject::Node(verb) = self { verb.wants_keys() } else { true }
     }
 
     /// Whether it goes on for as long as its client reads, whatever its timeout is.
     pub(crate) fn is_endless(&self) -> bool {
-        self.ask(|_| false, Verb::is_endless)
+        match self {
+            Subject::Data(_) => false,
+            Subject::Recipe(..) => true,
+            Subject::Node(verb) => verb.is_endless(),
+        }
     }
 
     pub(crate) fn is_batch(&self) -> bool {
@@ -137,7 +175,11 @@ impl Subject {
     }
 
     fn reads_stdin(&self) -> bool {
-        self.ask(DataWords::reads_stdin, Verb::reads_stdin)
+        match self {
+            Subject::Data(words) => words.reads_stdin(),
+            Subject::Recipe(..) => false,
+            Subject::Node(verb) => verb.reads_stdin(),
+        }
     }
 }
 
@@ -145,7 +187,9 @@ impl Line {
     /// The whole command line, as ssh sends it.
     pub(crate) fn to_line(&self) -> Vec<u8> {
         let words = match &self.subject {
-            Subject::Data(words) => words.to_words(),
+            Subject::Data(DataWords { sorted, .. }) | Subject::Recipe(_, sorted) => {
+                to_words(sorted)
+            }
             Subject::Node(verb) => spelling::of_verb(verb),
         };
         spelling::line(&[spelling::common_flags(self.timeout, self.format), words].concat())
@@ -168,7 +212,7 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
         Subject::Node(Verb::Help(sorted.verb))
     } else if let Some(spec) = sorted.verb {
         match Kind::ALL.iter().find(|kind| data::verb(**kind).spec.name == spec.name) {
-            Some(kind) => Subject::Data(DataWords::parse(*kind, sorted)?),
+            Some(kind) => of_kind(*kind, sorted)?,
             None => Subject::Node(parse_verb(spec, &sorted)?),
         }
     } else {
@@ -247,7 +291,8 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<Line, Failure> 
     if request.format == Some(Format::Table) {
         return Err(Failure::usage("a batch answers in JSON only", "leave out -o table"));
     }
-    if request.subject.is_endless() {
+    let has_one_answer = matches!(&request.subject, Subject::Recipe(it, _) if !it.is_stream());
+    if request.subject.is_endless() && !has_one_answer {
         let message = "a line of a batch has one answer, and what is streamed has no such end";
         return Err(Failure::usage(message, "do this by itself, outside of the batch"));
     }
@@ -258,11 +303,15 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<Line, Failure> 
     Ok(request)
 }
 
+fn newer() -> Failure {
+    Failure::usage("this request is newer than the type Verb", "use the Client")
+}
+
 /// The request as the released type, if that can say it.
 pub(crate) fn verb_of(asked: ClientRequest, raw: bool) -> Result<Verb, Failure> {
-    let newer = || Failure::usage("this request is newer than the type Verb", "use the Client");
     Ok(match Call::of(asked).ok_or_else(newer)? {
         Call::Put { key, value, condition, request_id } => {
+            check_value_length(value.len())?;
             Verb::Put { key, value: ValueSource::Given(value), condition, request_id }
         }
         Call::Delete { key, condition, request_id } => Verb::Delete { key, condition, request_id },
@@ -277,6 +326,7 @@ fn released(Line { subject, timeout, format }: Line) -> Result<Request, Failure>
     let reads_stdin = subject.reads_stdin();
     let mut verb = match subject {
         Subject::Data(words) => verb_of(words.asked, words.raw)?,
+        Subject::Recipe(..) => return Err(newer()),
         Subject::Node(verb) => verb,
     };
     if let (Verb::Put { value, .. }, true) = (&mut verb, reads_stdin) {
@@ -339,7 +389,8 @@ mod tests {
         assert!(!words.reads_stdin());
         assert_eq!(words.take_value(|_| true).unwrap(), "-");
         words.set_value(b"v".to_vec()).unwrap();
-        assert_eq!(words.asked.request.facts().adds().unwrap(), "v");
+        let request = &words.asked.request;
+        assert!(matches!(request, client_request::Request::Put { value, .. } if value == "v"));
         assert_eq!(words.take_value(|_| true), None);
     }
 }

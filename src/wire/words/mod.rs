@@ -8,15 +8,22 @@
 //! The cost of not using a ready-made splitter is this file; the gain is bytes instead of UTF-8,
 //! and that `#` at the start of a key is a character and not the silent end of the request.
 
+pub(crate) mod coordination;
 pub(crate) mod data;
 pub mod grammar;
 pub mod help;
+pub(crate) mod json;
+mod keys;
 pub(crate) mod line;
 pub mod logs;
 pub mod member_words;
+pub(crate) mod operands;
 mod other_tools;
+pub(crate) mod recipe;
 pub mod request;
 pub mod spelling;
+pub(crate) mod txn;
+mod txn_json;
 pub mod verb;
 
 use thiserror::Error;

@@ -19,8 +19,10 @@ const VERBS: &[(&[&str], &str)] = &[
     (&["endpoint", "info", "operator", "ping", "ruok"], "write paxos status or paxos health"),
     (&["move-leader", "transfer-leader"], "write paxos leader transfer NODE"),
     (&["monitor", "log", "tail"], "write paxos logs --follow"),
-    (&["export", "dump", "backup"], "write paxos list -o json"),
-    (&["import", "load"], "write paxos batch < FILE, where each line is as: put KEY VALUE"),
+    (&["dump", "backup"], "write paxos export PREFIX, or paxos snapshot save > FILE"),
+    (&["load"], "write paxos import < FILE, or paxos batch < FILE with lines as: put KEY VALUE"),
+    (&["multi", "transaction"], "write paxos txn; \"paxos help txn\" shows how"),
+    (&["addwatch", "subscribe"], "write paxos watch KEY, or paxos watch --prefix PREFIX"),
     (
         &["acl", "addauth", "auth", "getacl", "login", "role", "setacl", "user"],
         "rights come with a key: paxos-ctl keys issue NAME --role ROLE",
@@ -29,10 +31,8 @@ const VERBS: &[(&[&str], &str)] = &[
         &["add", "force-leave", "join", "leave", "reconfig", "scale"],
         "write paxos members add, or remove; \"paxos help members\" shows how",
     ),
-    (
-        &["compact", "compaction", "defrag", "alarm"],
-        "nothing of that kind is needed; see paxos status",
-    ),
+    (&["compaction"], "write paxos compact REVISION; nodes also do that by themselves"),
+    (&["defrag", "alarm"], "nothing of that kind is needed; see paxos status"),
     (&["sync"], "leave it out: paxos get KEY reads the newest value on every node"),
     (
         &["close", "connect", "exit", "history", "quit"],
@@ -64,10 +64,13 @@ pub(crate) fn flag(verb: Option<&VerbSpec>, name: &str) -> Option<String> {
             "prefix" | "recurse" | "recursive" | "R" | "r" | "from-key" | "keys" | "keys-only"
             | "limit",
         ) => "get reads one key; many are read with: paxos list PREFIX",
-        ("delete", "prefix" | "recurse" | "recursive" | "R" | "r" | "rf" | "from-key") => {
-            "delete removes one key; those under a prefix are named by: \
-             paxos list PREFIX --keys-only"
+        ("delete" | "watch", "recurse" | "recursive" | "R" | "r" | "rf" | "from-key") => {
+            return Some(format!("write paxos {verb} --prefix PREFIX"));
         }
+        ("get" | "list", "rev") => "write --revision R",
+        ("watch", "rev") => "write --from-revision R",
+        ("watch", "prev-kv") => "write --prev",
+        ("get" | "list", "count-only") => "write paxos list PREFIX --count",
         ("get", "print-value-only") => "leave it out: get prints the value alone",
         ("put" | "delete", "cas" | "modify-index") => {
             "write --if-revision N; paxos get KEY -o json has the revision"
@@ -81,6 +84,9 @@ pub(crate) fn flag(verb: Option<&VerbSpec>, name: &str) -> Option<String> {
         (_, "command-timeout" | "dial-timeout") => "write --timeout 5s",
         (_, "yes" | "y") => "leave it out: paxos asks no questions",
         (_, "version" | "V") => "write paxos version",
+        ("lock" | "elect", _) if !name.starts_with("--") => {
+            "a command and its flags go behind --, as in: paxos lock NAME -- ls -l"
+        }
         _ => return None,
     };
     Some(hint.to_owned())

@@ -5,14 +5,17 @@
 //! limits, numbers in range, flags that agree with each other. Parsing touches nothing: no files,
 //! no standard input, no clock.
 
-use super::grammar::{self, Sorted, VerbSpec, forms};
+use super::grammar::{self, Sorted, VerbSpec};
 pub use super::line::{parse, parse_batch_line, parse_command};
 use super::logs;
 use super::member_words;
+pub(crate) use super::operands::number;
+pub use super::operands::{LIST_LIMIT_MAX, check_key_length};
+pub(super) use super::operands::{MARK, not_so, parse_consistency, parse_number};
 pub use super::verb::{
     ConfigVerb, Consistency, Format, MetricsFormat, SnapshotVerb, ValueSource, Verb,
 };
-use crate::store::command::{KEY_BYTES_MAX, REQUEST_ID_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::store::command::{REQUEST_ID_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::escape::printable;
 use crate::wire::show::probe::Probe;
@@ -36,16 +39,9 @@ pub const BATCH_WINDOW_MAX: usize = 1024;
 /// the other words.
 pub const LINE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 64 * 1024;
 
-/// The most keys that one list may ask for by number. Without `--limit` a list is bounded by bytes
-/// instead.
-pub const LIST_LIMIT_MAX: u64 = 1_000_000;
-
 /// Bytes of keys and values in one answer that is not streamed, as in a batch; the answer says that
 /// there is more.
 pub const LIST_ANSWER_BYTES_MAX: usize = 4 << 20;
-
-/// UTF-8's byte-order mark.
-pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// A well-formed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -179,14 +175,6 @@ fn parse_snapshot(spec: &VerbSpec, sorted: &Sorted) -> Result<SnapshotVerb, Fail
     }
 }
 
-/// A verb was given a word that it does not take in this place.
-pub(super) fn not_so(spec: &VerbSpec, word: &[u8]) -> Failure {
-    Failure::usage(
-        format!("{} does not take \"{}\" so", spec.name, printable(word)),
-        format!("write {}", forms(spec).join(" or ")),
-    )
-}
-
 fn parse_version(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure> {
     match operands {
         [] => Ok(Verb::Version),
@@ -196,18 +184,6 @@ fn parse_version(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure>
         }
         [word, ..] => Err(not_so(spec, word)),
     }
-}
-
-/// Refuses a key over its limit.
-///
-/// # Errors
-/// `too_large`.
-pub fn check_key_length(bytes: usize) -> Result<(), Failure> {
-    if bytes <= KEY_BYTES_MAX {
-        return Ok(());
-    }
-    let message = format!("the key has {bytes} bytes, more than {KEY_BYTES_MAX}");
-    Err(Failure::new(Code::TooLarge, message, "use a shorter key, and put the rest into the value"))
 }
 
 /// Refuses a value over its limit.
@@ -236,17 +212,6 @@ pub(crate) fn parse_id(word: &[u8], what: &str) -> Result<String, Failure> {
         _ => Err(Failure::usage(
             format!("\"{}\" cannot be an id ({what})", printable(word)),
             format!("use 1 to {ID_BYTES_MAX} visible characters without blanks"),
-        )),
-    }
-}
-
-pub(super) fn parse_consistency(sorted: &Sorted) -> Result<Consistency, Failure> {
-    match sorted.value("--consistency") {
-        None | Some(b"linearizable") => Ok(Consistency::Linearizable),
-        Some(b"local") => Ok(Consistency::Local),
-        Some(other) => Err(Failure::usage(
-            format!("\"{}\" is no consistency", printable(other)),
-            "use --consistency linearizable (the default) or --consistency local",
         )),
     }
 }
@@ -298,31 +263,6 @@ pub fn parse_timeout(word: &[u8]) -> Result<Duration, Failure> {
         _ => Err(Failure::usage(
             format!("\"{}\" is no timeout", printable(word)),
             "write it as 5s, 500ms, 1m30s or plain seconds; above zero, at most 1h",
-        )),
-    }
-}
-
-pub(super) fn parse_number(
-    sorted: &Sorted,
-    flag: &str,
-    least: u64,
-    most: u64,
-) -> Result<Option<u64>, Failure> {
-    sorted.value(flag).map(|word| number(word, flag, least, most)).transpose()
-}
-
-/// A whole number in a range; `what` names it in the failure.
-pub(crate) fn number(word: &[u8], what: &str, least: u64, most: u64) -> Result<u64, Failure> {
-    // `parse` alone would let a leading plus sign through.
-    let digits = std::str::from_utf8(word).ok().filter(|t| t.bytes().all(|b| b.is_ascii_digit()));
-    match digits.and_then(|text| text.parse().ok()) {
-        Some(number) if (least..=most).contains(&number) => Ok(number),
-        _ => Err(Failure::usage(
-            format!("\"{}\" is no number for {what}", printable(word)),
-            match most {
-                u64::MAX => format!("use a whole number from {least} on"),
-                _ => format!("use a whole number from {least} to {most}"),
-            },
         )),
     }
 }

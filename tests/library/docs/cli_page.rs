@@ -220,15 +220,21 @@ fn options(page: &mut String, command: &Command) {
 fn meaning(code: Code) -> &'static str {
     match code {
         Code::Internal => "anything else, such as an unreachable host; a failed check (`verify`)",
-        Code::NotFound => "no such key, member or file",
-        Code::ConditionFailed => "the condition of a write does not hold; nothing was written",
-        Code::NotAcquired => "reserved for locks",
+        Code::NotFound => "no such key, lease, member or file",
+        Code::ConditionFailed => {
+            "the condition of a write does not hold; nothing was written. Also `compacted` and \
+             `future_revision`: the history does not have the revision"
+        }
+        Code::NotAcquired => "another holds the lock, and `--wait` is over",
         Code::Usage => "the command line is wrong",
         Code::TooLarge => "a key, value or line exceeds its limit",
         Code::Corrupt => "stored or received data is damaged",
         Code::NoQuorum => "no node could serve the request: certainly not applied",
         Code::UnknownOutcome => "the request may have been applied",
-        Code::Busy => "too much load, or a lock is held: not applied, try again",
+        Code::Busy => {
+            "too much load, or a host is locked: not applied, try again. Also `lost`: a lock ended \
+             while it was held"
+        }
         Code::NoSpace => "no memory or disk for more data: not applied; deletions work",
         Code::Denied => "this key has no right to do that",
         Code::SessionExpired => "the session has expired; not applied",

@@ -80,7 +80,13 @@ fn node(words: &[String], whole: bool) -> Option<String> {
         let read = paxos_ssh::cli::sidecar::grammar().try_get_matches_from(words);
         return read.err().filter(clap::Error::use_stderr).map(|error| error.to_string());
     }
-    let words: Vec<Vec<u8>> = words.iter().map(|word| word.clone().into_bytes()).collect();
+    // A variable of the shell, and a name in capitals, stand for a number or an id.
+    let is_open = |word: &str| word.starts_with('$') || matches!(word, "R" | "ID");
+    let words = words.iter().take_while(|word| !word.starts_with("<<"));
+    let words: Vec<Vec<u8>> =
+        words.map(|word| if is_open(word) { "1" } else { word }.into()).collect();
     let failure = request::parse(&words).err()?;
-    (whole || !failure.message.contains(" misses ")).then_some(failure.message)
+    // The words are in order, and the released type cannot hold them.
+    let is_newer = failure.message.contains("newer than the type");
+    (!is_newer && (whole || !failure.message.contains(" misses "))).then_some(failure.message)
 }

@@ -41,6 +41,9 @@
 //!   (2017).
 //! * `time.rs`: replicated time never passes faster than real time; void entries do not count.
 //!   Source: ours; leases rest on it.
+//! * `coordination/`: transactions are strictly serialisable; watches are ordered, gapless and
+//!   atomic; leases end neither early nor late; locks have one holder.
+//!   Source: in each file.
 //! * `elections.rs`: once the network is well, ballots are few.
 //!   Source: statistics; progress cannot be promised (Fischer, Lynch, Paterson 1985).
 //! * `queues.rs`: every queue keeps within its bound.
@@ -54,6 +57,7 @@ pub mod acknowledged;
 pub mod agreement;
 pub mod ballots;
 pub mod chosen;
+pub mod coordination;
 pub mod copies;
 pub mod digests;
 pub mod durability;
@@ -74,7 +78,9 @@ use paxos_ssh::paxos::ballot::{Ballot, NodeId};
 use paxos_ssh::paxos::effects::Note;
 use paxos_ssh::paxos::message::{Entry, Message, Payload, Statement};
 use paxos_ssh::paxos::record::{LogPosition, Record, Recovered};
+use std::cell::RefCell;
 use std::hash::{BuildHasher, Hash};
+use std::rc::Rc;
 
 /// A machine: a clone of a node is a machine of its own with the node's id.
 pub type Machine = NodeId;
@@ -96,6 +102,8 @@ pub fn digest(value: &impl Hash) -> u64 {
 pub struct Checks {
     pub agreement: agreement::Agreement,
     pub chosen: chosen::Chosen,
+    /// Shared with the clients that report to it.
+    pub coordination: Rc<RefCell<coordination::Coordination>>,
     pub copies: copies::Copies,
     pub validity: validity::Validity,
     pub promises: promises::Promises,
@@ -118,6 +126,7 @@ impl Checks {
         Checks {
             agreement: Default::default(),
             chosen: Default::default(),
+            coordination: Default::default(),
             copies: Default::default(),
             validity: Default::default(),
             promises: Default::default(),
@@ -187,6 +196,7 @@ impl Checks {
                     self.time.proposed(vote.slot, entry);
                     self.agreement.holds(machine, vote.slot, entry, &vote.entry);
                     self.copies.accepted(&vote.entry);
+                    self.coordination.borrow_mut().accepted(&vote.entry);
                 }
                 Record::Learned { slot, entry } => {
                     self.agreement.holds(machine, *slot, entry_digest(entry), entry);
@@ -198,6 +208,7 @@ impl Checks {
                         self.chosen.learned(machine, slot, entry);
                         self.validity.learned(slot, &what);
                         self.snapshots.learned(slot, &what);
+                        self.coordination.borrow_mut().leases.learned(slot, &what);
                         self.time.learned(slot, entry, &what);
                     }
                 }
@@ -307,6 +318,9 @@ impl Checks {
             self.sessions.complete(view);
         }
         self.registers.complete();
+        let coordination = &mut *self.coordination.borrow_mut();
+        let ran_out = coordination.leases.complete(&self.time.times, self.time.rate);
+        coordination.count("leases that ran out", ran_out);
     }
 }
 

@@ -19,14 +19,14 @@ const ROUNDING_NANOS: i128 = 2_000;
 /// See the module's documentation.
 pub struct Time {
     /// Nanoseconds that the fastest clock counts in a microsecond.
-    rate: u64,
+    pub rate: u64,
     /// Real time, in microseconds.
     now: u64,
     /// When each stamped entry was first seen in a slot.
     made: HashMap<(Slot, EntryDigest), u64>,
     latest: Option<Leadership>,
     /// Replicated time after each slot, from the first on.
-    times: Vec<ClusterTime>,
+    pub times: Vec<ClusterTime>,
     /// The least that a stamp was ahead of the fastest clock, and its slot.
     least_ahead: Option<(i128, Slot)>,
     /// Entries with a mark that are void.

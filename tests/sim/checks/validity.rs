@@ -9,8 +9,9 @@ use bytes::Bytes;
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::store::command::Operation;
-use paxos_ssh::wire::log::command::{decode_command, refuses_request_id};
-use paxos_ssh::wire::log::marks::{decode_upkeep, split_mark};
+use paxos_ssh::store::request::Request;
+use paxos_ssh::wire::log::command::{decode_command, refuses_request_id, request_in};
+use paxos_ssh::wire::log::marks::{decode_upkeep, renewed_leases, split_mark};
 use std::collections::{BTreeSet, HashSet};
 
 /// See the module's documentation.
@@ -18,6 +19,7 @@ use std::collections::{BTreeSet, HashSet};
 pub struct Validity {
     /// Digests, for many large values are refused and never stored.
     asked: HashSet<u64>,
+    requested: HashSet<u64>,
     /// Slots that opened a session, as learned by any node.
     sessions: BTreeSet<Slot>,
 }
@@ -33,6 +35,11 @@ impl Validity {
         self.asked.insert(digest(operation));
     }
 
+    /// The same for a request of cluster version 4.
+    pub fn requested(&mut self, request: &Request) {
+        self.requested.insert(digest(&format!("{request:?}")));
+    }
+
     /// A node learned that the slot holds this.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let bytes = match &entry.payload {
@@ -44,11 +51,16 @@ impl Validity {
         if split_mark(bytes).1.is_empty()
             || decode_upkeep(bytes).is_ok()
             || refuses_request_id(bytes)
+            || renewed_leases(bytes).is_some()
         {
             return;
         }
         let Ok(command) = decode_command(bytes) else {
-            violated("validity", &format!("slot {slot} holds a command that nobody can read"));
+            let request = request_in(bytes).map(|request| format!("{request:?}"));
+            if !request.as_ref().is_some_and(|request| self.requested.contains(&digest(request))) {
+                violated("validity", &format!("slot {slot} holds {request:?}; nobody asked that"));
+            }
+            return;
         };
         let made_by_node = matches!(command.operation, Operation::OpenSession { .. });
         if made_by_node {

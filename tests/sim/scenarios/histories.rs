@@ -26,7 +26,9 @@ pub fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
     world.run_faults();
     world.heal_and_check();
     let checks = &world.checks;
+    let coordination = checks.coordination.borrow().counts.clone();
     Stats {
+        coordination,
         seeds: 1,
         acknowledged: checks.acknowledged.count(),
         reads: checks.acknowledged.reads(),

@@ -6,6 +6,7 @@
 
 pub mod atlas;
 pub mod clients;
+pub mod coordination;
 pub mod disk;
 pub mod disk_faults;
 pub mod faults;
@@ -26,9 +27,10 @@ use crate::stats::Stats;
 use crate::tape::Tape;
 use crate::world::atlas::Atlas;
 use crate::world::clients::Clients;
+use crate::world::coordination::Actors;
 use crate::world::disk::SimDisk;
 use crate::world::network::{Fate, Link, Network, Parcel, Weather};
-use crate::world::node::{SimNode, StartError};
+use crate::world::node::{SimDriver, SimNode, StartError};
 use crate::world::requests::Pending;
 use crate::world::shape::Shape;
 use bytes::Bytes;
@@ -145,6 +147,7 @@ pub enum Action {
     Operate,
     Join,
     Client(u64),
+    Actor(usize),
 }
 
 /// See the module's documentation.
@@ -170,6 +173,7 @@ pub struct World {
     undialled: BTreeSet<Link>,
     asleep: BTreeMap<Machine, Vec<Event>>,
     pub clients: Clients,
+    actors: Actors,
     /// The last request to raise the cluster version.
     pub raise: Option<Pending<Outcome>>,
     pub faulty: bool,
@@ -213,6 +217,7 @@ impl World {
             undialled: BTreeSet::new(),
             asleep: BTreeMap::new(),
             clients: Clients::default(),
+            actors: Actors::default(),
             raise: None,
             faulty: true,
             atlas: Atlas::new(&shape),
@@ -234,6 +239,7 @@ impl World {
         for client in 0..world.shape.clients {
             world.add_client(client);
         }
+        world.add_actors();
         if world.shape.fault_every_millis < u64::MAX {
             world.after(world.shape.fault_every_millis * 1000, Action::Fault);
         }
@@ -369,6 +375,9 @@ impl World {
         self.recorders.insert(machine, (life, 0));
         if let Some(bytes) = self.shape.store_limit {
             self.event(machine, Event::StoreLimit(StoreLimit { bytes, is_default: false }));
+        }
+        if let Some(bytes) = self.shape.coordination.history_limit {
+            self.hand(machine, |driver| driver.set_history_limit(bytes));
         }
         self.connect(machine);
         self.tell_promise(machine);
@@ -515,6 +524,7 @@ impl World {
             if !lively && is_loaded && self.clients.have_reached(&goal, is_excused) {
                 self.stats.left_lagging += 1;
                 self.clients.stop_at(goal.clone());
+                self.dismiss_actors();
                 (deadline, is_loaded) = (self.now() + bound, false);
             }
         }
@@ -525,6 +535,7 @@ impl World {
         assert!(lively, "[liveness] healed, but {stuck:?}: {:?}; {shape:?}", self.statuses());
         self.stats.campaigns_after_healing.push(self.checks.elections.settled());
         self.clients.leave();
+        self.end_coordination(bound);
         // The snapshot that is on its way may be too old for the log, so one more may follow.
         self.transfers.clear();
         self.transfers_max = 2;
@@ -541,6 +552,18 @@ impl World {
         }
         assert!(level, "[liveness] healed, but the logs differ in length: {:?}", self.statuses());
         self.check_completeness(true);
+    }
+
+    /// Watchers get all their events, and leases that nothing renews end.
+    fn end_coordination(&mut self, bound: Duration) {
+        self.dismiss_actors();
+        let until = self.now() + bound + self.time_for_transfers();
+        let has_ended = self.run(until, |world| world.has_coordination_ended());
+        assert!(
+            has_ended,
+            "[liveness] healed, but a watch or a lease is left: {:?}",
+            self.statuses()
+        );
     }
 
     pub fn slowest_sync(&self) -> Duration {
@@ -714,6 +737,7 @@ impl World {
             Action::Operate => self.operate(),
             Action::Join => self.join(),
             Action::Client(id) => self.client(id),
+            Action::Actor(at) => self.actor(at),
         }
     }
 
@@ -759,10 +783,15 @@ impl World {
             }
             return;
         }
+        self.hand(machine, |driver| driver.handle(event));
+    }
+
+    /// Gives a process that is awake something to take in.
+    fn hand(&mut self, machine: Machine, give: impl FnOnce(&mut SimDriver)) {
         self.set_clocks(machine);
         let node = self.nodes.get_mut(&machine).unwrap();
         let Some(driver) = &mut node.driver else { return };
-        driver.handle(event);
+        give(driver);
         let (life, gathers) = (node.life, std::mem::replace(&mut node.gathers, true));
         let notes = driver.take_notes();
         self.observe(machine, notes);
@@ -814,6 +843,7 @@ impl World {
             self.checks.copies.applied(machine, store.applied(), store.cluster_version());
             self.checks.digests.applied(machine, store.applied(), store.digest());
             self.checks.time.applied(machine, store.applied(), store.time());
+            self.checks.coordination.borrow_mut().applied(store, self.now_micros);
         }
         if self.stats.events.is_multiple_of(DEPTHS_EVERY) {
             for depth in driver.depths() {

@@ -17,7 +17,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Pending<T>(Arc<Mutex<Option<Result<T, RequestError>>>>);
 
 impl<T: Send + 'static> Pending<T> {
-    fn new() -> (Pending<T>, Reply<T>) {
+    pub fn new() -> (Pending<T>, Reply<T>) {
         let answer = Arc::new(Mutex::new(None));
         let told = Arc::clone(&answer);
         (Pending(answer), Box::new(move |result| *told.lock().unwrap() = Some(result)))

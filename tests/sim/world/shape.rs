@@ -42,6 +42,29 @@ pub enum Changes {
     Learners,
 }
 
+/// The clients of cluster version 4.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Load {
+    pub transactors: u64,
+    pub watchers: u64,
+    pub lessees: u64,
+    /// For one lock, which so many may hold.
+    pub contenders: u64,
+    pub holders: u64,
+    /// `history_bytes_max`; none for the default.
+    pub history_limit: Option<u64>,
+}
+
+impl Load {
+    fn draw(random: &mut Random) -> Load {
+        let mut some = |least, most| random.below(2) * random.between(least, most);
+        let (transactors, watchers, lessees) = (some(1, 2), some(1, 2), some(1, 2));
+        let (contenders, holders) = (some(3, 4), random.between(1, 2));
+        let history_limit = random.per_mille(500).then(|| draw_size((2 << 10, 64 << 10), random));
+        Load { transactors, watchers, lessees, contenders, holders, history_limit }
+    }
+}
+
 /// See the module's documentation.
 #[derive(Debug, Clone)]
 pub struct Shape {
@@ -63,6 +86,7 @@ pub struct Shape {
     /// By how many parts in a thousand a node's clock may run fast or slow.
     pub drift_per_mille: u64,
     pub clients: u64,
+    pub coordination: Load,
     /// The length of a log's files.
     pub segment_bytes: u64,
     /// The version to which operators raise the cluster, if there is time for that, and when they
@@ -231,6 +255,7 @@ impl Shape {
             kinds: draw_kinds(random),
             drift_per_mille: [0, 0, 50, 400][random.below(4) as usize],
             clients: random.between(1, 6),
+            coordination: Load::default(),
             segment_bytes: [8, 16, 64][random.below(3) as usize] * 1024,
             version: [1, 2, 3].get(random.below(12) as usize).copied().unwrap_or(NEWEST),
             changes: None,
@@ -275,6 +300,9 @@ impl Shape {
         let may_change = shape.version >= SNAPSHOTS_VERSION && shape.roles.len() >= 3;
         if may_change && random.per_mille(CHANGES_PER_MILLE) {
             shape.change_members(random);
+        }
+        if shape.version == NEWEST {
+            shape.coordination = Load::draw(random);
         }
         shape
     }
@@ -336,6 +364,7 @@ impl Shape {
             kinds: Vec::new(),
             drift_per_mille: 0,
             clients: 0,
+            coordination: Load::default(),
             segment_bytes: 64 * 1024,
             version: NEWEST,
             raised_after_millis: 0,

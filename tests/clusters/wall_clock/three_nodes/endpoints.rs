@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// The most that a value may hold.
-const VALUE_BYTES_MAX: usize = 1 << 20;
+const VALUE_BYTES_MAX: usize = 3 << 19;
 
 /// ssh's own exit status, for a connection that did not come about or a forwarding that was
 /// refused.

@@ -32,6 +32,7 @@ fn come_back(seed: u64, tape: &Tape) -> u64 {
     world.run_faults();
     world.heal();
     world.clients.leave();
+    world.dismiss_actors();
     let home = world.now() + AWAY;
     world.run(home, |_| false);
     let before = world.checks.validity.sessions();

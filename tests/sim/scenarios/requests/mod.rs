@@ -1,6 +1,7 @@
 //! Client requests: overload, retries, sessions and replicated time.
 
 pub mod bounds;
+pub mod coordination;
 pub mod expiry;
 pub mod lost_proposal;
 pub mod old_writes;

@@ -136,7 +136,10 @@ pub fn during_a_change(seed: u64, tape: &Tape) {
 
 /// One disk takes a fraction of what is written. Its node is reported, and catches up afterwards.
 pub fn with_a_slow_follower(seed: u64, tape: &Tape) {
-    let (mut world, leader, others) = cluster(seed, Shape::calm(3), tape);
+    // A snapshot holds the history, and this disk takes a quarter of an hour for that by default.
+    let mut shape = Shape::calm(3);
+    shape.coordination.history_limit = Some(1 << 20);
+    let (mut world, leader, others) = cluster(seed, shape, tape);
     slow_down(&mut world, &others[..1], Duration::from_secs(2));
     let mut writers = Writers::new(24, &[leader], TIMEOUT);
     let bound = world.now() + 6 * MEASURED;

@@ -15,7 +15,6 @@ use bytes::Bytes;
 use paxos_ssh::disk::snapshots::{Loaded, StoreView};
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Condition, Operation};
 use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
 use std::collections::BTreeSet;
@@ -48,7 +47,7 @@ pub fn damage(loaded: &mut Loaded) {
     let value = [row.strip_suffix(SOUND).unwrap_or(&row[..row.len() - SOUND.len()]), DAMAGED];
     let changes = vec![Change { space: Space::Keys, key: KEY, value: Some(value.concat().into()) }];
     rows.commit(Batch { applied: rows.applied(), changes });
-    loaded.store = Some(Store::new(rows));
+    loaded.store = loaded.store.take().map(|store| store.with_rows(rows));
 }
 
 pub fn is_damaged(view: &StoreView) -> bool {

@@ -2,6 +2,10 @@
 //!
 //! It must not be called from async code, whose runtime it would block; such a call panics.
 
+mod coordination;
+
+pub use coordination::{Lease, Lock, Watch};
+
 use super::error::Error;
 use super::kv::{self, Entry};
 use crate::wire::failure::{Code, Failure};

@@ -5,10 +5,12 @@
 //! answer usually one read. A call that is refused has an answer without a message; why is in
 //! etcd's log.
 
+pub mod calls;
+
 use super::processes::{Member, Peer, member};
 use crate::harness::{Cluster, free_port};
 use crate::measure::{VALUE, key};
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use paxos_ssh::controller::bench::load::{Client, Kind};
 use paxos_ssh::wire::failure::{Code, Failure};
 use std::io;
@@ -80,8 +82,8 @@ pub struct EtcdClient {
     out: BytesMut,
     /// Bytes that came since the last grant.
     received: u32,
-    put: Vec<u8>,
-    range: Vec<u8>,
+    put: Bytes,
+    range: Bytes,
 }
 
 fn put_frame(out: &mut BytesMut, kind: u8, flags: u8, stream: u32, body: &[u8]) {
@@ -103,7 +105,7 @@ fn headers(method: &str) -> Vec<u8> {
         block.push(u8::try_from(value.len()).expect("a short text"));
         block.extend_from_slice(value.as_bytes());
     };
-    text(&[0x04], &format!("/etcdserverpb.KV/{method}"));
+    text(&[0x04], &format!("/{method}"));
     text(&[0x01], "127.0.0.1");
     text(&[0x0f, 0x10], "application/grpc");
     text(&[0x00, 0x02, b't', b'e'], "trailers");
@@ -129,52 +131,68 @@ impl EtcdClient {
         stream.set_nodelay(true).expect("a socket has this option");
         let mut out = BytesMut::from(&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..]);
         put_frame(&mut out, SETTINGS, 0, 0, &[]);
-        let (put, range) = (headers("Put"), headers("Range"));
+        let (put, range) =
+            (headers("etcdserverpb.KV/Put").into(), headers("etcdserverpb.KV/Range").into());
         EtcdClient { stream: BufReader::new(stream), id: 1, out, received: 0, put, range }
     }
 
-    /// Makes a call; answers the bytes of its message.
-    async fn call(&mut self, kind: Kind, message: &[u8]) -> io::Result<usize> {
-        let mut body = vec![0];
-        body.extend_from_slice(&(message.len() as u32).to_be_bytes());
-        body.extend_from_slice(message);
-        let headers = if kind == Kind::Put { &self.put } else { &self.range };
+    async fn flush(&mut self) -> io::Result<()> {
+        self.stream.write_all(&self.out.split()).await
+    }
+
+    /// The kind, flags, stream and body of the next frame. Settings and pings are answered.
+    async fn next_frame(&mut self) -> io::Result<(u8, u8, u32, Vec<u8>)> {
+        let mut header = [0; 9];
+        self.stream.read_exact(&mut header).await?;
+        let [a, b, c, frame, flags, stream @ ..] = header;
+        let mut body = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
+        self.stream.read_exact(&mut body).await?;
+        match frame {
+            DATA => self.received += body.len() as u32,
+            SETTINGS | PING if flags & END == 0 => {
+                let answer = if frame == PING { &body[..] } else { &[] };
+                put_frame(&mut self.out, frame, END, 0, answer);
+            }
+            RST_STREAM | GOAWAY => return Err(io::ErrorKind::ConnectionReset.into()),
+            _ => {}
+        }
+        Ok((frame, flags, u32::from_be_bytes(stream), body))
+    }
+
+    /// Lets etcd send more on the connection, and on a stream that goes on.
+    fn grant_window(&mut self, stream: Option<u32>) {
+        if self.received >= WINDOW_GRANTED {
+            let granted = std::mem::take(&mut self.received).to_be_bytes();
+            for stream in stream.into_iter().chain([0]) {
+                put_frame(&mut self.out, WINDOW_UPDATE, 0, stream, &granted);
+            }
+        }
+    }
+
+    /// Makes a call; answers its message.
+    async fn call(&mut self, headers: &[u8], message: &[u8]) -> io::Result<Vec<u8>> {
         put_frame(&mut self.out, HEADERS, END_HEADERS, self.id, headers);
-        put_frame(&mut self.out, DATA, END, self.id, &body);
-        self.stream.write_all(&self.out.split()).await?;
-        let (id, mut answered) = (self.id, 0);
+        put_frame(&mut self.out, DATA, END, self.id, &with_prefix(message));
+        self.flush().await?;
+        let (id, mut answer) = (self.id, Vec::new());
         self.id += 2;
         loop {
-            let mut header = [0; 9];
-            self.stream.read_exact(&mut header).await?;
-            let [a, b, c, frame, flags, stream @ ..] = header;
-            let mut body = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
-            self.stream.read_exact(&mut body).await?;
-            match frame {
-                DATA => {
-                    answered += body.len();
-                    self.received += body.len() as u32;
-                }
-                SETTINGS | PING if flags & END == 0 => {
-                    let answer = if frame == PING { &body[..] } else { &[] };
-                    put_frame(&mut self.out, frame, END, 0, answer);
-                }
-                RST_STREAM | GOAWAY => return Err(io::ErrorKind::ConnectionReset.into()),
-                _ => {}
+            let (frame, flags, stream, body) = self.next_frame().await?;
+            if frame == DATA {
+                answer.extend_from_slice(&body);
             }
-            if u32::from_be_bytes(stream) == id
-                && flags & END != 0
-                && matches!(frame, DATA | HEADERS)
-            {
+            if stream == id && flags & END != 0 && matches!(frame, DATA | HEADERS) {
                 break;
             }
         }
-        if self.received >= WINDOW_GRANTED {
-            let granted = std::mem::take(&mut self.received).to_be_bytes();
-            put_frame(&mut self.out, WINDOW_UPDATE, 0, 0, &granted);
-        }
-        Ok(answered.saturating_sub(PREFIX_BYTES))
+        self.grant_window(None);
+        answer.drain(..PREFIX_BYTES.min(answer.len()));
+        Ok(answer)
     }
+}
+
+fn with_prefix(message: &[u8]) -> Vec<u8> {
+    [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat()
 }
 
 impl Client for EtcdClient {
@@ -188,7 +206,8 @@ impl Client for EtcdClient {
             }
             Kind::Get => VALUE.len(),
         };
-        let failed = match self.call(kind, &message).await {
+        let headers = if kind == Kind::Put { &self.put } else { &self.range }.clone();
+        let failed = match self.call(&headers, &message).await.map(|answer| answer.len()) {
             Ok(bytes) if bytes >= least => return Ok(()),
             Ok(bytes) => format!("etcd answered with {bytes} bytes"),
             Err(error) => format!("the connection to etcd broke: {error}"),

@@ -1,0 +1,150 @@
+//! What a client is told when the store refuses its request.
+
+use crate::store::command::{Outcome, VALUE_BYTES_MAX};
+use crate::store::history::HISTORY_VERSION;
+use crate::store::range::LeaseId;
+use crate::store::refusal::Refusal;
+use crate::store::request::{Kind, Part, Request};
+use crate::wire::failure::{Code, Failure, NewCode};
+use crate::wire::show::answer::not_found;
+use crate::wire::show::escape::printable;
+use bytes::Bytes;
+
+/// What messages say of a request, which has gone to the driver by then.
+pub(super) struct Subject {
+    pub(super) key: Bytes,
+    kind: Kind,
+    /// Its lease, if it names only one.
+    lease: Option<LeaseId>,
+    has_large_value: bool,
+}
+
+impl Subject {
+    pub(super) fn of(request: &Request) -> Subject {
+        let facts = request.facts();
+        let (mut lease, mut has_several, mut has_large_value) = (None, false, false);
+        if facts.cluster_version >= HISTORY_VERSION {
+            request.parts(&mut |part| match part {
+                Part::UsesLease(id) => has_several |= *lease.get_or_insert(id) != id,
+                Part::Adds(_, value) | Part::Compares(value) => {
+                    has_large_value |= value.len() > VALUE_BYTES_MAX;
+                }
+                _ => {}
+            });
+        }
+        if let Request::ShowLease { id, .. } = request {
+            lease = Some(*id);
+        }
+        let lease = lease.filter(|_| !has_several);
+        Subject { key: facts.key.clone(), kind: facts.kind, lease, has_large_value }
+    }
+
+    /// Whether `--consistency` applies to it.
+    pub(super) fn is_about_keys(&self) -> bool {
+        self.kind != Kind::Lease
+    }
+
+    fn refused(&self, refusal: Refusal) -> Failure {
+        match refusal {
+            Refusal::Compacted { oldest } => {
+                let why = format!("this request works from revision {oldest} on");
+                let hint = match self.kind {
+                    Kind::Watch => {
+                        "read the keys again and go on from there: paxos watch --initial"
+                    }
+                    Kind::Compact => "nothing is left to do",
+                    _ => "read at a newer revision, or without one",
+                };
+                Failure { revision: Some(oldest), ..NewCode::Compacted.failure(&why, hint) }
+            }
+            Refusal::Future { newest } => {
+                let (why, hint) = (format!("the cluster is at {newest}"), "name an earlier one");
+                Failure { revision: Some(newest), ..NewCode::FutureRevision.failure(&why, hint) }
+            }
+            Refusal::NoLease => {
+                let which =
+                    self.lease.map_or("that the request names".to_owned(), |id| id.to_string());
+                let message = format!("there is no lease {which}; it has ended, or never was");
+                Failure::new(Code::NotFound, message, "make a new one: paxos lease grant 30s")
+            }
+            Refusal::LeaseExists => {
+                Failure::new(Code::ConditionFailed, "a lease has this id already", "choose another")
+            }
+            Refusal::NoKey => {
+                let message = "a put keeps the value or the lease of a key that does not exist";
+                Failure::new(Code::NotFound, message, "give both")
+            }
+            Refusal::NoSession => session_over(),
+            Refusal::Version(version) if self.has_large_value && self.kind != Kind::Txn => {
+                let message = format!(
+                    "the value has more than {VALUE_BYTES_MAX} bytes, the limit of cluster version \
+                     {version}"
+                );
+                Failure::new(Code::TooLarge, message, format!("split it, or {RAISE}"))
+            }
+            Refusal::Version(version) => {
+                let message = format!(
+                    "this request needs cluster version {HISTORY_VERSION}, and the cluster is at \
+                     {version}; nothing was written"
+                );
+                Failure::new(Code::ConditionFailed, message, RAISE)
+            }
+        }
+    }
+}
+
+const RAISE: &str = "raise the version: paxos-ctl upgrade INVENTORY --raise";
+
+fn session_over() -> Failure {
+    let message = "the session under which the write was made is over; nothing was written";
+    Failure::new(Code::SessionExpired, message, "send it again")
+}
+
+/// The failure for an outcome that is no success.
+pub(super) fn refused(outcome: Outcome, subject: &Subject) -> Failure {
+    if let Some(refusal) = Refusal::of(&outcome) {
+        return subject.refused(refusal);
+    }
+    match outcome {
+        Outcome::NotFound => not_found(&subject.key),
+        Outcome::ConditionFailed { revision } => condition_failed(&subject.key, revision),
+        Outcome::SessionUnknown => session_over(),
+        Outcome::WindowFull => Failure::new(
+            Code::Busy,
+            "too many writes wait for their outcome; this one was not made",
+            "send it again a little later",
+        ),
+        Outcome::RequestIdReused => Failure::usage(
+            "this request id was used for another request; nothing was written",
+            "use another id; one id serves for repeating the very same request",
+        ),
+        Outcome::RequestIdsFull => Failure::new(
+            Code::Busy,
+            "the write was not made: its request id is new, and the cluster has no room for more \
+             ids of the last minutes",
+            "send it again under the same id in a few seconds",
+        ),
+        Outcome::Put { .. }
+        | Outcome::Deleted { .. }
+        | Outcome::ClusterVersion(_)
+        | Outcome::SessionOpened(_)
+        | Outcome::SessionClosed
+        | Outcome::BundleEpoch(_)
+        | Outcome::SequenceAcknowledged => Failure::new(
+            Code::Internal,
+            format!("the write got the outcome of another operation: {outcome:?}"),
+            "repeat it under the same --request-id, and report this as a defect",
+        ),
+    }
+}
+
+fn condition_failed(key: &[u8], revision: Option<u64>) -> Failure {
+    let key = printable(key);
+    let now = match revision {
+        Some(revision) => format!("it was last changed at revision {revision}"),
+        None => "it does not exist".to_owned(),
+    };
+    let message = format!("the condition on \"{key}\" does not hold: {now}; nothing was written");
+    let hint = "read the key again, and retry with what it holds now";
+    Failure { revision, ..Failure::new(Code::ConditionFailed, message, hint) }
+}

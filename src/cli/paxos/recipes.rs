@@ -1,0 +1,85 @@
+//! Watches, locks, export and import in the local program. It runs them itself, over the channel
+//! for programs, so they go on at another node when theirs fails.
+
+use super::relay::stdin_pieces;
+use super::signals::Signals;
+use super::{locked, snapshot_file};
+use crate::cli::output::{self, Written};
+use crate::client::Client;
+use crate::client::endpoint::NodeEndpoint;
+use crate::recipes::command::{self, Console, Style};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::words::recipe::Recipe;
+use crate::wire::words::request::Format;
+use bytes::Bytes;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+use tokio::sync::{Mutex, mpsc};
+
+/// This program's own streams.
+struct Terminal {
+    /// Read from the first time that it is asked for.
+    stdin: Mutex<Option<mpsc::Receiver<Bytes>>>,
+    signals: Mutex<Signals>,
+    /// The exit status that a signal or a failed write has decided; 0 for none.
+    exit: AtomicU8,
+}
+
+impl Console for Terminal {
+    /// Twice this is in memory for a moment.
+    const IMPORT_BYTES_MAX: usize = 1 << 30;
+
+    async fn print(&self, bytes: Bytes) -> bool {
+        // On another thread: a slow reader must not hold up renewals and signals.
+        let written = tokio::task::spawn_blocking(move || output::stdout(&bytes)).await;
+        let written = written.unwrap_or(Written::Failed);
+        if written == Written::Failed {
+            self.exit.store(Code::Internal.exit(), Ordering::Relaxed);
+        }
+        written == Written::Done
+    }
+
+    async fn read(&self) -> Option<Bytes> {
+        self.stdin.lock().await.get_or_insert_with(stdin_pieces).recv().await
+    }
+
+    async fn stopped(&self) {
+        let signal = self.signals.lock().await.next().await;
+        self.exit.store(locked::exit_by_signal(signal.as_raw()), Ordering::Relaxed);
+    }
+}
+
+/// Runs a recipe, and answers the exit status.
+pub(super) fn run(
+    endpoints: Vec<NodeEndpoint>,
+    recipe: &Recipe,
+    timeout: Duration,
+    format: Format,
+) -> Result<u8, Failure> {
+    let runtime = super::relay::runtime()?;
+    let client = Client::over(endpoints).with_timeout(timeout);
+    let ended = runtime.block_on(async {
+        if let Recipe::Hold(plan) = recipe
+            && !plan.command.is_empty()
+        {
+            return locked::run(&client, plan).await;
+        }
+        let signals = Mutex::new(Signals::ending()?);
+        let terminal = Terminal { stdin: Mutex::default(), signals, exit: AtomicU8::new(0) };
+        let exit = command::run(&client, recipe, Style::Lines(format), &terminal).await?;
+        Ok(Some(terminal.exit.into_inner()).filter(|exit| *exit > 0).unwrap_or(exit))
+    });
+    // A write may wait for a reader that takes nothing.
+    runtime.shutdown_background();
+    ended
+}
+
+/// `export --from FILE`, which needs no cluster.
+pub(super) fn export_file(file: &std::path::Path, prefix: &[u8]) -> Result<u8, Failure> {
+    let mut written = Written::Done;
+    snapshot_file::each_page(file, prefix, |items| {
+        written = output::stdout(&crate::recipes::transfer::export_lines(items));
+        written == Written::Done
+    })?;
+    Ok(if written == Written::Failed { Code::Internal.exit() } else { 0 })
+}

@@ -1,0 +1,52 @@
+//! The signals that the local program takes while it waits or holds a lock.
+
+use crate::wire::failure::{Code, Failure};
+use rustix::process::Signal;
+use std::task::Poll;
+use tokio::signal::unix::{self, SignalKind};
+
+/// Those that end a program.
+const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
+
+/// Signals that are caught.
+pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
+
+impl Signals {
+    pub(super) fn ending() -> Result<Signals, Failure> {
+        Signals::of(&ENDING)
+    }
+
+    /// Leaves out those that the program was started to ignore, as under `nohup`.
+    pub(super) fn of(signals: &[Signal]) -> Result<Signals, Failure> {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+        let ignored = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+        // Children cannot be waited for while their signal is ignored.
+        let is_wanted = |signal: &&Signal| {
+            **signal == Signal::CHILD || ignored >> (signal.as_raw() - 1) & 1 == 0
+        };
+        let catch =
+            |signal: &Signal| Ok((*signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?));
+        let caught: std::io::Result<_> = signals.iter().filter(is_wanted).map(catch).collect();
+        caught.map(Signals).map_err(|error| {
+            let message = format!("cannot take signals: {error}");
+            Failure::new(Code::Internal, message, "check the limit on open files")
+        })
+    }
+
+    pub(super) fn and(mut self, more: Signals) -> Signals {
+        self.0.extend(more.0);
+        self
+    }
+
+    /// Cancelling is safe.
+    pub(super) async fn next(&mut self) -> Signal {
+        std::future::poll_fn(|context| {
+            let mut all = self.0.iter_mut();
+            let came = all
+                .find_map(|(signal, from)| from.poll_recv(context).is_ready().then_some(*signal));
+            came.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}

@@ -1,0 +1,186 @@
+//! Transactions, watches, leases and locks without `async`. Each method is that of the same name
+//! of the [async client](other::Client), with the same errors.
+
+use super::Client;
+use crate::client as other;
+use crate::client::kv::Entry;
+use crate::client::{
+    Attach, Compare, Error, Event, Item, KeyRange, LeaseId, LeaseInfo, LockOptions, Txn, TxnResult,
+    WatchOptions,
+};
+use std::time::Duration;
+
+/// The items of an [async watch](other::Watch); `next` waits for one.
+#[derive(Debug)]
+pub struct Watch<T = Event>(other::Watch<T>, Client);
+
+impl<T> Iterator for Watch<T> {
+    type Item = Result<T, Error>;
+
+    fn next(&mut self) -> Option<Result<T, Error>> {
+        self.1.wait(self.0.next())
+    }
+}
+
+/// A lease that is renewed in the background. Dropping it waits until it is revoked.
+#[derive(Debug)]
+pub struct Lease(Option<other::Lease>, Client);
+
+/// A lock that is renewed in the background. Dropping it waits until it is released.
+#[derive(Debug)]
+pub struct Lock(Option<other::Lock>, Client);
+
+const THERE: &str = "it is taken only at its end";
+
+impl Lease {
+    /// As [`other::Lease::id`].
+    pub fn id(&self) -> LeaseId {
+        self.0.as_ref().expect(THERE).id()
+    }
+
+    /// As [`other::Lease::is_lost`].
+    pub fn is_lost(&self) -> bool {
+        self.0.as_ref().expect(THERE).is_lost()
+    }
+
+    /// Waits until it is lost.
+    pub fn lost(&self) -> Error {
+        self.1.wait(self.0.as_ref().expect(THERE).lost())
+    }
+
+    /// As [`other::Lease::revoke`].
+    pub fn revoke(mut self) -> Result<(), Error> {
+        self.1.wait(self.0.take().expect(THERE).revoke())
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let _ends_by_its_ttl = self.0.take().map(|lease| self.1.wait(lease.revoke()));
+    }
+}
+
+impl Lock {
+    /// As [`other::Lock::token`].
+    pub fn token(&self) -> u64 {
+        self.0.as_ref().expect(THERE).token()
+    }
+
+    /// As [`other::Lock::is_held`].
+    pub fn is_held(&self) -> Compare {
+        self.0.as_ref().expect(THERE).is_held()
+    }
+
+    /// As [`other::Lock::lease`].
+    pub fn lease(&self) -> LeaseId {
+        self.0.as_ref().expect(THERE).lease()
+    }
+
+    /// As [`other::Lock::is_lost`].
+    pub fn is_lost(&self) -> bool {
+        self.0.as_ref().expect(THERE).is_lost()
+    }
+
+    /// Waits until it is lost.
+    pub fn lost(&self) -> Error {
+        self.1.wait(self.0.as_ref().expect(THERE).lost())
+    }
+
+    /// As [`other::Lock::release`].
+    pub fn release(mut self) -> Result<(), Error> {
+        self.1.wait(self.0.take().expect(THERE).release())
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        let _ends_by_its_ttl = self.0.take().map(|lock| self.1.wait(lock.release()));
+    }
+}
+
+impl Client {
+    /// As [`other::Client::txn`].
+    pub fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
+        self.wait(self.client.txn(txn))
+    }
+
+    /// As [`other::Client::put_with`].
+    pub fn put_with(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: Attach,
+    ) -> Result<u64, Error> {
+        self.wait(self.client.put_with(key, value, lease))
+    }
+
+    /// As [`other::Client::get_at`].
+    pub fn get_at(&self, key: impl AsRef<[u8]>, revision: u64) -> Result<Entry, Error> {
+        self.wait(self.client.get_at(key, revision))
+    }
+
+    /// As [`other::Client::count`].
+    pub fn count(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
+        self.wait(self.client.count(prefix))
+    }
+
+    /// As [`other::Client::delete_prefix`].
+    pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
+        self.wait(self.client.delete_prefix(prefix))
+    }
+
+    /// As [`other::Client::compact`].
+    pub fn compact(&self, revision: u64) -> Result<(), Error> {
+        self.wait(self.client.compact(revision))
+    }
+
+    /// As [`other::Client::export`].
+    pub fn export(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<u8>, Error> {
+        self.wait(self.client.export(prefix))
+    }
+
+    /// As [`other::Client::import`].
+    pub fn import(&self, lines: &[u8]) -> Result<u64, Error> {
+        self.wait(self.client.import(lines))
+    }
+
+    /// As [`other::Client::watch`].
+    pub fn watch(&self, keys: KeyRange, options: WatchOptions) -> Result<Watch, Error> {
+        Ok(Watch(self.wait(self.client.watch(keys, options))?, self.clone()))
+    }
+
+    /// As [`other::Client::observe`].
+    pub fn observe(&self, name: impl AsRef<[u8]>) -> Watch<Item> {
+        Watch(self.client.observe(name), self.clone())
+    }
+
+    /// As [`other::Client::lease`].
+    pub fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        Ok(Lease(Some(self.wait(self.client.lease(ttl))?), self.clone()))
+    }
+
+    /// As [`other::Client::lease_info`].
+    pub fn lease_info(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
+        self.wait(self.client.lease_info(id))
+    }
+
+    /// As [`other::Client::revoke`].
+    pub fn revoke(&self, id: LeaseId) -> Result<(), Error> {
+        self.wait(self.client.revoke(id))
+    }
+
+    /// As [`other::Client::lock`].
+    pub fn lock(&self, name: impl AsRef<[u8]>, options: LockOptions) -> Result<Lock, Error> {
+        Ok(Lock(Some(self.wait(self.client.lock(name, options))?), self.clone()))
+    }
+
+    /// As [`other::Client::elect`].
+    pub fn elect(
+        &self,
+        name: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        options: LockOptions,
+    ) -> Result<Lock, Error> {
+        Ok(Lock(Some(self.wait(self.client.elect(name, value, options))?), self.clone()))
+    }
+}

@@ -1,0 +1,157 @@
+//! The request ids of a client's writes.
+//!
+//! The cluster keeps a random id for minutes. So a client that writes often opens a session, and
+//! numbers its writes in it: the cluster then keeps only the outcomes of those under way.
+
+use crate::wire::client_request::ClientSequence;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Writes with a random id before a session is opened. A short program needs none.
+const WRITES_BEFORE_SESSION: u32 = 16;
+
+/// Numbers from the oldest write under way to the newest: half of what the cluster allows.
+const SPAN_MAX: u64 = 4096;
+
+/// An idle session is not used again: half the time for which the cluster keeps it.
+const IDLE_MAX: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Since the last session ended.
+    writes: u32,
+    open: Option<Open>,
+}
+
+#[derive(Debug)]
+struct Open {
+    nonce: u128,
+    last: u64,
+    /// Number 0 opens the session, and no other is given out until it has succeeded.
+    under_way: BTreeSet<u64>,
+    used: Instant,
+}
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(super) struct Session(Mutex<State>);
+
+/// A write under way. Once it is dropped, the cluster may forget its outcome.
+pub(super) struct Numbered<'a> {
+    session: &'a Session,
+    numbers: ClientSequence,
+    has_succeeded: bool,
+}
+
+pub(super) fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+impl Session {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The number of the next write; none if that needs a random id.
+    pub(super) fn next(&self, now: Instant) -> Option<Numbered<'_>> {
+        let state = &mut *self.lock();
+        if state.open.as_ref().is_some_and(|open| now > open.used + IDLE_MAX) {
+            *state = State::default();
+        }
+        let numbers = match &mut state.open {
+            Some(open) => {
+                let oldest = open.under_way.first().copied().unwrap_or(open.last + 1);
+                if oldest == 0 || open.last + 1 - oldest >= SPAN_MAX {
+                    return None;
+                }
+                (open.last, open.used) = (open.last + 1, now);
+                open.under_way.insert(open.last);
+                ClientSequence {
+                    nonce: open.nonce,
+                    sequence: open.last,
+                    acknowledged_below: oldest,
+                }
+            }
+            None if state.writes < WRITES_BEFORE_SESSION => {
+                state.writes += 1;
+                return None;
+            }
+            None => {
+                let nonce = rand::random();
+                state.open = Some(Open { nonce, last: 0, under_way: [0].into(), used: now });
+                ClientSequence { nonce, sequence: 0, acknowledged_below: 0 }
+            }
+        };
+        Some(Numbered { session: self, numbers, has_succeeded: false })
+    }
+}
+
+impl Numbered<'_> {
+    pub(super) fn id(&self) -> String {
+        self.numbers.id()
+    }
+
+    pub(super) fn succeeded(mut self) {
+        self.has_succeeded = true;
+    }
+
+    /// Uses its session no more, so that the cluster keeps this write's outcome for a repeat.
+    pub(super) fn end_session(&self) {
+        let state = &mut *self.session.lock();
+        if state.open.as_ref().is_some_and(|open| open.nonce == self.numbers.nonce) {
+            *state = State::default();
+        }
+    }
+}
+
+impl Drop for Numbered<'_> {
+    fn drop(&mut self) {
+        if self.numbers.sequence == 0 && !self.has_succeeded {
+            return self.end_session();
+        }
+        let state = &mut *self.session.lock();
+        if let Some(open) = state.open.as_mut().filter(|open| open.nonce == self.numbers.nonce) {
+            open.under_way.remove(&self.numbers.sequence);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn opened(now: Instant) -> Session {
+        let session = Session::default();
+        assert!((0..WRITES_BEFORE_SESSION).all(|_| session.next(now).is_none()));
+        let first = session.next(now).unwrap();
+        assert!(session.next(now).is_none(), "the session is not open yet");
+        first.succeeded();
+        session
+    }
+
+    #[test]
+    fn no_write_under_way_is_acknowledged() {
+        let now = Instant::now();
+        let session = opened(now);
+        let numbers =
+            |write: &Numbered<'_>| (write.numbers.sequence, write.numbers.acknowledged_below);
+        let slow = session.next(now).unwrap();
+        assert_eq!(numbers(&slow), (1, 1));
+        for sequence in 2..=SPAN_MAX {
+            assert_eq!(numbers(&session.next(now).unwrap()), (sequence, 1));
+        }
+        assert!(session.next(now).is_none());
+        drop(slow);
+        assert_eq!(numbers(&session.next(now).unwrap()), (SPAN_MAX + 1, SPAN_MAX + 1));
+    }
+
+    #[test]
+    fn a_session_is_left_after_an_unknown_outcome_and_when_idle() {
+        let now = Instant::now();
+        let session = opened(now);
+        session.next(now).unwrap().end_session();
+        assert!(session.next(now).is_none());
+        assert!(opened(now).next(now + IDLE_MAX * 2).is_none());
+    }
+}

@@ -1,0 +1,126 @@
+//! Renews leases through the log, many in one entry.
+//!
+//! A renewal is answered only by the entry that was made for it: the entry names this process and a
+//! batch, and no lease joins a batch that was sent. An older entry would tell a holder that its
+//! lease lasts longer than it does. Renewals pass the window of writes, and no limit refuses them.
+
+use crate::node::state::event::{Answered, Reply, RequestError};
+use crate::node::state::node::Node;
+use crate::node::state::world::World;
+use crate::paxos::ballot::{Ballot, NodeId};
+use crate::paxos::depths::Depth;
+use crate::store::leases::Renewal;
+use crate::store::range::LeaseId;
+use crate::store::refusal::Refusal;
+use crate::store::request::Response;
+use crate::wire::log::marks::encode_renewal;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// Renewals that may wait at one node: several seconds of 10,000 leases.
+const WAITING_MAX: usize = 64 * 1024;
+
+/// Leases in one entry: about two milliseconds of work for each store.
+const BATCH_LEASES_MAX: usize = 1024;
+
+/// Batches under way. While so many are, the next one grows.
+const BATCHES_MAX: usize = 4;
+
+struct Waiting {
+    lease: LeaseId,
+    deadline: Duration,
+    reply: Reply<Answered>,
+}
+
+struct Batch {
+    waiting: Vec<Waiting>,
+    /// When it was proposed last.
+    tried: Option<Duration>,
+}
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Renewals {
+    /// Drawn with the first batch.
+    incarnation: Option<u64>,
+    unsent: VecDeque<Waiting>,
+    batches: BTreeMap<u64, Batch>,
+    last_batch: u64,
+    leadership: Option<(NodeId, Ballot)>,
+}
+
+impl Renewals {
+    pub(crate) fn depth(&self) -> Depth {
+        Depth::new("renewals waiting", self.unsent.len(), WAITING_MAX)
+    }
+
+    pub(crate) fn push(&mut self, lease: LeaseId, deadline: Duration, reply: Reply<Answered>) {
+        if self.unsent.len() >= WAITING_MAX {
+            let why = format!("{WAITING_MAX} renewals wait at this node already; use another");
+            return reply(Err(RequestError::Busy(why)));
+        }
+        self.unsent.push_back(Waiting { lease, deadline, reply });
+    }
+
+    /// At the end of a batch of events: proposes what is new, and again what may be lost.
+    pub(crate) fn propose(&mut self, retry: Duration, node: &mut Node<impl World>) {
+        if self.unsent.is_empty() && self.batches.is_empty() {
+            return;
+        }
+        let Some(replica) = node.replica() else { return };
+        let Some(leadership) = replica.passes_on_to().map(|to| (to, replica.status().ballot))
+        else {
+            return;
+        };
+        let is_new_leader = self.leadership.replace(leadership) != Some(leadership);
+        while !self.unsent.is_empty() && self.batches.len() < BATCHES_MAX {
+            let waiting = self.unsent.drain(..self.unsent.len().min(BATCH_LEASES_MAX)).collect();
+            self.last_batch += 1;
+            self.batches.insert(self.last_batch, Batch { waiting, tried: None });
+        }
+        let (incarnation, now) =
+            (*self.incarnation.get_or_insert_with(|| node.random()), node.now());
+        for (number, Batch { waiting, tried }) in &mut self.batches {
+            if is_new_leader || tried.is_none_or(|tried| tried + retry <= now) {
+                *tried = Some(now);
+                let leases = waiting.iter().map(|one| one.lease).collect();
+                let deadline = waiting.iter().map(|one| one.deadline).max().unwrap_or(now);
+                let renewal = Renewal { batch: (incarnation, *number), leases };
+                node.propose(0, encode_renewal(&renewal, deadline.saturating_sub(now)));
+            }
+        }
+    }
+
+    /// The slot that was just applied held this batch.
+    pub(crate) fn applied(&mut self, (incarnation, number): (u64, u64), node: &Node<impl World>) {
+        let store = node.applied.store().filter(|_| self.incarnation == Some(incarnation));
+        let Some((store, batch)) = store.and_then(|s| Some((s, self.batches.remove(&number)?)))
+        else {
+            return;
+        };
+        for Waiting { lease, reply, .. } in batch.waiting {
+            reply(Ok(store.lease(lease).map(Response::Lease).ok_or(Refusal::NoLease.into())));
+        }
+    }
+
+    /// Ends the renewals whose time is up.
+    pub(crate) fn expire(&mut self, now: Duration, why: impl Fn() -> String) {
+        let is_late = |waiting: &mut Waiting| waiting.deadline <= now;
+        let mut late: Vec<Waiting> = Vec::new();
+        for batch in self.batches.values_mut() {
+            late.extend(batch.waiting.extract_if(.., is_late));
+        }
+        self.batches.retain(|_, batch| !batch.waiting.is_empty());
+        if self.unsent.iter_mut().any(is_late) {
+            let mut unsent = Vec::from(std::mem::take(&mut self.unsent));
+            late.extend(unsent.extract_if(.., is_late));
+            self.unsent = unsent.into();
+        }
+        for Waiting { reply, .. } in late {
+            reply(Err(RequestError::NoQuorum(format!(
+                "no quorum confirmed the renewal before its deadline ({}); renew again",
+                why()
+            ))));
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! The clock by which a holder counts its lease.
+
+use rustix::time::{ClockId, clock_gettime};
+use std::time::Duration;
+
+/// Timers stand still while a machine is suspended, so a sleeper looks at the clock this often.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// A time on this machine, by two clocks: time daemons do not slow the first, and the second runs
+/// while the machine is suspended. All processes of a machine share them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Moment(pub(crate) [Duration; 2]);
+
+impl Moment {
+    pub(crate) fn now() -> Moment {
+        let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
+        Moment([ClockId::MonotonicRaw, ClockId::Boottime].map(read))
+    }
+
+    /// By whichever clock has run further.
+    pub(crate) fn elapsed(self) -> Duration {
+        let ([raw, boot], [raw_now, boot_now]) = (self.0, Moment::now().0);
+        raw_now.saturating_sub(raw).max(boot_now.saturating_sub(boot))
+    }
+
+    pub(crate) fn plus(self, span: Duration) -> Moment {
+        Moment(self.0.map(|time| time.saturating_add(span)))
+    }
+
+    /// Until one of the clocks shows this moment.
+    pub(crate) fn left(self) -> Duration {
+        let ([raw, boot], [raw_now, boot_now]) = (self.0, Moment::now().0);
+        raw.saturating_sub(raw_now).min(boot.saturating_sub(boot_now))
+    }
+
+    /// Resolves at the moment that `moment` gives, which may move to a later one meanwhile.
+    pub(crate) async fn reach(moment: impl Fn() -> Moment) {
+        while let Some(left) = Some(moment().left()).filter(|left| !left.is_zero()) {
+            tokio::time::sleep(left.min(LOOK_EVERY)).await;
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! Runs a recipe for a command, with the command's standard input and output.
+
+use super::Ask;
+use super::lease::Tenure;
+use super::lock::{Holder, Observer, Place};
+use super::transfer::{Import, export_lines};
+use super::watch::{Batch, Pages, Watching};
+use crate::wire::client_request::{KeyRange, LeaseId};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::show::coordination::{event_fields, event_row, event_type};
+use crate::wire::show::escape::visible_value;
+use crate::wire::show::fields::Fields;
+use crate::wire::show::shown::Shown;
+use crate::wire::words::recipe::{HoldPlan, LockPlan, Recipe, WatchPlan};
+use crate::wire::words::verb::Format;
+use bytes::Bytes;
+
+/// How the lines of a stream are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Style {
+    Lines(Format),
+    /// Server-sent events, with JSON as their data.
+    Events,
+}
+
+/// The streams of a command.
+pub(crate) trait Console: Sync {
+    /// The most that an import may hold; all of it is in memory while it is checked.
+    const IMPORT_BYTES_MAX: usize;
+
+    /// False if the reader is gone. A stream begins with a print, which may be empty.
+    fn print(&self, bytes: Bytes) -> impl Future<Output = bool> + Send;
+
+    /// The next piece of standard input; none at its end.
+    fn read(&self) -> impl Future<Output = Option<Bytes>> + Send;
+
+    /// Resolves when the command is interrupted.
+    fn stopped(&self) -> impl Future<Output = ()> + Send;
+
+    /// Whether the connection to the client has ended, which the client may not know yet.
+    fn is_cut_off(&self) -> bool {
+        false
+    }
+}
+
+impl Style {
+    fn format(self) -> Format {
+        if let Style::Lines(format) = self { format } else { Format::Json }
+    }
+
+    /// One line of a stream. After an event with an `id`, a client may resume from the next.
+    pub(crate) fn write(
+        self,
+        out: &mut Vec<u8>,
+        (name, id): (&str, Option<u64>),
+        fields: impl FnOnce() -> Fields,
+        row: impl FnOnce() -> String,
+    ) {
+        match self {
+            Style::Lines(Format::Table) => out.extend_from_slice(row().as_bytes()),
+            Style::Lines(Format::Json) => fields().write_line(out),
+            Style::Events => {
+                let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+                out.extend_from_slice(format!("{id}event: {name}\ndata: ").as_bytes());
+                fields().write_line(out);
+                out.push(b'\n');
+            }
+        }
+    }
+}
+
+/// Runs it to its end, and answers the exit status. Commands and files are the caller's part.
+pub(crate) async fn run(
+    cluster: &impl Ask,
+    recipe: &Recipe,
+    style: Style,
+    console: &impl Console,
+) -> Result<u8, Failure> {
+    let interrupted = Ok(Code::Interrupted.exit());
+    let running = async {
+        let shown = match recipe {
+            Recipe::Watch(plan) => return watch(cluster, plan, style, console).await,
+            Recipe::Keep(id) => return keep(cluster, *id).await,
+            Recipe::Observe { name, limit } => {
+                return observe(cluster, name, *limit, style, console).await;
+            }
+            Recipe::Export { prefix, revision, file: None } => {
+                return export(cluster, prefix, *revision, console).await;
+            }
+            Recipe::Import { with_leased } => {
+                let input = read_all(console).await?;
+                let with_leased = *with_leased;
+                // The driver of a node may share this thread.
+                let parsed =
+                    tokio::task::spawn_blocking(move || Import::parse(&input, with_leased));
+                parsed.await.expect("the parser does not panic")?.write(cluster).await?
+            }
+            Recipe::Export { .. } => return Err(local_only("reads no files")),
+            Recipe::Hold(_) | Recipe::Take(..) => unreachable!("they clean up when interrupted"),
+        };
+        console.print(shown.render(style.format())).await;
+        Ok(())
+    };
+    match recipe {
+        Recipe::Hold(plan) if plan.command.is_empty() => hold(cluster, plan, style, console).await,
+        Recipe::Hold(_) => Err(local_only("runs no commands")),
+        Recipe::Take(plan, lease) => match take(cluster, plan, *lease, console.stopped()).await? {
+            Some(shown) => {
+                console.print(shown.render(style.format())).await;
+                Ok(0)
+            }
+            None => interrupted,
+        },
+        _ => tokio::select! {
+            biased;
+            () = console.stopped() => interrupted,
+            ended = running => ended.map(|()| 0),
+        },
+    }
+}
+
+fn local_only(what: &str) -> Failure {
+    let hint = "use the program paxos on your own machine, as in: paxos -F SSH_CONFIG VERB ...";
+    Failure::usage(format!("a node {what} for its clients"), hint)
+}
+
+/// Takes a lock under the client's lease. None if `stop` resolves first.
+pub(crate) async fn take(
+    cluster: &impl Ask,
+    plan: &LockPlan,
+    lease: LeaseId,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<Shown>, Failure> {
+    let mut place = Place::new(plan, lease);
+    let taken = tokio::select! {
+        biased;
+        () = stop => None,
+        taken = place.take(cluster, plan) => Some(taken),
+    };
+    match taken {
+        Some(taken) => taken.map(|()| Some(place.shown())),
+        None => place.leave(cluster).await.map(|_has_its_turn| None),
+    }
+}
+
+async fn hold(
+    cluster: &impl Ask,
+    plan: &HoldPlan,
+    style: Style,
+    console: &impl Console,
+) -> Result<u8, Failure> {
+    let acquired = Holder::acquire(cluster, (&plan.lock, plan.ttl_seconds), console.stopped());
+    let Some(mut holder) = acquired.await? else { return Ok(Code::Interrupted.exit()) };
+    let token = holder.place.shown().render(style.format());
+    let used = async {
+        if console.print(token).await {
+            while console.read().await.is_some() {}
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        lost = holder.keep(cluster) => Err(lost),
+        () = console.stopped() => Ok(Code::Interrupted.exit()),
+        () = used => Ok(0),
+    };
+    // A holder that was cut off may still be at work, so its lock is left to its TTL.
+    if ended.is_ok() && !console.is_cut_off() {
+        holder.release(cluster, plan.at_least).await?;
+    }
+    ended
+}
+
+async fn keep(cluster: &impl Ask, id: LeaseId) -> Result<(), Failure> {
+    Err(Tenure::adopt(cluster, id).await?.renew(cluster).await)
+}
+
+async fn watch(
+    cluster: &impl Ask,
+    plan: &WatchPlan,
+    style: Style,
+    console: &impl Console,
+) -> Result<(), Failure> {
+    let mut watching = Watching::open(cluster, plan).await?;
+    let (mut left, mut is_initial) = (plan.limit.unwrap_or(u64::MAX), plan.initial);
+    while left > 0 {
+        let Batch { events, reached } = watching.next(cluster).await?;
+        let mut out = Vec::new();
+        for (at, event) in (0..left).zip(&events) {
+            let next = events.get(at as usize + 1).map(|next| next.revision);
+            let is_whole =
+                next.map_or(reached >= Some(event.revision), |next| next > event.revision);
+            let id = (is_whole && !is_initial).then_some(event.revision);
+            style.write(
+                &mut out,
+                (event_type(event), id),
+                || event_fields(event),
+                || event_row(event),
+            );
+        }
+        left = left.saturating_sub(events.len() as u64);
+        let is_news = events.is_empty() || is_initial;
+        if let Some(revision) = reached.filter(|_| plan.progress && is_news && left > 0) {
+            let fields = || Fields::default().with("type", "progress").with("revision", revision);
+            style.write(&mut out, ("progress", reached), fields, || {
+                format!("progress\t{revision}\n")
+            });
+        }
+        is_initial &= reached.is_none();
+        if !console.print(out.into()).await {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn observe(
+    cluster: &impl Ask,
+    name: &Bytes,
+    limit: Option<u64>,
+    style: Style,
+    console: &impl Console,
+) -> Result<(), Failure> {
+    let (mut observer, mut left) = (Observer::new(name.clone()), limit.unwrap_or(u64::MAX));
+    while left > 0 {
+        let mut out = Vec::new();
+        if let Some(leader) = observer.next(cluster).await? {
+            let fields = || {
+                let named = Fields::default().with("key", leader.key.clone());
+                named.with("value", leader.value.clone()).with("token", leader.create_revision)
+            };
+            style.write(&mut out, ("leader", None), fields, || visible_value(&leader.value) + "\n");
+            left -= 1;
+        }
+        if !console.print(out.into()).await {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn export(
+    cluster: &impl Ask,
+    prefix: &Bytes,
+    revision: Option<u64>,
+    console: &impl Console,
+) -> Result<(), Failure> {
+    let mut pages = Pages::new(KeyRange::Prefix(prefix.clone()), revision);
+    while let Some(items) = pages.next(cluster).await? {
+        if !console.print(export_lines(&items).into()).await {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn read_all<C: Console>(console: &C) -> Result<Vec<u8>, Failure> {
+    let mut input = Vec::new();
+    while let Some(piece) = console.read().await {
+        input.extend_from_slice(&piece);
+        if input.len() > C::IMPORT_BYTES_MAX {
+            let most = C::IMPORT_BYTES_MAX >> 20;
+            let message = format!("nothing was written: an import here holds at most {most} MiB");
+            return Err(Failure::new(Code::TooLarge, message, "split it: split -C 16m FILE"));
+        }
+    }
+    Ok(input)
+}

@@ -1,0 +1,122 @@
+//! A lease as its holder sees it.
+//!
+//! A holder that is cut off cannot be told that its lease has ended. So it counts from the time at
+//! which it *sent* its last successful renewal, and stops by its own clock.
+
+use super::clock::Moment;
+use super::{Ask, is_passing, pause};
+use crate::wire::client_request::{LeaseId, Request, Response, trusted_millis};
+use crate::wire::failure::{Code, Failure, NewCode};
+use crate::wire::rpc::mismatch;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// A lease is renewed so many times in its TTL, so that one renewal may fail.
+const RENEWALS_PER_TTL: u32 = 3;
+
+/// A holder gets a fifth of the TTL to stop, but no more than this.
+const STOP_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A lease, and since when it runs.
+#[derive(Debug)]
+pub(crate) struct Tenure {
+    pub(crate) id: LeaseId,
+    pub(crate) ttl_seconds: u64,
+    /// When the grant or the last successful renewal was sent.
+    sent: watch::Sender<Moment>,
+}
+
+impl Tenure {
+    pub(crate) async fn grant(cluster: &impl Ask, ttl_seconds: u64) -> Result<Tenure, Failure> {
+        Tenure::begin(cluster, Request::GrantLease { id: None, ttl_seconds }).await
+    }
+
+    /// Renews a lease that exists.
+    pub(crate) async fn adopt(cluster: &impl Ask, id: LeaseId) -> Result<Tenure, Failure> {
+        Tenure::begin(cluster, Request::RenewLease(id)).await
+    }
+
+    async fn begin(cluster: &impl Ask, request: Request) -> Result<Tenure, Failure> {
+        let sent = watch::Sender::new(Moment::now());
+        match cluster.ask(request, cluster.timeout()).await? {
+            Response::Lease(lease) => {
+                Ok(Tenure { id: lease.id, ttl_seconds: lease.ttl_seconds, sent })
+            }
+            _ => Err(mismatch()),
+        }
+    }
+
+    fn ttl(&self) -> Duration {
+        Duration::from_secs(self.ttl_seconds)
+    }
+
+    /// The time between [`Tenure::stops`] and [`Tenure::ends`].
+    pub(crate) fn stop_time(&self) -> Duration {
+        STOP_TIME_MAX.min(self.ttl() / 5)
+    }
+
+    /// From when on the lease may have ended.
+    pub(crate) fn ends(&self) -> Moment {
+        self.sent.borrow().plus(Duration::from_millis(trusted_millis(self.ttl_seconds)))
+    }
+
+    /// When its holder must begin to stop.
+    pub(crate) fn stops(&self) -> Moment {
+        let trusted = Duration::from_millis(trusted_millis(self.ttl_seconds));
+        self.sent.borrow().plus(trusted.saturating_sub(self.stop_time()))
+    }
+
+    /// Changes with each renewal.
+    pub(crate) fn renewals(&self) -> watch::Receiver<Moment> {
+        self.sent.subscribe()
+    }
+
+    /// Resolves when the last renewal is recent enough to begin work on it.
+    pub(crate) async fn fresh(&self) {
+        let is_fresh = |sent: &Moment| sent.elapsed() < self.ttl() / 2;
+        let _the_sender_is_ours = self.renewals().wait_for(is_fresh).await.is_ok();
+    }
+
+    /// Renews the lease until the cluster refuses that, through outages too.
+    pub(crate) async fn renew(&self, cluster: &impl Ask) -> Failure {
+        let every = self.ttl() / RENEWALS_PER_TTL;
+        loop {
+            Moment::reach(|| self.sent.borrow().plus(every)).await;
+            // Taken before the probe, so that the lease never outlasts the client's own count.
+            let sent = Moment::now();
+            cluster.holder_answers().await;
+            match cluster.ask(Request::RenewLease(self.id), cluster.timeout().min(every)).await {
+                Ok(_) => _ = self.sent.send_replace(sent),
+                Err(failure) if is_passing(&failure) => pause().await,
+                Err(failure) => return failure,
+            }
+        }
+    }
+
+    /// Renews the lease until it must count as lost, and says why.
+    pub(crate) async fn keep(&self, cluster: &impl Ask) -> Failure {
+        let why = tokio::select! {
+            biased;
+            () = Moment::reach(|| self.stops()) => {
+                format!("no renewal succeeded in time for its TTL of {} s", self.ttl_seconds)
+            }
+            failure = self.renew(cluster) => match failure.code {
+                Code::NotFound => "it has ended, or was revoked".to_owned(),
+                _ => failure.message,
+            },
+        };
+        lost(&format!("lease {}: {why}", self.id))
+    }
+
+    /// Ends the lease. If that fails, it ends by its TTL.
+    pub(crate) async fn revoke(&self, cluster: &impl Ask) -> Result<(), Failure> {
+        match cluster.ask(Request::RevokeLease(self.id), cluster.timeout().min(self.ttl())).await {
+            Err(failure) if failure.code != Code::NotFound => Err(failure),
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(crate) fn lost(why: &str) -> Failure {
+    NewCode::Lost.failure(why, "another may hold it now; \"paxos status\" shows how the cluster is")
+}

@@ -1,0 +1,338 @@
+//! Waits for a lock, holds it, and follows the leader of an election. The keys and the rules are
+//! those of [`Contender`].
+
+use super::clock::Moment;
+use super::lease::{Tenure, lost};
+use super::watch::Follower;
+use super::{Ask, insist, is_passing, pause, txn};
+use crate::wire::client_request::{
+    Contender, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Standing, Txn, TxnResult,
+    first_of, lock_prefix,
+};
+use crate::wire::failure::{Code, Failure, NewCode};
+use crate::wire::rpc::mismatch;
+use crate::wire::show::escape::printable;
+use crate::wire::show::fields::Fields;
+use crate::wire::show::shown::Shown;
+use crate::wire::words::operands::whole_seconds;
+use crate::wire::words::recipe::LockPlan;
+use bytes::Bytes;
+use std::time::Duration;
+
+/// Shorter than that of other watches: a node that hangs delays a hand-over by this much.
+const POLL_WAIT: Duration = Duration::from_secs(2);
+
+/// A place in the queue of a lock.
+#[derive(Debug)]
+pub(crate) struct Place {
+    contender: Contender,
+    lease: LeaseId,
+    /// The changes of its own key.
+    own: Follower,
+    /// The fencing token, once the lock is held.
+    pub(crate) token: u64,
+}
+
+async fn insist_on(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
+    match insist(cluster, Request::txn(txn), cluster.timeout()).await? {
+        Response::Txn(result) => Ok(result),
+        _ => Err(mismatch()),
+    }
+}
+
+/// Resolves when the keys have changed, or may have.
+async fn changed(cluster: &impl Ask, follower: &mut Follower) -> Result<(), Failure> {
+    loop {
+        match follower.next(cluster, POLL_WAIT).await {
+            Ok(events) if events.is_empty() => {}
+            Err(failure) if failure.new_code() != Some(NewCode::Compacted) => return Err(failure),
+            _ => return Ok(()),
+        }
+    }
+}
+
+fn not_acquired(plan: &LockPlan) -> Failure {
+    let message = match plan.wait.filter(|wait| !wait.is_zero()) {
+        Some(wait) => format!("did not get it in {}", humantime::format_duration(wait)),
+        None => "it is held".to_owned(),
+    };
+    let name = printable(&plan.name);
+    let hint = format!("wait longer with --wait; the keys under \"{name}/\" are its queue");
+    Failure::new(
+        Code::NotAcquired,
+        format!("the lock \"{name}\" was not acquired: {message}"),
+        hint,
+    )
+}
+
+impl Place {
+    pub(crate) fn new(plan: &LockPlan, lease: LeaseId) -> Place {
+        let contender = match &plan.value {
+            Some(value) => Contender::new(&plan.name, lease, value.clone()),
+            None => Contender::among(&plan.name, lease, plan.holders),
+        };
+        let own = Follower::new(KeyRange::Key(contender.key().clone()), 0, false);
+        Place { contender, lease, own, token: 0 }
+    }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        self.contender.key()
+    }
+
+    /// The token, and what else names the holder.
+    pub(crate) fn shown(&self) -> Shown {
+        let fields = Fields::default().with("token", self.token).with("key", self.key().clone());
+        Shown::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
+    }
+
+    /// Joins the queue, and waits for its turn until `until`. False if its key was removed.
+    async fn wait(
+        &mut self,
+        cluster: &impl Ask,
+        plan: &LockPlan,
+        until: Option<Moment>,
+    ) -> Result<bool, Failure> {
+        let late = || async {
+            match until {
+                Some(until) => Moment::reach(|| until).await,
+                None => std::future::pending().await,
+            }
+        };
+        let mut result = match until {
+            Some(_) => txn(cluster, self.contender.join()).await?,
+            None => insist_on(cluster, self.contender.join()).await?,
+        };
+        let mut before = Follower::new(KeyRange::Key(self.key().clone()), 0, false);
+        loop {
+            let next = result.revision + 1;
+            self.own.skip_to(next);
+            let keys = match self.contender.judge(&result) {
+                Standing::Holds(token) => {
+                    self.token = token;
+                    return Ok(true);
+                }
+                Standing::Gone => return Ok(false),
+                Standing::Unknown => {
+                    result = txn(cluster, self.contender.look()).await?;
+                    continue;
+                }
+                Standing::Waits(keys) => keys,
+            };
+            let looked = async {
+                before.turn_to(keys, next);
+                tokio::select! {
+                    moved = changed(cluster, &mut before) => moved?,
+                    moved = changed(cluster, &mut self.own) => moved?,
+                }
+                insist_on(cluster, self.contender.look()).await
+            };
+            result = tokio::select! {
+                biased;
+                () = late() => return Err(not_acquired(plan)),
+                looked = looked => looked?,
+            };
+        }
+    }
+
+    /// Takes the lock under a lease that the client renews, and leaves the queue if it does not.
+    pub(crate) async fn take(
+        &mut self,
+        cluster: &impl Ask,
+        plan: &LockPlan,
+    ) -> Result<(), Failure> {
+        match self.wait(cluster, plan, plan.wait.map(|wait| Moment::now().plus(wait))).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(self.removed()),
+            Err(failure) if failure.code == Code::NotAcquired && self.leave(cluster).await? => {
+                Ok(())
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Leaves the queue. True if its turn has come instead: then its key stays with its lease.
+    pub(crate) async fn leave(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
+        // Each round but the last follows the end of a contender before it.
+        loop {
+            let looked = txn(cluster, self.contender.look()).await?;
+            match self.contender.judge(&looked) {
+                Standing::Holds(token) => {
+                    self.token = token;
+                    return Ok(true);
+                }
+                Standing::Waits(_) if !txn(cluster, self.contender.leave()).await?.succeeded => {}
+                Standing::Waits(_) | Standing::Gone => return Ok(false),
+                Standing::Unknown => {}
+            }
+        }
+    }
+
+    fn removed(&self) -> Failure {
+        lost(&format!("its key \"{}\" was removed", printable(self.key())))
+    }
+
+    /// Resolves when the key of a holder is gone.
+    async fn until_removed(&mut self, cluster: &impl Ask) -> Failure {
+        loop {
+            let looked = match changed(cluster, &mut self.own).await {
+                Ok(()) => insist_on(cluster, self.contender.look()).await,
+                Err(failure) => Err(failure),
+            };
+            match looked {
+                Ok(result) if self.contender.judge(&result) == Standing::Gone => {
+                    return self.removed();
+                }
+                Ok(result) => self.own.skip_to(result.revision + 1),
+                Err(failure) if is_passing(&failure) => {}
+                Err(failure) => return lost(&failure.message),
+            }
+        }
+    }
+}
+
+/// A lock that is held under a lease of its own.
+#[derive(Debug)]
+pub(crate) struct Holder {
+    pub(crate) tenure: std::sync::Arc<Tenure>,
+    pub(crate) place: Place,
+    since: Moment,
+}
+
+/// Pauses if a contender should queue again after this failure. A lease or a key that an attempt
+/// has left behind ends by itself.
+async fn retry_after(
+    cluster: &impl Ask,
+    failure: Failure,
+    until: Option<Moment>,
+) -> Result<(), Failure> {
+    if !is_passing(&failure) {
+        return Err(failure);
+    }
+    if cluster.is_one_node() || until.is_some_and(|until| until.left().is_zero()) {
+        let message = format!("the cluster did not serve the lock: {}", failure.message);
+        return Err(Failure::new(
+            Code::NoQuorum,
+            message,
+            "\"paxos status\" shows what is missing",
+        ));
+    }
+    pause().await;
+    Ok(())
+}
+
+impl Holder {
+    /// Waits for the lock. None if `stop` resolves first. Nothing is left in the queue then.
+    pub(crate) async fn acquire(
+        cluster: &impl Ask,
+        (plan, ttl_seconds): (&LockPlan, u64),
+        stop: impl Future<Output = ()>,
+    ) -> Result<Option<Holder>, Failure> {
+        let until = plan.wait.map(|wait| Moment::now().plus(wait));
+        let mut stop = std::pin::pin!(stop);
+        loop {
+            let tenure = tokio::select! {
+                biased;
+                () = &mut stop => return Ok(None),
+                granted = Tenure::grant(cluster, ttl_seconds) => granted,
+            };
+            let tenure = match tenure {
+                Ok(tenure) => tenure,
+                Err(failure) => {
+                    retry_after(cluster, failure, until).await?;
+                    continue;
+                }
+            };
+            let mut place = Place::new(plan, tenure.id);
+            let waiting = async {
+                let holds = place.wait(cluster, plan, until).await?;
+                tenure.fresh().await;
+                Ok(holds)
+            };
+            // A waiter does no harm, so it does not count its lease by its own clock.
+            let waited = tokio::select! {
+                biased;
+                () = &mut stop => None,
+                failure = tenure.renew(cluster) => Some(Err(failure)),
+                holds = waiting => Some(holds),
+            };
+            if waited == Some(Ok(true)) {
+                return Ok(Some(Holder { tenure: tenure.into(), place, since: Moment::now() }));
+            }
+            let _ends_by_its_ttl = tenure.revoke(cluster).await;
+            match waited {
+                None => return Ok(None),
+                Some(Err(failure)) if failure.code != Code::NotFound => {
+                    retry_after(cluster, failure, until).await?;
+                }
+                _ if until.is_some_and(|until| until.left().is_zero()) => {
+                    return Err(not_acquired(plan));
+                }
+                // Its lease has ended, so it queues again.
+                _ => pause().await,
+            }
+        }
+    }
+
+    /// Keeps the lock, and resolves when it must count as lost. Cancelling is safe.
+    pub(crate) async fn keep(&mut self, cluster: &impl Ask) -> Failure {
+        tokio::select! {
+            biased;
+            failure = self.tenure.keep(cluster) => failure,
+            failure = self.place.until_removed(cluster) => failure,
+        }
+    }
+
+    /// Lets the next one in, once `at_least` has passed since the lock was acquired.
+    pub(crate) async fn release(
+        self,
+        cluster: &impl Ask,
+        at_least: Duration,
+    ) -> Result<(), Failure> {
+        while let Some(rest) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
+            match txn(cluster, self.place.contender.stay(whole_seconds(rest))).await {
+                Ok(_) => break,
+                Err(failure) => retry_after(cluster, failure, Some(self.tenure.ends())).await?,
+            }
+        }
+        self.tenure.revoke(cluster).await
+    }
+}
+
+/// Follows the leader of an election.
+#[derive(Debug)]
+pub(crate) struct Observer {
+    name: Bytes,
+    /// None before the first read.
+    changes: Option<Follower>,
+    last: Option<(u64, Bytes)>,
+}
+
+impl Observer {
+    pub(crate) fn new(name: Bytes) -> Observer {
+        Observer { name, changes: None, last: None }
+    }
+
+    /// The leader if it is new, or has another value; its token is its create revision. None if
+    /// something else has changed. The first call does not wait. Cancelling is safe.
+    pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Option<Item>, Failure> {
+        let first = Txn::of(vec![Op::Get(first_of(&self.name))]);
+        let result = match &mut self.changes {
+            None => txn(cluster, first).await?,
+            Some(changes) => {
+                let mut ahead = changes.clone();
+                changed(cluster, &mut ahead).await?;
+                insist_on(cluster, first).await?
+            }
+        };
+        let all = || Follower::new(KeyRange::Prefix(lock_prefix(&self.name)), 0, false);
+        self.changes.get_or_insert_with(all).skip_to(result.revision + 1);
+        let Some(OpResult::Get(mut found)) = result.results.and_then(|mut all| all.pop()) else {
+            return Err(mismatch());
+        };
+        let leader = found.items.pop();
+        let now = leader.as_ref().map(|item| (item.create_revision, item.value.clone()));
+        let is_new = self.last != now;
+        self.last = now;
+        Ok(leader.filter(|_| is_new))
+    }
+}

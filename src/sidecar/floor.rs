@@ -1,0 +1,73 @@
+//! The highest revision that a sidecar has shown. Applications take it for one server, so a local
+//! read must not go back when the sidecar changes to a node that lags.
+
+use crate::wire::client_request::{At, Consistency, Request, Response};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// It belongs to one set of keys, and so to one cluster.
+#[derive(Debug, Default)]
+pub(super) struct Floor {
+    revision: AtomicU64,
+    /// Whether nodes can wait for a revision, as they do from cluster version 4 on.
+    pub(super) is_understood: AtomicBool,
+}
+
+impl Floor {
+    pub(super) fn apply_to(&self, request: &mut Request) {
+        let revision = self.revision.load(Ordering::Relaxed);
+        if revision == 0 || !self.is_understood.load(Ordering::Relaxed) {
+            return;
+        }
+        let at = match request {
+            Request::Get { consistency: Consistency::Local, at, .. } => at,
+            Request::List(scan) if scan.consistency == Consistency::Local => &mut scan.at,
+            // A transaction cannot name a least revision.
+            Request::Txn { txn, .. } => {
+                let (txn, consistency) = (Arc::clone(txn), Consistency::Linearizable);
+                return *request = Request::Txn { txn, consistency };
+            }
+            _ => return,
+        };
+        *at = match *at {
+            At::Newest => At::AtLeast(revision),
+            At::AtLeast(asked) => At::AtLeast(asked.max(revision)),
+            exactly @ At::Revision(_) => exactly,
+        };
+    }
+
+    pub(super) fn raise(&self, response: &Response) {
+        let revision = match response {
+            Response::Written { revision }
+            | Response::Counted { revision, .. }
+            | Response::Deleted { revision, .. } => *revision,
+            Response::Value(stored) => stored.mod_revision,
+            Response::Listed(page) => page.revision,
+            Response::Txn(result) => result.revision,
+            Response::Events(page) => page.events.last().map_or(0, |event| event.revision),
+            Response::Missing | Response::Lease(_) | Response::Leases { .. } => 0,
+        };
+        self.revision.fetch_max(revision, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_read_names_the_highest_revision_once_nodes_understand_that() {
+        let floor = Floor::default();
+        let get = |at| Request::Get { key: "k".into(), consistency: Consistency::Local, at };
+        let sent = |at| {
+            let mut request = get(at);
+            floor.apply_to(&mut request);
+            request
+        };
+        [9, 7].iter().for_each(|revision| floor.raise(&Response::Written { revision: *revision }));
+        assert_eq!(sent(At::Newest), get(At::Newest));
+        floor.is_understood.store(true, Ordering::Relaxed);
+        assert_eq!(sent(At::Newest), get(At::AtLeast(9)));
+        assert_eq!(sent(At::Revision(3)), get(At::Revision(3)));
+    }
+}

@@ -1,0 +1,180 @@
+//! The HTTP method and path of each verb about keys.
+//!
+//! The routes of cluster version 4 are the words of their verb: the rest of the path is an operand,
+//! and the parameter `from_revision` is the flag `--from-revision`.
+
+use super::ask::{HttpCall, Parts, limit, read_delete, read_get, read_list, read_put, request_id};
+use super::target::{KEYS, Query, decode};
+use crate::wire::client_request::{ClientRequest, Kind};
+use crate::wire::failure::Failure;
+use crate::wire::words::data;
+use crate::wire::words::grammar::Sorted;
+use crate::wire::words::recipe::{Meaning, Recipe};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// Where and how one kind of request is asked for.
+pub(super) struct Route {
+    pub(super) method: &'static str,
+    path: &'static str,
+    /// Whether a slash and a key follow the path.
+    has_key: bool,
+    pub(super) read: fn(Parts<'_>) -> Result<Routed, Failure>,
+}
+
+/// What an HTTP request means.
+pub(super) enum Routed {
+    Call(HttpCall),
+    /// With the time for each of its requests.
+    Recipe(Recipe, Duration),
+}
+
+/// Where an operand comes from.
+#[derive(Clone, Copy)]
+enum Source {
+    Word(&'static str),
+    Path,
+    Body,
+    /// A parameter that must be given.
+    Parameter(&'static str),
+    /// The parameter `prefix`, which may be left out for all keys.
+    Prefix,
+}
+
+const WATCH: &[&str] = &["from_revision", "initial", "prev", "progress", "limit"];
+const LEASES: &str = "/v1/lease";
+
+/// The match is exhaustive, so a new request does not compile without its route.
+fn routes_of(kind: Kind) -> Vec<Route> {
+    use Source::{Body, Parameter, Path, Prefix, Word};
+    let at = |method, path, read| Route { method, path, has_key: false, read };
+    let under = |method, path, read| Route { method, path, has_key: true, read };
+    match kind {
+        Kind::Put => vec![under("PUT", KEYS, |parts| read_put(parts).map(Routed::Call))],
+        Kind::Get => vec![under("GET", KEYS, |parts| read_get(parts).map(Routed::Call))],
+        Kind::Delete => vec![
+            under("DELETE", KEYS, |parts| read_delete(parts).map(Routed::Call)),
+            at("DELETE", KEYS, |parts| {
+                words(Kind::Delete, (&[Parameter("prefix")], &["--prefix"]), &["all"], parts)
+            }),
+        ],
+        Kind::List => vec![at("GET", KEYS, |parts| read_list(parts).map(Routed::Call))],
+        Kind::Txn => {
+            vec![at("POST", "/v1/txn", |parts| words(Kind::Txn, (&[Body], &[]), &[], parts))]
+        }
+        Kind::Watch => vec![
+            under("GET", "/v1/watch", |parts| words(Kind::Watch, (&[Path], &[]), WATCH, parts)),
+            at("GET", "/v1/watch", |parts| {
+                words(Kind::Watch, (&[Prefix], &["--prefix"]), WATCH, parts)
+            }),
+        ],
+        Kind::Lease => vec![
+            at("POST", LEASES, |parts| lease(&[Word("grant"), Parameter("ttl")], parts)),
+            at("GET", LEASES, |parts| lease(&[Word("list")], parts)),
+            under("GET", LEASES, |parts| lease(&[Word("show"), Path], parts)),
+            under("PUT", LEASES, |parts| lease(&[Word("renew"), Path], parts)),
+            under("DELETE", LEASES, |parts| lease(&[Word("revoke"), Path], parts)),
+        ],
+        Kind::Compact => vec![at("POST", "/v1/compact", |parts| {
+            words(Kind::Compact, (&[Parameter("revision")], &[]), &[], parts)
+        })],
+        Kind::Lock => vec![under("POST", "/v1/lock", |parts| {
+            words(Kind::Lock, (&[Path], &[]), &["lease", "wait", "holders"], parts)
+        })],
+        Kind::Elect => vec![
+            under("POST", "/v1/election", |parts| {
+                words(Kind::Elect, (&[Path, Body], &[]), &["lease", "wait"], parts)
+            }),
+            under("GET", "/v1/election", |parts| {
+                words(Kind::Elect, (&[Path], &["--observe"]), &["limit"], parts)
+            }),
+        ],
+        Kind::Export => vec![at("GET", "/v1/export", |parts| {
+            words(Kind::Export, (&[Prefix], &[]), &["revision"], parts)
+        })],
+        Kind::Import => vec![at("POST", "/v1/import", |parts| {
+            words(Kind::Import, (&[], &[]), &["with_leased"], parts)
+        })],
+    }
+}
+
+/// The routes at a path, one for each method, and the key in it.
+pub(super) fn routes(path: &str) -> Result<(Vec<Route>, Bytes), Failure> {
+    let (mut routes, mut key) = (Vec::new(), "");
+    for route in Kind::ALL.iter().flat_map(|kind| routes_of(*kind)) {
+        let rest = path.strip_prefix(route.path);
+        let rest = rest.and_then(|rest| rest.strip_prefix('/').or(rest.is_empty().then_some(rest)));
+        if let Some(rest) = rest.filter(|rest| rest.is_empty() != route.has_key) {
+            key = rest;
+            routes.push(route);
+        }
+    }
+    Ok((routes, decode(key, false)?.into()))
+}
+
+fn lease(operands: &[Source], parts: Parts<'_>) -> Result<Routed, Failure> {
+    words(Kind::Lease, (operands, &[]), &[], parts)
+}
+
+/// Reads a request as the words of a verb: these operands, these switches, and a flag for each of
+/// these parameters that is given.
+fn words(
+    kind: Kind,
+    (operands, switches): (&[Source], &[&str]),
+    parameters: &[&'static str],
+    parts: Parts<'_>,
+) -> Result<Routed, Failure> {
+    let verb = data::verb(kind);
+    let of_operands = operands.iter().filter_map(|from| match from {
+        Source::Parameter(name) => Some(*name),
+        Source::Prefix => Some("prefix"),
+        Source::Word(_) | Source::Path | Source::Body => None,
+    });
+    let known: Vec<&str> =
+        of_operands.chain(parameters.iter().copied()).chain(["timeout"]).collect();
+    let query = Query::parse(parts.query, &known)?;
+    let operand = |from: &Source| match *from {
+        Source::Word(word) => Ok(word.into()),
+        Source::Path => Ok(parts.key.to_vec()),
+        Source::Body => Ok(parts.body.to_vec()),
+        Source::Parameter(name) => query.get(name).map(<[u8]>::to_vec).ok_or_else(|| missing(name)),
+        Source::Prefix => Ok(query.get("prefix").unwrap_or_default().to_vec()),
+    };
+    let operands = operands.iter().map(operand).collect::<Result<_, _>>()?;
+    let mut sorted = Sorted { verb: None, flags: Vec::new(), operands };
+    for flag in verb.spec.flags {
+        let name = parameter_of(flag.long);
+        let value = match flag.value {
+            _ if switches.contains(&flag.long) => Some(&[][..]),
+            _ if !parameters.contains(&name.as_str()) => None,
+            Some(_) => query.get(&name),
+            None => query.is_on(&name)?.then_some(&[][..]),
+        };
+        sorted.flags.extend(value.map(|value| (flag, value.to_vec())));
+    }
+    let timeout = limit(&query, parts.timeout)?;
+    let meaning = (verb.parse)(&sorted).map_err(|failure| {
+        let named = |text: String, flag: &(&'static _, _)| {
+            let crate::wire::words::grammar::FlagSpec { long, .. } = flag.0;
+            text.replace(long, &parameter_of(long))
+        };
+        Failure { message: sorted.flags.iter().fold(failure.message, named), ..failure }
+    });
+    Ok(match meaning? {
+        Meaning::Recipe(Recipe::Hold(_)) => return Err(missing("lease")),
+        Meaning::Recipe(recipe) => Routed::Recipe(recipe, timeout),
+        Meaning::Request(request) => {
+            let request_id = parts.headers.idempotency_key.map(request_id).transpose()?;
+            let asked = ClientRequest { request, request_id };
+            Routed::Call(HttpCall { asked, timeout, has_precondition: false })
+        }
+    })
+}
+
+fn parameter_of(flag: &str) -> String {
+    flag.trim_start_matches('-').replace('-', "_")
+}
+
+fn missing(name: &str) -> Failure {
+    Failure::usage(format!("the parameter {name} is missing"), "docs/sidecar.md lists the routes")
+}

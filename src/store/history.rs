@@ -1,0 +1,301 @@
+//! The history: every change of a key since the last compaction, in order.
+//!
+//! It is one list that is only appended to. A change shares its rows with the keys and with other
+//! changes, so a write costs one append. The list is replicated state and lies in snapshots; it
+//! begins with the first change under cluster version 4. See `docs/decisions/0023-history.md`.
+
+use super::engine::{ReadEngine, Row, Space};
+use super::rows::has_layout;
+use crate::paxos::ballot::ClusterTime;
+use bytes::BufMut;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// The first cluster version with history, transactions and leases.
+pub(crate) const HISTORY_VERSION: u16 = 4;
+
+/// Changes in one piece of the list. A write copies one piece while a view shares it.
+const CHUNK_CHANGES: usize = 128;
+
+/// Memory of a change beside its key and the replaced row: its place in the list, and what the
+/// allocator adds to both.
+const CHANGE_OVERHEAD: u64 = 128;
+
+/// Pieces that one step frees: less than a millisecond of work.
+const CHUNKS_FREED_MAX: usize = 32;
+
+/// One change of one key.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KeyChange {
+    pub(crate) revision: u64,
+    pub(crate) time: ClusterTime,
+    pub(crate) key: Arc<[u8]>,
+    /// The client that asked; empty where a lease ran out.
+    pub(crate) user: Arc<str>,
+    pub(crate) before: Option<Row>,
+    /// None for a deletion.
+    pub(crate) after: Option<Row>,
+}
+
+impl KeyChange {
+    fn bytes(&self) -> u64 {
+        (self.key.len() + self.before.as_ref().map_or(0, |row| row.len())) as u64
+    }
+}
+
+/// A change, and the bytes of all that this list took in before it.
+type Counted = (u64, KeyChange);
+
+/// See the module's documentation. A clone is cheap, and never changes.
+#[derive(Debug, Clone)]
+pub(crate) struct History {
+    chunks: Arc<VecDeque<Arc<Vec<Counted>>>>,
+    /// Changes at the front that are compacted, and how many of them hold no memory any more.
+    compacted: usize,
+    freed: usize,
+    /// Changes in `chunks`.
+    length: usize,
+    bytes_taken_in: u64,
+    /// The oldest revision that can be read.
+    oldest: u64,
+    /// The first revision whose changes are kept: `oldest`, or the next.
+    first: u64,
+}
+
+impl History {
+    /// Nothing is known of the changes up to this revision.
+    pub(crate) fn after(revision: u64) -> History {
+        History {
+            chunks: Arc::default(),
+            compacted: 0,
+            freed: 0,
+            length: 0,
+            bytes_taken_in: 0,
+            oldest: revision,
+            first: revision.saturating_add(1),
+        }
+    }
+
+    /// The oldest revision that can be read.
+    pub(crate) fn oldest(&self) -> u64 {
+        self.oldest
+    }
+
+    /// The first revision whose changes are kept.
+    pub(crate) fn first(&self) -> u64 {
+        self.first
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.length - self.compacted
+    }
+
+    fn counted(&self, index: usize) -> Option<&Counted> {
+        let at = self.compacted + index;
+        self.chunks.get(at / CHUNK_CHANGES)?.get(at % CHUNK_CHANGES)
+    }
+
+    pub(crate) fn get(&self, index: usize) -> Option<&KeyChange> {
+        self.counted(index).map(|(_, change)| change)
+    }
+
+    /// The changes from this index on.
+    pub(crate) fn from(&self, index: usize) -> impl Iterator<Item = &KeyChange> {
+        (index..).map_while(|index| self.get(index))
+    }
+
+    /// The first index at which `is_before` no longer holds.
+    pub(crate) fn partition(&self, is_before: impl Fn(usize, &KeyChange) -> bool) -> usize {
+        let holds = |index| self.get(index).is_some_and(|change| is_before(index, change));
+        // From the end, in doubling steps: most questions are about the last few changes.
+        let (mut low, mut high, mut step) = (0, self.len(), 1);
+        while low < high {
+            let at = high.saturating_sub(step).max(low.midpoint(high));
+            (low, high) = if holds(at) { (at + 1, high) } else { (low, at) };
+            step = step.saturating_mul(2);
+        }
+        low
+    }
+
+    /// The index of the first change at this revision or a later one.
+    pub(crate) fn index_of(&self, revision: u64) -> usize {
+        self.partition(|_, change| change.revision < revision)
+    }
+
+    /// Bytes of the keys and of the replaced rows from this index on.
+    pub(crate) fn bytes_from(&self, index: usize) -> u64 {
+        self.counted(index).map_or(0, |(before, _)| self.bytes_taken_in - before)
+    }
+
+    /// Memory of the changes from this index on; equal at equal slots on every node.
+    pub(crate) fn memory_from(&self, index: usize) -> u64 {
+        self.bytes_from(index) + self.len().saturating_sub(index) as u64 * CHANGE_OVERHEAD
+    }
+
+    pub(super) fn push(&mut self, mut change: KeyChange) {
+        if self.length.is_multiple_of(CHUNK_CHANGES) {
+            // A node that replays its log has no ticks.
+            self.free_chunks(2);
+            Arc::make_mut(&mut self.chunks).push_back(Arc::new(Vec::with_capacity(CHUNK_CHANGES)));
+        }
+        let last = Arc::make_mut(&mut self.chunks).back_mut().expect("one was added");
+        let last = Arc::make_mut(last);
+        if let Some((_, before)) = last.last().filter(|(_, before)| before.user == change.user) {
+            change.user = Arc::clone(&before.user);
+        }
+        let taken_in = self.bytes_taken_in;
+        self.bytes_taken_in += change.bytes();
+        self.length += 1;
+        last.push((taken_in, change));
+    }
+
+    /// Drops the changes before revision `first`, in a store at `revision`. Their memory is freed
+    /// later.
+    pub(super) fn compact(&mut self, first: u64, revision: u64) {
+        self.first = self.first.max(first.min(revision.saturating_add(1)));
+        self.oldest = self.oldest.max(first.min(revision));
+        self.compacted += self.index_of(self.first + u64::from(planted!(CompactsTooMuch)));
+    }
+
+    /// Whether compacted changes still hold memory.
+    pub(crate) fn has_garbage(&self) -> bool {
+        self.freed < self.compacted
+    }
+
+    /// Frees some of them.
+    pub(super) fn free(&mut self) {
+        self.free_chunks(CHUNKS_FREED_MAX);
+        if self.has_garbage() && self.compacted < CHUNK_CHANGES {
+            let chunk = Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[0]);
+            chunk[self.freed..self.compacted].fill(Counted::default());
+            self.freed = self.compacted;
+        }
+    }
+
+    fn free_chunks(&mut self, most: usize) {
+        let whole = (self.compacted / CHUNK_CHANGES).min(most);
+        if whole > 0 {
+            Arc::make_mut(&mut self.chunks).drain(..whole);
+            self.compacted -= whole * CHUNK_CHANGES;
+            self.length -= whole * CHUNK_CHANGES;
+            self.freed = 0;
+        }
+    }
+
+    /// Appends row `index` of a snapshot: the bounds, and then one for each change. False if there
+    /// is no such row. All numbers are big-endian.
+    ///
+    /// ```text
+    /// bounds   oldest u64 | first u64
+    /// change   revision u64 | time u64 | is a put u8 | user's length u16 | key's length u16
+    ///          | user | key | the replaced row, if there was one
+    /// ```
+    pub(crate) fn encode_row(&self, index: usize, out: &mut Vec<u8>) -> bool {
+        let Some(at) = index.checked_sub(1) else {
+            out.put_u64(self.oldest);
+            out.put_u64(self.first);
+            return true;
+        };
+        let Some(change) = self.get(at) else { return false };
+        out.put_u64(change.revision);
+        out.put_u64(change.time.0);
+        out.put_u8(u8::from(change.after.is_some()));
+        for length in [change.user.len(), change.key.len()] {
+            out.put_u16(u16::try_from(length).expect("names and keys have a few kibibytes"));
+        }
+        out.put_slice(change.user.as_bytes());
+        out.put_slice(&change.key);
+        out.put_slice(change.before.as_deref().unwrap_or_default());
+        true
+    }
+}
+
+/// Reads the rows of [`History::encode_row`] back. They are not trusted.
+#[derive(Debug, Default)]
+pub(crate) struct HistoryLoader {
+    bounds: Option<(u64, u64)>,
+    last_revision: u64,
+    changes: Vec<KeyChange>,
+}
+
+fn number<const N: usize>(row: &mut &[u8]) -> Option<[u8; N]> {
+    row.split_off(..N)?.try_into().ok()
+}
+
+impl HistoryLoader {
+    /// Takes in the next row, or only checks it. None if it is not one.
+    pub(crate) fn add(&mut self, mut row: &[u8], is_kept: bool) -> Option<()> {
+        let [first, second] = [number(&mut row)?, number(&mut row)?].map(u64::from_be_bytes);
+        if self.bounds.is_none() {
+            (self.bounds, self.last_revision) = (Some((first, second)), second);
+            return (row.is_empty() && second.checked_sub(first)? <= 1).then_some(());
+        }
+        let (revision, time, [is_put]) = (first, ClusterTime(second), number(&mut row)?);
+        let [user, key] = [number(&mut row)?, number(&mut row)?].map(u16::from_be_bytes);
+        let user = std::str::from_utf8(row.split_off(..usize::from(user))?).ok()?;
+        let key = row.split_off(..usize::from(key))?;
+        let has_row = has_layout(Space::Keys, key, row);
+        if revision < self.last_revision || is_put > 1 || !(has_row || row.len() < is_put.into()) {
+            return None;
+        }
+        self.last_revision = revision;
+        if is_kept {
+            let (before, after) = (has_row.then(|| row.into()), (is_put == 1).then(Row::default));
+            let (key, user) = (key.into(), user.into());
+            self.changes.push(KeyChange { revision, time, key, user, before, after });
+        }
+        Some(())
+    }
+
+    /// Links each change to the row that it wrote, which a later change replaced or `keys` has.
+    pub(crate) fn finish(
+        mut self,
+        keys: &impl ReadEngine,
+        revision: u64,
+    ) -> Result<History, &'static str> {
+        const MISFIT: &str = "the history does not fit the keys";
+        let Some((oldest, first)) = self.bounds else { return Ok(History::after(revision)) };
+        if oldest > revision || self.changes.last().is_some_and(|last| last.revision > revision) {
+            return Err(MISFIT);
+        }
+        let mut later: BTreeMap<&[u8], &Option<Row>> = BTreeMap::new();
+        for KeyChange { key, before, after, .. } in self.changes.iter_mut().rev() {
+            let written = later.insert(key, before).cloned();
+            let written = written.unwrap_or_else(|| keys.shared(Space::Keys, key));
+            if written.is_some() != after.is_some() {
+                return Err(MISFIT);
+            }
+            *after = written;
+        }
+        let mut history = History { oldest, first, ..History::after(0) };
+        self.changes.into_iter().for_each(|change| history.push(change));
+        Ok(history)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_holds_at_once_and_memory_follows() {
+        let row: Row = Arc::from(&[0; 30][..]);
+        let mut history = History::after(0);
+        for revision in 1..=10_000 {
+            let before = Some(Arc::clone(&row));
+            history.push(KeyChange { revision, before, ..KeyChange::default() });
+        }
+        let view = history.clone();
+        history.compact(9_991, 10_000);
+        assert_eq!((history.len(), history.get(0).unwrap().revision), (10, 9_991));
+        assert_eq!(history.memory_from(0), 10 * (30 + CHANGE_OVERHEAD));
+        assert_eq!((view.len(), view.index_of(5_000)), (10_000, 4_999));
+        drop(view);
+        while history.has_garbage() {
+            history.free();
+        }
+        assert_eq!(Arc::strong_count(&row), 11);
+        history.compact(10_001, 10_000);
+        assert_eq!((history.len(), history.oldest(), history.first()), (0, 10_000, 10_001));
+    }
+}

@@ -1,0 +1,312 @@
+//! Leases: keys that end together, unless a client keeps renewing them.
+//!
+//! Leases run on *lease time*: replicated time, in which a gap between two stamps counts as
+//! [`GAP_MAX`] at most. So a lease never ends early, an election does not reset it, and an outage
+//! takes little from it.
+//!
+//! Their rows lie in the meta space, and sort before its others:
+//!
+//! ```text
+//! 1 | due u64 | id      nothing             in the order in which leases end
+//! 2 | id                seconds u64 | due u64
+//! 3 | id | key          nothing             the keys of each lease
+//! "leases"              count | next id | skipped time | how many ran out
+//! ```
+
+use super::draft::Draft;
+use super::engine::{ReadEngine, Space};
+use super::range::{KeyRange, LeaseId};
+use super::refusal::Refusal;
+use super::rows::{decode_pair, pair_key};
+use crate::paxos::ballot::ClusterTime;
+use bytes::Bytes;
+use std::ops::Bound;
+
+const SECOND: u64 = 1_000_000_000;
+
+/// The most that one gap between two stamps takes from a lease, in nanoseconds.
+pub const GAP_MAX: u64 = 2 * SECOND;
+
+/// A shorter lease gets so many seconds: one outage could take all of them.
+pub const TTL_SECONDS_MIN: u64 = 2;
+
+/// The longest lease, as in etcd: its nanoseconds fit into 63 bits.
+pub const TTL_SECONDS_MAX: u64 = 9_000_000_000;
+
+/// One slot ends no more leases once it has changed so many rows: about two milliseconds of work.
+const ROWS_ENDED_MAX: usize = 2048;
+
+const DUE: u8 = 1;
+const LEASE: u8 = 2;
+const ATTACHED: u8 = 3;
+
+pub(super) const TOTALS_KEY: Bytes = Bytes::from_static(b"leases");
+
+/// Memory that the rows of a lease take, and that of an attached key beside the key's own bytes.
+pub(crate) const LEASE_MEMORY: u64 = 320;
+pub(crate) const ATTACHED_MEMORY: u64 = 150;
+
+/// What is known of a lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeaseInfo {
+    /// Its id.
+    pub id: LeaseId,
+    /// What a renewal gives it.
+    pub ttl_seconds: u64,
+    /// What it has left, rounded down.
+    pub remaining_seconds: u64,
+    /// Its keys, if they were asked for.
+    pub keys: Vec<Bytes>,
+    /// Whether it has more keys than fit into an answer.
+    pub more_keys: bool,
+}
+
+impl LeaseInfo {
+    /// Just granted or renewed.
+    pub(crate) fn fresh(id: LeaseId, ttl_seconds: u64) -> LeaseInfo {
+        let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
+        let (remaining_seconds, keys) = (ttl_seconds, Vec::new());
+        LeaseInfo { id, ttl_seconds, remaining_seconds, keys, more_keys: false }
+    }
+}
+
+/// Leases that one node renews in one slot. It has no session and no outcome.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Renewal {
+    /// The node's incarnation, and its number for this batch.
+    pub(crate) batch: (u64, u64),
+    pub(crate) leases: Vec<LeaseId>,
+}
+
+/// The sums over all leases.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct LeaseTotals {
+    pub(crate) count: u64,
+    /// The last id that the cluster picked.
+    last_id: u64,
+    /// Replicated time that did not count for leases.
+    skipped: u64,
+    /// Leases that ran out.
+    pub(crate) expired: u64,
+}
+
+impl LeaseTotals {
+    pub(super) fn of(engine: &impl ReadEngine) -> LeaseTotals {
+        let decode = |row: &[u8]| (decode_pair(row), decode_pair(&row[16..]));
+        let row = engine.peek(Space::Meta, &TOTALS_KEY, decode);
+        let ((count, last_id), (skipped, expired)) = row.unwrap_or_default();
+        LeaseTotals { count, last_id, skipped, expired }
+    }
+
+    pub(super) fn encode(self) -> Bytes {
+        [self.count, self.last_id, self.skipped, self.expired].map(u64::to_be_bytes).concat().into()
+    }
+
+    /// Lease time at this replicated time.
+    pub(super) fn time(self, time: ClusterTime) -> u64 {
+        time.0.saturating_sub(self.skipped)
+    }
+}
+
+/// Whether a row of the meta space can be read; none if it is no row of leases.
+pub(super) fn has_layout(key: &[u8], value: &[u8]) -> Option<bool> {
+    match key.first() {
+        Some(&DUE) => Some(key.len() == 17 && value.is_empty()),
+        Some(&LEASE) => Some(key.len() == 9 && value.len() == 16),
+        Some(&ATTACHED) => Some(key.len() > 9 && value.is_empty()),
+        _ => (*key == TOTALS_KEY).then_some(value.len() == 32),
+    }
+}
+
+fn row_key(kind: u8, id: LeaseId, rest: &[u8]) -> Bytes {
+    [&[kind][..], &id.0.to_be_bytes(), rest].concat().into()
+}
+
+fn due_key(due: u64, id: LeaseId) -> Bytes {
+    [&[DUE][..], &due.to_be_bytes(), &id.0.to_be_bytes()].concat().into()
+}
+
+fn decode_due(key: &[u8]) -> Option<(u64, LeaseId)> {
+    let (due, id) = decode_pair(key.strip_prefix(&[DUE])?);
+    Some((due, LeaseId(id.cast_signed())))
+}
+
+/// The lease time at which the next lease ends.
+pub(super) fn next_due(engine: &impl ReadEngine) -> Option<u64> {
+    engine.peek_first(Space::Meta, decode_due).flatten().map(|(due, _)| due)
+}
+
+/// The lease's seconds, and the lease time at which it ends.
+pub(super) fn lease(engine: &impl ReadEngine, id: LeaseId) -> Option<(u64, u64)> {
+    engine.peek(Space::Meta, &row_key(LEASE, id, &[]), decode_pair)
+}
+
+/// What is known of a lease, but for its keys.
+pub(super) fn info(engine: &impl ReadEngine, id: LeaseId, now: ClusterTime) -> Option<LeaseInfo> {
+    let (seconds, due) = lease(engine, id)?;
+    let remaining_seconds = due.saturating_sub(LeaseTotals::of(engine).time(now)) / SECOND;
+    Some(LeaseInfo { remaining_seconds, ..LeaseInfo::fresh(id, seconds) })
+}
+
+/// What follows `prefix` in the keys of the meta space that have it.
+fn under(engine: &impl ReadEngine, prefix: Bytes) -> impl Iterator<Item = Bytes> {
+    // In pages, because a range borrows the key at which it begins.
+    const PAGE_ROWS: usize = 256;
+    let (start, length) = (prefix.clone(), prefix.len());
+    let page = move |from: Bound<&[u8]>| -> Vec<Bytes> {
+        let keys = engine.range(Space::Meta, from).map(|(key, _)| key);
+        keys.take_while(|key| key.starts_with(&prefix)).take(PAGE_ROWS).collect()
+    };
+    let first = page(Bound::Included(&start));
+    let pages = std::iter::successors(Some(first), move |last| {
+        last.get(PAGE_ROWS - 1).map(|key| page(Bound::Excluded(key)))
+    });
+    pages.flatten().map(move |key| key.slice(length..))
+}
+
+/// All leases.
+pub(super) fn all(engine: &impl ReadEngine) -> impl Iterator<Item = LeaseId> {
+    let ids = under(engine, Bytes::from_static(&[LEASE]));
+    ids.map(|id| LeaseId(super::rows::decode_number(&id).cast_signed()))
+}
+
+/// The keys of a lease, in order.
+pub(super) fn keys(engine: &impl ReadEngine, id: LeaseId) -> impl Iterator<Item = Bytes> {
+    under(engine, row_key(ATTACHED, id, &[]))
+}
+
+impl<E: ReadEngine> Draft<'_, E> {
+    /// Replicated time goes on to this stamp.
+    pub(super) fn pass_time(&mut self, stamp: ClusterTime) {
+        let gap = stamp.0.saturating_sub(self.meta.time.0);
+        if self.leases.count > 0 && !planted!(OutageUsesLeases) {
+            self.leases.skipped += gap.saturating_sub(GAP_MAX);
+        }
+        self.meta.time = self.meta.time.max(stamp);
+    }
+
+    fn lease_time(&self) -> u64 {
+        self.leases.time(self.meta.time)
+    }
+
+    fn lease(&self, id: LeaseId) -> Option<(u64, u64)> {
+        self.peek(Space::Meta, &row_key(LEASE, id, &[]), decode_pair)
+    }
+
+    /// Ends some of the leases whose time has come, each of them whole.
+    pub(super) fn expire_leases(&mut self) {
+        let (engine, now) = (self.before(), self.lease_time());
+        if self.leases.count == 0 || next_due(engine).is_none_or(|due| due > now) {
+            return;
+        }
+        let rows = engine.range(Space::Meta, Bound::Unbounded);
+        for (_, id) in rows.map_while(|(key, _)| decode_due(&key).filter(|(due, _)| *due <= now)) {
+            if self.changed_rows() >= ROWS_ENDED_MAX || planted!(LeasesNeverEnd) {
+                return;
+            }
+            self.lives(id);
+        }
+    }
+
+    /// Whether the lease exists. One that is due ends first: it is never said to be gone while its
+    /// keys can be read.
+    pub(super) fn lives(&mut self, id: LeaseId) -> bool {
+        let Some((_, due)) = self.lease(id) else { return false };
+        if due > self.lease_time() {
+            return true;
+        }
+        self.end_lease(id, due);
+        self.leases.expired += 1;
+        self.end_own_revision();
+        false
+    }
+
+    /// Its keys go in one revision.
+    fn end_lease(&mut self, id: LeaseId, due: u64) {
+        self.index_changes();
+        let prefix = row_key(ATTACHED, id, &[]);
+        let attached = self.rows(Space::Meta, &KeyRange::Prefix(prefix.clone()));
+        self.meta.revision += u64::from(!attached.is_empty());
+        for (row, _) in attached {
+            let key = row.slice(prefix.len()..);
+            self.delete(Space::Meta, row);
+            if self.peek(Space::Keys, &key, |_| ()).is_some() {
+                self.meta.keys -= 1;
+                self.delete(Space::Keys, key);
+            }
+        }
+        self.delete(Space::Meta, row_key(LEASE, id, &[]));
+        self.delete(Space::Meta, due_key(due, id));
+        self.leases.count = self.leases.count.saturating_sub(1);
+    }
+
+    fn start_lease(&mut self, id: LeaseId, seconds: u64) {
+        let early = u64::from(planted!(LeaseEndsEarly));
+        let due = self.lease_time().saturating_add((seconds - early).saturating_mul(SECOND));
+        self.put(Space::Meta, row_key(LEASE, id, &[]), pair_key(seconds, due));
+        self.put(Space::Meta, due_key(due, id), Bytes::new());
+    }
+
+    /// A new lease, under this id or one that the cluster picks.
+    pub(super) fn grant(&mut self, id: Option<LeaseId>, seconds: u64) -> Result<LeaseId, Refusal> {
+        let id = match id {
+            Some(id) if self.lives(id) => return Err(Refusal::LeaseExists),
+            Some(id) => id,
+            None => loop {
+                self.leases.last_id += 1;
+                let id = LeaseId(self.leases.last_id.cast_signed());
+                if self.lease(id).is_none() {
+                    break id;
+                }
+            },
+        };
+        self.start_lease(id, seconds.max(TTL_SECONDS_MIN));
+        self.leases.count += 1;
+        Ok(id)
+    }
+
+    pub(super) fn revoke(&mut self, id: LeaseId) -> Result<u64, Refusal> {
+        let (_, due) = self.lives(id).then(|| self.lease(id)).flatten().ok_or(Refusal::NoLease)?;
+        self.end_lease(id, due);
+        Ok(self.meta.revision)
+    }
+
+    /// Gives each of these leases its whole time again, unless it has ended.
+    pub(super) fn renew(&mut self, leases: &[LeaseId]) {
+        self.index_changes();
+        for id in leases {
+            if self.lives(*id) && !planted!(RenewalIgnored) {
+                self.restart_lease(*id);
+            }
+        }
+    }
+
+    fn restart_lease(&mut self, id: LeaseId) {
+        if let Some((seconds, due)) = self.lease(id) {
+            self.delete(Space::Meta, due_key(due, id));
+            self.start_lease(id, seconds.max(TTL_SECONDS_MIN));
+        }
+    }
+
+    /// After a restore or a recovery: holders may have renewed in writes that are lost, and ids may
+    /// have been given out there.
+    pub(super) fn restart_leases(&mut self) {
+        self.index_changes();
+        self.leases.last_id = self.leases.last_id.max(self.meta.revision);
+        all(self.before()).for_each(|id| self.restart_lease(id));
+    }
+
+    /// The key moves from one lease to another.
+    pub(super) fn attach(&mut self, key: &[u8], from: Option<LeaseId>, to: Option<LeaseId>) {
+        if from == to {
+            return;
+        }
+        if let Some(id) = from.filter(|_| !planted!(KeyStaysAttached)) {
+            self.delete(Space::Meta, row_key(ATTACHED, id, key));
+        }
+        if let Some(id) = to {
+            self.put(Space::Meta, row_key(ATTACHED, id, key), Bytes::new());
+        }
+    }
+}

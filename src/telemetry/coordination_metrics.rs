@@ -1,0 +1,42 @@
+//! Metrics of the history, of watches and of leases. All are 0 on a node without a store.
+
+use super::metrics::register;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+/// Set by the node's loop; `paxos status` reads them too.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CoordinationMetrics {
+    pub(crate) history_bytes: Gauge,
+    pub(crate) history_bytes_max: Gauge,
+    pub(crate) history_seconds: Gauge,
+    pub(crate) history_short: Gauge,
+    pub(crate) history_oldest_revision: Gauge,
+    pub(crate) watchers: Gauge,
+    pub(crate) watchers_lagging: Gauge,
+    pub(crate) leases: Gauge,
+    pub(crate) leases_expired: Counter,
+}
+
+impl CoordinationMetrics {
+    pub(super) fn register(&self, r: &mut Registry) {
+        for (name, help, gauge) in [
+            ("history_bytes", "memory that the history takes", &self.history_bytes),
+            ("history_bytes_max", "memory that it may take", &self.history_bytes_max),
+            ("history_seconds", "age of its oldest change", &self.history_seconds),
+            ("history_short", "whether memory keeps it below five minutes", &self.history_short),
+            (
+                "history_oldest_revision",
+                "the first that can be read",
+                &self.history_oldest_revision,
+            ),
+            ("watchers", "watches at this node", &self.watchers),
+            ("watchers_lagging", "watches more than five seconds behind", &self.watchers_lagging),
+            ("leases", "leases in the cluster", &self.leases),
+        ] {
+            register(r, name, help, gauge);
+        }
+        register(r, "leases_expired", "leases that ran out", &self.leases_expired);
+    }
+}

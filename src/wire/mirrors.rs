@@ -1,0 +1,303 @@
+//! The one encoding of requests and responses from cluster version 4 on.
+//!
+//! Frames ([`super::rpc`]) and commands ([`super::log::command`]) have released layouts for put,
+//! get, delete and list, and keep writing those. Everything newer is carried as the mirrors here
+//! encode it. A mirror lists every variant, so a new request does not compile without its encoding.
+//! Variants are encoded by name; their fields keep their order.
+
+use crate::store::command::Condition;
+use crate::store::events::{Event, Events, Poll, Position};
+use crate::store::leases::LeaseInfo;
+use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
+use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
+use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
+use crate::store::view::KeyValue;
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::sync::Arc;
+
+/// A type with a mirror, or a container of one.
+trait Mirrored: Sized {
+    fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error>;
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
+}
+
+/// Lets serde's own containers hold it.
+struct Through<T>(T);
+
+impl<T: Mirrored> Serialize for Through<&T> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.0.write(to)
+    }
+}
+
+impl<'de, T: Mirrored> Deserialize<'de> for Through<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Through<T>, D::Error> {
+        T::read(from).map(Through)
+    }
+}
+
+impl<T: Mirrored> Mirrored for Vec<T> {
+    fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self.iter().map(Through))
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+        Ok(Vec::<Through<T>>::deserialize(from)?.into_iter().map(|one| one.0).collect())
+    }
+}
+
+impl<T: Mirrored> Mirrored for Option<T> {
+    fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.as_ref().map(Through).serialize(to)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
+        Ok(Option::<Through<T>>::deserialize(from)?.map(|one| one.0))
+    }
+}
+
+impl Mirrored for Arc<Txn> {
+    fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        Txn::write(self, to)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Txn>, D::Error> {
+        Txn::read(from).map(Arc::new)
+    }
+}
+
+impl Mirrored for Arc<str> {
+    fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<str>, D::Error> {
+        String::deserialize(from).map(Arc::from)
+    }
+}
+
+/// For `#[serde(with = "via")]`.
+mod via {
+    use super::{Deserializer, Mirrored, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(it: &impl Mirrored, to: S) -> Result<S::Ok, S::Error> {
+        it.write(to)
+    }
+
+    pub(super) fn deserialize<'de, T: Mirrored, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        T::read(from)
+    }
+}
+
+/// `enum Mirror for Type = "Type" { … }`, or the same with `struct`.
+macro_rules! mirrors {
+    ($($sight:vis enum $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(
+        #[derive(Serialize, Deserialize)]
+        #[serde(remote = $name)]
+        $sight enum $mirror $body
+        mirrors!($mirror, $kind);
+    )*};
+    ($(struct $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(
+        #[derive(Serialize, Deserialize)]
+        #[serde(remote = $name)]
+        struct $mirror $body
+        mirrors!($mirror, $kind);
+    )*};
+    ($mirror:ident, $kind:ty) => {
+        impl Mirrored for $kind {
+            fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                $mirror::serialize(self, to)
+            }
+
+            fn read<'de, D: Deserializer<'de>>(from: D) -> Result<$kind, D::Error> {
+                $mirror::deserialize(from)
+            }
+        }
+    };
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "LeaseId")]
+struct LeaseIdMirror(i64);
+mirrors!(LeaseIdMirror, LeaseId);
+
+mirrors! {
+    pub(super) enum RequestMirror for Request = "Request" {
+        Put {
+            key: Bytes,
+            value: Bytes,
+            #[serde(with = "via")] condition: Condition,
+            #[serde(with = "via")] lease: Attach,
+        },
+        Get {
+            key: Bytes,
+            #[serde(with = "via")] consistency: Consistency,
+            #[serde(with = "via")] at: At,
+        },
+        Delete { key: Bytes, #[serde(with = "via")] condition: Condition },
+        List(#[serde(with = "via")] Scan),
+        DeleteRange(#[serde(with = "via")] KeyRange),
+        Txn {
+            #[serde(with = "via")] txn: Arc<Txn>,
+            #[serde(with = "via")] consistency: Consistency,
+        },
+        Watch(#[serde(with = "via")] Poll),
+        GrantLease { #[serde(with = "via")] id: Option<LeaseId>, ttl_seconds: u64 },
+        RenewLease(#[serde(with = "via")] LeaseId),
+        RevokeLease(#[serde(with = "via")] LeaseId),
+        ShowLease { #[serde(with = "via")] id: LeaseId, keys: bool },
+        ListLeases,
+        Compact(u64),
+    }
+
+    pub(super) enum ResponseMirror for Response = "Response" {
+        Written { revision: u64 },
+        Value(#[serde(with = "via")] KeyValue),
+        Missing,
+        Listed(#[serde(with = "via")] Page),
+        Counted { count: u64, revision: u64 },
+        Deleted { count: Option<u64>, revision: u64 },
+        Txn(#[serde(with = "via")] TxnResult),
+        Events(#[serde(with = "via")] Events),
+        Lease(#[serde(with = "via")] LeaseInfo),
+        Leases { #[serde(with = "via")] leases: Vec<LeaseInfo>, count: u64 },
+    }
+
+    enum ConditionMirror for Condition = "Condition" { Always, Absent, Value(Bytes), Revision(u64) }
+    enum ConsistencyMirror for Consistency = "Consistency" { Local, Linearizable }
+    enum AtMirror for At = "At" { Newest, AtLeast(u64), Revision(u64) }
+    enum DetailMirror for Detail = "Detail" { Values, Keys, Count }
+    enum SortByMirror for SortBy = "SortBy" { Key, Version, CreateRevision, Revision, Value }
+    enum RelationMirror for Relation = "Relation" { Equal, NotEqual, Less, Greater }
+
+    enum KeyRangeMirror for KeyRange = "KeyRange" {
+        Key(Bytes),
+        Prefix(Bytes),
+        Between(Bytes, Bytes),
+        From(Bytes),
+    }
+
+    enum AttachMirror for Attach = "Attach" {
+        None,
+        Lease(#[serde(with = "via")] LeaseId),
+        Ttl(u64),
+        Keep,
+    }
+
+    enum TargetMirror for Target = "Target" {
+        Revision(u64),
+        CreateRevision(u64),
+        Version(u64),
+        Value(Bytes),
+        Lease(#[serde(with = "via")] LeaseId),
+    }
+
+    enum OpMirror for Op = "Op" {
+        Put {
+            key: Bytes,
+            value: Option<Bytes>,
+            #[serde(with = "via")] lease: Attach,
+            previous: bool,
+        },
+        Delete { #[serde(with = "via")] keys: KeyRange, previous: bool },
+        Get(#[serde(with = "via")] RangeRead),
+        Txn(#[serde(with = "via")] Txn),
+    }
+
+    enum OpResultMirror for OpResult = "OpResult" {
+        Put { #[serde(with = "via")] previous: Option<Item> },
+        Delete { count: u64, #[serde(with = "via")] previous: Vec<Item> },
+        Get(#[serde(with = "via")] Items),
+        Txn { succeeded: bool, #[serde(with = "via")] results: Vec<OpResult> },
+    }
+}
+
+mirrors! {
+    struct ScanMirror for Scan = "Scan" {
+        prefix: Bytes,
+        after: Option<Bytes>,
+        limit: Option<u64>,
+        #[serde(with = "via")] detail: Detail,
+        #[serde(with = "via")] consistency: Consistency,
+        #[serde(with = "via")] at: At,
+    }
+
+    struct TxnMirror for Txn = "Txn" {
+        #[serde(with = "via")] compares: Vec<Compare>,
+        #[serde(with = "via")] then: Vec<Op>,
+        #[serde(with = "via")] otherwise: Vec<Op>,
+    }
+
+    struct CompareMirror for Compare = "Compare" {
+        #[serde(with = "via")] keys: KeyRange,
+        #[serde(with = "via")] relation: Relation,
+        #[serde(with = "via")] target: Target,
+    }
+
+    struct RangeReadMirror for RangeRead = "RangeRead" {
+        #[serde(with = "via")] keys: KeyRange,
+        after: Option<Bytes>,
+        revision: Option<u64>,
+        limit: Option<u64>,
+        #[serde(with = "via")] detail: Detail,
+        #[serde(with = "via")] sort_by: SortBy,
+        descending: bool,
+        created: (u64, u64),
+        changed: (u64, u64),
+    }
+
+    struct PollMirror for Poll = "Poll" {
+        watcher: u64,
+        #[serde(with = "via")] keys: KeyRange,
+        #[serde(with = "via")] from: Position,
+        previous: bool,
+        wait_millis: u64,
+    }
+
+    struct PositionMirror for Position = "Position" { revision: u64, offset: u64 }
+
+    struct KeyValueMirror for KeyValue = "KeyValue" {
+        value: Bytes, create_revision: u64, mod_revision: u64, version: u64
+    }
+
+    struct RecordMirror for Record = "Record" {
+        key: Bytes, value: Option<Bytes>, revision: u64, create_revision: u64, version: u64
+    }
+
+    struct PageMirror for Page = "Page" {
+        revision: u64, #[serde(with = "via")] items: Vec<Record>, more: bool
+    }
+
+    struct ItemMirror for Item = "Item" {
+        key: Bytes, value: Bytes, revision: u64, create_revision: u64, version: u64,
+        #[serde(with = "via")] lease: Option<LeaseId>,
+    }
+
+    struct ItemsMirror for Items = "Items" {
+        #[serde(with = "via")] items: Vec<Item>, count: u64, more: bool
+    }
+
+    struct TxnResultMirror for TxnResult = "TxnResult" {
+        succeeded: bool, revision: u64, #[serde(with = "via")] results: Option<Vec<OpResult>>
+    }
+
+    struct EventMirror for Event = "Event" {
+        key: Bytes,
+        revision: u64,
+        #[serde(with = "via")] item: Option<Item>,
+        #[serde(with = "via")] previous: Option<Item>,
+        #[serde(with = "via")] user: Arc<str>,
+    }
+
+    struct EventsMirror for Events = "Events" {
+        #[serde(with = "via")] events: Vec<Event>, #[serde(with = "via")] next: Position
+    }
+
+    struct LeaseInfoMirror for LeaseInfo = "LeaseInfo" {
+        #[serde(with = "via")] id: LeaseId,
+        ttl_seconds: u64, remaining_seconds: u64, keys: Vec<Bytes>, more_keys: bool
+    }
+}

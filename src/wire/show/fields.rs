@@ -1,0 +1,82 @@
+//! A JSON object whose fields keep their order. It shares keys and values with the store.
+
+use super::answer::write_bytes;
+use bytes::Bytes;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+
+/// See the module's documentation.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(crate) struct Fields(Vec<(&'static str, Field)>);
+
+/// The value of a field.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Field {
+    /// Text, or else base64 under a name that says so.
+    Bytes(Bytes),
+    Number(u64),
+    Flag(bool),
+    Object(Fields),
+    List(Vec<Fields>),
+}
+
+macro_rules! field_from {
+    ($($from:ty => $variant:ident),*) => {$(
+        impl From<$from> for Field {
+            fn from(value: $from) -> Field {
+                Field::$variant(value.into())
+            }
+        }
+    )*};
+}
+
+field_from!(
+    Bytes => Bytes, String => Bytes, &'static str => Bytes, u64 => Number, bool => Flag,
+    Fields => Object, Vec<Fields> => List
+);
+
+impl Fields {
+    pub(crate) fn with(self, name: &'static str, value: impl Into<Field>) -> Fields {
+        self.with_some(name, Some(value))
+    }
+
+    /// Leaves the field out if there is no value.
+    pub(crate) fn with_some(
+        mut self,
+        name: &'static str,
+        value: Option<impl Into<Field>>,
+    ) -> Fields {
+        self.0.extend(value.map(|value| (name, value.into())));
+        self
+    }
+
+    pub(crate) fn and(mut self, more: Fields) -> Fields {
+        self.0.extend(more.0);
+        self
+    }
+
+    pub(super) fn write<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+        self.0.iter().try_for_each(|(name, value)| match value {
+            Field::Bytes(bytes) => write_bytes(name, bytes, map),
+            Field::Number(number) => map.serialize_entry(name, number),
+            Field::Flag(flag) => map.serialize_entry(name, flag),
+            Field::Object(object) => map.serialize_entry(name, object),
+            Field::List(objects) => map.serialize_entry(name, objects),
+        })
+    }
+
+    /// Appends the object and a newline.
+    pub(crate) fn write_line(&self, out: &mut Vec<u8>) {
+        serde_json::to_writer(&mut *out, self)
+            .expect("strings and numbers into memory cannot fail");
+        out.push(b'\n');
+    }
+}
+
+impl Serialize for Fields {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        self.write(&mut map)?;
+        map.end()
+    }
+}

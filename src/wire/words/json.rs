@@ -1,0 +1,160 @@
+//! Reads JSON objects that people write, strictly: each field is taken once, and one that is left
+//! over or given twice is a mistake.
+
+use crate::wire::failure::Failure;
+use crate::wire::show::escape::printable;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use std::collections::BTreeMap;
+use std::fmt;
+
+const HINT: &str = "docs/coordination.md lists the fields";
+
+enum Value {
+    Flag(bool),
+    Number(u64),
+    Text(String),
+    List(Vec<Value>),
+    Object(Object),
+    /// Null, or a number that is negative or has a fraction.
+    Other,
+}
+
+/// The fields that are not taken yet.
+pub(crate) struct Object(BTreeMap<String, Value>);
+
+struct AnyValue;
+
+impl<'de> Visitor<'de> for AnyValue {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_bool<E>(self, flag: bool) -> Result<Value, E> {
+        Ok(Value::Flag(flag))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(Value::Number(number))
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<Value, E> {
+        Ok(Value::Other)
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<Value, E> {
+        Ok(Value::Other)
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Other)
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(Value::Text(text.to_owned()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
+        let values = std::iter::from_fn(|| list.next_element().transpose());
+        values.collect::<Result<_, _>>().map(Value::List)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let mut fields = BTreeMap::new();
+        while let Some((name, value)) = map.next_entry::<String, Value>()? {
+            if fields.contains_key(&name) {
+                let name = printable(name.as_bytes());
+                return Err(A::Error::custom(format!("\"{name}\" is given twice")));
+            }
+            fields.insert(name, value);
+        }
+        Ok(Value::Object(Object(fields)))
+    }
+}
+
+impl<'de> Deserialize<'de> for Value {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(AnyValue)
+    }
+}
+
+pub(crate) fn mistake(message: impl Into<String>) -> Failure {
+    Failure::usage(message, HINT)
+}
+
+/// The value of a field that must be there.
+pub(crate) fn needed<T>(name: &str, value: Option<T>) -> Result<T, Failure> {
+    value.ok_or_else(|| mistake(format!("\"{name}\" is missing")))
+}
+
+impl Object {
+    pub(crate) fn parse(text: &[u8]) -> Result<Object, Failure> {
+        match serde_json::from_slice(text) {
+            Ok(Value::Object(object)) => Ok(object),
+            Ok(_) => Err(mistake("this JSON is no object")),
+            Err(error) => {
+                let hint = "write JSON in UTF-8, with plain double quotes";
+                Err(Failure::usage(format!("this is no valid JSON: {error}"), hint))
+            }
+        }
+    }
+
+    fn take<T>(
+        &mut self,
+        (name, kind): (&str, &str),
+        read: impl FnOnce(Value) -> Option<T>,
+    ) -> Result<Option<T>, Failure> {
+        let wrong = || mistake(format!("\"{name}\" is no {kind}"));
+        self.0.remove(name).map(|value| read(value).ok_or_else(wrong)).transpose()
+    }
+
+    pub(crate) fn flag(&mut self, name: &str) -> Result<Option<bool>, Failure> {
+        let read = |value| if let Value::Flag(flag) = value { Some(flag) } else { None };
+        self.take((name, "true or false"), read)
+    }
+
+    pub(crate) fn is_on(&mut self, name: &str) -> Result<bool, Failure> {
+        Ok(self.flag(name)? == Some(true))
+    }
+
+    pub(crate) fn number(&mut self, name: &str) -> Result<Option<u64>, Failure> {
+        let read = |value| if let Value::Number(number) = value { Some(number) } else { None };
+        self.take((name, "whole number from 0 on"), read)
+    }
+
+    pub(crate) fn text(&mut self, name: &str) -> Result<Option<String>, Failure> {
+        let read = |value| if let Value::Text(text) = value { Some(text) } else { None };
+        self.take((name, "string"), read)
+    }
+
+    /// From `name`, or from `name_base64`.
+    pub(crate) fn bytes(&mut self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
+        if let Some(text) = self.text(name)? {
+            return Ok(Some(text.into_bytes()));
+        }
+        let decode = |value| match value {
+            Value::Text(text) => BASE64_STANDARD.decode(text).ok(),
+            _ => None,
+        };
+        self.take((&format!("{name}_base64"), "string in base64"), decode)
+    }
+
+    /// Empty if the field is missing.
+    pub(crate) fn objects(&mut self, name: &str) -> Result<Vec<Object>, Failure> {
+        let object = |value| if let Value::Object(object) = value { Some(object) } else { None };
+        let read = |value| match value {
+            Value::List(values) => values.into_iter().map(object).collect(),
+            _ => None,
+        };
+        Ok(self.take((name, "list of objects"), read)?.unwrap_or_default())
+    }
+
+    /// Refuses fields that were not taken.
+    pub(crate) fn end(self) -> Result<(), Failure> {
+        self.0.keys().next().map_or(Ok(()), |name| {
+            Err(mistake(format!("\"{}\" has no meaning here", printable(name.as_bytes()))))
+        })
+    }
+}

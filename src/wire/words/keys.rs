@@ -1,0 +1,174 @@
+//! The words of `put`, `get`, `delete`, `list` and `compact`.
+
+use super::grammar::{CONSISTENCY, FlagSpec, Sorted, VerbSpec, option, switch};
+use super::operands::{
+    LIST_LIMIT_MAX, alone, number, operand, parse_consistency, parse_key, parse_lease,
+    parse_number, parse_prefix, parse_revision, parse_ttl, parse_value,
+};
+use crate::store::command::Condition;
+use crate::store::range::{Detail, KeyRange};
+use crate::store::request::{At, Request, Scan};
+use crate::store::txn::Attach;
+use crate::wire::failure::Failure;
+
+const IF_VALUE: FlagSpec = option("--if-value", "V", "only if the key holds exactly V");
+const IF_REVISION: FlagSpec = option(
+    "--if-revision",
+    "N",
+    "only if the key was last changed at revision N (0: if it does not exist)",
+);
+pub(super) const REQUEST_ID: FlagSpec =
+    option("--request-id", "ID", "makes a retry safe: a request with the same ID is applied once");
+pub(super) const REVISION: FlagSpec = option("--revision", "R", "as it was at revision R");
+const MIN_REVISION: FlagSpec =
+    option("--min-revision", "R", "with --consistency local: not older than revision R");
+
+pub(super) const PUT: VerbSpec = VerbSpec {
+    name: "put",
+    forms: &["KEY VALUE", "KEY -"],
+    summary: "store a value; with - it is read from standard input, byte for byte",
+    flags: &[
+        switch("--if-absent", "only if the key does not exist"),
+        IF_VALUE,
+        IF_REVISION,
+        option("--lease", "ID", "the key ends with this lease"),
+        option("--ttl", "DURATION", "the key ends after this long, with a lease of its own"),
+        REQUEST_ID,
+    ],
+    operands: (2, 2),
+    details: "A key holds 1 to 4096 bytes, a value at most 1.5 MiB; 1 MiB below cluster\n\
+              version 4.",
+};
+
+pub(super) const GET: VerbSpec = VerbSpec {
+    name: "get",
+    forms: &["KEY"],
+    summary: "print a value and a newline",
+    flags: &[
+        switch("--raw", "without the newline: the exact bytes"),
+        REVISION,
+        CONSISTENCY,
+        MIN_REVISION,
+    ],
+    operands: (1, 1),
+    details: "Exit status 3 if there is no such key.",
+};
+
+pub(super) const DELETE: VerbSpec = VerbSpec {
+    name: "delete",
+    forms: &["KEY", "--prefix PREFIX"],
+    summary: "remove a key, or all keys under a prefix",
+    flags: &[
+        IF_VALUE,
+        IF_REVISION,
+        switch("--prefix", "all keys that start with the operand, in one revision"),
+        switch("--all", "with --prefix '': every key of the cluster"),
+        REQUEST_ID,
+    ],
+    operands: (1, 1),
+    details: "Exit status 3 if there is no such key; with --prefix, 0 also for none.",
+};
+
+pub(super) const LIST: VerbSpec = VerbSpec {
+    name: "list",
+    forms: &["[PREFIX]"],
+    summary: "keys that start with PREFIX, in order, with their values",
+    flags: &[
+        option("--limit", "N", "at most N keys"),
+        option("--after", "KEY", "only keys after KEY: continue a limited list"),
+        switch("--keys-only", "without values"),
+        switch("--count", "only how many there are"),
+        REVISION,
+        CONSISTENCY,
+        MIN_REVISION,
+    ],
+    operands: (0, 1),
+    details: "Takes the right to read PREFIX. Table rows are KEY, a tab, VALUE. What does\n\
+                  not show is escaped, as for a shell's printf '%b'. JSON is exact.",
+};
+
+pub(super) const COMPACT: VerbSpec = VerbSpec {
+    name: "compact",
+    forms: &["REVISION"],
+    summary: "drop the history before a revision",
+    flags: &[REQUEST_ID],
+    operands: (1, 1),
+    details: "Takes the right compact. Nodes drop what is older than 15 minutes by themselves.\n\
+              Reads and watches from before REVISION are then refused.",
+};
+
+pub(super) fn parse_put(sorted: &Sorted) -> Result<Request, Failure> {
+    let (key, value) = (parse_key(operand(sorted, 0))?, parse_value(operand(sorted, 1))?);
+    alone(sorted, "--lease", &["--ttl"])?;
+    let lease = match (sorted.value("--lease"), sorted.value("--ttl")) {
+        (Some(id), _) => Attach::Lease(parse_lease(id)?),
+        (None, Some(ttl)) => Attach::Ttl(parse_ttl(ttl, "--ttl")?),
+        (None, None) => Attach::None,
+    };
+    Ok(Request::Put { key, value, condition: parse_condition(sorted)?, lease })
+}
+
+pub(super) fn parse_get(sorted: &Sorted) -> Result<Request, Failure> {
+    let (key, at) = (parse_key(operand(sorted, 0))?, parse_at(sorted)?);
+    Ok(Request::Get { key, consistency: parse_consistency(sorted)?, at })
+}
+
+pub(super) fn parse_delete(sorted: &Sorted) -> Result<Request, Failure> {
+    let word = operand(sorted, 0);
+    alone(sorted, "--prefix", &["--if-value", "--if-revision"])?;
+    let hint = "to delete every key, write: paxos delete --prefix '' --all";
+    match (sorted.has("--prefix"), sorted.has("--all"), word.is_empty()) {
+        (false, false, _) => {
+            Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(sorted)? })
+        }
+        (true, false, true) => Err(Failure::usage("an empty prefix means every key", hint)),
+        (true, true, true) | (true, false, false) => {
+            Ok(Request::DeleteRange(KeyRange::Prefix(parse_prefix(word)?)))
+        }
+        (_, true, _) => Err(Failure::usage("--all goes with an empty prefix", "leave --all out")),
+    }
+}
+
+pub(super) fn parse_list(sorted: &Sorted) -> Result<Request, Failure> {
+    alone(sorted, "--count", &["--limit", "--after", "--keys-only"])?;
+    let detail = Detail::of(sorted.has("--keys-only"));
+    Ok(Request::List(Scan {
+        prefix: parse_prefix(operand(sorted, 0))?,
+        after: sorted.value("--after").map(parse_key).transpose()?,
+        limit: parse_number(sorted, "--limit", 1, LIST_LIMIT_MAX)?,
+        detail: if sorted.has("--count") { Detail::Count } else { detail },
+        consistency: parse_consistency(sorted)?,
+        at: parse_at(sorted)?,
+    }))
+}
+
+pub(super) fn parse_compact(sorted: &Sorted) -> Result<Request, Failure> {
+    number(operand(sorted, 0), "a revision", 1, i64::MAX.cast_unsigned()).map(Request::Compact)
+}
+
+fn parse_at(sorted: &Sorted) -> Result<At, Failure> {
+    alone(sorted, "--revision", &["--min-revision"])?;
+    let exactly = parse_revision(sorted, "--revision")?.map(At::Revision);
+    Ok(exactly.or(parse_revision(sorted, "--min-revision")?.map(At::AtLeast)).unwrap_or_default())
+}
+
+fn parse_condition(sorted: &Sorted) -> Result<Condition, Failure> {
+    let mut conditions = Vec::new();
+    if sorted.has("--if-absent") {
+        conditions.push(Condition::Absent);
+    }
+    if let Some(value) = sorted.value("--if-value") {
+        conditions.push(Condition::Value(parse_value(value)?));
+    }
+    if let Some(revision) = parse_number(sorted, "--if-revision", 0, u64::MAX)? {
+        conditions.push(Condition::unchanged_since(revision));
+    }
+    match conditions.len() {
+        0 => Ok(Condition::Always),
+        1 => Ok(conditions.remove(0)),
+        _ => Err(Failure::usage(
+            "more than one condition is given",
+            "use one of --if-absent, --if-value and --if-revision",
+        )),
+    }
+}

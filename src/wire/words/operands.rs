@@ -1,0 +1,164 @@
+//! Keys, values, numbers, leases and durations, as verbs take them.
+
+use super::grammar::{Sorted, VerbSpec, forms};
+use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
+use crate::store::leases::TTL_SECONDS_MAX;
+use crate::store::range::LeaseId;
+use crate::store::request::Consistency;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::show::escape::printable;
+use bytes::Bytes;
+use std::time::Duration;
+
+/// The most keys that one list may ask for by number. Without `--limit` a list is bounded by bytes
+/// instead.
+pub const LIST_LIMIT_MAX: u64 = 1_000_000;
+
+/// UTF-8's byte-order mark.
+pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
+
+/// Empty if it is not given.
+pub(super) fn operand(sorted: &Sorted, at: usize) -> &[u8] {
+    sorted.operands.get(at).map_or(&[], Vec::as_slice)
+}
+
+pub(crate) fn empty_key() -> Failure {
+    Failure::usage("the key is empty", "a key holds at least one byte")
+}
+
+pub(crate) fn parse_key(word: &[u8]) -> Result<Bytes, Failure> {
+    if word.is_empty() {
+        return Err(empty_key());
+    }
+    parse_prefix(word)
+}
+
+pub(super) fn parse_prefix(word: &[u8]) -> Result<Bytes, Failure> {
+    check_key_length(word.len())?;
+    Ok(Bytes::copy_from_slice(word))
+}
+
+pub(crate) fn parse_value(word: &[u8]) -> Result<Bytes, Failure> {
+    if word.len() > LARGE_VALUE_BYTES_MAX {
+        return Err(large_value(&word.len().to_string()));
+    }
+    Ok(Bytes::copy_from_slice(word))
+}
+
+/// The failure for a value above the limit of the newest cluster version; `bytes` is its size.
+pub(crate) fn large_value(bytes: &str) -> Failure {
+    let message = format!("the value has {bytes} bytes, more than {LARGE_VALUE_BYTES_MAX}");
+    Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
+}
+
+pub(super) fn parse_revision(sorted: &Sorted, flag: &str) -> Result<Option<u64>, Failure> {
+    parse_number(sorted, flag, 1, i64::MAX.cast_unsigned())
+}
+
+pub(crate) fn parse_lease(word: &[u8]) -> Result<LeaseId, Failure> {
+    let digits =
+        std::str::from_utf8(word).ok().filter(|t| t.bytes().all(|b| b.is_ascii_hexdigit()));
+    match digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()) {
+        Some(id) if id != 0 => Ok(LeaseId(id.cast_signed())),
+        _ => Err(Failure::usage(
+            format!("\"{}\" is no id of a lease", printable(word)),
+            "use the hexadecimal digits that \"paxos lease grant 30s\" prints",
+        )),
+    }
+}
+
+/// Reads `30s`, `500ms`, `1h30m` or plain seconds; zero too.
+pub(super) fn parse_duration(word: &[u8], what: &str) -> Result<Duration, Failure> {
+    let text = std::str::from_utf8(word).unwrap_or_default();
+    let span = if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+        text.parse().ok().and_then(|seconds: f64| Duration::try_from_secs_f64(seconds).ok())
+    } else {
+        humantime::parse_duration(text).ok()
+    };
+    span.filter(|span| *span <= Duration::from_secs(TTL_SECONDS_MAX)).ok_or_else(|| {
+        Failure::usage(
+            format!("\"{}\" is no duration for {what}", printable(word)),
+            format!("write it as 30s, 5m, 1h30m or plain seconds; at most {TTL_SECONDS_MAX}s"),
+        )
+    })
+}
+
+/// The time of a lease, rounded up to seconds.
+pub(crate) fn parse_ttl(word: &[u8], what: &str) -> Result<u64, Failure> {
+    match whole_seconds(parse_duration(word, what)?) {
+        0 => Err(Failure::usage(format!("{what} is zero"), "a lease lasts at least 2s")),
+        seconds => Ok(seconds),
+    }
+}
+
+/// Rounded up.
+pub(crate) fn whole_seconds(span: Duration) -> u64 {
+    span.as_secs().saturating_add(u64::from(span.subsec_nanos() > 0))
+}
+
+/// Refuses `others` beside `flag`.
+pub(super) fn alone(sorted: &Sorted, flag: &str, others: &[&str]) -> Result<(), Failure> {
+    match others.iter().find(|other| sorted.has(flag) && sorted.has(other)) {
+        Some(other) => Err(Failure::usage(
+            format!("{flag} and {other} do not go together"),
+            "give one of them",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// A verb was given a word that it does not take in this place.
+pub(super) fn not_so(spec: &VerbSpec, word: &[u8]) -> Failure {
+    Failure::usage(
+        format!("{} does not take \"{}\" so", spec.name, printable(word)),
+        format!("write {}", forms(spec).join(" or ")),
+    )
+}
+
+/// Refuses a key over its limit.
+///
+/// # Errors
+/// `too_large`.
+pub fn check_key_length(bytes: usize) -> Result<(), Failure> {
+    if bytes <= KEY_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("the key has {bytes} bytes, more than {KEY_BYTES_MAX}");
+    Err(Failure::new(Code::TooLarge, message, "use a shorter key, and put the rest into the value"))
+}
+
+pub(super) fn parse_consistency(sorted: &Sorted) -> Result<Consistency, Failure> {
+    match sorted.value("--consistency") {
+        None | Some(b"linearizable") => Ok(Consistency::Linearizable),
+        Some(b"local") => Ok(Consistency::Local),
+        Some(other) => Err(Failure::usage(
+            format!("\"{}\" is no consistency", printable(other)),
+            "use --consistency linearizable (the default) or --consistency local",
+        )),
+    }
+}
+
+pub(super) fn parse_number(
+    sorted: &Sorted,
+    flag: &str,
+    least: u64,
+    most: u64,
+) -> Result<Option<u64>, Failure> {
+    sorted.value(flag).map(|word| number(word, flag, least, most)).transpose()
+}
+
+/// A whole number in a range; `what` names it in the failure.
+pub(crate) fn number(word: &[u8], what: &str, least: u64, most: u64) -> Result<u64, Failure> {
+    // `parse` alone would let a leading plus sign through.
+    let digits = std::str::from_utf8(word).ok().filter(|t| t.bytes().all(|b| b.is_ascii_digit()));
+    match digits.and_then(|text| text.parse().ok()) {
+        Some(number) if (least..=most).contains(&number) => Ok(number),
+        _ => Err(Failure::usage(
+            format!("\"{}\" is no number for {what}", printable(word)),
+            match most {
+                u64::MAX => format!("use a whole number from {least} on"),
+                _ => format!("use a whole number from {least} to {most}"),
+            },
+        )),
+    }
+}

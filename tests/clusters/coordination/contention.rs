@@ -1,0 +1,119 @@
+//! Eight contenders for one lock, under faults. `PAXOS_LOCK_SECONDS` says for how long.
+
+use super::{Running, sh, shell};
+use crate::harness::{Cluster, pause, poll_until, run};
+use crate::random::Random;
+use crate::{beside_others, times_from_environment};
+use rustix::process::Signal;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+const CONTENDERS: usize = 8;
+
+/// The kernel says whether two commands overlap: each holds a lock on one file for as long as any
+/// of its processes lives. They ignore SIGTERM, and one in four works longer than the TTL.
+const JOB: &str = r#"trap '' TERM
+exec 9>>tokens
+flock -n 9 || echo overlap >&9
+echo "$PAXOS_LOCK_TOKEN" >&9
+if [ $((PAXOS_LOCK_TOKEN / 3 % 4)) = 0 ]; then sleep 4; else sleep 0.1; fi
+"#;
+
+fn rest(length: Duration) {
+    let end = Instant::now() + length;
+    while Instant::now() < end {
+        pause();
+    }
+}
+
+fn fault(cluster: &Cluster, kind: u64, random: &mut Random) {
+    let node = if kind < 2 { cluster.leader() } else { cluster.nodes[random.below(3) as usize] };
+    match kind {
+        0 => {
+            cluster.kill(node);
+            cluster.start(node);
+        }
+        // Contenders that know only this node are cut off for longer than their TTL.
+        1 | 2 => {
+            cluster.signal(node, Signal::STOP);
+            rest(Duration::from_secs(4));
+            cluster.signal(node, Signal::CONT);
+        }
+        _ => {
+            cluster.nodes.iter().for_each(|node| cluster.kill(node));
+            rest(Duration::from_millis(random.below(4_000)));
+            cluster.nodes.iter().for_each(|node| cluster.start(node));
+        }
+    }
+    cluster.wait_healthy();
+    rest(Duration::from_millis(random.below(2_000)));
+}
+
+/// Stops the contenders, also when the test fails.
+struct Ends<'a>(&'a AtomicBool);
+
+impl Drop for Ends<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn no_two_commands_overlap_and_no_token_falls() {
+    let _machine = beside_others();
+    let length = Duration::from_secs(times_from_environment("PAXOS_LOCK_SECONDS", 20).into());
+    let (cluster, is_over) = (&Cluster::found(), &AtomicBool::new(false));
+    std::fs::write(cluster.path("job"), JOB).unwrap();
+    let (mut faults, mut random, end) = (0, Random::new(1), Instant::now() + length);
+    let exits: Vec<i32> = std::thread::scope(|scope| {
+        let contend = |number: usize| {
+            let to = ["node1", "node2", "node3", "any"][number % 4];
+            let script = format!("paxos --to {to} lock m --ttl 3s --wait 10s -- sh job");
+            let once = move || run(&mut shell(cluster, &script), b"").exit();
+            scope.spawn(move || {
+                let exits = std::iter::repeat_with(once);
+                exits.take_while(|_| !is_over.load(Ordering::Relaxed)).collect::<Vec<_>>()
+            })
+        };
+        let (contenders, ends) = ((0..CONTENDERS).map(contend).collect::<Vec<_>>(), Ends(is_over));
+        while faults < 4 || Instant::now() < end {
+            fault(cluster, faults % 4, &mut random);
+            faults += 1;
+        }
+        drop(ends);
+        contenders.into_iter().flat_map(|contender| contender.join().unwrap()).collect()
+    });
+    let noted = std::fs::read_to_string(cluster.path("tokens")).unwrap();
+    assert!(!noted.contains("overlap"), "two commands ran at once: {noted}");
+    let tokens: Vec<u64> = noted.lines().map(|line| line.parse().unwrap()).collect();
+    assert!(tokens.is_sorted_by(|before, after| before < after), "a token fell: {tokens:?}");
+    let count = |exit| exits.iter().filter(|other| **other == exit).count();
+    println!("{} commands, {} of them stopped, {faults} faults", tokens.len(), count(75));
+    assert!(
+        count(0) > 0 && exits.iter().all(|exit| [0, 3, 69, 74, 75].contains(exit)),
+        "{exits:?}"
+    );
+}
+
+/// The simulator has the same with a kill for each change.
+#[test]
+#[ignore = "it measures time for half a minute; scripts/locks runs it"]
+fn a_lease_of_twenty_seconds_ends_in_time_through_ten_changes_of_leader() {
+    let cluster = Cluster::found();
+    let watch = Running::sh(&cluster, "paxos watch k --progress");
+    watch.line();
+    let sent = Instant::now();
+    sh(&cluster, "paxos put k v --ttl 20s").expect(0);
+    for _ in 0..10 {
+        let leader = cluster.leader();
+        cluster.kill(leader);
+        cluster.leader();
+        cluster.start(leader);
+        cluster.wait_healthy();
+    }
+    let changed = sent.elapsed();
+    poll_until("the key has ended", || watch.line().starts_with("delete").then_some(()));
+    let lived = sent.elapsed();
+    println!("ten leaders were killed in {changed:.1?}, and the lease lived {lived:.1?}");
+    assert!(changed.as_secs() < 20 && (20..24).contains(&lived.as_secs()));
+}

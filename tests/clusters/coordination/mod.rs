@@ -1,0 +1,86 @@
+//! Transactions, watches, leases and locks on clusters of real processes.
+
+mod contention;
+mod locks;
+mod programs;
+mod recipes;
+mod words;
+
+use crate::harness::{ALL_ROLES, Cluster, Guarded, PATIENCE, Quorums, Ran, poll_until, run};
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+
+/// Three nodes with a store, and `edge` without one.
+fn with_edge() -> Cluster {
+    let nodes = [("node1", ALL_ROLES), ("node2", ALL_ROLES), ("node3", ALL_ROLES), ("edge", "")];
+    Cluster::found_with(&nodes, Quorums::Majority)
+}
+
+/// A shell in the cluster's folder, in which `paxos` is the local program and reaches the cluster.
+pub fn shell(cluster: &Cluster, script: &str) -> Command {
+    let programs = Path::new(env!("CARGO_BIN_EXE_paxos")).parent().unwrap().display();
+    let mut command = Command::new("sh");
+    command.arg("-c").arg(script).current_dir(cluster.path("")).env_remove("SSH_AUTH_SOCK");
+    command.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()));
+    command.env("PAXOS_SSH_CONFIG", cluster.ssh_config());
+    command
+}
+
+#[track_caller]
+fn sh(cluster: &Cluster, script: &str) -> Ran {
+    run(&mut shell(cluster, script), b"")
+}
+
+/// A program that goes on while the test does.
+pub struct Running {
+    pub process: Guarded,
+    lines: Receiver<String>,
+}
+
+impl Running {
+    pub fn start(command: &mut Command) -> Running {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let (out, (send, lines)) = (BufReader::new(child.stdout.take().unwrap()), channel());
+        std::thread::spawn(move || {
+            out.lines().map_while(Result::ok).try_for_each(|it| send.send(it))
+        });
+        Running { process: Guarded(child), lines }
+    }
+
+    /// The script's last command is the process itself.
+    fn sh(cluster: &Cluster, script: &str) -> Running {
+        Running::start(&mut shell(cluster, &format!("exec {script}")))
+    }
+
+    #[track_caller]
+    pub fn line(&self) -> String {
+        self.lines.recv_timeout(PATIENCE).expect("a line comes")
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process.0), signal).unwrap();
+    }
+
+    #[track_caller]
+    pub fn exit(&mut self) -> Option<i32> {
+        poll_until("the program has ended", || self.process.0.try_wait().unwrap()).code()
+    }
+}
+
+/// Waits until so many keys are under the prefix.
+#[track_caller]
+fn until_count(cluster: &Cluster, prefix: &str, count: usize) {
+    poll_until(&format!("{prefix} has {count} keys"), || {
+        let counted = sh(cluster, &format!("paxos list {prefix} --count")).out();
+        (counted.trim() == count.to_string()).then_some(())
+    });
+}
+
+/// Whether the process runs; one that is not reaped does not.
+fn is_running(pid: &str) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
+}

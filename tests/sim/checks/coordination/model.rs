@@ -1,0 +1,154 @@
+//! A naive model of transactions: a map that is copied, and reads that scan all of it.
+//!
+//! Source: etcd's API guarantees for `Txn` and `Range`.
+
+use bytes::Bytes;
+use paxos_ssh::client::{
+    Attach, Compare, Detail, Item, LeaseId, Op, OpResult, RangeRead, Relation, SortBy, Target, Txn,
+};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Row {
+    pub value: Bytes,
+    pub revision: u64,
+    pub created: u64,
+    pub version: u64,
+    pub lease: Option<LeaseId>,
+}
+
+impl Row {
+    pub fn of(item: &Item) -> Row {
+        let Item { revision, create_revision: created, version, lease, .. } = *item;
+        Row { value: item.value.clone(), revision, created, version, lease }
+    }
+}
+
+pub type Keys = BTreeMap<Bytes, Row>;
+
+type Rows = Vec<(Bytes, Row)>;
+
+/// An [`OpResult`] that the model can make.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Told {
+    Put(Option<Row>),
+    Deleted(u64, Rows),
+    Read { rows: Rows, count: u64, more: bool },
+    Txn(bool, Vec<Told>),
+}
+
+impl Told {
+    pub fn of(result: &OpResult) -> Told {
+        let rows = |items: &[Item]| items.iter().map(|it| (it.key.clone(), Row::of(it))).collect();
+        match result {
+            OpResult::Put { previous } => Told::Put(previous.as_ref().map(Row::of)),
+            OpResult::Delete { count, previous } => Told::Deleted(*count, rows(previous)),
+            OpResult::Get(found) => {
+                Told::Read { rows: rows(&found.items), count: found.count, more: found.more }
+            }
+            OpResult::Txn { succeeded, results } => {
+                Told::Txn(*succeeded, results.iter().map(Told::of).collect())
+            }
+        }
+    }
+}
+
+/// One run of a transaction.
+pub struct Run<'a> {
+    pub before: &'a Keys,
+    pub now: Keys,
+    /// That of its writes.
+    pub revision: u64,
+    pub past: &'a dyn Fn(u64) -> Keys,
+}
+
+impl Run<'_> {
+    pub fn txn(&mut self, txn: &Txn) -> (bool, Vec<Told>) {
+        let succeeded = txn.compares.iter().all(|compare| holds(compare, self.before));
+        let branch = if succeeded { &txn.then } else { &txn.otherwise };
+        (succeeded, branch.iter().map(|operation| self.operation(operation)).collect())
+    }
+
+    fn operation(&mut self, operation: &Op) -> Told {
+        match operation {
+            Op::Put { key, value, lease, previous } => {
+                let old = self.now.get(key).cloned();
+                let row = Row {
+                    value: value.clone().expect("these clients give values"),
+                    revision: self.revision,
+                    created: old.as_ref().map_or(self.revision, |old| old.created),
+                    version: old.as_ref().map_or(1, |old| old.version + 1),
+                    lease: if let Attach::Lease(id) = lease { Some(*id) } else { None },
+                };
+                self.now.insert(key.clone(), row);
+                Told::Put(old.filter(|_| *previous))
+            }
+            Op::Delete { keys, previous } => {
+                let gone: Rows = self.now.extract_if(.., |key, _| keys.contains(key)).collect();
+                Told::Deleted(gone.len() as u64, if *previous { gone } else { Vec::new() })
+            }
+            Op::Get(read) => read_of(read, read.revision.map_or(self.now.clone(), self.past)),
+            Op::Txn(nested) => {
+                let (succeeded, told) = self.txn(nested);
+                Told::Txn(succeeded, told)
+            }
+        }
+    }
+}
+
+fn holds(compare: &Compare, keys: &Keys) -> bool {
+    let mut rows: Vec<Row> = keys
+        .iter()
+        .filter(|(key, _)| compare.keys.contains(key))
+        .map(|(_, row)| row.clone())
+        .collect();
+    if rows.is_empty() && matches!(compare.target, Target::Value(_)) {
+        return false;
+    } else if rows.is_empty() {
+        rows.push(Row::default());
+    }
+    rows.iter().all(|row| {
+        let order = match &compare.target {
+            Target::Revision(other) => row.revision.cmp(other),
+            Target::CreateRevision(other) => row.created.cmp(other),
+            Target::Version(other) => row.version.cmp(other),
+            Target::Value(other) => row.value.cmp(other),
+            Target::Lease(other) => row.lease.map_or(0, |id| id.0).cmp(&other.0),
+        };
+        match compare.relation {
+            Relation::Equal => order == Ordering::Equal,
+            Relation::NotEqual => order != Ordering::Equal,
+            Relation::Less => order == Ordering::Less,
+            Relation::Greater => order == Ordering::Greater,
+        }
+    })
+}
+
+fn read_of(read: &RangeRead, keys: Keys) -> Told {
+    let is_read = |key: &Bytes| read.keys.contains(key) && read.after.as_ref() < Some(key);
+    let mut rows: Rows = keys.into_iter().filter(|(key, _)| is_read(key)).collect();
+    let count = rows.len() as u64;
+    if read.detail == Detail::Count {
+        return Told::Read { rows: Vec::new(), count, more: false };
+    }
+    let within = |(least, most): (u64, u64), revision| least <= revision && revision <= most;
+    rows.retain(|(_, row)| within(read.created, row.created) && within(read.changed, row.revision));
+    rows.sort_by(|(one_key, one), (other_key, other)| {
+        let order = match read.sort_by {
+            SortBy::Key => one_key.cmp(other_key),
+            SortBy::Version => one.version.cmp(&other.version),
+            SortBy::CreateRevision => one.created.cmp(&other.created),
+            SortBy::Revision => one.revision.cmp(&other.revision),
+            SortBy::Value => one.value.cmp(&other.value),
+        };
+        if read.descending { order.reverse() } else { order }
+    });
+    let limit = read.limit.map_or(usize::MAX, |limit| limit as usize);
+    let more = rows.len() > limit;
+    rows.truncate(limit);
+    if read.detail == Detail::Keys {
+        rows.iter_mut().for_each(|(_, row)| row.value = Bytes::new());
+    }
+    Told::Read { rows, count, more }
+}

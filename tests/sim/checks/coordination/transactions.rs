@@ -1,0 +1,63 @@
+//! Transactions are strictly serialisable, and each applies once.
+//!
+//! Source: Papadimitriou, "The Serializability of Concurrent Database Updates" (1979). The revision
+//! in an answer says where the transaction stands in the order, so no order has to be searched: the
+//! model runs it there, and must give the same results and the same changes.
+
+use super::Truth;
+use super::model::{Row, Run, Told};
+use crate::checks::violated;
+use bytes::Bytes;
+use paxos_ssh::client::{Txn, TxnResult};
+use std::collections::BTreeSet;
+
+/// Keys that transactions share. Each value there is written once.
+pub const SHARED: &str = "x/t/";
+
+/// See the module's documentation.
+#[derive(Default)]
+pub struct Transactions {
+    values: BTreeSet<Bytes>,
+    /// Revisions that an answered transaction has made.
+    made: BTreeSet<u64>,
+}
+
+impl Transactions {
+    pub(super) fn changed(&mut self, key: &[u8], row: Option<&Row>) {
+        let value = row.filter(|_| key.starts_with(SHARED.as_bytes())).map(|row| &row.value);
+        if value.is_some_and(|value| !self.values.insert(value.clone())) {
+            violated("transactions", &format!("{value:?} was written twice"));
+        }
+    }
+
+    /// It was first sent when `floor` was the newest revision that any client knew.
+    pub fn answered(&mut self, truth: &Truth, txn: &Txn, floor: u64, result: &TxnResult) {
+        let revision = result.revision;
+        if revision < floor {
+            violated("transactions", &format!("one stands at {revision}, and began after {floor}"));
+        }
+        let Some(results) = &result.results else {
+            if truth.compacted == 0 {
+                violated("transactions", "results are left out, and nothing was compacted");
+            }
+            return;
+        };
+        let told = (result.succeeded, results.iter().map(Told::of).collect::<Vec<_>>());
+        let run_after = |last: u64| {
+            let (before, past) = (truth.keys_at(last), |revision| truth.keys_at(revision));
+            let mut run =
+                Run { before: &before, now: before.clone(), revision: last + 1, past: &past };
+            (run.txn(txn), run.now != before, run.now)
+        };
+        let (as_read, has_written, _) = run_after(revision);
+        if !has_written && as_read == told {
+            return;
+        }
+        let (as_write, has_written, after) = run_after(revision.saturating_sub(1));
+        let is_its_own = has_written && revision > floor && self.made.insert(revision);
+        if !is_its_own || as_write != told || after != truth.keys_at(revision) {
+            let what = format!("{txn:?} at {revision} gave {told:?}, and the model {as_write:?}");
+            violated("transactions", &what);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Transactions against the naive model, and the time of a lease through elections and outages.
+
+use crate::checks::Machine;
+use crate::runner::Runner;
+use crate::scenarios::histories::history;
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::shape::{Load, NEWEST, Shape};
+use paxos_ssh::client::LeaseId;
+use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::store::request::Request;
+use std::time::Duration;
+
+const SEEDS: u64 = 10;
+const TTL: Duration = Duration::from_secs(20);
+const LEASE: LeaseId = LeaseId(7);
+
+/// One node without faults, so that nearly all time goes into random transactions.
+pub fn the_store_agrees_with_a_naive_model(runner: &Runner) {
+    let coordination = Load { transactors: 6, watchers: 3, ..Load::default() };
+    let shape = Shape { coordination, ..Shape::calm(1) };
+    let total = runner.add_up(SEEDS, |seed, tape| history(seed, shape.clone(), tape));
+    println!("{:?}", total.coordination);
+    assert!(total.coordination["transactions"] > 1_000 * total.seeds, "few transactions");
+}
+
+/// Three nodes and a lease that nothing renews, and when it was asked for.
+fn with_lease(seed: u64, tape: &Tape) -> (World, Duration) {
+    let mut world = World::new(seed, Shape::calm(3), tape);
+    let is_raised = |world: &mut World| {
+        let mut stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+        stores.all(|store| store.cluster_version() == NEWEST)
+    };
+    assert!(world.run(TTL, is_raised), "[liveness] the version is not raised");
+    let (asked, grant) = (world.now(), Request::GrantLease { id: Some(LEASE), ttl_seconds: 20 });
+    let granted = world.send_request(NodeId(1), 0, grant, None).wait(&mut world);
+    assert!(matches!(granted, Ok(Ok(_))), "{granted:?}");
+    world.rest(Duration::from_millis(100));
+    (world, asked)
+}
+
+fn is_gone(world: &mut World) -> bool {
+    let mut stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
+    stores.any(|store| store.lease(LEASE).is_none() && store.cluster_version() == NEWEST)
+}
+
+pub fn ten_elections_do_not_reset_a_lease(runner: &Runner) {
+    let lived = runner.for_each_seed(SEEDS, |seed, tape| {
+        let (mut world, asked) = with_lease(seed, tape);
+        for _ in 0..10 {
+            assert!(world.run(world.now() + TTL, |world| world.common_leader().is_some()));
+            let leader: Machine = world.newest_leader().expect("it was just seen");
+            world.crash_for(leader, 700_000);
+            world.rest(Duration::from_millis(1_500));
+        }
+        world.run(asked + 2 * TTL, is_gone);
+        world.now() - asked
+    });
+    println!("a lease of {TTL:?} lived {lived:?}");
+    let is_in_time = |lived: &Duration| (TTL..TTL + Duration::from_secs(4)).contains(lived);
+    assert!(lived.iter().all(is_in_time), "[leases] it lived {lived:?}");
+}
+
+pub fn an_outage_takes_little_from_a_lease(runner: &Runner) {
+    const OUTAGE: Duration = Duration::from_secs(60);
+    let lived = runner.for_each_seed(SEEDS, |seed, tape| {
+        let (mut world, asked) = with_lease(seed, tape);
+        for node in [1, 2] {
+            world.crash_for(NodeId(node), OUTAGE.as_micros() as u64);
+        }
+        world.rest(OUTAGE + Duration::from_secs(1));
+        world.run(asked + OUTAGE + 2 * TTL, is_gone);
+        world.now() - asked - OUTAGE
+    });
+    println!("a lease of {TTL:?} lived {lived:?} beside an outage of {OUTAGE:?}");
+    let four = Duration::from_secs(4);
+    assert!(lived.iter().all(|it| (TTL - four..TTL + four).contains(it)), "[leases] {lived:?}");
+}

@@ -1,0 +1,167 @@
+//! Clients that hold leases and locks: they renew, vanish, and revoke.
+
+use super::watchers::{WAIT_MILLIS, follow};
+use super::{Desk, unexpected};
+use crate::checks::coordination::locks::Locks;
+use crate::checks::violated;
+use paxos_ssh::client::{Attach, LeaseId, Op, OpResult, Txn, TxnResult};
+use paxos_ssh::store::events::{Poll, Position};
+use paxos_ssh::store::locks::{Contender, Standing, trusted_millis};
+use paxos_ssh::store::refusal::Refusal;
+use paxos_ssh::store::request::{Request, Response};
+use std::rc::Rc;
+
+/// A lease, and until when its holder trusts it, in real time.
+struct Held<'a> {
+    desk: &'a Desk,
+    id: LeaseId,
+    ttl_seconds: u64,
+    until: u64,
+}
+
+impl Held<'_> {
+    async fn grant(desk: &Desk) -> Held<'_> {
+        let (id, ttl_seconds) = (LeaseId(-desk.unique().cast_signed()), 2 + desk.below(3));
+        desk.checks().leases.asked(id, ttl_seconds);
+        let (request, sent) = (Request::GrantLease { id: Some(id), ttl_seconds }, desk.sent());
+        let answer = desk.write(&request).await;
+        let Ok(Response::Lease(_)) = answer else { unexpected(&request, &answer) };
+        desk.checks().leases.acknowledged(id, sent);
+        let mut held = Held { desk, id, ttl_seconds, until: 0 };
+        held.trust_from(sent.micros);
+        held
+    }
+
+    /// Its clock is half a percent slower than the fastest of the cluster.
+    fn trust_from(&mut self, micros: u64) {
+        let rate = self.desk.rate * 995 / 1_000;
+        self.until = micros + trusted_millis(self.ttl_seconds) * 1_000_000 / rate;
+    }
+
+    fn is_trusted(&self) -> bool {
+        self.desk.now.get() < self.until
+    }
+
+    /// One attempt. False if the lease is gone.
+    async fn renew(&mut self) -> bool {
+        let (desk, request) = (self.desk, Request::RenewLease(self.id));
+        let sent = desk.sent();
+        match desk.try_once(&request, None).await {
+            Some(Ok(Response::Lease(_))) => {
+                desk.checks().leases.acknowledged(self.id, sent);
+                desk.checks().count("renewals", 1);
+                self.trust_from(sent.micros);
+            }
+            Some(Err(Refusal::NoLease)) => {
+                desk.checks().leases.refused(self.id);
+                return false;
+            }
+            Some(other) => unexpected(&request, &other),
+            None => {}
+        }
+        true
+    }
+
+    async fn revoke(&self) {
+        self.desk.checks().leases.revoking(self.id);
+        let _may_have_ended = self.desk.write(&Request::RevokeLease(self.id)).await;
+    }
+
+    /// None if the lease is gone.
+    async fn txn(&self, txn: Txn) -> Option<TxnResult> {
+        let request = Request::txn(txn);
+        match self.desk.write(&request).await {
+            Ok(Response::Txn(result)) => Some(result),
+            Err(Refusal::NoLease) => None,
+            other => unexpected(&request, &other),
+        }
+    }
+}
+
+/// Of two keys that it puts under a lease, one is put again without it, and must outlive it.
+pub(super) async fn lease(desk: Rc<Desk>) {
+    let [leased, freed] = ["leased", "freed"].map(|name| format!("x/l/{}/{name}", desk.id));
+    loop {
+        let mut held = Held::grant(&desk).await;
+        let puts = [&leased, &freed].map(|key| Op::put_with(key, "", Attach::Lease(held.id)));
+        held.txn(Txn::of(puts.to_vec())).await;
+        held.txn(Txn::of(vec![Op::put(&freed, "")])).await;
+        for _ in 0..desk.below(5) {
+            desk.sleep(desk.below(1_200_000)).await;
+            held.renew().await;
+        }
+        if desk.per_mille(300) {
+            held.revoke().await;
+        }
+        let shown = Request::ShowLease { id: held.id, keys: false };
+        while desk.insist(&shown, None).await.is_ok() {
+            desk.sleep(300_000).await;
+        }
+        desk.checks().leases.refused(held.id);
+        let read = held.txn(Txn::of(vec![Op::get(&leased), Op::get(&freed)])).await;
+        let count =
+            |result: &OpResult| if let OpResult::Get(found) = result { found.count } else { 9 };
+        let counts: Vec<u64> =
+            read.iter().flat_map(|it| it.results.iter().flatten()).map(count).collect();
+        if counts != [0, 1] {
+            violated("leases", &format!("{} has ended, and left {counts:?} of its keys", held.id));
+        }
+    }
+}
+
+/// Takes one lock again and again, as one of `holders`.
+pub(super) async fn contend(desk: Rc<Desk>, holders: u64) {
+    loop {
+        let mut held = Held::grant(&desk).await;
+        let mut contender = Contender::among(b"x/m", held.id, holders);
+        // Some stall while they wait, so that their leases end.
+        let renews = desk.per_mille(800);
+        if let Some(token) = wait(&mut held, &mut contender, renews).await
+            && held.is_trusted()
+        {
+            desk.checks().locks.acquired(token, holders, (desk.now.get(), held.until));
+            desk.checks().count("locks", 1);
+            for _ in 0..desk.below(3) {
+                desk.sleep(desk.below(200_000)).await;
+                let until = held.until;
+                if held.renew().await && desk.now.get() < until {
+                    desk.checks().locks.holds_until(token, held.until);
+                } else {
+                    break;
+                }
+            }
+            // It is cut off, and believes in the lock for as long as it may.
+            if desk.per_mille(150) {
+                continue;
+            }
+            desk.checks().locks.holds_until(token, 0);
+        }
+        held.revoke().await;
+    }
+}
+
+/// The token; none if its key is gone.
+async fn wait(held: &mut Held<'_>, contender: &mut Contender, renews: bool) -> Option<u64> {
+    let (desk, mut result) = (held.desk, held.txn(contender.join()).await?);
+    loop {
+        match contender.judge(&result) {
+            Standing::Holds(token) => {
+                Locks::granted(&desk.checks().truth, contender.key(), token, result.revision);
+                return Some(token);
+            }
+            Standing::Gone => return None,
+            Standing::Unknown => {}
+            Standing::Waits(keys) if renews => {
+                let (watcher, from) = (desk.unique(), Position::at(result.revision + 1));
+                follow(
+                    desk,
+                    &mut Poll { watcher, keys, from, previous: false, wait_millis: WAIT_MILLIS },
+                )
+                .await;
+                held.renew().await;
+            }
+            Standing::Waits(_) => desk.sleep(held.ttl_seconds * 1_200_000).await,
+        }
+        result = held.txn(contender.look()).await?;
+    }
+}

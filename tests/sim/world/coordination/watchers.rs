@@ -1,0 +1,46 @@
+//! Clients that follow keys, at any node, and fall behind at times.
+
+use super::transactions::{draw_range, first_revision};
+use super::{Desk, unexpected};
+use crate::checks::coordination::{ROOT, watches};
+use paxos_ssh::client::KeyRange;
+use paxos_ssh::store::events::{Poll, Position};
+use paxos_ssh::store::refusal::Refusal;
+use paxos_ssh::store::request::{Request, Response};
+use std::rc::Rc;
+
+pub(super) const WAIT_MILLIS: u64 = 300;
+
+pub(super) async fn watch(desk: Rc<Desk>) {
+    let from = Position::at(first_revision(&desk).await + 1);
+    let keys = if desk.per_mille(400) { KeyRange::prefix(ROOT) } else { draw_range(&desk) };
+    let (watcher, previous) = (desk.unique(), desk.per_mille(500));
+    let mut poll = Poll { watcher, keys, from, previous, wait_millis: WAIT_MILLIS };
+    while !desk.is_leaving.get() || poll.from.revision <= desk.checks().truth.revision {
+        if desk.per_mille(20) {
+            desk.sleep(desk.below(2_000_000)).await;
+        }
+        if !follow(&desk, &mut poll).await {
+            desk.checks().count("watches that were too late", 1);
+        }
+    }
+}
+
+/// One poll. False if the history was too short; then it goes on from the oldest revision.
+pub(super) async fn follow(desk: &Desk, poll: &mut Poll) -> bool {
+    let request = Request::Watch(poll.clone());
+    match desk.insist(&request, None).await {
+        Ok(Response::Events(page)) => {
+            watches::answered(&desk.checks().truth, poll, &page);
+            desk.checks().count("events", page.events.len());
+            poll.from = page.next;
+            true
+        }
+        Err(Refusal::Compacted { oldest }) => {
+            desk.checks().truth.is_compacted("watches", poll.from.revision);
+            poll.from = Position::at(oldest);
+            false
+        }
+        other => unexpected(&request, &other),
+    }
+}

@@ -329,7 +329,7 @@ mod switch {
         RenewalFromMemory = "renewal-from-memory",
         /// A key that is written again still ends with its old lease.
         KeyStaysAttached = "key-stays-attached",
-        /// A contender whose key is gone takes the lock once nobody is before it.
+        /// A contender whose key is gone takes the lock when no earlier contender is left.
         LockWithoutOwnKey = "lock-without-own-key",
         /// A lock is granted to one holder more than it has room for.
         OneHolderTooMany = "one-holder-too-many",

@@ -11,8 +11,8 @@ use bytes::Bytes;
 /// The most holders of a semaphore: each contender reads as many keys.
 pub const HOLDERS_MAX: u64 = 1024;
 
-/// How long a holder may believe in its lease after it *sent* the grant or its last successful
-/// renewal, in milliseconds of its own clock. One percent allows for unequal clock rates.
+/// Milliseconds for which a holder may treat its lease as valid, counted on its own clock from when
+/// it *sent* the grant or its last successful renewal. One percent allows for unequal clock rates.
 pub fn trusted_millis(ttl_seconds: u64) -> u64 {
     ttl_seconds.saturating_mul(if planted!(HolderTrustsTooLong) { 1_900 } else { 990 })
 }

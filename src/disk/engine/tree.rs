@@ -50,7 +50,7 @@ fn touch<T>(items: &[T], word: impl Fn(&T) -> usize) -> usize {
 
 /// What a row is to hold.
 pub(crate) trait NewValue {
-    /// What is told of the value that it replaces.
+    /// What an insert returns about the value that it replaces.
     type Old;
 
     fn replace(self, old: &mut Value) -> Self::Old;

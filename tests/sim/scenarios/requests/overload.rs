@@ -136,7 +136,7 @@ pub fn during_a_change(seed: u64, tape: &Tape) {
 
 /// One disk takes a fraction of what is written. Its node is reported, and catches up afterwards.
 pub fn with_a_slow_follower(seed: u64, tape: &Tape) {
-    // A snapshot holds the history, and this disk takes a quarter of an hour for that by default.
+    // A snapshot holds the history, and at its default size this disk misses the bound below.
     let mut shape = Shape::calm(3);
     shape.coordination.history_limit = Some(1 << 20);
     let (mut world, leader, others) = cluster(seed, shape, tape);

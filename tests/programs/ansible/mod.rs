@@ -78,6 +78,8 @@ fn list(python: &Path, place: &Path, folders: impl Iterator<Item = PathBuf>) {
         .env("ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED", "1")
         .env("ANSIBLE_LOCALHOST_WARNING", "0")
         .stdin(Stdio::piped())
+        // Ansible refuses a non-blocking stream, and an `ssh` of another test may make ours so.
+        .stdout(Stdio::null())
         .stderr(std::fs::File::create(&messages).unwrap())
         .spawn()
         .unwrap();

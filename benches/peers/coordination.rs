@@ -5,6 +5,7 @@ use super::etcd::calls::EtcdNode;
 use super::processes::Peer;
 use crate::harness::Cluster;
 use crate::measure::{VALUE, pids, processor_time};
+use futures::stream::{ReadyChunks, StreamExt};
 use paxos_ssh::client::{Attach, Client, KeyRange, Lease, Lock, Watch};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -40,7 +41,7 @@ pub trait Coordinator: Send + Sized + 'static {
 struct Ours(Client, Option<Lock>);
 
 impl Coordinator for Ours {
-    type Events = futures::stream::SelectAll<Watch>;
+    type Events = futures::stream::SelectAll<ReadyChunks<Watch>>;
     type Leases = Vec<Lease>;
 
     async fn put(&mut self, key: &str) {
@@ -54,12 +55,14 @@ impl Coordinator for Ours {
     async fn watch(self, prefixes: Vec<String>) -> Self::Events {
         let one = |prefix| self.0.watch(KeyRange::prefix(prefix), Default::default());
         let watches = futures::future::try_join_all(prefixes.into_iter().map(one)).await;
-        futures::stream::select_all(watches.expect("the cluster is healthy"))
+        let watches = watches.expect("the cluster is healthy").into_iter();
+        futures::stream::select_all(watches.map(|watch| watch.ready_chunks(64)))
     }
 
     async fn next(events: &mut Self::Events) -> u64 {
-        futures::StreamExt::next(events).await.expect("it has no end").expect("it keeps up");
-        1
+        let events = events.next().await.expect("it has no end");
+        assert!(events.iter().all(Result::is_ok), "a watch fell behind the history");
+        events.len() as u64
     }
 
     async fn lock(&mut self) {

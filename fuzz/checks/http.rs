@@ -5,6 +5,7 @@
 //! What is refused is told in words that leave the reader's terminal alone.
 
 use paxos_ssh::sidecar::ask::{Action, Ask, Headers, about_key, about_keys};
+use paxos_ssh::sidecar::refusals;
 use paxos_ssh::sidecar::target::{Resource, place};
 use paxos_ssh::wire::failure::Failure;
 use paxos_ssh::wire::words::request::{Request, parse};
@@ -14,7 +15,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Input: the target on a line, then `If-Match`, `If-None-Match` and `Idempotency-Key` on a line
-/// each; an empty or missing line is no header.
+/// each; an empty or missing line is no header. All lines after the first are also taken as the
+/// body, which a transaction and an import read.
 ///
 /// # Panics
 /// When something does not hold.
@@ -25,6 +27,8 @@ pub fn check(data: &[u8]) {
     let headers =
         Headers { if_match: header(), if_none_match: header(), idempotency_key: header() };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let body = data.get(target.len() + 1..).unwrap_or_default();
+    refusals(path, query, body).iter().for_each(check_failure);
     match place(path) {
         Ok(Resource::Key(key)) => {
             let encoded: String = key.iter().map(|byte| format!("%{byte:02X}")).collect();

@@ -216,6 +216,7 @@ async fn retry_after(
             "\"paxos status\" shows what is missing",
         ));
     }
+    cluster.tries_again(&failure);
     pause().await;
     Ok(())
 }

@@ -42,6 +42,9 @@ pub(crate) trait Ask: Sync {
         false
     }
 
+    /// A watch or a waiter for a lock got no answer, and goes on trying.
+    fn tries_again(&self, _failure: &Failure) {}
+
     /// Resolves once the client for which a lease is renewed has shown that it is still there.
     fn holder_answers(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
@@ -73,6 +76,7 @@ async fn insist(cluster: &impl Ask, request: Request, each: Duration) -> Result<
                 if cluster.is_one_node() && started.elapsed() >= cluster.timeout() {
                     return Err(failure);
                 }
+                cluster.tries_again(&failure);
                 pause().await;
             }
             answer => return answer,

@@ -21,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
@@ -48,6 +48,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 pub struct Cluster {
     ssh_config: PathBuf,
     login: ArcSwap<Login>,
+    floor: ArcSwap<Floor>,
     state: Mutex<ClusterHealth>,
     metrics: Arc<Metrics>,
 }
@@ -55,7 +56,8 @@ pub struct Cluster {
 /// A client, and what its keys were read from.
 struct Login {
     client: Client,
-    floor: Arc<Floor>,
+    /// Whether a node has said with these keys that the cluster is at version 4 or above.
+    is_known: AtomicBool,
     nodes: Vec<Node>,
     files: Vec<Stamp>,
     /// When the certificate is valid, in seconds since 1970.
@@ -123,7 +125,8 @@ impl Login {
         // are taken up.
         let fixed = |node: Node| Node::new(node.name, node.endpoint, node.identity);
         let nodes: Vec<Node> = nodes.into_iter().map(fixed).collect();
-        Ok(Login { client: Client::of(nodes.clone()), floor: Arc::default(), nodes, files, dates })
+        let (client, is_known) = (Client::of(nodes.clone()), AtomicBool::new(false));
+        Ok(Login { client, is_known, nodes, files, dates })
     }
 
     /// Logs in at each node by itself: a client of all takes the first that accepts its key, and
@@ -172,7 +175,8 @@ impl Cluster {
         let trouble = Some("no node was asked yet".to_owned());
         let state = Mutex::new(ClusterHealth { has_connected: false, trouble });
         let ssh_config = ssh_config.to_owned();
-        Ok(Cluster { ssh_config, login: ArcSwap::from_pointee(login), state, metrics })
+        let (login, floor) = (ArcSwap::from_pointee(login), ArcSwap::default());
+        Ok(Cluster { ssh_config, login, floor, state, metrics })
     }
 
     /// The client with the newest keys. A request uses one to its end.
@@ -180,9 +184,8 @@ impl Cluster {
         self.login.load().client.clone()
     }
 
-    pub(super) fn client_and_floor(&self) -> (Client, Arc<Floor>) {
-        let login = self.login.load();
-        (login.client.clone(), Arc::clone(&login.floor))
+    pub(super) fn floor(&self) -> Arc<Floor> {
+        self.floor.load_full()
     }
 
     /// What the last look found.
@@ -201,23 +204,32 @@ impl Cluster {
             refused = self.renew(refused).await;
             self.look().await;
             let is_due = asked.is_none_or(|asked| asked.elapsed() >= STATUS_EVERY);
-            if is_due && self.state().trouble.is_none() {
+            if is_due && self.state().trouble.is_none() && self.learn_cluster().await {
                 asked = Some(Instant::now());
-                self.learn_version().await;
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Finds out whether local reads can name a least revision.
-    async fn learn_version(&self) {
-        let (client, floor) = self.client_and_floor();
-        if !floor.is_understood.load(Ordering::Relaxed)
-            && let Ok(told) = ask(&client, Verb::Status, LOOK_MAX).await
-            && told.json["cluster_version"].as_u64() >= Some(HISTORY_VERSION.into())
-        {
-            floor.is_understood.store(true, Ordering::Relaxed);
+    /// Finds out which cluster the keys lead to, and whether local reads can name a least revision
+    /// there. True if it has to be asked again.
+    async fn learn_cluster(&self) -> bool {
+        let login = self.login.load_full();
+        if login.is_known.load(Ordering::Relaxed) {
+            return false;
         }
+        if let Ok(told) = ask(&login.client, Verb::Status, LOOK_MAX).await
+            && let Some(id) = told.json["cluster_id"].as_str()
+        {
+            if self.floor().cluster.get_or_init(|| id.to_owned()) != id {
+                self.floor.store(Arc::default());
+                self.floor().cluster.get_or_init(|| id.to_owned());
+            }
+            let is_new = told.json["cluster_version"].as_u64() >= Some(HISTORY_VERSION.into());
+            self.floor().is_understood.store(is_new, Ordering::Relaxed);
+            login.is_known.store(is_new, Ordering::Relaxed);
+        }
+        !login.is_known.load(Ordering::Relaxed)
     }
 
     /// Takes up keys that were replaced. Answers why not, if there are some that do not serve.

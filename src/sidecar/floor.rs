@@ -2,31 +2,32 @@
 //! read must not go back when the sidecar changes to a node that lags.
 
 use crate::wire::client_request::{At, Consistency, Request, Response};
-use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// It belongs to one set of keys, and so to one cluster.
+/// It belongs to one cluster.
 #[derive(Debug, Default)]
 pub(super) struct Floor {
     revision: AtomicU64,
+    /// The cluster's id, once a node has named it.
+    pub(super) cluster: OnceLock<String>,
     /// Whether nodes can wait for a revision, as they do from cluster version 4 on.
     pub(super) is_understood: AtomicBool,
 }
 
 impl Floor {
+    pub(super) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Relaxed)
+    }
+
     pub(super) fn apply_to(&self, request: &mut Request) {
-        let revision = self.revision.load(Ordering::Relaxed);
+        let revision = self.revision();
         if revision == 0 || !self.is_understood.load(Ordering::Relaxed) {
             return;
         }
         let at = match request {
             Request::Get { consistency: Consistency::Local, at, .. } => at,
             Request::List(scan) if scan.consistency == Consistency::Local => &mut scan.at,
-            // A transaction cannot name a least revision.
-            Request::Txn { txn, .. } => {
-                let (txn, consistency) = (Arc::clone(txn), Consistency::Linearizable);
-                return *request = Request::Txn { txn, consistency };
-            }
             _ => return,
         };
         *at = match *at {
@@ -47,6 +48,10 @@ impl Floor {
             Response::Events(page) => page.events.last().map_or(0, |event| event.revision),
             Response::Missing | Response::Lease(_) | Response::Leases { .. } => 0,
         };
+        self.raise_to(revision);
+    }
+
+    pub(super) fn raise_to(&self, revision: u64) {
         self.revision.fetch_max(revision, Ordering::Relaxed);
     }
 }

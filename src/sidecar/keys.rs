@@ -3,12 +3,13 @@
 use super::cluster::Cluster;
 use crate::client::TIMEOUT_MAX;
 use crate::recipes::Ask;
-use crate::wire::client_request::{ClientRequest, Request, Response};
-use crate::wire::failure::Failure;
+use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
+use crate::wire::failure::{Code, Failure};
 use crate::wire::show::shown::Shown;
 use crate::wire::words::line::{Line, Subject};
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 /// Whether a command on the socket is answered here. A list is for a node, and so is a command with
 /// a longer timeout: calls are sent again until their deadline, and the cluster keeps request ids
@@ -28,9 +29,33 @@ pub(super) async fn ask(
     asked: &mut ClientRequest,
     timeout: Duration,
 ) -> Result<Response, Failure> {
-    let (client, floor) = cluster.client_and_floor();
+    let (client, floor) = (cluster.client(), cluster.floor());
+    let (least, started) = (floor.revision(), Instant::now());
     floor.apply_to(&mut asked.request);
-    client.ask(asked, timeout).await.inspect(|response| floor.raise(response))
+    let mut answer = client.ask(asked, timeout).await;
+    // A transaction cannot name a least revision, so a local one may have to be asked again.
+    if matches!(&answer, Ok(Response::Txn(result)) if result.revision < least)
+        && !asked.writes()
+        && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut asked.request
+    {
+        *level = Consistency::Linearizable;
+        answer = client.ask(asked, timeout.saturating_sub(started.elapsed())).await;
+    }
+    answer.inspect(|response| floor.raise(response))
+}
+
+/// Waits until the node in use has all that the sidecar has shown, and counts the node's revision
+/// as shown. For commands whose output the sidecar passes on unread.
+pub(super) async fn level_with_node(cluster: &Cluster, timeout: Duration) -> Result<(), Failure> {
+    if !cluster.floor().is_understood.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    let nothing = Request::Txn { txn: Arc::default(), consistency: Consistency::Local };
+    match ask(cluster, &mut nothing.into(), timeout.min(TIMEOUT_MAX)).await {
+        // A key that may read nothing is shown nothing.
+        Err(failure) if failure.code != Code::Denied => Err(failure),
+        _ => Ok(()),
+    }
 }
 
 /// The same, as it is shown. `raw` leaves out the newline of a value.

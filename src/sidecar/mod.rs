@@ -28,6 +28,9 @@ pub mod target;
 mod token;
 mod verbs;
 
+#[doc(hidden)]
+pub use routes::refusals;
+
 use crate::api::http::{Limits, serve};
 use crate::api::local::{self, LocalSocket};
 use crate::api::socket::{Socket, SocketError};

@@ -5,6 +5,7 @@
 
 use super::ask::{HttpCall, Parts, limit, read_delete, read_get, read_list, read_put, request_id};
 use super::target::{KEYS, Query, decode};
+use crate::recipes::transfer::Import;
 use crate::wire::client_request::{ClientRequest, Kind};
 use crate::wire::failure::Failure;
 use crate::wire::words::data;
@@ -110,6 +111,27 @@ pub(super) fn routes(path: &str) -> Result<(Vec<Route>, Bytes), Failure> {
         }
     }
     Ok((routes, decode(key, false)?.into()))
+}
+
+/// Reads a request by each route at its path, without running it, and returns the refusals. For the
+/// fuzzer.
+pub fn refusals(path: &str, query: &str, body: &[u8]) -> Vec<Failure> {
+    let (routes, key) = match routes(path) {
+        Ok(found) => found,
+        Err(failure) => return vec![failure],
+    };
+    let read = |route: &Route| {
+        let (key, headers, timeout) = (key.clone(), Default::default(), Duration::from_secs(1));
+        let parts = Parts { key, body: Bytes::copy_from_slice(body), query, headers, timeout };
+        match (route.read)(parts)? {
+            Routed::Call(call) => call.asked.check(),
+            Routed::Recipe(Recipe::Import { with_leased }, _) => {
+                Import::parse(body, with_leased).map(drop)
+            }
+            Routed::Recipe(..) => Ok(()),
+        }
+    };
+    routes.iter().filter_map(|route| read(route).err()).collect()
 }
 
 fn lease(operands: &[Source], parts: Parts<'_>) -> Result<Routed, Failure> {

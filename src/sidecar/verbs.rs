@@ -31,6 +31,9 @@ use std::time::{Duration, Instant};
 /// waits as long.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
+/// How long the exit status of a list or a batch waits for the node's revision.
+const LEVEL_MAX: Duration = Duration::from_secs(1);
+
 /// Answers the programs that connect to the socket.
 #[derive(Clone)]
 pub struct Verbs {
@@ -133,13 +136,26 @@ impl Verbs {
         stdin: Stdin,
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
+        let shows_keys = request.subject.wants_keys();
+        let starting = async {
+            if shows_keys {
+                keys::level_with_node(&self.cluster, request.timeout).await?;
+            }
+            Ok::<_, Failure>(self.start_at_node(request).await)
+        };
         let command = tokio::select! {
             biased;
             () = output.gone() => return Ok(Some(Code::Interrupted.exit())),
-            command = self.start_at_node(request) => command,
+            command = starting => command?,
         };
         match command {
-            Ok(command) => Ok(converse(command, stdin, output).await),
+            Ok(command) => {
+                let exit = converse(command, stdin, output).await;
+                if shows_keys && exit.is_some() {
+                    let _has_its_answer = keys::level_with_node(&self.cluster, LEVEL_MAX).await;
+                }
+                Ok(exit)
+            }
             // The node may have received it.
             Err(AskError::Broken(_)) => Ok(None),
             Err(error) => Err(unasked(error)),

@@ -1,8 +1,10 @@
 //! What a watch asks for and gets: the changes of some keys, from a place in the history on.
 
+use super::engine::Row;
 use super::history::{History, KeyChange};
 use super::range::{Item, KeyRange};
 use super::refusal::Refusal;
+use super::rows::decode_item;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -65,13 +67,14 @@ pub struct Event {
 
 impl Event {
     pub(super) fn of(change: &KeyChange, previous: bool) -> Event {
-        let item = |row| Item::of_shared(&change.key, row);
+        let key = Bytes::from_owner(Arc::clone(&change.key));
+        let item = |row: &Row| decode_item(key.clone(), Bytes::from_owner(Arc::clone(row)));
         Event {
-            key: Bytes::copy_from_slice(&change.key),
             revision: change.revision,
             item: change.after.as_ref().map(item),
             previous: change.before.as_ref().filter(|_| previous).map(item),
             user: Arc::clone(&change.user),
+            key,
         }
     }
 

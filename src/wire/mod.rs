@@ -17,6 +17,7 @@ pub mod agent_frame;
 pub mod build;
 mod calls;
 pub(crate) mod client_request;
+mod event_frame;
 pub mod failure;
 pub mod frame;
 pub mod local;

@@ -8,6 +8,7 @@ pub use super::calls::{
     Call, Reply, Request, decode_answer, decode_request, encode_answer, encode_request,
 };
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
+use super::event_frame::EventsFields;
 use super::failure::{Code, Failure};
 use super::frame::{FrameKind, HEADER_BYTES, frame_header};
 use super::log::command::WireCondition;
@@ -37,6 +38,7 @@ const VALUE: u8 = 2;
 const LISTED: u8 = 3;
 const FAILED: u8 = 4;
 const ANY_RESPONSE: u8 = 5;
+const EVENTS: u8 = 6;
 
 /// A request on its way.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -244,6 +246,9 @@ pub(super) fn encode_response(id: u64, answer: Result<&Response, &Failure>, out:
             let items = page.items.iter().map(item_fields).collect();
             encode(RPC_VERSION, LISTED, &ListedFields(id, page.revision, page.more, items), out);
         }
+        Ok(Response::Events(page)) => {
+            encode(RPC_VERSION, EVENTS, &EventsFields::of(id, page), out);
+        }
         Err(Failure { code, message, hint, revision }) => {
             let fields = FailedFields(id, code.name(), message, hint, *revision);
             encode(RPC_VERSION, FAILED, &fields, out);
@@ -294,6 +299,10 @@ pub(crate) fn decode_response(
             let code = Code::from_name(code).unwrap_or(Code::Internal);
             let (message, hint) = (message.to_owned(), hint.to_owned());
             Ok((id, Err(Failure { code, message, hint, revision })))
+        }
+        EVENTS => {
+            let (id, page) = decode::<EventsFields<'_>>(ANSWER, fields)?.into_page(body);
+            Ok((id, Ok(Response::Events(page))))
         }
         ANY_RESPONSE => decode(ANSWER, fields).map(|AnyResponseFields(id, found)| (id, Ok(found))),
         found => Err(DecodeError::Kind { what: ANSWER, found }),

@@ -4,7 +4,7 @@
 use super::guard::{GATE, Guard, LOOK_EVERY, Orders, helper};
 use super::signals::Signals;
 use crate::cli::output;
-use crate::client::Client;
+use crate::recipes::Ask;
 use crate::recipes::clock::Moment;
 use crate::recipes::lease::{Tenure, lost};
 use crate::recipes::lock::Holder;
@@ -35,7 +35,7 @@ pub(super) fn exit_by_signal(signal: i32) -> u8 {
 }
 
 /// Waits for the lock, runs the command, and answers its exit status.
-pub(super) async fn run(client: &Client, plan: &HoldPlan) -> Result<u8, Failure> {
+pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failure> {
     let (mut signals, mut exit) = (Signals::ending()?, 0);
     let stop = async { exit = exit_by_signal(signals.next().await.as_raw()) };
     let acquired = Holder::acquire(client, (&plan.lock, plan.ttl_seconds), stop).await?;
@@ -64,7 +64,7 @@ pub(super) async fn run(client: &Client, plan: &HoldPlan) -> Result<u8, Failure>
 }
 
 /// Returns when the whole group is gone, or has been killed.
-async fn supervise(client: &Client, holder: &mut Holder, job: &mut Job) -> Result<u8, Failure> {
+async fn supervise(client: &impl Ask, holder: &mut Holder, job: &mut Job) -> Result<u8, Failure> {
     let mut keeping = std::pin::pin!(holder.keep(client));
     let ended = tokio::select! {
         biased;

@@ -7,14 +7,43 @@ use super::{locked, snapshot_file};
 use crate::cli::output::{self, Written};
 use crate::client::Client;
 use crate::client::endpoint::NodeEndpoint;
+use crate::recipes::Ask;
 use crate::recipes::command::{self, Console, Style};
+use crate::wire::client_request::{Request, Response};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::Format;
 use bytes::Bytes;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
+
+/// The cluster for a command that outlasts outages. It says once in each why nothing happens.
+struct Patient {
+    client: Client,
+    is_waiting: AtomicBool,
+}
+
+impl Ask for Patient {
+    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+        let answer = Ask::ask(&self.client, request, timeout).await;
+        if answer.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
+            output::stderr(b"paxos: the cluster answers again\n");
+        }
+        answer
+    }
+
+    fn timeout(&self) -> Duration {
+        Ask::timeout(&self.client)
+    }
+
+    fn tries_again(&self, failure: &Failure) {
+        if !self.is_waiting.swap(true, Ordering::Relaxed) {
+            let note = format!("paxos: waiting for the cluster: {}\n", failure.message);
+            output::stderr(note.as_bytes());
+        }
+    }
+}
 
 /// This program's own streams.
 struct Terminal {
@@ -58,6 +87,7 @@ pub(super) fn run(
 ) -> Result<u8, Failure> {
     let runtime = super::relay::runtime()?;
     let client = Client::over(endpoints).with_timeout(timeout);
+    let client = Patient { client, is_waiting: AtomicBool::new(false) };
     let ended = runtime.block_on(async {
         if let Recipe::Hold(plan) = recipe
             && !plan.command.is_empty()

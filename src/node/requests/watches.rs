@@ -30,7 +30,34 @@ const LAGGING_FROM: u64 = 5_000_000_000;
 /// A node that knows no leader for this long sends its watchers elsewhere.
 const LEADERLESS_MAX: Duration = Duration::from_secs(1);
 
+/// What one answer counts against the node's time. It takes less; the rest is left to writes.
+const ANSWER_COST: Duration = Duration::from_micros(500);
+
+/// Answers that count so much follow each other without a rest.
+const BURST: Duration = Duration::from_millis(8);
+
+/// The longest rest of a watch between two answers.
+const REST_MAX: Duration = Duration::from_millis(20);
+
+/// Makes many busy watches take their events in larger pages, so that they do not starve writes.
+#[derive(Default)]
+struct Pace {
+    /// Until when the answers so far count.
+    spent_until: Duration,
+    /// Watches with news, by the end of their rest.
+    resting: BTreeSet<(Duration, u64)>,
+}
+
+impl Pace {
+    /// Counts an answer, and says until when its watch rests.
+    fn count_answer(&mut self, now: Duration) -> Duration {
+        self.spent_until = (self.spent_until.max(now) + ANSWER_COST).min(now + BURST + REST_MAX);
+        self.spent_until.saturating_sub(BURST)
+    }
+}
+
 struct Cursor {
+    id: u64,
     keys: KeyRange,
     previous: bool,
     /// Where the client is.
@@ -41,6 +68,8 @@ struct Cursor {
     reply: Option<Reply<Answered>>,
     /// When that is answered without events, or else when the cursor is dropped.
     until: Duration,
+    /// It gets no events before this time, unless its poll ends sooner.
+    rests_until: Duration,
 }
 
 impl Cursor {
@@ -58,8 +87,12 @@ impl Cursor {
     }
 
     /// Answers the poll if there are events, or its time is up.
-    fn serve(&mut self, store: &Store<MemoryEngine>, now: Duration) {
+    fn serve(&mut self, store: &Store<MemoryEngine>, pace: &mut Pace, now: Duration) {
         if self.reply.is_none() {
+            return;
+        }
+        if now < self.rests_until.min(self.until) {
+            pace.resting.extend(self.behind.map(|_| (self.rests_until, self.id)));
             return;
         }
         let end = Position::at(store.revision() + 1);
@@ -68,6 +101,9 @@ impl Cursor {
             Err(refusal) => self.answer(Ok(Err(refusal.into())), now),
             Ok(page) => {
                 self.behind = Some(page.next).filter(|next| *next < end);
+                if !page.events.is_empty() && self.behind.is_none() {
+                    self.rests_until = pace.count_answer(now);
+                }
                 if !page.events.is_empty() || self.behind.is_some() || self.until <= now {
                     self.given = page.next;
                     self.answer(Ok(Ok(Response::Events(page))), now);
@@ -134,6 +170,7 @@ pub(crate) struct Watches {
     matched: u64,
     /// Cursors with news.
     woken: Vec<u64>,
+    pace: Pace,
     next_look: Duration,
     /// When this node last knew a leader.
     led: Duration,
@@ -172,7 +209,8 @@ impl Watches {
         }
         let cursor = self.cursors.entry(id).or_insert_with(|| {
             let (keys, behind) = (poll.keys.clone(), Some(given));
-            Cursor { keys, previous: false, given, behind, reply: None, until: now }
+            let (previous, reply, until, rests_until) = (false, None, now, now);
+            Cursor { id, keys, previous, given, behind, reply, until, rests_until }
         });
         cursor.release(now);
         if cursor.given != given {
@@ -180,7 +218,7 @@ impl Watches {
         }
         cursor.until = deadline.min(now.saturating_add(Duration::from_millis(poll.wait_millis)));
         (cursor.previous, cursor.reply) = (poll.previous, Some(reply));
-        cursor.serve(store, now);
+        cursor.serve(store, &mut self.pace, now);
     }
 
     fn remove(&mut self, id: u64, now: Duration) {
@@ -225,8 +263,13 @@ impl Watches {
             return;
         };
         self.follow(store);
+        while self.pace.resting.first().is_some_and(|(until, _)| *until <= now) {
+            self.woken.extend(self.pace.resting.pop_first().map(|(_, id)| id));
+        }
         for id in self.woken.drain(..) {
-            self.cursors.get_mut(&id).into_iter().for_each(|cursor| cursor.serve(store, now));
+            if let Some(cursor) = self.cursors.get_mut(&id) {
+                cursor.serve(store, &mut self.pace, now);
+            }
         }
     }
 
@@ -247,7 +290,7 @@ impl Watches {
         self.lagging = 0;
         for (id, cursor) in &mut self.cursors {
             match (cursor.until <= now, &cursor.reply) {
-                (true, Some(_)) => cursor.serve(store, now),
+                (true, Some(_)) => cursor.serve(store, &mut self.pace, now),
                 (true, None) => gone.push(*id),
                 (false, _) => {}
             }
@@ -268,4 +311,82 @@ impl Watches {
 fn no_leader() -> RequestError {
     let why = "this node knows no leader, so it may miss changes; watch at another node";
     RequestError::NoQuorum(why.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::ClusterTime;
+    use crate::store::command::{Command, Condition, Operation, SessionId};
+    use std::sync::{Arc, Mutex};
+
+    /// Watches of one key that poll again at once, and the events that each has got.
+    struct Rig {
+        store: Store<MemoryEngine>,
+        watches: Watches,
+        answers: Arc<Mutex<Vec<(u64, Events)>>>,
+        seen: Vec<Vec<u64>>,
+        now: Duration,
+    }
+
+    impl Rig {
+        fn new(watchers: u64) -> Rig {
+            let store = Store::new(MemoryEngine::default()).begin_anew(4);
+            let (watches, answers, now) = Default::default();
+            let seen = vec![Vec::new(); watchers as usize];
+            let mut rig = Rig { store, watches, answers, seen, now };
+            rig.apply(SessionId::NONE, Operation::OpenSession { nonce: 1 });
+            (0..watchers).for_each(|watcher| rig.poll(watcher, Position::at(1)));
+            rig
+        }
+
+        fn apply(&mut self, session: SessionId, operation: Operation) {
+            let (slot, principal) = (self.store.applied().next(), String::new());
+            let (sequence, acknowledged_below, request_id) = (slot.0, slot.0, None);
+            let command =
+                Command { session, sequence, acknowledged_below, principal, request_id, operation };
+            self.store.apply(slot, ClusterTime(0), Some(&command));
+        }
+
+        fn poll(&mut self, watcher: u64, from: Position) {
+            let (keys, answers) = (KeyRange::key("k"), Arc::clone(&self.answers));
+            let reply = Box::new(move |answer| {
+                let Ok(Ok(Response::Events(page))) = answer else { panic!("{answer:?}") };
+                answers.lock().unwrap().push((watcher, page));
+            });
+            let poll = Poll { watcher, keys, from, previous: false, wait_millis: 60_000 };
+            self.watches.poll(&poll, (Duration::MAX, reply), &self.store, self.now);
+        }
+
+        /// One millisecond. Returns the number of answers in it.
+        fn step(&mut self, has_write: bool) -> usize {
+            self.now += Duration::from_millis(1);
+            if has_write {
+                let (key, value, condition) = ("k".into(), Bytes::new(), Condition::Always);
+                self.apply(SessionId(1), Operation::Put { key, value, condition });
+            }
+            self.watches.serve(Some(&self.store), self.now);
+            let answers = std::mem::take(&mut *self.answers.lock().unwrap());
+            for (watcher, page) in &answers {
+                self.seen[*watcher as usize].extend(page.events.iter().map(|event| event.revision));
+                self.poll(*watcher, page.next);
+            }
+            answers.len()
+        }
+    }
+
+    #[test]
+    fn a_few_watches_get_each_event_at_once() {
+        let mut rig = Rig::new(2);
+        assert!((0..200).all(|_| rig.step(true) == 2));
+    }
+
+    #[test]
+    fn many_busy_watches_get_all_events_in_fewer_answers() {
+        let mut rig = Rig::new(100);
+        let answers: usize = (0..200).map(|_| rig.step(true)).sum();
+        assert!(answers < 100 * 200 / 10, "{answers}");
+        (0..REST_MAX.as_millis()).for_each(|_| _ = rig.step(false));
+        assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)));
+    }
 }

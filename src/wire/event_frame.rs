@@ -1,0 +1,63 @@
+//! The layout of a page of events on `paxos-rpc`. Every change is sent to each of its watchers, so
+//! this layout names a key once, and neither side copies keys or values.
+
+use super::share;
+use crate::store::events::{Event, Events, Position};
+use crate::store::range::{Item, LeaseId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// id, the next revision and its offset, events.
+#[derive(Serialize, Deserialize)]
+pub(super) struct EventsFields<'a>(u64, u64, u64, #[serde(borrow)] Vec<EventFields<'a>>);
+
+/// key, revision, user, what the key holds, what it held.
+#[derive(Serialize, Deserialize)]
+struct EventFields<'a>(
+    #[serde(with = "serde_bytes")] &'a [u8],
+    u64,
+    &'a str,
+    #[serde(borrow)] Option<RowFields<'a>>,
+    #[serde(borrow)] Option<RowFields<'a>>,
+);
+
+/// value, revision, create revision, version, lease.
+#[derive(Serialize, Deserialize)]
+struct RowFields<'a>(#[serde(with = "serde_bytes")] &'a [u8], u64, u64, u64, Option<i64>);
+
+impl<'a> EventsFields<'a> {
+    pub(super) fn of(id: u64, page: &'a Events) -> EventsFields<'a> {
+        let row = |item: &'a Item| {
+            let lease = item.lease.map(|lease| lease.0);
+            RowFields(&item.value, item.revision, item.create_revision, item.version, lease)
+        };
+        let event = |Event { key, revision, item, previous, user }: &'a Event| {
+            EventFields(key, *revision, user, item.as_ref().map(row), previous.as_ref().map(row))
+        };
+        let events = page.events.iter().map(event).collect();
+        EventsFields(id, page.next.revision, page.next.offset, events)
+    }
+
+    /// Keys and values stay slices of `body`.
+    pub(super) fn into_page(self, body: &Bytes) -> (u64, Events) {
+        let (EventsFields(id, revision, offset, events), mut last) = (self, Arc::<str>::default());
+        let event = |EventFields(key, revision, user, item, previous)| {
+            let row = |RowFields(value, revision, create_revision, version, lease)| Item {
+                key: share(body, key),
+                value: share(body, value),
+                revision,
+                create_revision,
+                version,
+                lease: lease.map(LeaseId),
+            };
+            if *last != *user {
+                last = user.into();
+            }
+            let (key, user) = (share(body, key), Arc::clone(&last));
+            Event { key, revision, item: item.map(row), previous: previous.map(row), user }
+        };
+        let events = events.into_iter().map(event).collect();
+        (id, Events { events, next: Position { revision, offset } })
+    }
+}

@@ -64,6 +64,9 @@ pub(crate) struct Peer {
     no_learner_in: Option<ConfigurationNumber>,
     /// Whether this node told it of the members over the link that stands.
     is_told: bool,
+    /// It is to be told even if no link to it was reported: that report may have come before the
+    /// peer was a member, and was forgotten then.
+    is_owed: bool,
     /// See [`PeerTable::link`].
     linked: Option<bool>,
     /// Since when it does not, and why.
@@ -273,7 +276,7 @@ impl PeerTable {
     /// These peers are to be told again.
     pub(crate) fn tell_again(&mut self, ids: impl Iterator<Item = NodeId>) {
         for id in ids {
-            self.peers.entry(id).and_modify(|peer| peer.is_told = false);
+            self.peers.entry(id).and_modify(|peer| (peer.is_told, peer.is_owed) = (false, true));
         }
     }
 
@@ -297,9 +300,9 @@ impl PeerTable {
     /// The peers to be told of the members now. They count as told from now on.
     pub(crate) fn take_untold(&mut self) -> Vec<NodeId> {
         let peers = self.peers.iter_mut();
-        let untold = peers.filter(|(_, peer)| peer.linked == Some(true) && !peer.is_told);
+        let untold = peers.filter(|(_, peer)| peer.linked.unwrap_or(peer.is_owed) && !peer.is_told);
         let tell = |(id, peer): (&NodeId, &mut Peer)| {
-            peer.is_told = true;
+            (peer.is_told, peer.is_owed) = (true, false);
             *id
         };
         untold.map(tell).collect()
@@ -369,6 +372,16 @@ mod tests {
             chosen: Slot(0),
         };
         table.heard(PEER, &Message::Statement(ack), now);
+    }
+
+    #[test]
+    fn a_member_whose_link_came_up_before_it_joined_hears_of_the_members() {
+        let mut table = PeerTable::default();
+        table.link_up(PEER, Duration::ZERO);
+        table.keep(&BTreeSet::new());
+        table.alive(PEER, Duration::ZERO);
+        table.tell_again([PEER].into_iter());
+        assert_eq!((table.take_untold(), table.take_untold()), (vec![PEER], vec![]));
     }
 
     const LIMIT: Duration = Duration::from_secs(1);

@@ -525,6 +525,7 @@ impl World {
                 self.stats.left_lagging += 1;
                 self.clients.stop_at(goal.clone());
                 self.dismiss_actors();
+                self.allow_last_transfers();
                 (deadline, is_loaded) = (self.now() + bound, false);
             }
         }
@@ -536,9 +537,7 @@ impl World {
         self.stats.campaigns_after_healing.push(self.checks.elections.settled());
         self.clients.leave();
         self.end_coordination(bound);
-        // The snapshot that is on its way may be too old for the log, so one more may follow.
-        self.transfers.clear();
-        self.transfers_max = 2;
+        self.allow_last_transfers();
         let deadline = self.now() + LIVENESS_BOUND;
         let mut is_level = |world: &mut World| {
             let able = world.able();
@@ -552,6 +551,13 @@ impl World {
         }
         assert!(level, "[liveness] healed, but the logs differ in length: {:?}", self.statuses());
         self.check_completeness(true);
+    }
+
+    /// The writes have ended. The snapshot that is on its way to a node may be too old for the log,
+    /// so one more may follow.
+    fn allow_last_transfers(&mut self) {
+        self.transfers.clear();
+        self.transfers_max = 2;
     }
 
     /// Watchers get all their events, and leases that nothing renews end.

@@ -117,9 +117,11 @@ impl World {
         self.snapshot_soon(machine);
     }
 
-    /// How long one peer needs for the pieces that were sent since the repair.
+    /// How long one peer needs for the pieces that were sent since the repair. It paces them by
+    /// its own clock, which may be the slowest.
     pub fn time_for_transfers(&self) -> Duration {
-        Duration::from_millis(self.transfers.values().sum::<u64>() * 1_000 / PIECES_PER_SECOND)
+        let millis = self.transfers.values().sum::<u64>() * 1_000 / PIECES_PER_SECOND;
+        Duration::from_millis(millis * 1_000 / self.rates.values().copied().min().unwrap_or(1_000))
     }
 
     fn tell_snapshot(&self, machine: Machine, event: &SnapshotEvent) {

@@ -17,6 +17,7 @@ mod hidden;
 mod keys;
 pub mod output;
 pub mod paxos;
+mod process_group;
 pub(crate) mod progress_view;
 pub mod sidecar;
 mod survey;

@@ -16,7 +16,7 @@ use crate::controller::host::child::{Tethered, deaf};
 use crate::controller::keys::signers::{Passphrase, Unasked};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::process::{Resource, Rlimit, getpgrp, setrlimit};
+use rustix::process::{Resource, Rlimit, setrlimit};
 use rustix::termios::{
     InputModes, LocalModes, OptionalActions, QueueSelector, SpecialCodeIndex, Termios, tcflush,
     tcgetattr, tcgetpgrp, tcsetattr,
@@ -223,7 +223,9 @@ fn take_back(next: Echo) -> Option<File> {
     }
     let Echo::Off(terminal, before) = std::mem::replace(&mut *echo, next) else { return None };
     // A background process would be stopped by this, and does not own the terminal anyway.
-    if tcgetpgrp(terminal.as_fd()).is_ok_and(|group| group == getpgrp()) {
+    if tcgetpgrp(terminal.as_fd())
+        .is_ok_and(|group| Some(group) == crate::cli::process_group::own_group())
+    {
         let _gone = make(&terminal, &before);
     }
     Some(terminal)

@@ -4,6 +4,7 @@
 use super::guard::{GATE, Guard, LOOK_EVERY, Orders, helper};
 use super::signals::Signals;
 use crate::cli::output;
+use crate::cli::process_group::own_group;
 use crate::recipes::Ask;
 use crate::recipes::clock::Moment;
 use crate::recipes::lease::{Tenure, lost};
@@ -11,7 +12,7 @@ use crate::recipes::lock::Holder;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::words::recipe::HoldPlan;
 use nix::sys::signal::{self as masks, SigSet};
-use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process_group, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use std::ffi::OsStr;
 use std::fs::File;
@@ -144,7 +145,8 @@ impl Job {
 
     /// Gives the terminal to the command, if it wants it and we are in the foreground.
     fn offer_terminal(&self) {
-        if self.wants_terminal && self.pass_terminal(getpgrp(), self.group) {
+        if self.wants_terminal && own_group().is_some_and(|own| self.pass_terminal(own, self.group))
+        {
             self.signal(Signal::CONT);
         }
     }
@@ -223,7 +225,9 @@ impl Job {
 
     /// Answers whether the group is gone.
     fn finish(self) -> bool {
-        self.pass_terminal(self.group, getpgrp());
+        if let Some(own) = own_group() {
+            self.pass_terminal(self.group, own);
+        }
         let is_gone = self.orders().is_group_gone();
         self.guard.dismiss();
         is_gone

@@ -89,8 +89,10 @@ fn join_parent() -> rustix::io::Result<()> {
     // An orphan is a child of init, which may have no process group.
     let parent =
         rustix::process::getppid().filter(|parent| !parent.is_init()).ok_or(Errno::PERM)?;
-    let group = rustix::process::getpgid(Some(parent))?;
-    rustix::process::setpgid(None, Some(group))
+    // A group outside of this pid namespace has the number 0, which rustix must not be given.
+    let group = nix::unistd::getpgid(Some(nix::unistd::Pid::from_raw(parent.as_raw_pid())));
+    let group = group.map_err(|errno| Errno::from_raw_os_error(errno as i32))?;
+    rustix::process::setpgid(None, rustix::process::Pid::from_raw(group.as_raw()))
 }
 
 /// Turns this process, which systemd started as the node's account, into the node with these

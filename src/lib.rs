@@ -34,7 +34,8 @@
 //! [`planted`] holds the mistakes that the simulator must find; it is empty in every program.
 //! [`telemetry`] (logging and metrics) is used from [`disk`] upwards, and [`files`] reads what
 //! people write. [`recipes`] has what takes several requests, such as watches and locks, for
-//! [`api`] and [`client`] alike. `released` keeps the paths of modules that have moved.
+//! [`api`] and [`client`] alike. [`etcd`] has the messages of etcd's API, which the sidecar
+//! serves. `released` keeps the paths of modules that have moved.
 //!
 //! # Arrows
 //!
@@ -95,7 +96,8 @@
 //! * No failed sync is tried again. The process ends, and the log is read anew.
 //! * No wall clock decides anything about data, except the first revision after a restore or a
 //!   recovery. Replicated time is carried by entries.
-//! * There is no `unsafe` code, no second SSH implementation, and no TLS.
+//! * There is no `unsafe` code, and no second SSH implementation. TLS is spoken only to an etcd
+//!   that an import reads from.
 
 #[macro_use]
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
@@ -132,5 +134,6 @@ pub mod transport;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod wire;
 
+mod etcd;
 mod recipes;
 mod released;

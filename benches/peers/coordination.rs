@@ -118,7 +118,10 @@ async fn write<C: Coordinator>(node: &impl Fn(usize) -> C, length: Duration) -> 
     writers.join_all().await.concat()
 }
 
-async fn events_per_second<C: Coordinator>(node: &impl Fn(usize) -> C, length: Duration) -> f64 {
+pub async fn events_per_second<C: Coordinator>(
+    node: &impl Fn(usize) -> C,
+    length: Duration,
+) -> f64 {
     let (count, mut watchers) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
     for number in 0..WATCHERS {
         let (mut events, count) =

@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | `PAXOS_BENCH_SECONDS` | 5 | how long each row is measured in a run |
 //! | `PAXOS_BENCH_RUNS` | 5 | runs that count |
-//! | `PAXOS_BENCH_PART` | | `keys` or `coordination`, for one of the two tables |
+//! | `PAXOS_BENCH_PART` | | `keys`, `coordination` or `etcd`, for one of the three tables |
 //! | `PAXOS_BENCH_ETCD` | | the program `etcd` |
 //! | `PAXOS_BENCH_ZOOKEEPER` | | the class path of ZooKeeper |
 //! | `PAXOS_BENCH_JSON` | | a file for all figures |
@@ -19,6 +19,7 @@
 
 mod coordination;
 mod etcd;
+mod etcd_api;
 mod floor;
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../../tests/clusters/harness.rs"]
@@ -145,10 +146,14 @@ fn main() {
     let (program, class_path) =
         (PathBuf::from(variable("PAXOS_BENCH_ETCD")), variable("PAXOS_BENCH_ZOOKEEPER"));
     let part = std::env::var("PAXOS_BENCH_PART").unwrap_or_default();
-    if part != "keys" {
-        compare_coordination(&program, runs, length);
+    let is_wanted = |name: &str| part.is_empty() || part == name;
+    if is_wanted("coordination") {
+        compare_with_etcd(&program, (runs, length), coordination::ROWS, coordination::run);
     }
-    if part == "coordination" {
+    if is_wanted("etcd") {
+        compare_with_etcd(&program, (runs, length), etcd_api::ROWS, etcd_api::run);
+    }
+    if !is_wanted("keys") {
         return;
     }
     let cluster = Cluster::found();
@@ -171,17 +176,22 @@ fn main() {
     }
 }
 
-/// Each run has new clusters, for it measures memory.
-fn compare_coordination(program: &std::path::Path, runs: u64, length: Duration) {
+/// Each run has new clusters, for it measures memory or kills a node.
+fn compare_with_etcd<const ROWS: usize>(
+    program: &std::path::Path,
+    (runs, length): (u64, Duration),
+    rows: [&str; ROWS],
+    measure: fn(&Cluster, &Peer, Duration) -> [[f64; ROWS]; 2],
+) {
     let run = |run| {
         let cluster = Cluster::found();
-        let figures = coordination::run(&cluster, &etcd::start(&cluster, program), length);
+        let figures = measure(&cluster, &etcd::start(&cluster, program), length);
         eprintln!("run {run}: {figures:.2?}");
         figures
     };
     let measured: Vec<_> = (1..=runs).map(run).collect();
     println!("| work | this | etcd | ratio |\n|---|---|---|---|");
-    for (row, what) in coordination::ROWS.into_iter().enumerate() {
+    for (row, what) in rows.into_iter().enumerate() {
         let [this, etcd] = [0, 1].map(|system| {
             let mut figures: Vec<f64> = measured.iter().map(|run| run[system][row]).collect();
             figures.sort_by(f64::total_cmp);

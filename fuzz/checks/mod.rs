@@ -5,6 +5,7 @@
 //! the same with the same bytes, or nobody could repeat what was found.
 
 pub mod certificate;
+pub mod etcd;
 pub mod frame;
 pub mod gossip;
 pub mod grammar;
@@ -23,8 +24,9 @@ pub mod snapshot;
 pub type Check = fn(&[u8]);
 
 /// Every target's name and check.
-pub const ALL: [(&str, Check); 10] = [
+pub const ALL: [(&str, Check); 11] = [
     ("certificate", certificate::check),
+    ("etcd", etcd::check),
     ("frame", frame::check),
     ("gossip", gossip::check),
     ("grammar", grammar::check),

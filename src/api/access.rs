@@ -58,7 +58,9 @@ impl Access {
         }
         let mut allowed = match request {
             // Even one without keys shows the revision.
-            Request::Txn { .. } => self.needs(Rights::may_read_any, "run transactions", "read"),
+            Request::Txn { .. } | Request::Begin => {
+                self.needs(Rights::may_read_any, "run transactions", "read")
+            }
             _ => Ok(()),
         };
         request.parts(&mut |part| {
@@ -85,6 +87,7 @@ impl Access {
             }
             Part::ReadsLeases => self.needs(Rights::may_read_any, "look at leases", "read"),
             Part::Compacts => self.needs(Rights::may_compact, "compact the history", "compact"),
+            Part::Imports => self.administer("import keys with their revisions"),
             Part::Reads(_)
             | Part::Writes(_)
             | Part::Adds(..)

@@ -5,7 +5,7 @@ use crate::store::history::HISTORY_VERSION;
 use crate::store::range::LeaseId;
 use crate::store::refusal::Refusal;
 use crate::store::request::{Kind, Part, Request};
-use crate::wire::failure::{Code, Failure, NewCode};
+use crate::wire::failure::{Code, Failure, NO_LEASE, NewCode};
 use crate::wire::show::answer::not_found;
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
@@ -64,7 +64,7 @@ impl Subject {
             Refusal::NoLease => {
                 let which =
                     self.lease.map_or("that the request names".to_owned(), |id| id.to_string());
-                let message = format!("there is no lease {which}; it has ended, or never was");
+                let message = format!("{NO_LEASE} {which}; it has ended, or never was");
                 Failure::new(Code::NotFound, message, "make a new one: paxos lease grant 30s")
             }
             Refusal::LeaseExists => {

@@ -2,7 +2,7 @@
 
 use super::daemon::stop::LOG_LINES_MAX;
 use super::output;
-use crate::sidecar::settings::{SETTINGS, Settings, Values};
+use crate::sidecar::settings::{EtcdSettings, SETTINGS, Settings, Values};
 use crate::telemetry::log_lines;
 use crate::telemetry::logging::{self, LogFormat};
 use crate::wire::failure::{Code, Failure};
@@ -24,7 +24,7 @@ as PAXOS_CFG__SSH_CONFIG. Flags win over the environment, and the environment ov
 
 /// The flags of `paxos sidecar`, made from its settings.
 pub fn grammar() -> Command {
-    let about = "Connects an application to the cluster: verbs and HTTP on local sockets";
+    let about = "Connects an application to the cluster: verbs, HTTP and etcd's API, locally";
     let config = Arg::new("config").long("config").value_name("FILE").help("A file of settings");
     let setting = |setting: &'static crate::sidecar::settings::Setting| {
         let help = format!("{} [default: {}]", setting.summary, setting.default);
@@ -49,7 +49,7 @@ pub(super) fn run(words: Vec<OsString>) -> u8 {
 }
 
 /// None if only help was asked for, which is written here.
-fn settings(words: Vec<OsString>) -> Result<Option<Settings>, Failure> {
+fn settings(words: Vec<OsString>) -> Result<Option<(Settings, EtcdSettings)>, Failure> {
     let words = std::iter::once(OsString::from("paxos sidecar")).chain(words);
     let given = match grammar().try_get_matches_from(words) {
         Ok(given) => given,
@@ -74,10 +74,10 @@ fn settings(words: Vec<OsString>) -> Result<Option<Settings>, Failure> {
             values.add(&setting.key(), value.clone(), format!("--{}", setting.flag))?;
         }
     }
-    values.settings().map(Some)
+    Ok(Some((values.settings()?, values.etcd()?)))
 }
 
-fn serve(settings: Settings) -> Result<(), Failure> {
+fn serve((settings, etcd): (Settings, EtcdSettings)) -> Result<(), Failure> {
     logging::init(LogFormat::Text, "info").map_err(|error| {
         let hint = "unset the variable that it names";
         Failure::told(Code::BadSettings, &error.to_string(), hint)
@@ -90,7 +90,7 @@ fn serve(settings: Settings) -> Result<(), Failure> {
     let runtime = runtime.map_err(internal)?;
     let ended = runtime.block_on(async {
         let stopped = told_to_stop().map_err(internal)?;
-        crate::sidecar::run(settings, stopped).await
+        crate::sidecar::run_with_etcd(settings, etcd, stopped).await
     });
     runtime.shutdown_timeout(RUNTIME_STOP_MAX);
     ended

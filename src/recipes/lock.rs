@@ -22,6 +22,10 @@ use std::time::Duration;
 /// Shorter than that of other watches: a node that hangs delays a hand-over by this much.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
+/// Attempts to leave a queue for a client that is gone. After an outage that outlasts them, its key
+/// stays until its lease ends.
+const LEAVE_TRIES: usize = 20;
+
 /// A place in the queue of a lock.
 #[derive(Debug)]
 pub(crate) struct Place {
@@ -29,6 +33,8 @@ pub(crate) struct Place {
     lease: LeaseId,
     /// The changes of its own key.
     own: Follower,
+    /// The result of a join that was made ahead.
+    joined: Option<TxnResult>,
     /// The fencing token, once the lock is held.
     pub(crate) token: u64,
 }
@@ -72,7 +78,7 @@ impl Place {
             None => Contender::among(&plan.name, lease, plan.holders),
         };
         let own = Follower::new(KeyRange::Key(contender.key().clone()), 0, false);
-        Place { contender, lease, own, token: 0 }
+        Place { contender, lease, own, joined: None, token: 0 }
     }
 
     pub(crate) fn key(&self) -> &Bytes {
@@ -98,9 +104,10 @@ impl Place {
                 None => std::future::pending().await,
             }
         };
-        let mut result = match until {
-            Some(_) => txn(cluster, self.contender.join()).await?,
-            None => insist_on(cluster, self.contender.join()).await?,
+        let mut result = match (self.joined.take(), until) {
+            (Some(result), _) => result,
+            (None, Some(_)) => txn(cluster, self.contender.join()).await?,
+            (None, None) => insist_on(cluster, self.contender.join()).await?,
         };
         let mut before = Follower::new(KeyRange::Key(self.key().clone()), 0, false);
         loop {
@@ -148,6 +155,29 @@ impl Place {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Like [`Place::take`], for a server whose client may go away. If `gone` resolves first, it
+    /// leaves the queue, through a short outage too, and returns none.
+    pub(crate) async fn take_for(
+        &mut self,
+        (cluster, plan): (&impl Ask, &LockPlan),
+        gone: impl Future<Output = ()>,
+    ) -> Option<Result<(), Failure>> {
+        // Not cancelled: a join under way could be applied after the contender has left.
+        self.joined = txn(cluster, self.contender.join()).await.ok();
+        tokio::select! {
+            biased;
+            () = gone => {}
+            taken = Box::pin(self.take(cluster, plan)) => return Some(taken),
+        }
+        for _ in 0..LEAVE_TRIES {
+            match self.leave(cluster).await {
+                Err(failure) if is_passing(&failure) => pause().await,
+                _ => break,
+            }
+        }
+        None
     }
 
     /// Leaves the queue. True if its turn has come instead: then its key stays with its lease.

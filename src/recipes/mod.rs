@@ -6,11 +6,12 @@
 //! * [`watch`] follows changes, and reads keys page by page at one revision.
 //! * [`lease`] renews a lease, and knows by [`clock`] until when its holder may trust it.
 //! * [`lock`] waits for a lock, and says when it is lost.
-//! * [`transfer`] has the lines of `export` and `import`.
+//! * [`transfer`] has the lines of `export` and `import`, and [`from_etcd`] copies an etcd.
 //! * [`command`] runs them for a command, with its standard input and output.
 
 pub(crate) mod clock;
 pub(crate) mod command;
+pub(crate) mod from_etcd;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod transfer;
@@ -68,7 +69,11 @@ fn is_passing(failure: &Failure) -> bool {
 
 /// Makes a request that does no harm twice, until it has an answer. There is no limit for a
 /// cluster that is down: a watch and a waiter last until their client ends them.
-async fn insist(cluster: &impl Ask, request: Request, each: Duration) -> Result<Response, Failure> {
+pub(crate) async fn insist(
+    cluster: &impl Ask,
+    request: Request,
+    each: Duration,
+) -> Result<Response, Failure> {
     let started = Instant::now();
     loop {
         match cluster.ask(request.clone(), each).await {

@@ -14,6 +14,9 @@ use std::time::Duration;
 /// What the code of a request is that was granted.
 const GRANTED: &str = "ok";
 
+/// The interface of etcd's API. [`Way`] is released and gets no new variants.
+const ETCD: &str = "etcd";
+
 /// Where a request came in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
@@ -81,7 +84,7 @@ impl Default for Metrics {
             seconds: Family::default(),
             registry: Registry::with_prefix("paxos_sidecar"),
         };
-        for interface in Way::ALL.map(Way::name) {
+        for interface in Way::ALL.map(Way::name).into_iter().chain([ETCD]) {
             let codes = Code::ALL.into_iter().map(Code::name).chain([GRANTED]);
             for code in codes {
                 metrics.requests.get_or_create_owned(&RequestLabels { interface, code });
@@ -140,7 +143,15 @@ impl Metrics {
 
     /// Counts an answer.
     pub fn answered(&self, way: Way, failure: Option<&Failure>, took: Duration) {
-        let (interface, code) = (way.name(), failure.map_or(GRANTED, |f| f.code.name()));
+        self.count(way.name(), failure, took);
+    }
+
+    pub(super) fn answered_etcd(&self, failure: Option<&Failure>, took: Duration) {
+        self.count(ETCD, failure, took);
+    }
+
+    fn count(&self, interface: &'static str, failure: Option<&Failure>, took: Duration) {
+        let code = failure.map_or(GRANTED, |failure| failure.code.name());
         self.requests.get_or_create_owned(&RequestLabels { interface, code }).inc();
         self.seconds.get_or_create_owned(&WayLabels { interface }).observe(took);
     }

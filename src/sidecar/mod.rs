@@ -6,7 +6,8 @@
 //! * [`verbs`] answers the program `paxos` on a socket; [`http`](mod@http) answers HTTP: [`target`]
 //!   reads the path and the query, [`ask`] makes a verb of them, and [`token`] guards TCP.
 //!   [`pages`] are for probes and Prometheus.
-//! * [`keys`] runs what reads and writes keys, for both; [`room`] bounds how many run at once.
+//! * [`etcd`] serves etcd's API.
+//! * [`keys`] runs what reads and writes keys, for all; [`room`] bounds how many run at once.
 //!
 //! What must hold: a request is answered as granted, as certainly not applied or as perhaps
 //! applied, whatever happens to nodes, keys and connections meanwhile. A program that can open the
@@ -15,6 +16,7 @@
 pub mod ask;
 mod calls;
 pub mod cluster;
+mod etcd;
 mod floor;
 pub mod http;
 mod keys;
@@ -29,7 +31,7 @@ mod token;
 mod verbs;
 
 #[doc(hidden)]
-pub use routes::refusals;
+pub use {etcd::translates, routes::refusals};
 
 use crate::api::http::{Limits, serve};
 use crate::api::local::{self, LocalSocket};
@@ -39,13 +41,14 @@ use crate::wire::failure::{Code, Failure};
 use crate::wire::local::SocketPath;
 use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;
 use cluster::Cluster;
+use etcd::{Door, Etcd, Guard};
 use http::Http;
 use metrics::Metrics;
 use pages::Pages;
 use room::Room;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
-use settings::Settings;
+use settings::{EtcdSettings, Settings};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -66,6 +69,14 @@ const STOP_MAX: Duration = Duration::from_secs(10);
 /// # Errors
 /// `bad_settings`, `busy` when a socket or an address is in use, `internal`.
 pub async fn run(settings: Settings, stopped: impl Future<Output = ()>) -> Result<(), Failure> {
+    run_with_etcd(settings, EtcdSettings::default(), stopped).await
+}
+
+pub(crate) async fn run_with_etcd(
+    settings: Settings,
+    for_etcd: EtcdSettings,
+    stopped: impl Future<Output = ()>,
+) -> Result<(), Failure> {
     let metrics = Arc::new(Metrics::default());
     let cluster = Arc::new(Cluster::open(&settings.ssh_config, Arc::clone(&metrics))?);
     let room = Room::new(settings.requests_max, metrics.requests_in_progress.clone());
@@ -92,6 +103,11 @@ pub async fn run(settings: Settings, stopped: impl Future<Output = ()>) -> Resul
         let pages = Arc::new(pages.clone());
         serving.spawn(serve(listen(address).await?, limits, pages, stop.clone()));
     }
+    if for_etcd != EtcdSettings::default() {
+        let parts = (Arc::clone(&cluster), Arc::clone(&room), Arc::clone(&metrics));
+        let etcd = Arc::new(Etcd::new(parts, stop.clone()));
+        serve_etcd(etcd, (&settings, for_etcd), &mut serving).await?;
+    }
     let socket = settings.socket.as_deref();
     let socket = socket.map(|path| bind(path, |path| LocalSocket::bind_at(path, settings.access)));
     let verbs = socket.transpose()?.map(|socket| {
@@ -116,6 +132,34 @@ pub async fn run(settings: Settings, stopped: impl Future<Output = ()>) -> Resul
         Ok(()) => info!("stopped"),
         Err(_elapsed) => warn!("stopped before all requests in progress ended"),
     }
+    Ok(())
+}
+
+async fn serve_etcd(
+    etcd: Arc<Etcd>,
+    (settings, for_etcd): (&Settings, EtcdSettings),
+    serving: &mut JoinSet<()>,
+) -> Result<(), Failure> {
+    let door = |url: String, guard| {
+        info!(url, "etcd's API is served");
+        Door { etcd: Arc::clone(&etcd), url, guard }
+    };
+    if let Some(path) = for_etcd.socket {
+        let socket = bind(&path, |path| Socket::bind(path, settings.access))?;
+        let path = std::path::absolute(&path).unwrap_or(path);
+        let door = door(format!("unix://{}", path.display()), None);
+        serving.spawn(etcd::serve(socket, door, settings.connections_max));
+    }
+    if let Some((address, token_file)) = for_etcd.listen {
+        if let Some(file) = &token_file {
+            token::read(file).await?;
+        }
+        let listener = listen(address).await?;
+        let address = listener.local_addr().unwrap_or(address);
+        let door = door(format!("http://{address}"), token_file.map(Guard::new));
+        serving.spawn(etcd::serve(listener, door, settings.connections_max));
+    }
+    serving.spawn(etcd.follow_quorum());
     Ok(())
 }
 

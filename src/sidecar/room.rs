@@ -1,7 +1,8 @@
-//! Places for requests in progress, over both interfaces together.
+//! Places for requests in progress, over all interfaces together.
 
 use crate::wire::failure::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
+use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// A bounded number of places.
@@ -32,7 +33,20 @@ impl Room {
     /// # Errors
     /// `busy` if there is none.
     pub fn enter(&self) -> Result<RoomPermit<'_>, Failure> {
-        let permit = self.places.try_acquire().map_err(|_| {
+        self.take(self.places.try_acquire().ok())
+    }
+
+    /// Waits for a place, but no longer than `limit`.
+    pub(super) async fn wait(&self, limit: Duration) -> Result<RoomPermit<'_>, Failure> {
+        if let Ok(permit) = self.places.try_acquire() {
+            return self.take(Some(permit));
+        }
+        let waited = tokio::time::timeout(limit, self.places.acquire()).await;
+        self.take(waited.ok().and_then(Result::ok))
+    }
+
+    fn take<'a>(&'a self, permit: Option<SemaphorePermit<'a>>) -> Result<RoomPermit<'a>, Failure> {
+        let permit = permit.ok_or_else(|| {
             Failure::new(
                 Code::Busy,
                 format!("{} requests are in progress at this sidecar already", self.count),

@@ -58,11 +58,24 @@ pub const SETTINGS: &[Setting] = &[
         OFF,
         "a loopback address for the HTTP interface as well; needs token_file",
     ),
+    setting("etcd-socket", "PATH", OFF, "where etcd's API is served, as gRPC and as JSON"),
+    setting(
+        "etcd-listen",
+        "ADDRESS",
+        OFF,
+        "a loopback address for etcd's API; needs token_file, or etcd_auth none",
+    ),
+    setting(
+        "etcd-auth",
+        "HOW",
+        "token",
+        "token, or none to give the sidecar's key to every process that reaches etcd_listen",
+    ),
     setting(
         "token-file",
         "FILE",
         OFF,
-        "the token that requests at api_listen must carry; read again for each",
+        "the token for api_listen, and the password for etcd_listen; may be replaced at any time",
     ),
     setting(
         "http",
@@ -97,6 +110,14 @@ pub struct Settings {
     pub requests_max: usize,
     /// Connections to each socket and address.
     pub connections_max: usize,
+}
+
+/// Where etcd's API is served. [`Settings`] is released and gets no new fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct EtcdSettings {
+    pub(crate) socket: Option<PathBuf>,
+    /// With the file of its token, unless it is open.
+    pub(crate) listen: Option<(SocketAddr, Option<PathBuf>)>,
 }
 
 /// Where a value was written, for messages: `--timeout`, `PAXOS_CFG__TIMEOUT`, `timeout in FILE`.
@@ -196,8 +217,10 @@ impl Values {
         };
         Ok(Settings {
             ssh_config: path(&self.given("ssh-config"))?,
-            socket: self.optional("socket", path)?,
-            api_socket: self.optional("api-socket", path)?,
+            socket: self.optional("socket", path)?.filter(|at| self.is_wanted("socket", at)),
+            api_socket: self
+                .optional("api-socket", path)?
+                .filter(|at| self.is_wanted("api-socket", at)),
             api_listen,
             http: self.optional("http", address)?,
             access: access(&self.given("access"))?,
@@ -205,6 +228,31 @@ impl Values {
             requests_max: count(&self.given("requests-max"))?,
             connections_max: count(&self.given("connections-max"))?,
         })
+    }
+
+    /// A sidecar for etcd's API does without a default socket whose directory is missing.
+    fn is_wanted(&self, flag: &str, socket: &Path) -> bool {
+        let is_for_etcd =
+            ["etcd-socket", "etcd-listen"].iter().any(|it| self.given(it).text != OFF);
+        !is_for_etcd || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)
+    }
+
+    pub(crate) fn etcd(&self) -> Result<EtcdSettings, Failure> {
+        let path = |given: &Given| Ok(home_path::resolved(&given.text));
+        let (auth, address) = (self.given("etcd-auth"), self.optional("etcd-listen", loopback)?);
+        let token_file = match (auth.text.as_str(), self.optional("token-file", path)?) {
+            ("token", None) if address.is_some() => {
+                let message = "etcd_listen is set, and token_file is not: every process on this \
+                               machine could use the sidecar's key";
+                let hint = "give --token-file FILE, use --etcd-socket, or say --etcd-auth none";
+                return Err(Failure::new(Code::BadSettings, message, hint));
+            }
+            ("token", file) => file,
+            ("none", _) => None,
+            _ => return Err(auth.wrong("write token or none")),
+        };
+        let listen = address.map(|address| (address, token_file));
+        Ok(EtcdSettings { socket: self.optional("etcd-socket", path)?, listen })
     }
 
     fn given(&self, flag: &str) -> Given {

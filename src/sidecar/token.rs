@@ -9,26 +9,31 @@ use subtle::ConstantTimeEq;
 /// What stands before the token.
 const SCHEME: &str = "bearer ";
 
-/// Lets a request in that carries the token in the file.
-///
-/// # Errors
-/// `denied`, with the same text for every wrong token; `bad_settings` when the file has none.
-pub async fn check(file: &Path, authorization: Option<&[u8]>) -> Result<(), Failure> {
+/// The token in the file, without the blanks around it.
+pub(super) async fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     let hint = "write the token into the file, as on a line of its own";
     let unusable = |reason: &dyn std::fmt::Display| {
         let message = format!("cannot use the token file {}: {reason}", file.display());
         Failure::new(Code::BadSettings, message, hint)
     };
-    let expected = tokio::fs::read(file).await.map_err(|error| unusable(&error))?;
-    let expected = expected.trim_ascii();
-    if expected.is_empty() {
-        return Err(unusable(&"it is empty"));
+    let text = tokio::fs::read(file).await.map_err(|error| unusable(&error))?;
+    match text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text).trim_ascii() {
+        [] => Err(unusable(&"it is empty")),
+        token => Ok(token.to_vec()),
     }
+}
+
+/// Lets a request in that carries the token in the file.
+///
+/// # Errors
+/// `denied`, with the same text for every wrong token; `bad_settings` when the file has none.
+pub async fn check(file: &Path, authorization: Option<&[u8]>) -> Result<(), Failure> {
+    let expected = read(file).await?;
     let given = authorization.and_then(|given| {
         let (scheme, token) = given.split_at_checked(SCHEME.len())?;
         scheme.eq_ignore_ascii_case(SCHEME.as_bytes()).then(|| token.trim_ascii())
     });
-    if given.is_some_and(|given| given.ct_eq(expected).into()) {
+    if given.is_some_and(|given| given.ct_eq(&expected).into()) {
         Ok(())
     } else {
         Err(Failure::new(

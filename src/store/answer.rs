@@ -45,6 +45,9 @@ impl Question {
 impl<S: ReadEngine> View<S> {
     /// About how many keys and changes the answer looks at.
     pub(crate) fn effort(&self, question: &Question) -> u64 {
+        if let Request::ShowLease { id, keys } = question.request {
+            return if keys { leases::key_count(self.rows(), id) } else { 0 };
+        }
         let mut oldest = question.applied.map(|number| TxnOutcome::from_number(number).revision);
         let (mut ranges, mut keys) = (0, 0);
         question.request.parts(&mut |part| match part {
@@ -63,7 +66,8 @@ impl<S: ReadEngine> View<S> {
             | Part::After(_)
             | Part::Grants(_)
             | Part::UsesLease(_)
-            | Part::Compacts => {}
+            | Part::Compacts
+            | Part::Imports => {}
         });
         let history = self.history();
         let later = oldest.map_or(0, |oldest| history.len() - history.index_of(oldest));
@@ -112,7 +116,9 @@ impl<S: ReadEngine> View<S> {
             | Request::GrantLease { .. }
             | Request::RenewLease(_)
             | Request::RevokeLease(_)
-            | Request::Compact(_) => Ok(Response::Missing),
+            | Request::Compact(_)
+            | Request::Begin
+            | Request::Import(_) => Ok(Response::Missing),
         }
     }
 

@@ -7,7 +7,8 @@ use super::command::{Condition, Outcome};
 use super::digest::Digest;
 use super::draft::Draft;
 use super::engine::{ReadEngine, Space};
-use super::range::{KeyRange, LeaseId};
+use super::import::Imported;
+use super::range::{Item, KeyRange, LeaseId};
 use super::refusal::{Refusal, TxnOutcome};
 use super::request::{Part, Request};
 use super::rows::{Revisions, decode_item, encode_key_value, split_key_value};
@@ -43,6 +44,16 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
         }
         Request::RevokeLease(id) => digest.words([10, id.0.cast_unsigned()]),
         Request::Compact(revision) => digest.words([11, *revision]),
+        Request::Begin => digest.word(12),
+        Request::Import(part) => {
+            digest.words([13, part.revision, part.is_first.into(), part.leases.len() as u64]);
+            part.leases.iter().for_each(|(id, ttl)| digest.words([id.0.cast_unsigned(), *ttl]));
+            for item in &part.items {
+                digest.bytes(&item.key);
+                digest.words([item.revision, item.create_revision, item.version]);
+                digest.bytes(&item.value);
+            }
+        }
         Request::Get { .. }
         | Request::List(_)
         | Request::Watch(_)
@@ -79,6 +90,11 @@ impl<E: ReadEngine> Draft<'_, E> {
                 let checked = check_revision(*revision, self.oldest + 1, self.meta.revision);
                 checked.map(|()| self.compact(*revision)).map(|()| *revision)
             }
+            Request::Begin => {
+                self.meta.revision += u64::from(self.meta.revision <= self.oldest);
+                Ok(self.meta.revision)
+            }
+            Request::Import(part) => return self.import(part),
             Request::Get { .. }
             | Request::List(_)
             | Request::Watch(_)
@@ -87,6 +103,32 @@ impl<E: ReadEngine> Draft<'_, E> {
             | Request::ListLeases => unreachable!("the decoder refuses reads"),
         };
         number.map_or_else(Outcome::from, |revision| Outcome::Put { revision })
+    }
+
+    fn import(&mut self, part: &Imported) -> Outcome {
+        self.index_changes();
+        let exists = |item: &Item| self.peek(Space::Keys, &item.key, |_| ()).is_some();
+        let is_in_use = (part.is_first && self.meta.keys > 0) || part.items.iter().any(exists);
+        if is_in_use || !part.is_consistent() {
+            return Outcome::ConditionFailed { revision: None };
+        }
+        for (id, seconds) in &part.leases {
+            if self.grant(Some(*id), *seconds).is_err() {
+                self.renew(&[*id]);
+            }
+        }
+        for Item { key, value, revision, create_revision, version, lease } in &part.items {
+            let (mod_revision, create_revision) = (*revision, *create_revision);
+            let (version, lease) = (*version, *lease);
+            let numbers = Revisions { create_revision, mod_revision, version, lease };
+            self.attach(key, None, lease);
+            self.put(Space::Keys, key.clone(), encode_key_value(numbers, value));
+        }
+        self.meta.keys += part.items.len() as u64;
+        self.meta.revision = part.revision.max(self.meta.revision + 1);
+        // These rows have older revisions, so no event and no read of the past could show them.
+        self.compact(u64::MAX);
+        Outcome::Put { revision: self.meta.revision }
     }
 
     fn put_key(&mut self, key: &Bytes, value: &[u8], when: &Condition, lease: Attach) -> Outcome {

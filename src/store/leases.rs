@@ -176,6 +176,13 @@ pub(super) fn keys(engine: &impl ReadEngine, id: LeaseId) -> impl Iterator<Item 
     under(engine, row_key(ATTACHED, id, &[]))
 }
 
+/// How many keys a lease has.
+pub(super) fn key_count(engine: &impl ReadEngine, id: LeaseId) -> u64 {
+    let start = row_key(ATTACHED, id, &[]);
+    let end = KeyRange::Prefix(&start).end().expect("its first byte can be raised");
+    engine.count_before(Space::Meta, &end) - engine.count_before(Space::Meta, &start)
+}
+
 impl<E: ReadEngine> Draft<'_, E> {
     /// Replicated time goes on to this stamp.
     pub(super) fn pass_time(&mut self, stamp: ClusterTime) {

@@ -63,10 +63,7 @@ impl<'a, S: ReadEngine> Past<'a, S> {
             is_within(read.created, item.create_revision) && is_within(read.changed, item.revision)
         });
         if !is_in_order {
-            items.sort_by(|one, other| match read.descending {
-                false => order(read.sort_by, one, other),
-                true => order(read.sort_by, other, one),
-            });
+            sort(&mut items, read);
         }
         let found = if is_plain { count } else { items.len() as u64 };
         let mut taken = 0;
@@ -147,6 +144,14 @@ fn count_now(view: &View<impl ReadEngine>, read: &RangeRead) -> u64 {
         _ => before(read.keys.start()),
     };
     read.keys.end().map_or(view.count(), |end| before(&end)).saturating_sub(skipped)
+}
+
+/// Sorts keys that are in order as the read asks.
+pub(crate) fn sort(items: &mut [Item], read: &RangeRead) {
+    items.sort_by(|one, other| match read.descending {
+        false => order(read.sort_by, one, other),
+        true => order(read.sort_by, other, one),
+    });
 }
 
 fn order(by: SortBy, one: &Item, other: &Item) -> Ordering {

@@ -1,6 +1,5 @@
 //! Ranges of keys, how they are read, and what a read returns.
 
-use super::rows::decode_item;
 use bytes::Bytes;
 use std::fmt;
 
@@ -120,10 +119,6 @@ pub struct Item {
 }
 
 impl Item {
-    pub(super) fn of_shared(key: &[u8], row: &super::engine::Row) -> Item {
-        decode_item(Bytes::copy_from_slice(key), Bytes::from_owner(row.clone()))
-    }
-
     /// About the bytes that it takes in an answer.
     pub(crate) fn bytes(&self) -> usize {
         const NUMBERS_BYTES: usize = 48;

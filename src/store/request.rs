@@ -11,6 +11,7 @@ use super::command::{
 };
 use super::events::{Events, Poll};
 use super::history::HISTORY_VERSION;
+use super::import::Imported;
 use super::leases::LeaseInfo;
 use super::range::{Detail, Item, KeyRange, LeaseId};
 use super::refusal::TxnOutcome;
@@ -94,6 +95,11 @@ pub enum Request {
     ListLeases,
     /// Drop the history before this revision.
     Compact(u64),
+    /// Make a revision without a change if the history ends at the newest one, as in a new store.
+    /// An empty etcd is at revision 1, and its newest revision can always be watched.
+    Begin,
+    /// Add keys of another store, with their revisions.
+    Import(Arc<Imported>),
 }
 
 /// What a request gets that succeeds.
@@ -140,25 +146,29 @@ pub enum Response {
     },
 }
 
+/// About the bytes of their keys and values.
+pub(crate) fn bytes_of_results(results: &[OpResult]) -> usize {
+    let of = |result: &OpResult| match result {
+        OpResult::Put { previous } => previous.iter().map(Item::bytes).sum(),
+        OpResult::Delete { previous, .. } => previous.iter().map(Item::bytes).sum(),
+        OpResult::Get(found) => found.items.iter().map(Item::bytes).sum(),
+        OpResult::Txn { results, .. } => bytes_of_results(results),
+    };
+    results.iter().map(|result| PART_BYTES + of(result)).sum()
+}
+
 impl Response {
     /// About the bytes of its keys and values.
     pub(crate) fn bytes(&self) -> usize {
-        fn of_results(results: &[OpResult]) -> usize {
-            let of = |result: &OpResult| match result {
-                OpResult::Put { previous } => previous.iter().map(Item::bytes).sum(),
-                OpResult::Delete { previous, .. } => previous.iter().map(Item::bytes).sum(),
-                OpResult::Get(found) => found.items.iter().map(Item::bytes).sum(),
-                OpResult::Txn { results, .. } => of_results(results),
-            };
-            results.iter().map(|result| PART_BYTES + of(result)).sum()
-        }
         let of_record = |record: &Record| {
             PART_BYTES + record.key.len() + record.value.as_ref().map_or(0, Bytes::len)
         };
         match self {
             Response::Value(stored) => stored.value.len(),
             Response::Listed(page) => page.items.iter().map(of_record).sum(),
-            Response::Txn(result) => of_results(result.results.as_deref().unwrap_or_default()),
+            Response::Txn(result) => {
+                bytes_of_results(result.results.as_deref().unwrap_or_default())
+            }
             Response::Events(page) => page.events.iter().map(super::events::Event::bytes).sum(),
             Response::Lease(lease) => lease.keys.iter().map(|key| PART_BYTES + key.len()).sum(),
             Response::Leases { leases, .. } => leases.len() * 2 * PART_BYTES,
@@ -234,6 +244,8 @@ impl Request {
                 (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh))
             }
             Request::Compact(_) => (Kind::Compact, NEW, &NO_KEY, written),
+            Request::Begin => (Kind::Txn, NEW, &NO_KEY, written),
+            Request::Import(_) => (Kind::Import, NEW, &NO_KEY, written),
         };
         Facts { kind, cluster_version, key, effect }
     }
@@ -265,6 +277,15 @@ impl Request {
             Request::RenewLease(id) | Request::RevokeLease(id) => visit(Part::UsesLease(*id)),
             Request::ShowLease { .. } | Request::ListLeases => visit(Part::ReadsLeases),
             Request::Compact(_) => visit(Part::Compacts),
+            Request::Begin => {}
+            Request::Import(part) => {
+                visit(Part::Imports);
+                part.leases.iter().for_each(|(_, seconds)| visit(Part::Grants(*seconds)));
+                for Item { key, value, .. } in &part.items {
+                    visit(Part::Writes(KeyRange::Key(key)));
+                    visit(Part::Adds(key, value));
+                }
+            }
         }
     }
 
@@ -374,6 +395,8 @@ pub(crate) enum Part<'a> {
     UsesLease(LeaseId),
     ReadsLeases,
     Compacts,
+    /// Sets revisions.
+    Imports,
 }
 
 impl Part<'_> {
@@ -390,7 +413,8 @@ impl Part<'_> {
             | Part::Grants(_)
             | Part::UsesLease(_)
             | Part::ReadsLeases
-            | Part::Compacts => 0,
+            | Part::Compacts
+            | Part::Imports => 0,
         }
     }
 
@@ -411,7 +435,8 @@ impl Part<'_> {
             | Part::Grants(_)
             | Part::UsesLease(_)
             | Part::ReadsLeases
-            | Part::Compacts => Ok(()),
+            | Part::Compacts
+            | Part::Imports => Ok(()),
         }
     }
 }

@@ -243,6 +243,12 @@ pub(super) fn decode_item(key: Bytes, row: Bytes) -> Item {
     Item { key, value, revision: mod_revision, create_revision, version, lease }
 }
 
+impl Item {
+    pub(super) fn of_shared(key: &[u8], row: &super::engine::Row) -> Item {
+        decode_item(Bytes::copy_from_slice(key), Bytes::from_owner(row.clone()))
+    }
+}
+
 /// What is known of an open session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Session {

@@ -267,7 +267,7 @@ impl Txn {
         Txn { then: operations, ..Txn::default() }
     }
 
-    pub(super) fn branch(&self, succeeded: bool) -> &[Op] {
+    pub(crate) fn branch(&self, succeeded: bool) -> &[Op] {
         if succeeded { &self.then } else { &self.otherwise }
     }
 

@@ -7,6 +7,7 @@ pub(crate) use crate::store::command::Condition;
 use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
 pub use crate::store::events::Event;
 pub(crate) use crate::store::events::{Poll, Position};
+pub(crate) use crate::store::import::Imported;
 pub use crate::store::leases::LeaseInfo;
 use crate::store::leases::TTL_SECONDS_MAX;
 pub(crate) use crate::store::locks::{Contender, Standing, first_of, lock_prefix, trusted_millis};

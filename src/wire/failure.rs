@@ -170,6 +170,9 @@ impl NewCode {
     }
 }
 
+/// How a message of `not_found` begins that is about a lease.
+pub(crate) const NO_LEASE: &str = "there is no lease";
+
 /// How the text of a failure begins.
 const START: &str = "paxos: ";
 

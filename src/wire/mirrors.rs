@@ -7,6 +7,7 @@
 
 use crate::store::command::Condition;
 use crate::store::events::{Event, Events, Poll, Position};
+use crate::store::import::Imported;
 use crate::store::leases::LeaseInfo;
 use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
@@ -57,13 +58,23 @@ impl<T: Mirrored> Mirrored for Option<T> {
     }
 }
 
-impl Mirrored for Arc<Txn> {
+impl<T: Mirrored> Mirrored for Arc<T> {
     fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        Txn::write(self, to)
+        T::write(self, to)
     }
 
-    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Txn>, D::Error> {
-        Txn::read(from).map(Arc::new)
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<T>, D::Error> {
+        T::read(from).map(Arc::new)
+    }
+}
+
+impl Mirrored for (LeaseId, u64) {
+    fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        (self.0.0, self.1).serialize(to)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<(LeaseId, u64), D::Error> {
+        Deserialize::deserialize(from).map(|(id, seconds)| (LeaseId(id), seconds))
     }
 }
 
@@ -151,6 +162,8 @@ mirrors! {
         ShowLease { #[serde(with = "via")] id: LeaseId, keys: bool },
         ListLeases,
         Compact(u64),
+        Begin,
+        Import(#[serde(with = "via")] Arc<Imported>),
     }
 
     pub(super) enum ResponseMirror for Response = "Response" {
@@ -276,6 +289,12 @@ mirrors! {
         #[serde(with = "via")] lease: Option<LeaseId>,
     }
 
+    struct ImportedMirror for Imported = "Imported" {
+        revision: u64,
+        is_first: bool,
+        #[serde(with = "via")] leases: Vec<(LeaseId, u64)>,
+        #[serde(with = "via")] items: Vec<Item>,
+    }
     struct ItemsMirror for Items = "Items" {
         #[serde(with = "via")] items: Vec<Item>, count: u64, more: bool
     }

@@ -11,6 +11,7 @@ mod coordination;
 #[allow(dead_code, reason = "tests/library uses more of it")]
 #[path = "../library/disk_fixture.rs"]
 mod disk_fixture;
+mod etcd;
 mod faults;
 mod full_store;
 mod harness;

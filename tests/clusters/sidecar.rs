@@ -485,6 +485,30 @@ pub fn without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers() {
 }
 
 #[test]
+fn no_local_read_goes_back_at_a_node_that_lags_also_after_new_keys() {
+    let _others = beside_others();
+    let cluster = Cluster::found();
+    let sidecar = Sidecar::start(&cluster, &[]);
+    sidecar.paxos(&[b"put", b"k", b"old"], b"").expect(0);
+    cluster.ssh("node2", "paxos get k").expect(0);
+    cluster.kill("node2");
+    cluster.ssh("node1", "paxos put k new").expect(0);
+    // Only a list has shown the new value.
+    assert!(sidecar.paxos(&[b"list", b"k"], b"").expect(0).out().contains("new"));
+    replace_secret(&cluster);
+    poll_until("the new keys are in use", || {
+        (sidecar.metric("paxos_sidecar_keys_reloads_total") == "1").then_some(())
+    });
+    ["node1", "node3"].into_iter().for_each(|node| cluster.kill(node));
+    cluster.start("node2");
+    poll_until("node2 answers", || cluster.status("node2"));
+    for verb in [&b"get"[..], b"list"] {
+        let read = sidecar.paxos(&[verb, b"k", b"--consistency=local", b"--timeout=2s"], b"");
+        assert!(read.expect(69).said().contains("no_quorum"));
+    }
+}
+
+#[test]
 fn a_sidecar_that_cannot_start_says_why() {
     let folder = tempfile::tempdir().unwrap();
     let sidecar = |words: &[&str]| {

@@ -1,5 +1,6 @@
 //! What nodes store from cluster version 4 on: entries with marks, commands of the cluster itself,
-//! and a snapshot that knows the latest leader.
+//! and a snapshot that knows the latest leader. `coordination/` in it has transactions, leases,
+//! renewals and an import, in its log and in a snapshot with history.
 //!
 //! `cluster_version_4/` was written by the functions below. Until this version is released it may
 //! be deleted and written again:
@@ -12,6 +13,7 @@ use crate::cluster_version_3::{CLUSTER, Stepped, ballot, files, members};
 use crate::disk_fixture::owner;
 use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, put, with_pattern, without_pattern};
 use bytes::Bytes;
+use paxos_ssh::client::{Attach, Compare, Event, KeyRange, LeaseId, Op, Txn};
 use paxos_ssh::disk::files::Kernel;
 use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::snapshots::{Snapshot, SnapshotHead, Snapshots};
@@ -22,6 +24,8 @@ use paxos_ssh::paxos::proposer::mark::{Leadership, Mark};
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::command::{Command, Operation, Outcome, SessionId};
+use paxos_ssh::store::import::Imported;
+use paxos_ssh::store::request::{Request, Response};
 use paxos_ssh::store::upkeep::Upkeep;
 use paxos_ssh::wire::log::command::encode_command;
 use paxos_ssh::wire::log::marks::{encode_upkeep, marked, revision_jump};
@@ -86,13 +90,17 @@ fn write_directory(directory: &Path) {
     let earlier = tempfile::tempdir().unwrap();
     write_log(earlier.path(), TAKEN);
     let node = StoredNode::start(earlier.path(), &owner().cluster_name);
+    write_log(directory, CHOSEN);
+    write_snapshot(directory, &node);
+}
+
+fn write_snapshot(directory: &Path, node: &StoredNode) {
     let view = node.driver.store().unwrap().view();
     let point =
-        SnapshotPoint { slot: Slot(TAKEN), configurations: vec![(Slot(1), configuration())] };
+        SnapshotPoint { slot: view.applied(), configurations: vec![(Slot(1), configuration())] };
     let (time, bundles) = (view.time(), Vec::new());
     let head =
         SnapshotHead { cluster: CLUSTER, point, time, cluster_version: 4, bundles, counted: 0 };
-    write_log(directory, CHOSEN);
     let store = directory.join(SNAPSHOTS);
     fs::create_dir_all(&store).unwrap();
     let opened = thread::open_stepped(&store, CLUSTER, true, Arc::new(Kernel));
@@ -137,5 +145,68 @@ fn a_node_skips_void_entries_and_continues_at_the_raised_revision() {
         assert_eq!(rows, [("k".into(), "second".into(), JUMP + 1)]);
         assert_eq!(view.time(), ClusterTime(CHOSEN));
         assert_eq!(node.write(None, put("k", "third")), Outcome::Put { revision: JUMP + 2 });
+    }
+}
+
+fn write_coordination(directory: &Path) {
+    write_log(directory, 5);
+    let mut node = StoredNode::start(directory, &owner().cluster_name);
+    node.ask(Request::Begin);
+    node.write(None, put("imported", "old"));
+    let mut import = Imported::default();
+    let written = node.driver.store().unwrap().changes_after(0);
+    import.items = written.filter_map(|event| event.item).collect();
+    (import.revision, import.leases) = (100, vec![(LeaseId(-1), 600)]);
+    let under_lease = Op::put_with("leased", "1", Attach::Lease(LeaseId(7)));
+    let nested = Op::Txn(Txn::of(vec![Op::put("gone/1", "2"), Op::get("leased")]));
+    let compares = vec![Compare::revision("imported", 2)];
+    for request in [
+        Request::DeleteRange(KeyRange::prefix("")),
+        Request::Import(import.into()),
+        Request::GrantLease { id: Some(LeaseId(7)), ttl_seconds: 900 },
+        Request::txn(Txn { compares, ..Txn::of(vec![under_lease, nested]) }),
+        Request::RenewLease(LeaseId(7)),
+        Request::DeleteRange(KeyRange::prefix("gone/")),
+        Request::RevokeLease(LeaseId(-1)),
+        Request::Compact(101),
+    ] {
+        node.ask(request);
+    }
+    write_snapshot(directory, &node);
+    node.write(None, put("last", "3"));
+}
+
+#[test]
+fn transactions_leases_and_history_are_read_from_the_log_and_from_a_snapshot() {
+    let sample = sample().join("coordination");
+    if std::env::var_os("WRITE_SAMPLES").is_some() && !sample.exists() {
+        let fresh = tempfile::tempdir().unwrap();
+        write_coordination(fresh.path());
+        copy(fresh.path(), &sample, without_pattern);
+    }
+    for has_snapshot in [true, false] {
+        let directory = tempfile::tempdir().unwrap();
+        copy(&sample, directory.path(), |sample| with_pattern(&sample));
+        if !has_snapshot {
+            fs::remove_dir_all(directory.path().join(SNAPSHOTS)).unwrap();
+        }
+        let mut node = StoredNode::start(directory.path(), &owner().cluster_name);
+        let Response::Leases { leases, .. } = node.ask(Request::ListLeases) else { panic!() };
+        let leases: Vec<_> = leases.iter().map(|lease| (lease.id.0, lease.ttl_seconds)).collect();
+        assert_eq!(leases, [(7, 900)]);
+        let store = node.driver.store().unwrap();
+        assert_eq!(store.view().get(b"imported").unwrap().mod_revision, 2);
+        let lease = |event: &Event| event.item.as_ref().map(|item| item.lease);
+        let changes: Vec<_> = store
+            .changes_after(0)
+            .map(|event| (event.revision, lease(&event), event.key))
+            .collect();
+        let expected = [
+            (101, Some(Some(LeaseId(7))), "leased".into()),
+            (101, Some(None), "gone/1".into()),
+            (102, None, "gone/1".into()),
+            (103, Some(None), "last".into()),
+        ];
+        assert_eq!(changes, expected);
     }
 }

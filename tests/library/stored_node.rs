@@ -11,11 +11,12 @@ use paxos_ssh::disk::log::{DiskLog, open_stepped};
 use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::{LogEvent, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::state::event::{Event, RequestError, Write};
+use paxos_ssh::node::state::event::{Asked, Event, Reply, RequestError, Write};
 use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{Peers, TICK, World};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
+use paxos_ssh::store::request::{Request, Response};
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::wire::peer::PeerMessage;
@@ -156,15 +157,31 @@ impl StoredNode {
 
     /// The principal `operator` writes.
     pub(crate) fn write(&mut self, request_id: Option<&str>, operation: Operation) -> Outcome {
-        let answer: Arc<Mutex<Option<Result<Outcome, RequestError>>>> = Arc::default();
-        let told = Arc::clone(&answer);
+        let (answer, reply) = mailbox();
         self.driver.handle(Event::Write(Write {
             principal: "operator".to_owned(),
             operation,
             request_id: request_id.map(str::to_owned),
             deadline: self.driver.now() + TICK * TICKS_MAX,
-            reply: Box::new(move |outcome| *told.lock().unwrap() = Some(outcome)),
+            reply,
         }));
+        self.wait_for(&answer)
+    }
+
+    /// The same principal makes a request that succeeds.
+    pub(crate) fn ask(&mut self, request: Request) -> Response {
+        let ((answer, reply), deadline) = (mailbox(), self.driver.now() + TICK * TICKS_MAX);
+        self.driver.ask(Asked {
+            principal: "operator".into(),
+            request,
+            request_id: None,
+            deadline,
+            reply,
+        });
+        self.wait_for(&answer).expect("the store accepts it")
+    }
+
+    fn wait_for<T>(&mut self, answer: &Mailbox<T>) -> T {
         for _ in 0..2 * TICKS_MAX {
             if let Some(outcome) = answer.lock().unwrap().take() {
                 return outcome.expect("a node that is alone can write");
@@ -173,6 +190,14 @@ impl StoredNode {
         }
         panic!("the write has no answer");
     }
+}
+
+type Mailbox<T> = Arc<Mutex<Option<Result<T, RequestError>>>>;
+
+fn mailbox<T: Send + 'static>() -> (Mailbox<T>, Reply<T>) {
+    let answer = Mailbox::default();
+    let kept = Arc::clone(&answer);
+    (answer, Box::new(move |outcome| *kept.lock().unwrap() = Some(outcome)))
 }
 
 pub(crate) fn put(key: &'static str, value: &'static str) -> Operation {

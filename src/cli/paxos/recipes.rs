@@ -7,8 +7,8 @@ use super::{locked, snapshot_file};
 use crate::cli::output::{self, Written};
 use crate::client::Client;
 use crate::client::endpoint::NodeEndpoint;
-use crate::recipes::Ask;
 use crate::recipes::command::{self, Console, Style};
+use crate::recipes::{Ask, from_etcd};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::words::recipe::Recipe;
@@ -93,6 +93,11 @@ pub(super) fn run(
             && !plan.command.is_empty()
         {
             return locked::run(&client, plan).await;
+        }
+        if let Recipe::FromEtcd(source) = recipe {
+            let shown = Box::pin(from_etcd::import(&client, source)).await?;
+            let is_written = output::stdout(&shown.render(format)) != Written::Failed;
+            return Ok(if is_written { 0 } else { Code::Internal.exit() });
         }
         let signals = Mutex::new(Signals::ending()?);
         let terminal = Terminal { stdin: Mutex::default(), signals, exit: AtomicU8::new(0) };

@@ -6,12 +6,15 @@ use super::operands::{
     alone, not_so, operand, parse_duration, parse_key, parse_lease, parse_number, parse_prefix,
     parse_revision, parse_ttl, parse_value,
 };
-use super::recipe::{HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
+use super::recipe::{EtcdSource, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::KeyRange;
 use crate::store::request::Request;
 use crate::wire::failure::Failure;
 use bytes::Bytes;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 
 /// Long enough to outlast an election and a slow disk, short enough for a standby to wait for.
 pub(crate) const LOCK_TTL_SECONDS: u64 = 15;
@@ -99,12 +102,22 @@ pub(super) const EXPORT: VerbSpec = VerbSpec {
 
 pub(super) const IMPORT: VerbSpec = VerbSpec {
     name: "import",
-    forms: &["< FILE"],
-    summary: "put the keys that export wrote",
-    flags: &[switch("--with-leased", "also keys that had a lease; they get none")],
-    operands: (0, 0),
+    forms: &["< FILE", "[PREFIX] --from-etcd ENDPOINT"],
+    summary: "put the keys that export wrote, or copy those of an etcd",
+    flags: &[
+        switch("--with-leased", "also keys that had a lease; they get none"),
+        option("--from-etcd", "ENDPOINT", "copy an etcd whose writers have stopped"),
+        option("--cacert", "FILE", "the CA of that etcd"),
+        option("--cert", "FILE", "a client certificate for it"),
+        option("--key", "FILE", "the key of that certificate"),
+        option("--user", "NAME", "a user of that etcd"),
+        option("--password-file", "FILE", "the password of that user"),
+    ],
+    operands: (0, 1),
     details: "All lines and rights are checked before a key is written. Keys get new\n\
-              revisions, up to 128 keys in each; other keys stay as they are.",
+              revisions, up to 128 keys in each; other keys stay as they are.\n\
+              With --from-etcd the store must be empty. Keys keep their revisions and\n\
+              leases, and are compared at the end. It needs the right admin.",
 };
 
 pub(super) fn parse_watch(sorted: &Sorted) -> Result<Meaning, Failure> {
@@ -210,5 +223,31 @@ pub(super) fn parse_export(sorted: &Sorted) -> Result<Meaning, Failure> {
 }
 
 pub(super) fn parse_import(sorted: &Sorted) -> Result<Meaning, Failure> {
-    Ok(Recipe::Import { with_leased: sorted.has("--with-leased") }.into())
+    const OF_ETCD: [&str; 5] = ["--cacert", "--cert", "--key", "--user", "--password-file"];
+    alone(sorted, "--from-etcd", &["--with-leased"])?;
+    let without = |given: &str, missing: &str| {
+        Failure::usage(format!("{given} is given without {missing}"), "give both, or neither")
+    };
+    let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    let Some(endpoint) = sorted.value("--from-etcd").map(text) else {
+        return match OF_ETCD.into_iter().find(|flag| sorted.has(flag)) {
+            Some(flag) => Err(without(flag, "--from-etcd")),
+            None if !sorted.operands.is_empty() => Err(without("a prefix", "--from-etcd")),
+            None => Ok(Recipe::Import { with_leased: sorted.has("--with-leased") }.into()),
+        };
+    };
+    let path = |word: &[u8]| PathBuf::from(OsStr::from_bytes(word));
+    let pair = |one, other| match (sorted.value(one), sorted.value(other)) {
+        (Some(_), None) => Err(without(one, other)),
+        (None, Some(_)) => Err(without(other, one)),
+        (one, other) => Ok(one.zip(other)),
+    };
+    let source = EtcdSource {
+        endpoint,
+        prefix: parse_prefix(operand(sorted, 0))?,
+        authorities: sorted.value("--cacert").map(path),
+        identity: pair("--cert", "--key")?.map(|(cert, key)| (path(cert), path(key))),
+        login: pair("--user", "--password-file")?.map(|(user, file)| (text(user), path(file))),
+    };
+    Ok(Recipe::FromEtcd(Box::new(source)).into())
 }

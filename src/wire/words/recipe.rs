@@ -6,6 +6,7 @@ use crate::store::range::{KeyRange, LeaseId};
 use crate::store::request::Request;
 use crate::wire::failure::Failure;
 use bytes::Bytes;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// What the words of a verb about keys mean.
@@ -52,6 +53,20 @@ pub(crate) enum Recipe {
         /// Keys that had a lease are written too, without one.
         with_leased: bool,
     },
+    FromEtcd(Box<EtcdSource>),
+}
+
+/// An etcd to import from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct EtcdSource {
+    pub(crate) endpoint: String,
+    pub(crate) prefix: Bytes,
+    /// The file with its CAs.
+    pub(crate) authorities: Option<PathBuf>,
+    /// The files with the client's certificate and key.
+    pub(crate) identity: Option<(PathBuf, PathBuf)>,
+    /// A user, and the file with the password.
+    pub(crate) login: Option<(String, PathBuf)>,
 }
 
 impl Recipe {
@@ -70,7 +85,7 @@ impl Recipe {
             }
             Recipe::Hold(_) | Recipe::Take(..) | Recipe::Observe { .. } => "elect",
             Recipe::Export { .. } => "export",
-            Recipe::Import { .. } => "import",
+            Recipe::Import { .. } | Recipe::FromEtcd(_) => "import",
         }
     }
 }

@@ -53,6 +53,15 @@ fn certificate() {
 }
 
 #[test]
+fn etcd() {
+    check_target("etcd");
+    for name in ["grpc", "json"] {
+        let seed = std::fs::read(folder("seeds/etcd").join(name)).unwrap();
+        assert_eq!(paxos_ssh::sidecar::translates(&seed), 1, "{name} is no transaction");
+    }
+}
+
+#[test]
 fn frame() {
     check_target("frame");
 }

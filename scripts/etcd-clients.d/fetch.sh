@@ -1,0 +1,49 @@
+# shellcheck shell=bash
+# Fetches the clients, before the namespaces cut the network off.
+
+readonly CRATE=etcd-client CRATE_VERSION=0.21.1
+
+fetch_from_conda() {
+    [ ! -x "$TOOLS/conda/bin/traefik" ] || return 0
+    command -v micromamba >/dev/null || lacking "micromamba is missing"
+    micromamba create --quiet --yes --prefix "$TOOLS/conda" --override-channels \
+        --channel conda-forge kubernetes-{server,client}=1.34.3 coredns traefik libprotobuf
+}
+
+fetch_with_pip() {
+    [ ! -x "$TOOLS/python/bin/patroni" ] || return 0
+    python3 -m venv "$TOOLS/python"
+    "$TOOLS/python/bin/pip" install --quiet patroni==4.1.5 python-etcd psycopg2-binary dnspython \
+        etcd3==0.12.0 'protobuf<3.21' etcd3gw==2.8.0
+}
+
+# Builds the tests that the crate ships.
+fetch_crate() {
+    local folder=$TOOLS/crate manifest
+    [ ! -s "$folder/programs" ] || return 0
+    mkdir -p "$folder/fetch/src"
+    touch "$folder/fetch/src/lib.rs"
+    printf '[package]\nname = "fetch"\nedition = "2024"\n[workspace]\n[dependencies]\n%s = "=%s"\n' \
+        $CRATE $CRATE_VERSION >"$folder/fetch/Cargo.toml"
+    manifest=$(cargo metadata --format-version 1 --manifest-path "$folder/fetch/Cargo.toml" |
+        grep -o "\"manifest_path\":\"[^\"]*/$CRATE-$CRATE_VERSION/" | cut -d '"' -f 4)
+    cp -rT "$manifest" "$folder/source"
+    printf '\n[workspace]\n' >>"$folder/source/Cargo.toml"
+    CARGO_PROFILE_DEV_DEBUG=false cargo test --manifest-path "$folder/source/Cargo.toml" --no-run \
+        --test client --test namespace --message-format json-render-diagnostics |
+        sed -n 's/.*"executable":"\([^"]*\)".*/\1/p' >"$folder/programs"
+}
+
+fetch_for() {
+    case $1 in
+    kubernetes | traefik) fetch_from_conda ;;
+    coredns) fetch_from_conda && fetch_with_pip ;;
+    python) fetch_with_pip ;;
+    rust) fetch_from_conda && fetch_crate ;;
+    patroni)
+        compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null ||
+            lacking "PostgreSQL is missing; install the package postgresql"
+        fetch_with_pip
+        ;;
+    esac
+}

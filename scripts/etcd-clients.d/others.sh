@@ -1,0 +1,71 @@
+# shellcheck shell=bash
+# CoreDNS, Traefik, and the client libraries for Python and Rust.
+
+changes=0
+
+resolve_a_new_address() {
+    local address=10.0.0.$((++changes % 250))
+    paxos put /skydns/test/example/web "{\"host\":\"$address\"}" >/dev/null
+    says "$address" resolve
+}
+
+resolve() {
+    python -c 'import dns.message as m, dns.query as q
+print(q.udp(m.make_query("web.example.test", "A"), "127.0.0.1", 10, 5353))'
+}
+
+try_coredns() {
+    start_sidecar read-prefix:/skydns --etcd-auth none
+    cat >Corefile <<END
+example.test:5353 {
+    bind 127.0.0.1
+    errors
+    etcd {
+        path /skydns
+        endpoint http://$ENDPOINT
+    }
+}
+END
+    coredns >coredns.log 2>&1 &
+    await 30 "CoreDNS listens" says example.test cat coredns.log
+    under_faults resolve_a_new_address
+}
+
+route_a_new_path() {
+    local path=/path$((++changes))
+    paxos put traefik/http/routers/test/rule "Path(\`$path\`)" >/dev/null
+    await 30 "Traefik has the new route" curl -sf "127.0.0.1:8080$path"
+}
+
+try_traefik() {
+    start_sidecar read-prefix:traefik --etcd-auth none
+    paxos put traefik/http/routers/test/service ping@internal >/dev/null
+    traefik --providers.etcd.endpoints="$ENDPOINT" --global.checknewversion=false --ping \
+        --ping.manualrouting --entrypoints.web.address=127.0.0.1:8080 >traefik.log 2>&1 &
+    under_faults route_a_new_path
+    ! grep ERR traefik.log || fail "Traefik saw errors"
+}
+
+use_python() { python "$PARTS/libraries.py"; }
+
+try_python() {
+    start_sidecar write --etcd-auth none
+    under_faults use_python
+}
+
+# Left out: users, roles, members and snapshots, which paxos-ctl has; and the stream of ranges,
+# which etcd 3.5 does not have either.
+test_the_crate() {
+    local program skipped=(--skip={auth,role,user,test_cluster,test_snapshot,test_get_stream})
+    while read -r program; do
+        "$program" --test-threads 1 "${skipped[@]}" >crate.log 2>&1 || { cat crate.log; exit 1; }
+        grep '^test result' crate.log >>results
+    done <"$TOOLS/crate/programs"
+    etcdctl del '' --from-key >/dev/null
+}
+
+try_rust() {
+    start_sidecar write,compact --etcd-auth none
+    under_faults test_the_crate
+    cut -d ';' -f 1,2 results | sort | uniq -c
+}

@@ -1,0 +1,67 @@
+# shellcheck shell=bash
+# Patroni with two PostgreSQL servers, through the JSON gateway and with a login.
+
+start_patroni() {
+    cat >"patroni$1.yaml" <<END
+scope: test
+name: pg$1
+restapi: {listen: "127.0.0.1:800$1", connect_address: "127.0.0.1:800$1"}
+etcd3: {hosts: "$ENDPOINT", username: patroni, password: secret}
+bootstrap:
+  dcs: {ttl: 20, loop_wait: 2, retry_timeout: 8}
+postgresql:
+  listen: 127.0.0.1:543$1
+  connect_address: 127.0.0.1:543$1
+  data_dir: $PWD/postgres/$1
+  bin_dir: $(compgen -G '/usr/lib/postgresql/*/bin' | tail -n 1)
+  pgpass: $PWD/postgres/pgpass$1
+  parameters: {unix_socket_directories: ""}
+  pg_hba: ["host all all 127.0.0.1/32 trust", "host replication all 127.0.0.1/32 trust"]
+  authentication: {superuser: {username: postgres}, replication: {username: replicator}}
+END
+    # PostgreSQL refuses root. The capability lets Python read its files in root's folders.
+    setpriv --reuid=nobody --regid=nogroup --clear-groups --inh-caps=+dac_read_search \
+        --ambient-caps=+dac_read_search patroni "patroni$1.yaml" >>"patroni$1.log" 2>&1 &
+    echo $! >"patroni$1.pid"
+}
+
+sql() { psql -h 127.0.0.1 -p "543$1" -U postgres -Atc "$2"; }
+is_primary() { [ "$(sql "$1" 'select pg_is_in_recovery()' 2>/dev/null)" = f ]; }
+is_streaming() { [ "$(sql "$1" 'select status from pg_stat_wal_receiver')" = streaming ]; }
+
+look_for_two_primaries() {
+    while sleep 0.2; do
+        if is_primary 1 && is_primary 2 && is_primary 1; then touch two-primaries; fi
+    done
+}
+
+try_patroni() {
+    local postmaster
+    echo secret >token
+    start_sidecar write:/service/ --token-file token
+    install -d -o nobody -m 700 postgres
+    start_patroni 1
+    await 120 "the first server is the primary" is_primary 1
+    start_patroni 2
+    await 120 "the second server follows" is_streaming 2
+    look_for_two_primaries &
+    sql 1 'create table kept as select 42 as answer'
+    begin_faults
+
+    # Three times the TTL.
+    sleep 60
+    is_primary 1 || fail "our faults caused a failover"
+    ! grep -i 'demot\|error\|traceback' patroni?.log || fail "Patroni noticed our faults"
+
+    patronictl -c patroni1.yaml switchover --leader pg1 --candidate pg2 --force
+    await 60 "the switchover is done" is_primary 2
+    await 120 "the first server follows" is_streaming 1
+
+    postmaster=$(head -n 1 postgres/2/postmaster.pid)
+    kill -KILL "$(cat patroni2.pid)"
+    kill -QUIT "$postmaster"
+    await 60 "the failover is done" is_primary 1
+    says 42 sql 1 'select answer from kept'
+    end_faults
+    [ ! -e two-primaries ] || fail "there were two primaries"
+}

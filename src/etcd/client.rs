@@ -1,0 +1,190 @@
+//! A small gRPC client of etcd, over TCP, TLS or a Unix socket. The caller sets the deadlines.
+
+use super::frames::{Format, Message, Splitter};
+use super::methods::Method;
+use super::status::{INTERNAL, OK, Status, UNAVAILABLE};
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, Stream, StreamExt};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::aws_lc_rs;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+/// The longest answer: a page of several hundred of the largest values.
+const ANSWER_BYTES_MAX: usize = 1 << 30;
+
+const DEFAULT_PORT: u16 = 2379;
+
+type Body = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+
+/// Files in PEM, as etcdctl takes them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct TlsFiles {
+    /// The CAs of the server.
+    pub(crate) authorities: Option<PathBuf>,
+    /// The client's certificate and its key.
+    pub(crate) identity: Option<(PathBuf, PathBuf)>,
+}
+
+/// One connection. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Client {
+    sender: SendRequest<Body>,
+    /// Scheme and authority of requests.
+    base: String,
+    /// What `Authenticate` gave.
+    pub(crate) token: Option<String>,
+}
+
+/// The answers of a call.
+pub(crate) struct Answers {
+    body: Incoming,
+    splitter: Splitter,
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    match all {
+        Ok(all) if all.is_empty() => Err(format!("{} has no certificate in PEM", path.display())),
+        all => all.map_err(|error| format!("cannot read {}: {error}", path.display())),
+    }
+}
+
+fn connector(files: &TlsFiles) -> Result<TlsConnector, String> {
+    let path = files.authorities.as_ref().ok_or("TLS needs the CA of etcd, in --cacert")?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates(path)?);
+    let builder = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into());
+    let builder =
+        builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let builder = builder.with_root_certificates(roots);
+    let mut config = match &files.identity {
+        None => builder.with_no_client_auth(),
+        Some((certificate, key)) => {
+            // The parser's own error may quote a line of the key.
+            let key = PrivateKeyDer::from_pem_file(key).map_err(|_| {
+                format!("cannot read a private key in PEM, not encrypted, from {}", key.display())
+            })?;
+            let config = builder.with_client_auth_cert(certificates(certificate)?, key);
+            config.map_err(|error| format!("cannot use the client's certificate: {error}"))?
+        }
+    };
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(TlsConnector::from(Arc::new(config)))
+}
+
+/// An error with its causes: hyper's own text names only the layer.
+fn broken(error: &hyper::Error) -> Status {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
+    Status::new(UNAVAILABLE, causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+}
+
+impl Client {
+    /// To `HOST:PORT`, `http://…`, `https://…` or `unix://PATH`. Without a scheme, files mean TLS.
+    pub(crate) async fn connect(endpoint: &str, files: &TlsFiles) -> Result<Client, String> {
+        if let Some(path) = endpoint.strip_prefix("unix://") {
+            let stream = UnixStream::connect(path).await.map_err(|error| error.to_string())?;
+            return Client::over(stream, "http://localhost".to_owned()).await;
+        }
+        const FORMS: &str = "write it as HOST:PORT, http://HOST:PORT, https://HOST:PORT or \
+                             unix://PATH, and name only one";
+        let uri: hyper::Uri = endpoint.parse().map_err(|_| FORMS)?;
+        let tls = match uri.scheme_str() {
+            None | Some("http") if *files == TlsFiles::default() => None,
+            None | Some("https") => Some(connector(files)?),
+            Some("http") => return Err("certificates are given, but it is not https".to_owned()),
+            Some(_) => return Err(FORMS.to_owned()),
+        };
+        let authority = uri.authority().filter(|it| !it.as_str().contains([',', '@']));
+        let authority = authority.ok_or(FORMS)?;
+        let host = authority.host().trim_matches(['[', ']']);
+        let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(DEFAULT_PORT))).await;
+        let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
+        let stream = stream.map_err(|error| error.to_string())?;
+        let Some(tls) = tls else {
+            return Client::over(stream, format!("http://{authority}")).await;
+        };
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
+        let stream = tls.connect(name, stream).await.map_err(|error| format!("TLS: {error}"))?;
+        Client::over(stream, format!("https://{authority}")).await
+    }
+
+    async fn over(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        base: String,
+    ) -> Result<Client, String> {
+        let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+        let (sender, connection) = shaken.map_err(|error| broken(&error).message.into_owned())?;
+        tokio::spawn(connection);
+        Ok(Client { sender, base, token: None })
+    }
+
+    /// Begins a call with these encoded messages.
+    pub(crate) async fn open(
+        &self,
+        path: &str,
+        requests: impl Stream<Item = Vec<u8>> + Send + 'static,
+    ) -> Result<Answers, Status> {
+        let mut head = hyper::Request::post(format!("{}{path}", self.base))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        if let Some(token) = &self.token {
+            head = head.header("token", token);
+        }
+        let body = StreamBody::new(requests.map(|bytes| Ok(Frame::data(bytes.into()))).boxed());
+        let request = head.body(body).map_err(|error| Status::new(INTERNAL, error.to_string()))?;
+        let response = self.sender.clone().send_request(request).await;
+        let response = response.map_err(|error| broken(&error))?;
+        match Status::of_headers(response.headers()) {
+            Some(status) if status.code != OK => Err(status),
+            _ if !response.status().is_success() => {
+                Err(Status::new(INTERNAL, format!("the answer is HTTP {}", response.status())))
+            }
+            _ => {
+                let splitter = Splitter::new(Format::Grpc, ANSWER_BYTES_MAX);
+                Ok(Answers { body: response.into_body(), splitter })
+            }
+        }
+    }
+
+    /// A call with one request and one answer.
+    pub(crate) async fn call<A: Message>(
+        &self,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<A, Status> {
+        let request = stream::iter([Format::Grpc.encode(request)]);
+        let mut answers = self.open(method.grpc_path(), request).await?;
+        let answer = answers.next().await?;
+        answers.next::<A>().await?;
+        answer.ok_or(Status::fixed(INTERNAL, "the answer has no message"))
+    }
+}
+
+impl Answers {
+    /// The next message; none at the end of a call that succeeded. Cancelling is safe.
+    pub(crate) async fn next<A: Message>(&mut self) -> Result<Option<A>, Status> {
+        loop {
+            if let Some(raw) = self.splitter.next()? {
+                return raw.decode().map(Some);
+            }
+            let Some(frame) = self.body.frame().await else {
+                return self.splitter.end().map(|()| None);
+            };
+            let frame = frame.map_err(|error| broken(&error))?;
+            frame.data_ref().into_iter().for_each(|bytes| self.splitter.push(bytes));
+            let status = frame.trailers_ref().and_then(Status::of_headers);
+            status.filter(|status| status.code != OK).map_or(Ok(()), Err)?;
+        }
+    }
+}

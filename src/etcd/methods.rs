@@ -1,0 +1,58 @@
+//! The methods of etcd's API that are served, with their paths in gRPC and at the JSON gateway.
+
+macro_rules! methods {
+    ($($method:ident $grpc:literal $($json:literal)+,)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum Method { $($method),* }
+
+        impl Method {
+            pub(crate) const ALL: &[Method] = &[$(Method::$method),*];
+
+            pub(crate) fn grpc_path(self) -> &'static str {
+                match self { $(Method::$method => $grpc),* }
+            }
+
+            /// What follows `/v3/`.
+            pub(crate) fn json_paths(self) -> &'static [&'static str] {
+                match self { $(Method::$method => &[$($json),+]),* }
+            }
+        }
+    };
+}
+
+methods! {
+    Range "/etcdserverpb.KV/Range" "kv/range",
+    Put "/etcdserverpb.KV/Put" "kv/put",
+    Txn "/etcdserverpb.KV/Txn" "kv/txn",
+    Delete "/etcdserverpb.KV/DeleteRange" "kv/deleterange",
+    Compact "/etcdserverpb.KV/Compact" "kv/compaction",
+    Watch "/etcdserverpb.Watch/Watch" "watch",
+    Grant "/etcdserverpb.Lease/LeaseGrant" "lease/grant",
+    KeepAlive "/etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive",
+    Revoke "/etcdserverpb.Lease/LeaseRevoke" "lease/revoke" "kv/lease/revoke",
+    TimeToLive "/etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive",
+    Leases "/etcdserverpb.Lease/LeaseLeases" "lease/leases" "kv/lease/leases",
+    Lock "/v3lockpb.Lock/Lock" "lock/lock",
+    Unlock "/v3lockpb.Lock/Unlock" "lock/unlock",
+    Campaign "/v3electionpb.Election/Campaign" "election/campaign",
+    Proclaim "/v3electionpb.Election/Proclaim" "election/proclaim",
+    Leader "/v3electionpb.Election/Leader" "election/leader",
+    Observe "/v3electionpb.Election/Observe" "election/observe",
+    Resign "/v3electionpb.Election/Resign" "election/resign",
+    MemberList "/etcdserverpb.Cluster/MemberList" "cluster/member/list",
+    Status "/etcdserverpb.Maintenance/Status" "maintenance/status",
+    Alarm "/etcdserverpb.Maintenance/Alarm" "maintenance/alarm",
+    Defragment "/etcdserverpb.Maintenance/Defragment" "maintenance/defragment",
+    Hash "/etcdserverpb.Maintenance/Hash" "maintenance/hash",
+    HashKv "/etcdserverpb.Maintenance/HashKV" "maintenance/hashkv",
+    MoveLeader "/etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership",
+    Authenticate "/etcdserverpb.Auth/Authenticate" "auth/authenticate",
+    AuthStatus "/etcdserverpb.Auth/AuthStatus" "auth/status",
+}
+
+impl Method {
+    /// Whether its answer is a stream of messages.
+    pub(crate) fn is_stream(self) -> bool {
+        matches!(self, Method::Watch | Method::KeepAlive | Method::Observe)
+    }
+}

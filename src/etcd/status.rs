@@ -1,0 +1,112 @@
+//! How a call fails: a gRPC code and a text. Clients recognise etcd's errors by their whole text.
+
+use hyper::StatusCode;
+use hyper::header::{HeaderMap, HeaderValue};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
+use std::borrow::Cow;
+
+pub(crate) const OK: u8 = 0;
+pub(crate) const UNKNOWN: u8 = 2;
+pub(crate) const INVALID_ARGUMENT: u8 = 3;
+pub(crate) const DEADLINE_EXCEEDED: u8 = 4;
+pub(crate) const NOT_FOUND: u8 = 5;
+pub(crate) const PERMISSION_DENIED: u8 = 7;
+pub(crate) const RESOURCE_EXHAUSTED: u8 = 8;
+pub(crate) const FAILED_PRECONDITION: u8 = 9;
+pub(crate) const OUT_OF_RANGE: u8 = 11;
+pub(crate) const UNIMPLEMENTED: u8 = 12;
+pub(crate) const INTERNAL: u8 = 13;
+pub(crate) const UNAVAILABLE: u8 = 14;
+pub(crate) const UNAUTHENTICATED: u8 = 16;
+
+/// What gRPC escapes in a message, beside all that is not ASCII.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
+/// The end of a call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Status {
+    pub(crate) code: u8,
+    pub(crate) message: Cow<'static, str>,
+}
+
+macro_rules! errors {
+    ($($name:ident $code:ident $text:literal,)*) => {
+        impl Status {
+            $(pub(crate) const $name: Status =
+                Status::fixed($code, concat!("etcdserver: ", $text));)*
+        }
+    };
+}
+
+errors! {
+    EMPTY_KEY INVALID_ARGUMENT "key is not provided",
+    NO_KEY INVALID_ARGUMENT "key not found",
+    VALUE_PROVIDED INVALID_ARGUMENT "value is provided",
+    LEASE_PROVIDED INVALID_ARGUMENT "lease is provided",
+    DUPLICATE_KEY INVALID_ARGUMENT "duplicate key given in txn request",
+    TOO_MANY_OPERATIONS INVALID_ARGUMENT "too many operations in txn request",
+    TOO_LARGE INVALID_ARGUMENT "request is too large",
+    INVALID_SORT INVALID_ARGUMENT "invalid sort option",
+    NO_USER INVALID_ARGUMENT "user name is empty",
+    WRONG_PASSWORD INVALID_ARGUMENT "authentication failed, invalid user ID or password",
+    NO_LEASE NOT_FOUND "requested lease not found",
+    DENIED PERMISSION_DENIED "permission denied",
+    NO_SPACE RESOURCE_EXHAUSTED "mvcc: database space exceeded",
+    TOO_MANY_REQUESTS RESOURCE_EXHAUSTED "too many requests",
+    LEASE_EXISTS FAILED_PRECONDITION "lease already exists",
+    NO_AUTHENTICATION FAILED_PRECONDITION "authentication is not enabled",
+    BAD_TRANSFEREE FAILED_PRECONDITION "bad leader transferee",
+    COMPACTED OUT_OF_RANGE "mvcc: required revision has been compacted",
+    FUTURE_REVISION OUT_OF_RANGE "mvcc: required revision is a future revision",
+    TTL_TOO_LARGE OUT_OF_RANGE "too large lease TTL",
+    NO_LEADER UNAVAILABLE "no leader",
+    TIMED_OUT UNAVAILABLE "request timed out",
+    STOPPED UNAVAILABLE "server stopped",
+    INVALID_TOKEN UNAUTHENTICATED "invalid auth token",
+}
+
+impl Status {
+    pub(crate) const SUCCESS: Status = Status::fixed(OK, "");
+
+    pub(crate) const fn fixed(code: u8, message: &'static str) -> Status {
+        Status { code, message: Cow::Borrowed(message) }
+    }
+
+    pub(crate) fn new(code: u8, message: String) -> Status {
+        Status { code, message: message.into() }
+    }
+
+    /// What the JSON gateway answers with.
+    pub(crate) fn http(&self) -> StatusCode {
+        match self.code {
+            OK => StatusCode::OK,
+            INVALID_ARGUMENT | FAILED_PRECONDITION | OUT_OF_RANGE => StatusCode::BAD_REQUEST,
+            DEADLINE_EXCEEDED => StatusCode::REQUEST_TIMEOUT,
+            NOT_FOUND => StatusCode::NOT_FOUND,
+            PERMISSION_DENIED => StatusCode::FORBIDDEN,
+            RESOURCE_EXHAUSTED => StatusCode::TOO_MANY_REQUESTS,
+            UNIMPLEMENTED => StatusCode::NOT_IMPLEMENTED,
+            UNAVAILABLE => StatusCode::SERVICE_UNAVAILABLE,
+            UNAUTHENTICATED => StatusCode::UNAUTHORIZED,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        }
+    }
+
+    /// As the trailers of gRPC.
+    pub(crate) fn to_headers(&self) -> HeaderMap {
+        let mut headers = HeaderMap::with_capacity(2);
+        headers.insert("grpc-status", u16::from(self.code).into());
+        if !self.message.is_empty() {
+            let escaped = utf8_percent_encode(&self.message, ESCAPED).to_string();
+            let value = HeaderValue::try_from(escaped).expect("all else is escaped");
+            headers.insert("grpc-message", value);
+        }
+        headers
+    }
+
+    pub(crate) fn of_headers(headers: &HeaderMap) -> Option<Status> {
+        let code = headers.get("grpc-status")?.to_str().ok()?.parse().unwrap_or(UNKNOWN);
+        let message = headers.get("grpc-message").map(HeaderValue::as_bytes).unwrap_or_default();
+        Some(Status::new(code, percent_decode(message).decode_utf8_lossy().into_owned()))
+    }
+}

@@ -1,0 +1,220 @@
+//! Lets clients in whose `:authority` is no host name.
+//!
+//! Early releases of etcd's Go client 3.5 send `#initially=[…]` there, and other gRPC libraries the
+//! path of a Unix socket. etcd ignores it, but the crate h2 resets such a call. So each literal
+//! authority is overwritten with as many letters before h2 sees it. The length stays, because both
+//! ends count it for their tables of headers (RFC 7541 §4.1).
+
+use bytes::{Buf, BufMut, BytesMut};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, ReadBuf};
+
+/// What an HTTP/2 client sends first, and the parts of its frames (RFC 9113 §3.4, §4.1, §6.2).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+const HEAD_BYTES: usize = 9;
+const HEADERS: u8 = 1;
+const PADDED: u8 = 0x8;
+const PRIORITY: u8 = 0x20;
+
+/// The longest frame that the server takes.
+const FRAME_BYTES_MAX: usize = 16 << 10;
+
+/// The place of `:authority` in the static table.
+const AUTHORITY: usize = 1;
+
+/// How many Huffman codes have 1, 2, 3… bits (RFC 7541 Appendix B). The code is canonical.
+const CODES_BY_LENGTH: [u64; 30] = [
+    0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29,
+    0, 4,
+];
+
+fn huffman_length(coded: &[u8]) -> usize {
+    // How far the bits so far lie beyond the first code of their length.
+    let (mut symbols, mut bits, mut beyond) = (0, 0, 0);
+    for bit in coded.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)) {
+        beyond = 2 * beyond + u64::from(bit);
+        match beyond.checked_sub(CODES_BY_LENGTH[bits]) {
+            Some(rest) => (bits, beyond) = (bits + 1, rest),
+            None => (symbols, bits, beyond) = (symbols + 1, 0, 0),
+        }
+    }
+    symbols
+}
+
+/// A number that begins in the low bits of a byte (RFC 7541 §5.1).
+fn number(block: &mut &[u8], bits: u32) -> Option<usize> {
+    let most = (1 << bits) - 1;
+    let mut number = usize::from(block.try_get_u8().ok()?) & most;
+    if number < most {
+        return Some(number);
+    }
+    for shift in [0, 7, 14] {
+        let byte = usize::from(block.try_get_u8().ok()?);
+        number += (byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+/// A string as it was sent, and whether it is Huffman-coded.
+fn string<'a>(block: &mut &'a [u8]) -> Option<(&'a [u8], bool)> {
+    let is_coded = *block.first()? >= 0x80;
+    let length = number(block, 7)?;
+    Some((block.split_off(..length)?, is_coded))
+}
+
+/// The frame with another authority; none if it has no literal one.
+fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
+    let has = |flag: u8| usize::from(frame[4] & flag != 0);
+    let mut block = frame.get(HEAD_BYTES + has(PADDED) + 5 * has(PRIORITY)..)?;
+    loop {
+        let (bits, is_literal) = match *block.first()? {
+            0x80.. => (7, false),
+            0x40.. => (6, true),
+            0x20.. => (5, false),
+            _ => (4, true),
+        };
+        let name = number(&mut block, bits)?;
+        if !is_literal {
+            continue;
+        }
+        let is_authority =
+            name == AUTHORITY || (name == 0 && string(&mut block)?.0 == b":authority");
+        let mut out =
+            if is_authority { frame[..frame.len() - block.len()].to_vec() } else { vec![] };
+        let (value, is_coded) = string(&mut block)?;
+        if is_authority {
+            let length = if is_coded { huffman_length(value) } else { value.len() };
+            match length.checked_sub(0x7f) {
+                None => out.push(length as u8),
+                Some(rest) => out.extend([0x7f, rest as u8 | 0x80, u8::try_from(rest >> 7).ok()?]),
+            }
+            out.put_bytes(b'x', length);
+            out.extend_from_slice(block);
+            let length = (out.len() - HEAD_BYTES) as u32;
+            out[..3].copy_from_slice(&length.to_be_bytes()[1..]);
+            return Some(out);
+        }
+    }
+}
+
+/// What a client sends, with its authorities overwritten if it speaks HTTP/2.
+pub(super) struct AnyAuthority<R> {
+    reader: R,
+    has_begun: bool,
+    /// Bytes that pass unread: the rest of a frame, or all of another protocol.
+    passing: usize,
+    input: BytesMut,
+    output: BytesMut,
+}
+
+impl<R> AnyAuthority<R> {
+    pub(super) fn new(reader: R) -> AnyAuthority<R> {
+        let (has_begun, passing, input, output) = Default::default();
+        AnyAuthority { reader, has_begun, passing, input, output }
+    }
+
+    /// Moves from the input to the output all but the start of a frame of headers.
+    fn advance(&mut self) {
+        while !self.input.is_empty() {
+            if self.passing > 0 {
+                let count = self.passing.min(self.input.len());
+                self.output.unsplit(self.input.split_to(count));
+                self.passing -= count;
+            } else if !self.has_begun {
+                if self.input.len() < PREFACE.len() && PREFACE.starts_with(&self.input) {
+                    return;
+                }
+                let is_http2 = self.input.starts_with(PREFACE);
+                (self.has_begun, self.passing) =
+                    (true, if is_http2 { PREFACE.len() } else { usize::MAX });
+            } else {
+                let Some(mut head) = self.input.get(..HEAD_BYTES) else { return };
+                let length = head.get_uint(3) as usize;
+                if head[0] == HEADERS && length <= FRAME_BYTES_MAX {
+                    let Some(frame) = self.input.get(..HEAD_BYTES + length) else { return };
+                    if let Some(frame) = overwritten(frame) {
+                        self.output.extend_from_slice(&frame);
+                        self.input.advance(HEAD_BYTES + length);
+                        continue;
+                    }
+                }
+                self.passing = HEAD_BYTES + length;
+            }
+        }
+    }
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while self.output.is_empty() {
+            // The caller's buffer is borrowed for the read.
+            let before = out.filled().len();
+            ready!(Pin::new(&mut self.reader).poll_read(context, out))?;
+            if out.filled().len() == before {
+                return Poll::Ready(Ok(()));
+            }
+            self.input.extend_from_slice(&out.filled()[before..]);
+            out.set_filled(before);
+            self.advance();
+        }
+        let count = self.output.len().min(out.remaining());
+        out.put_slice(&self.output.split_to(count));
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
+        [&[0, 0, payload.len() as u8, kind, 4, 0, 0, 0, 1], payload].concat()
+    }
+
+    fn passed(bytes: &[u8], step: usize) -> Vec<u8> {
+        let mut filter = AnyAuthority::new(());
+        for piece in bytes.chunks(step) {
+            filter.input.extend_from_slice(piece);
+            filter.advance();
+        }
+        [filter.output, filter.input].concat()
+    }
+
+    #[test]
+    fn only_the_authority_changes_however_the_input_is_cut() {
+        // The first request of RFC 7541 C.4.1: `www.example.com`, Huffman-coded.
+        let coded = b"\x82\x86\x84\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
+        let stream = |first: &[u8], second: &[u8]| {
+            [PREFACE, &frame(HEADERS, first), &frame(0, coded), &frame(HEADERS, second)].concat()
+        };
+        let sent = stream(coded, b"\x04\x01/\x40\x0a:authority\x04/a/b\x82");
+        let seen = stream(
+            b"\x82\x86\x84\x41\x0fxxxxxxxxxxxxxxx",
+            b"\x04\x01/\x40\x0a:authority\x04xxxx\x82",
+        );
+        (1..=sent.len()).for_each(|step| assert_eq!(passed(&sent, step), seen));
+        assert_eq!(passed(&sent[1..], 1), sent[1..]);
+    }
+
+    proptest! {
+        #[test]
+        fn any_block_of_headers_gives_a_whole_frame(
+            start in prop::sample::select(&[0x41, 0x01, 0x00, 0x82][..]),
+            rest in prop::collection::vec(any::<u8>(), 0..250),
+        ) {
+            if let Some(frame) = overwritten(&frame(HEADERS, &[&[start], &rest[..]].concat())) {
+                prop_assert_eq!((&frame[..]).get_uint(3) as usize, frame.len() - HEAD_BYTES);
+            }
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! The messages of one call: read from its request's body, and written into its response's.
+
+use super::memory::{Account, CALL_BYTES, Charge, PIECE_BYTES, STREAM_BYTES};
+use crate::etcd::frames::{Format, Message, Raw, Splitter};
+use crate::etcd::status::{DEADLINE_EXCEEDED, INTERNAL, OK, Status};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Response, StatusCode};
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// Bytes of a request, as in etcd; in JSON, base64 adds a third.
+const GRPC_BYTES_MAX: usize = 2 << 20;
+const JSON_BYTES_MAX: usize = 3 << 20;
+
+/// Bytes of a request on a stream: it holds two keys at most.
+const STREAMED_BYTES_MAX: usize = 64 << 10;
+
+/// How long a client may take for the body of a request that is no stream.
+const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// A longer answer is held in pieces of this size, so that it is freed as its client reads.
+const PIECE_BYTES_MAX: usize = 1 << 20;
+
+/// Messages that wait in a stream. Its account is full before half as many do.
+const QUEUED_MAX: usize = 2 * STREAM_BYTES / PIECE_BYTES;
+
+/// What a stream of renewals may hold whatever other streams do: a few answers.
+const URGENT_BYTES: usize = 4 << 10;
+
+/// The requests of a call.
+pub(super) struct Input {
+    body: Incoming,
+    format: Format,
+    splitter: Splitter,
+    charge: Charge,
+}
+
+impl Input {
+    pub(super) fn new(body: Incoming, format: Format, is_stream: bool, charge: Charge) -> Input {
+        let bytes_max = match format {
+            _ if is_stream => STREAMED_BYTES_MAX,
+            Format::Grpc => GRPC_BYTES_MAX,
+            Format::Json => JSON_BYTES_MAX,
+        };
+        Input { body, format, splitter: Splitter::new(format, bytes_max), charge }
+    }
+
+    /// Where what the call keeps is counted.
+    pub(super) fn account(&self) -> &Arc<Account> {
+        self.charge.account()
+    }
+
+    /// Takes in more of the body. False at its end.
+    async fn fill(&mut self) -> Result<bool, Status> {
+        let Some(frame) = self.body.frame().await else { return Ok(false) };
+        let frame = frame.map_err(|error| Status::new(INTERNAL, error.to_string()))?;
+        frame.data_ref().into_iter().for_each(|bytes| self.splitter.push(bytes));
+        self.charge.raise_to(CALL_BYTES + self.splitter.pending());
+        Ok(true)
+    }
+
+    /// The next request of a stream; none once the client has closed its side. Cancelling is safe.
+    pub(super) async fn next<M: Message>(&mut self) -> Result<Option<M>, Status> {
+        loop {
+            if let Some(raw) = self.splitter.next()? {
+                return raw.decode().map(Some);
+            }
+            if !self.fill().await? {
+                return self.splitter.end().map(|()| None);
+            }
+        }
+    }
+
+    /// The request of a call that has one.
+    pub(super) async fn one<M: Message>(&mut self) -> Result<M, Status> {
+        const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "the request did not arrive in time");
+        tokio::time::timeout(BODY_WAIT_MAX, self.whole()).await.unwrap_or(Err(LATE))?.decode()
+    }
+
+    async fn whole(&mut self) -> Result<Raw, Status> {
+        while self.fill().await? {
+            self.splitter.check()?;
+            if !self.account().has_room() {
+                return Err(Status::TOO_MANY_REQUESTS);
+            }
+        }
+        let raw = self.splitter.next()?;
+        if let Some(raw) = raw {
+            return Ok(raw);
+        }
+        self.splitter.end()?;
+        match self.format {
+            Format::Json => Ok(Raw::Json(json!({}))),
+            Format::Grpc => Err(Status::fixed(INTERNAL, "grpc: the call has no message")),
+        }
+    }
+}
+
+fn in_pieces(account: &Arc<Account>, bytes: Vec<u8>) -> VecDeque<Bytes> {
+    if bytes.len() <= 2 * PIECE_BYTES_MAX {
+        return [account.hold(bytes)].into();
+    }
+    bytes.chunks(PIECE_BYTES_MAX).map(|piece| account.hold(piece.to_vec())).collect()
+}
+
+/// A message in pieces, or the end of its stream.
+pub(super) type Queued = Result<VecDeque<Bytes>, Status>;
+
+/// Takes the answers of a stream, and never waits. Its user asks for [`Sink::account`]'s room.
+pub(super) struct Sink {
+    pub(super) format: Format,
+    pub(super) account: Arc<Account>,
+    queue: mpsc::Sender<Queued>,
+}
+
+impl Sink {
+    /// A stream that `is_urgent` waits for no other's answers.
+    pub(super) fn new(
+        format: Format,
+        within: &Arc<Account>,
+        is_urgent: bool,
+    ) -> (Sink, mpsc::Receiver<Queued>) {
+        let (queue, queued) = mpsc::channel(QUEUED_MAX);
+        let account = within.part(STREAM_BYTES, if is_urgent { URGENT_BYTES } else { 0 });
+        (Sink { format, account, queue }, queued)
+    }
+
+    /// Fails if the client is gone. No message is left out of a stream that goes on.
+    pub(super) fn send(&self, message: &impl Message) -> Result<(), Status> {
+        let bytes = match self.format {
+            Format::Grpc => self.format.encode(message),
+            Format::Json => [b"{\"result\":", &self.format.encode(message)[..], b"}\n"].concat(),
+        };
+        let sent = self.queue.try_send(Ok(in_pieces(&self.account, bytes)));
+        sent.map_err(|_| Status::TOO_MANY_REQUESTS)
+    }
+
+    /// Resolves when the client is gone.
+    pub(super) async fn closed(&self) {
+        self.queue.closed().await;
+    }
+
+    pub(super) async fn end(self, status: Status) {
+        let _client_is_gone = self.queue.send(Err(status)).await;
+    }
+}
+
+/// The body of a response.
+pub(super) struct Answer {
+    format: Format,
+    ready: VecDeque<Bytes>,
+    stream: Option<mpsc::Receiver<Queued>>,
+    /// How the call ends, if that is still to be sent.
+    end: Option<Status>,
+}
+
+fn error_in_stream(status: &Status) -> Value {
+    // Older gateways, whose names Patroni reads, have the second and the third.
+    let (code, http_code) = (status.code, status.http().as_u16());
+    json!({"error": {
+        "code": code, "grpc_code": code, "http_code": http_code, "message": status.message,
+    }})
+}
+
+impl Answer {
+    fn respond(self, status: StatusCode) -> Response<Answer> {
+        let media_type = match self.format {
+            Format::Grpc => "application/grpc",
+            Format::Json => "application/json",
+        };
+        let mut response = Response::new(self);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+        *response.status_mut() = status;
+        response
+    }
+
+    /// A page that is no message of the API.
+    pub(super) fn page(status: StatusCode, text: String) -> Response<Answer> {
+        let (format, ready) = (Format::Json, [text.into()].into());
+        Answer { format, ready, stream: None, end: None }.respond(status)
+    }
+
+    pub(super) fn one(format: Format, account: &Arc<Account>, bytes: Vec<u8>) -> Response<Answer> {
+        let end = (format == Format::Grpc).then_some(Status::SUCCESS);
+        let ready = in_pieces(account, bytes);
+        Answer { format, ready, stream: None, end }.respond(StatusCode::OK)
+    }
+
+    pub(super) fn error(format: Format, status: &Status, is_stream: bool) -> Response<Answer> {
+        let Status { code, message } = status;
+        let body = match format {
+            Format::Json if is_stream => error_in_stream(status),
+            Format::Json => json!({"error": message, "code": code, "message": message}),
+            Format::Grpc => {
+                let empty = Answer { format, ready: VecDeque::new(), stream: None, end: None };
+                let mut response = empty.respond(StatusCode::OK);
+                response.headers_mut().extend(status.to_headers());
+                return response;
+            }
+        };
+        Answer::page(status.http(), body.to_string())
+    }
+
+    /// In JSON the status of the response is that of the first message.
+    pub(super) async fn stream(
+        format: Format,
+        mut queued: mpsc::Receiver<Queued>,
+    ) -> Response<Answer> {
+        let first = if format == Format::Json { queued.recv().await } else { None };
+        let ready = match first.transpose() {
+            Ok(ready) => ready.unwrap_or_default(),
+            Err(status) if status.code == OK => VecDeque::new(),
+            Err(status) => return Answer::error(format, &status, true),
+        };
+        let stream = (format == Format::Grpc || !ready.is_empty()).then_some(queued);
+        Answer { format, ready, stream, end: None }.respond(StatusCode::OK)
+    }
+}
+
+impl Body for Answer {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Answer>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if self.ready.is_empty()
+            && let Some(stream) = &mut self.stream
+        {
+            match ready!(stream.poll_recv(context)).unwrap_or(Err(Status::STOPPED)) {
+                Ok(pieces) => self.ready = pieces,
+                Err(status) => (self.stream, self.end) = (None, Some(status)),
+            }
+        }
+        if let Some(piece) = self.ready.pop_front() {
+            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        }
+        Poll::Ready(self.end.take().and_then(|status| match self.format {
+            Format::Grpc => Some(Ok(Frame::trailers(status.to_headers()))),
+            Format::Json if status.code == OK => None,
+            Format::Json => Some(Ok(Frame::data(format!("{}\n", error_in_stream(&status)).into()))),
+        }))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.ready.is_empty() && self.stream.is_none() && self.end.is_none()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        if self.format == Format::Grpc || self.stream.is_some() {
+            return SizeHint::default();
+        }
+        SizeHint::with_exact(self.ready.iter().map(|piece| piece.len() as u64).sum())
+    }
+}

@@ -1,0 +1,171 @@
+//! One call: which method it names, whether it is let in, and what serves it.
+
+use super::bodies::{Answer, Input, Sink};
+use super::memory::CALL_BYTES;
+use super::server::{Connection, InUse};
+use super::{Etcd, auth, in_time, watch};
+use crate::etcd::frames::{Format, Message};
+use crate::etcd::messages::{AuthStatusResponse, Done};
+use crate::etcd::methods::Method;
+use crate::etcd::status::{NOT_FOUND, PERMISSION_DENIED, Status, UNIMPLEMENTED};
+use futures::future::{BoxFuture, FutureExt, TryFutureExt};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderMap, ORIGIN};
+use hyper::{Request, Response};
+use std::sync::Arc;
+
+/// What is not served, by a part of its path in either format, and what to use instead.
+const ELSEWHERE: [(&str, &str); 3] = [
+    ("snapshot", "save a backup with: paxos-ctl backup FILE INVENTORY"),
+    ("member", "edit the inventory, and run: paxos-ctl deploy INVENTORY"),
+    ("auth", "users are keys with rights: paxos-ctl keys issue --help"),
+];
+
+pub(super) async fn answer(
+    connection: Arc<Connection>,
+    request: Request<Incoming>,
+) -> Response<Answer> {
+    let media_type = request.headers().get(CONTENT_TYPE).map(|it| it.as_bytes());
+    let is_grpc = media_type.is_some_and(|it| it.starts_with(b"application/grpc"));
+    let format = if is_grpc { Format::Grpc } else { Format::Json };
+    let refuse = |status: Status| Answer::error(format, &status, false);
+    let Some(call) = InUse::of(connection) else { return refuse(Status::STOPPED) };
+    let (head, body) = request.into_parts();
+    if head.headers.contains_key(ORIGIN) {
+        return refuse(Status::fixed(PERMISSION_DENIED, "paxos: web pages may not use etcd's API"));
+    }
+    let (door, path) = (&call.0.door, head.uri.path());
+    let method = match method_at(format, path) {
+        Ok(_) if head.method != hyper::Method::POST => {
+            return refuse(Status::fixed(UNIMPLEMENTED, "paxos: use the method POST"));
+        }
+        Ok(method) => method,
+        Err(status) => return door.etcd.page(path).await.unwrap_or_else(|| refuse(status)),
+    };
+    let needs_leader = has_header(&head.headers, ["hasleader", "grpc-metadata-hasleader"]);
+    if let Err(status) = admit(&call.0, method, &head.headers, needs_leader).await {
+        return Answer::error(format, &status, method.is_stream());
+    }
+    let charge = call.0.requests.charge(CALL_BYTES);
+    let mut input = Input::new(body, format, method.is_stream(), charge);
+    if method.is_stream() {
+        let (sink, queued) = Sink::new(format, &call.0.answers, method == Method::KeepAlive);
+        tokio::spawn(stream(call, (method, needs_leader), input, sink));
+        return Answer::stream(format, queued).await;
+    }
+    match serve_one(&call.0, method, format, &mut input).await {
+        Ok(bytes) => Answer::one(format, &call.0.answers, bytes),
+        Err(status) => refuse(status),
+    }
+}
+
+fn has_header(headers: &HeaderMap, names: [&str; 2]) -> bool {
+    names.into_iter().any(|name| headers.get(name).is_some_and(|value| value == "true"))
+}
+
+fn method_at(format: Format, path: &str) -> Result<Method, Status> {
+    let rest = ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|root| path.strip_prefix(root));
+    let fits = |method: &Method| match format {
+        Format::Grpc => method.grpc_path() == path,
+        Format::Json => rest.is_some_and(|rest| method.json_paths().contains(&rest)),
+    };
+    Method::ALL.iter().copied().find(fits).ok_or_else(|| {
+        let lower = path.to_ascii_lowercase();
+        match ELSEWHERE.iter().find(|(part, _)| lower.contains(part)) {
+            Some((_, hint)) => Status::new(UNIMPLEMENTED, format!("paxos: not served; {hint}")),
+            None if format == Format::Json && rest.is_none() => {
+                Status::fixed(NOT_FOUND, "Not Found")
+            }
+            None => Status::new(UNIMPLEMENTED, format!("unknown method {path}")),
+        }
+    })
+}
+
+async fn admit(
+    connection: &Connection,
+    method: Method,
+    headers: &HeaderMap,
+    needs_leader: bool,
+) -> Result<(), Status> {
+    // Patroni lists the members before it logs in; the list names only this address.
+    let is_open = matches!(method, Method::Authenticate | Method::AuthStatus | Method::MemberList);
+    if let Some(guard) = connection.door.guard.as_ref().filter(|_| !is_open) {
+        guard.check(headers).await?;
+    }
+    if !connection.requests.has_room() {
+        return Err(Status::TOO_MANY_REQUESTS);
+    }
+    if needs_leader && !*connection.door.etcd.has_leader.borrow() {
+        return Err(Status::NO_LEADER);
+    }
+    Ok(())
+}
+
+async fn stream(call: InUse, (method, needs_leader): (Method, bool), mut input: Input, sink: Sink) {
+    let etcd = &call.0.door.etcd;
+    let serving = match method {
+        Method::Watch => watch::serve(etcd, &mut input, &sink).boxed(),
+        Method::KeepAlive => etcd.keep_alive(&mut input, &sink).boxed(),
+        _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
+    };
+    let mut has_leader = etcd.has_leader.subscribe();
+    let status = tokio::select! {
+        ended = serving => ended.err().unwrap_or(Status::SUCCESS),
+        () = sink.closed() => return,
+        () = etcd.stop.cancelled() => Status::STOPPED,
+        _ = has_leader.wait_for(|has| !has), if needs_leader => Status::NO_LEADER,
+    };
+    sink.end(status).await;
+}
+
+/// Reads the request, and encodes what `serve` makes of it.
+fn reply<'a, R: Message, A: Message, F: Future<Output = Result<A, Status>> + Send>(
+    (format, input): (Format, &'a mut Input),
+    serve: impl FnOnce(R) -> F + Send + 'a,
+) -> BoxFuture<'a, Result<Vec<u8>, Status>> {
+    Box::pin(async move { Ok(format.encode(&serve(input.one().await?).await?)) })
+}
+
+async fn serve_one(
+    connection: &Connection,
+    method: Method,
+    format: Format,
+    input: &mut Input,
+) -> Result<Vec<u8>, Status> {
+    let (door, etcd): (_, &Arc<Etcd>) = (&connection.door, &connection.door.etcd);
+    let room = &connection.answers;
+    let call = (format, input);
+    let serving = match method {
+        Method::Range => reply(call, |it| etcd.range(it, room)),
+        Method::Put => reply(call, |it| etcd.put(it, room)),
+        Method::Delete => reply(call, |it| etcd.delete(it, room)),
+        Method::Txn => reply(call, |it| etcd.txn(it, room)),
+        Method::Compact => reply(call, |it| etcd.compact(it)),
+        Method::Grant => reply(call, |it| etcd.grant(it)),
+        Method::Revoke => reply(call, |it| etcd.revoke(it)),
+        Method::TimeToLive => {
+            reply(call, |it| in_time(room.room()).and_then(|()| etcd.time_to_live(it)))
+        }
+        Method::Leases => reply(call, |it| in_time(room.room()).and_then(|()| etcd.leases(it))),
+        Method::Lock => reply(call, |it| etcd.lock(it)),
+        Method::Unlock => reply(call, |it| etcd.unlock(it)),
+        Method::Campaign => reply(call, |it| etcd.campaign(it)),
+        Method::Proclaim => reply(call, |it| etcd.proclaim(it)),
+        Method::Leader => reply(call, |it| in_time(room.room()).and_then(|()| etcd.leader(it))),
+        Method::Resign => reply(call, |it| etcd.resign(it)),
+        Method::Status => reply(call, |it| etcd.status(it)),
+        Method::Alarm => reply(call, |it| etcd.alarm(it)),
+        Method::Hash | Method::HashKv => reply(call, |it| etcd.hash(it)),
+        Method::MoveLeader => reply(call, |it| async { etcd.move_leader(it) }),
+        Method::Authenticate => reply(call, |it| auth::authenticate(door, it)),
+        Method::MemberList => return Ok(format.encode(&etcd.members(&door.url))),
+        Method::Defragment => return Ok(format.encode(&Done { header: etcd.header() })),
+        Method::AuthStatus => {
+            let status =
+                AuthStatusResponse { header: etcd.header(), enabled: door.guard.is_some() };
+            return Ok(format.encode(&status));
+        }
+        Method::Watch | Method::KeepAlive | Method::Observe => unreachable!("these are streams"),
+    };
+    serving.await
+}

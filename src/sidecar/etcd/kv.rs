@@ -1,0 +1,208 @@
+//! The service KV. Each of its requests is a transaction of the store, but for a plain put.
+
+use super::memory::Account;
+use super::requests::{self, key_value};
+use super::{Etcd, in_time};
+use crate::etcd::messages::{
+    AtRevision, DeleteRequest, DeleteResponse, Done, Header, PutRequest, PutResponse, RangeRequest,
+    RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse,
+};
+use crate::etcd::status::Status;
+use crate::store::answer::ANSWER_BYTES_MAX;
+use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX};
+use crate::store::request::{Consistency, Request, Response, bytes_of_results};
+use crate::store::txn::{Op, OpResult, Txn};
+use crate::wire::rpc::mismatch;
+use prost::Message;
+use std::sync::Arc;
+use tokio::sync::SemaphorePermit;
+
+/// A longer answer to a read is dropped if there is no room for it, and read again later.
+const KEPT_BYTES_MAX: usize = 64 << 10;
+
+/// Whether a branch has made a revision.
+fn wrote(results: &[OpResult]) -> bool {
+    results.iter().any(|result| match result {
+        OpResult::Put { .. } => true,
+        OpResult::Delete { count, .. } => *count > 0,
+        OpResult::Get(_) => false,
+        OpResult::Txn { results, .. } => wrote(results),
+    })
+}
+
+/// Each header has the revision as of its operation: `revision` becomes `last` at the first write.
+fn responses(results: Vec<OpResult>, revision: &mut u64, last: u64) -> Vec<ResponseOp> {
+    let response = |result| {
+        let mut response = ResponseOp::default();
+        let mut header = |has_written: bool| {
+            *revision = if has_written { last } else { *revision };
+            Some(Header { revision: revision.cast_signed(), ..Header::default() })
+        };
+        match result {
+            OpResult::Get(found) => {
+                let kvs = found.items.into_iter().map(key_value).collect();
+                let (header, more, count) = (header(false), found.more, found.count.cast_signed());
+                response.response_range = Some(RangeResponse { header, kvs, more, count });
+            }
+            OpResult::Put { previous } => {
+                let (header, prev_kv) = (header(true), previous.map(key_value));
+                response.response_put = Some(PutResponse { header, prev_kv });
+            }
+            OpResult::Delete { count, previous } => {
+                let prev_kvs = previous.into_iter().map(key_value).collect();
+                let (header, deleted) = (header(count > 0), count.cast_signed());
+                response.response_delete_range = Some(DeleteResponse { header, deleted, prev_kvs });
+            }
+            OpResult::Txn { succeeded, results } => {
+                let (header, responses) =
+                    (Some(Header::default()), responses(results, revision, last));
+                response.response_txn = Some(TxnResponse { header, succeeded, responses });
+            }
+        }
+        response
+    };
+    results.into_iter().map(response).collect()
+}
+
+/// As in etcd, the limit is on the encoded request, and only on one that may write.
+fn check_size(request: &impl Message) -> Result<(), Status> {
+    if request.encoded_len() > LARGE_VALUE_BYTES_MAX { Err(Status::TOO_LARGE) } else { Ok(()) }
+}
+
+fn consistency(is_serializable: bool) -> Consistency {
+    if is_serializable { Consistency::Local } else { Consistency::Linearizable }
+}
+
+fn is_serializable(request: &TxnRequest) -> bool {
+    let is_stale = |it: &RequestOp| it.request_range.as_ref().is_some_and(|it| it.serializable);
+    let mut all = request.success.iter().chain(&request.failure).peekable();
+    all.peek().is_some() && all.all(is_stale)
+}
+
+impl Etcd {
+    /// Runs a transaction once its connection has `room`.
+    async fn execute(
+        &self,
+        (txn, consistency): (Txn, Consistency),
+        room: &Arc<Account>,
+    ) -> Result<TxnResponse, Status> {
+        let (may_write, txn) = (txn.may_write(), Arc::new(txn));
+        let (mut turn, mut needs_turn) = (None, false);
+        loop {
+            in_time(room.room()).await?;
+            if needs_turn && turn.is_none() {
+                turn = Some(self.turn().await?);
+            }
+            let result = self.run(Arc::clone(&txn), consistency).await?;
+            // It was applied, but the history that its results come from is compacted.
+            let mut results = result.results.ok_or(Status::TIMED_OUT)?;
+            let (bytes, last) = (bytes_of_results(&results), result.revision);
+            let mut before = last - u64::from(wrote(&results));
+            needs_turn = bytes >= ANSWER_BYTES_MAX;
+            if !may_write && bytes > KEPT_BYTES_MAX {
+                if needs_turn && turn.is_none() && self.answers.has_room() {
+                    turn = self.large_answers.try_acquire().ok();
+                }
+                if !room.has_room() || (needs_turn && turn.is_none()) {
+                    turn = None;
+                    continue;
+                }
+            }
+            if needs_turn {
+                let _turn = match turn {
+                    Some(turn) => turn,
+                    None => self.turn().await.map_err(|_| Status::TIMED_OUT)?,
+                };
+                let branch = txn.branch(result.succeeded);
+                match Box::pin(self.complete(branch, &mut results, (before, last))).await {
+                    Err(_) if before < last => return Err(Status::TIMED_OUT),
+                    completed => completed?,
+                }
+            }
+            let (header, succeeded) = (self.header_at(last), result.succeeded);
+            let responses = responses(results, &mut before, last);
+            return Ok(TxnResponse { header, succeeded, responses });
+        }
+    }
+
+    /// Waits until an answer of any size may be put together.
+    async fn turn(&self) -> Result<SemaphorePermit<'_>, Status> {
+        let waiting = async {
+            let turn = self.large_answers.acquire().await.expect("it is never closed");
+            self.answers.room().await;
+            turn
+        };
+        in_time(waiting).await
+    }
+
+    async fn execute_one(
+        &self,
+        (operation, consistency): (Op, Consistency),
+        room: &Arc<Account>,
+    ) -> Result<(Option<Header>, ResponseOp), Status> {
+        let mut done = self.execute((Txn::of(vec![operation]), consistency), room).await?;
+        Ok((done.header, done.responses.pop().ok_or_else(mismatch)?))
+    }
+
+    pub(super) async fn range(
+        &self,
+        request: RangeRequest,
+        room: &Arc<Account>,
+    ) -> Result<RangeResponse, Status> {
+        let consistency = consistency(request.serializable);
+        let read = Op::Get(requests::read(request)?);
+        let (header, done) = self.execute_one((read, consistency), room).await?;
+        Ok(RangeResponse { header, ..done.response_range.ok_or_else(mismatch)? })
+    }
+
+    pub(super) async fn put(
+        &self,
+        request: PutRequest,
+        room: &Arc<Account>,
+    ) -> Result<PutResponse, Status> {
+        check_size(&request)?;
+        match requests::put(request)? {
+            Op::Put { key, value: Some(value), lease, previous: false } => {
+                let put = Request::Put { key, value, condition: Condition::Always, lease };
+                let Response::Written { revision } = self.ask(put).await? else {
+                    return Err(mismatch().into());
+                };
+                Ok(PutResponse { header: self.header_at(revision), prev_kv: None })
+            }
+            put => {
+                let executing = self.execute_one((put, consistency(false)), room);
+                let (header, done) = Box::pin(executing).await?;
+                Ok(PutResponse { header, ..done.response_put.ok_or_else(mismatch)? })
+            }
+        }
+    }
+
+    pub(super) async fn delete(
+        &self,
+        request: DeleteRequest,
+        room: &Arc<Account>,
+    ) -> Result<DeleteResponse, Status> {
+        let delete = (requests::delete(request)?, consistency(false));
+        let (header, done) = self.execute_one(delete, room).await?;
+        Ok(DeleteResponse { header, ..done.response_delete_range.ok_or_else(mismatch)? })
+    }
+
+    pub(super) async fn txn(
+        &self,
+        request: TxnRequest,
+        room: &Arc<Account>,
+    ) -> Result<TxnResponse, Status> {
+        let (consistency, size) = (consistency(is_serializable(&request)), check_size(&request));
+        let txn = requests::txn(request)?;
+        if txn.may_write() {
+            size?;
+        }
+        self.execute((txn, consistency), room).await
+    }
+
+    pub(super) async fn compact(&self, request: AtRevision) -> Result<Done, Status> {
+        let revision = requests::positive(request.revision).ok_or(Status::COMPACTED)?;
+        self.ask(Request::Compact(revision)).await?;
+        Ok(Done { header: self.header() })
+    }
+}

@@ -1,0 +1,115 @@
+//! The service Lease.
+
+use super::bodies::{Input, Sink};
+use super::{Etcd, is_no_lease};
+use crate::etcd::messages::{
+    Done, Empty, GrantRequest, Lease, LeasesResponse, Renewed, TimeToLiveRequest,
+    TimeToLiveResponse,
+};
+use crate::etcd::status::Status;
+use crate::recipes::Ask;
+use crate::store::leases::{LeaseInfo, TTL_SECONDS_MAX};
+use crate::store::range::LeaseId;
+use crate::store::request::{Request, Response};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::rpc::mismatch;
+use futures::stream::{FuturesOrdered, StreamExt};
+use std::time::Instant;
+
+/// Renewals of one stream at a time: one entry of the log takes as many.
+const RENEWALS_MAX: usize = 1024;
+
+/// What each of them counts among its connection's requests.
+const RENEWAL_BYTES: usize = 2 << 10;
+
+/// None if there is no such lease.
+fn lease_in(answer: Result<Response, Failure>) -> Result<Option<LeaseInfo>, Failure> {
+    match answer {
+        Ok(Response::Lease(lease)) => Ok(Some(lease)),
+        Ok(_) => Err(mismatch()),
+        Err(failure) if is_no_lease(&failure) => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+impl Etcd {
+    /// Clients count the TTL from when the answer arrives, so its delay is taken off.
+    fn renewed(&self, lease: &LeaseInfo, asked: Instant) -> Result<Renewed, Status> {
+        match lease.ttl_seconds.saturating_sub(asked.elapsed().as_secs()) {
+            0 => Err(Status::TIMED_OUT),
+            ttl => Ok(Renewed { header: self.header(), id: lease.id.0, ttl: ttl.cast_signed() }),
+        }
+    }
+
+    pub(super) async fn grant(&self, request: GrantRequest) -> Result<Renewed, Status> {
+        let (ttl_seconds, asked) = (u64::try_from(request.ttl).unwrap_or(0), Instant::now());
+        if ttl_seconds > TTL_SECONDS_MAX {
+            return Err(Status::TTL_TOO_LARGE);
+        }
+        let id = (request.id != 0).then_some(LeaseId(request.id));
+        match lease_in(self.ask(Request::GrantLease { id, ttl_seconds }).await) {
+            Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, asked),
+            // Below cluster version 4 no request gets this far.
+            Err(failure) if failure.code == Code::ConditionFailed && self.revision() > 0 => {
+                Err(Status::LEASE_EXISTS)
+            }
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    pub(super) async fn revoke(&self, lease: Lease) -> Result<Done, Status> {
+        self.ask(Request::RevokeLease(LeaseId(lease.id))).await?;
+        Ok(Done { header: self.header() })
+    }
+
+    /// A renewal takes no place among the requests in progress: it must not wait for them.
+    async fn renew(&self, Lease { id }: Lease) -> Result<Renewed, Status> {
+        let (cluster, asked) = (self.through(), Instant::now());
+        match lease_in(cluster.ask(Request::RenewLease(LeaseId(id)), cluster.timeout()).await)? {
+            Some(lease) => self.renewed(&lease, asked),
+            None => Ok(Renewed { header: self.header(), id, ttl: 0 }),
+        }
+    }
+
+    pub(super) async fn keep_alive(&self, input: &mut Input, sink: &Sink) -> Result<(), Status> {
+        let (mut renewing, mut is_open) = (FuturesOrdered::new(), true);
+        while is_open || !renewing.is_empty() {
+            let has_place = renewing.is_empty() || input.account().has_room();
+            let may_read = is_open && has_place && renewing.len() < RENEWALS_MAX;
+            tokio::select! {
+                Some(renewed) = renewing.next() => sink.send(&renewed?)?,
+                next = async { sink.account.room().await; input.next().await }, if may_read => {
+                    let Some(lease) = next? else {
+                        is_open = false;
+                        continue;
+                    };
+                    let charge = input.account().charge(RENEWAL_BYTES);
+                    renewing.push_back(async move { (self.renew(lease).await, charge).0 });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn time_to_live(
+        &self,
+        TimeToLiveRequest { id, keys }: TimeToLiveRequest,
+    ) -> Result<TimeToLiveResponse, Status> {
+        let lease = lease_in(self.ask(Request::ShowLease { id: LeaseId(id), keys }).await)?;
+        let unknown =
+            TimeToLiveResponse { header: self.header(), id, ttl: -1, ..Default::default() };
+        let Some(lease) = lease else { return Ok(unknown) };
+        // Replicated time stands still between two entries, and etcd rounds down.
+        let ttl = lease.remaining_seconds.min(lease.ttl_seconds - 1).cast_signed();
+        let (granted_ttl, keys) = (lease.ttl_seconds.cast_signed(), lease.keys);
+        Ok(TimeToLiveResponse { ttl, granted_ttl, keys, ..unknown })
+    }
+
+    pub(super) async fn leases(&self, _: Empty) -> Result<LeasesResponse, Status> {
+        let Response::Leases { leases, .. } = self.ask(Request::ListLeases).await? else {
+            return Err(mismatch().into());
+        };
+        let leases = leases.iter().map(|lease| Lease { id: lease.id.0 }).collect();
+        Ok(LeasesResponse { header: self.header(), leases })
+    }
+}

@@ -1,0 +1,137 @@
+//! The services Lock and Election. They use the keys and the recipe of `paxos lock`.
+
+use super::bodies::Sink;
+use super::requests::{key_value, positive};
+use super::{Etcd, is_no_lease};
+use crate::etcd::messages::{
+    AsLeader, CampaignResponse, Contend, Done, GrantRequest, LeaderKey, LeaderRequest,
+    LeaderResponse, LockResponse, UnlockRequest,
+};
+use crate::etcd::status::{Status, UNKNOWN};
+use crate::recipes::lock::{Observer, Place};
+use crate::store::locks::first_of;
+use crate::store::range::{KeyRange, LeaseId};
+use crate::store::request::Consistency;
+use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Txn, TxnResult};
+use crate::wire::failure::{Failure, NewCode};
+use crate::wire::rpc::mismatch;
+use crate::wire::words::recipe::LockPlan;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The lease of a contender that names none, as in etcd. Nothing renews it.
+const OWN_LEASE_SECONDS: i64 = 60;
+
+const EXPIRED: Status = Status::fixed(UNKNOWN, "mutex: session is expired");
+const NO_LEADER: Status = Status::fixed(UNKNOWN, "election: no leader");
+const NOT_LEADER: Status = Status::fixed(UNKNOWN, "election: not leader");
+const NO_LEADER_KEY: Status = Status::fixed(UNKNOWN, "\"leader\" field must be provided");
+
+/// etcd's services are clients of its keys, and pass their errors on with this code.
+fn refusal(failure: Failure) -> Status {
+    match failure.new_code() {
+        Some(NewCode::Lost) => EXPIRED,
+        _ if is_no_lease(&failure) => Status { code: UNKNOWN, ..Status::NO_LEASE },
+        _ => failure.into(),
+    }
+}
+
+fn still_leads(leader: &LeaderKey) -> Compare {
+    Compare::create_revision(&leader.key, positive(leader.rev).unwrap_or(u64::MAX))
+}
+
+impl Etcd {
+    async fn transact(&self, txn: Txn) -> Result<TxnResult, Status> {
+        self.run(Arc::new(txn), Consistency::Linearizable).await.map_err(refusal)
+    }
+
+    /// Waits until the contender is the first in its queue.
+    async fn contend(
+        &self,
+        Contend { name, mut lease, value }: Contend,
+    ) -> Result<LeaderKey, Status> {
+        self.begin().await?;
+        if lease == 0 {
+            lease = self.grant(GrantRequest { ttl: OWN_LEASE_SECONDS, id: 0 }).await?.id;
+        }
+        let plan = LockPlan { name: name.clone(), value: Some(value), holders: 1, wait: None };
+        let ((mut done, taken), cluster) = (oneshot::channel(), self.through());
+        // In a task, so that the queue is left also if the client goes away.
+        tokio::spawn(async move {
+            let mut place = Place::new(&plan, LeaseId(lease));
+            if let Some(result) = Box::pin(place.take_for((&cluster, &plan), done.closed())).await {
+                let _client_is_gone =
+                    done.send(result.map(|()| (place.key().clone(), place.token)));
+            }
+        });
+        let taken = self.stop.run_until_cancelled(taken).await.and_then(Result::ok);
+        let (key, token) = taken.ok_or(Status::STOPPED)?.map_err(refusal)?;
+        Ok(LeaderKey { name, key, rev: token.cast_signed(), lease })
+    }
+
+    pub(super) async fn lock(&self, request: Contend) -> Result<LockResponse, Status> {
+        let held = self.contend(Contend { value: Bytes::new(), ..request }).await?;
+        Ok(LockResponse { header: self.header(), key: held.key })
+    }
+
+    pub(super) async fn unlock(
+        &self,
+        UnlockRequest { key }: UnlockRequest,
+    ) -> Result<Done, Status> {
+        if key.is_empty() {
+            return Err(Status { code: UNKNOWN, ..Status::EMPTY_KEY });
+        }
+        let delete = Op::Delete { keys: KeyRange::Key(key), previous: false };
+        Ok(Done { header: self.header_at(self.transact(Txn::of(vec![delete])).await?.revision) })
+    }
+
+    pub(super) async fn campaign(&self, request: Contend) -> Result<CampaignResponse, Status> {
+        let value = request.value.clone();
+        let leader = self.contend(request).await?;
+        // A candidate that was there before may have had another value.
+        let differs =
+            Compare { relation: Relation::NotEqual, ..Compare::value(&leader.key, &value) };
+        let put = Op::put_with(&leader.key, value, Attach::Keep);
+        let compares = vec![still_leads(&leader), differs];
+        self.transact(Txn { compares, ..Txn::of(vec![put]) }).await?;
+        Ok(CampaignResponse { header: self.header(), leader: Some(leader) })
+    }
+
+    pub(super) async fn proclaim(&self, request: AsLeader) -> Result<Done, Status> {
+        let leader = request.leader.ok_or(NO_LEADER_KEY)?;
+        let put = Op::put_with(&leader.key, request.value, Attach::Keep);
+        let txn = Txn { compares: vec![still_leads(&leader)], ..Txn::of(vec![put]) };
+        let result = self.transact(txn).await?;
+        if !result.succeeded {
+            return Err(NOT_LEADER);
+        }
+        Ok(Done { header: self.header_at(result.revision) })
+    }
+
+    pub(super) async fn resign(&self, request: AsLeader) -> Result<Done, Status> {
+        let leader = request.leader.ok_or(NO_LEADER_KEY)?;
+        let compares = vec![still_leads(&leader)];
+        let result = self.transact(Txn { compares, ..Txn::of(vec![Op::delete(&leader.key)]) });
+        Ok(Done { header: self.header_at(result.await?.revision) })
+    }
+
+    pub(super) async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse, Status> {
+        let result = self.transact(Txn::of(vec![Op::Get(first_of(&request.name))])).await?;
+        let Some(OpResult::Get(mut found)) = result.results.and_then(|mut all| all.pop()) else {
+            return Err(mismatch().into());
+        };
+        let kv = Some(key_value(found.items.pop().ok_or(NO_LEADER)?));
+        Ok(LeaderResponse { header: self.header_at(result.revision), kv })
+    }
+
+    pub(super) async fn observe(&self, request: LeaderRequest, sink: &Sink) -> Result<(), Status> {
+        let (mut observer, cluster) = (Observer::new(request.name), self.through());
+        loop {
+            sink.account.room().await;
+            if let Some(leader) = observer.next(&cluster).await? {
+                sink.send(&LeaderResponse { header: self.header(), kv: Some(key_value(leader)) })?;
+            }
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! etcd's v3 API at the sidecar, as gRPC and as JSON. `docs/etcd.md` is its manual.
+//!
+//! The sidecar only translates: the store has etcd's model, and no state here decides anything.
+//!
+//! * [`server`] accepts connections, [`calls`] routes and guards each call, and [`bodies`] reads
+//!   and writes its messages. [`memory`] bounds what they hold. [`authority`] mends a header
+//!   that some clients get wrong.
+//! * [`requests`] translates requests about keys, and [`kv`] runs them; [`pages`] completes answers
+//!   that are larger than a frame.
+//! * [`watch`], [`leases`], [`locks`], [`member`] and [`auth`] are the other services.
+
+mod auth;
+mod authority;
+mod bodies;
+mod calls;
+mod kv;
+mod leases;
+mod locks;
+mod member;
+mod memory;
+mod pages;
+mod requests;
+mod server;
+mod watch;
+mod watcher;
+
+pub(super) use auth::Guard;
+pub use requests::translates;
+pub(super) use server::{Door, serve};
+
+use super::cluster::Cluster;
+use super::keys::{self, Through};
+use super::metrics::Metrics;
+use super::room::Room;
+use crate::etcd::messages::Header;
+use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
+use crate::wire::client_request::{Consistency, Effect, Request, Response, Txn, TxnResult};
+use crate::wire::failure::{Code, Failure, NO_LEASE, NewCode};
+use crate::wire::rpc::mismatch;
+use memory::Account;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+/// The time for one request, as in etcd.
+const TIMEOUT: Duration = Duration::from_secs(7);
+
+/// How long a request waits for memory for its answer: as long as Kubernetes waits for a list.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Calls that ask for a leader fail after this long without a quorum.
+const LEADERLESS_MAX: Duration = Duration::from_secs(3);
+
+/// How often the quorum is tried while no request shows that there is one.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Watches of one sidecar: fewer than a node takes on one channel.
+const WATCHES_MAX: usize = 30_000;
+
+/// Answers above a frame's size, and revisions above a page's, that are put together at a time.
+const LARGE_ANSWERS_MAX: usize = 2;
+
+/// Clients take the sidecar for an etcd of one member, which never changes its term.
+const MEMBER_ID: u64 = 0x7061_786f_7373_7368;
+const RAFT_TERM: u64 = 1;
+
+/// What all calls share.
+pub(super) struct Etcd {
+    cluster: Arc<Cluster>,
+    room: Arc<Room>,
+    metrics: Arc<Metrics>,
+    stop: CancellationToken,
+    has_leader: tokio::sync::watch::Sender<bool>,
+    /// Answers that took a quorum.
+    served: AtomicU64,
+    requests: Arc<Account>,
+    answers: Arc<Account>,
+    watches: Arc<Semaphore>,
+    large_answers: Arc<Semaphore>,
+}
+
+impl Etcd {
+    pub(super) fn new(
+        (cluster, room, metrics): (Arc<Cluster>, Arc<Room>, Arc<Metrics>),
+        stop: CancellationToken,
+    ) -> Etcd {
+        Etcd {
+            cluster,
+            room,
+            metrics,
+            stop,
+            has_leader: tokio::sync::watch::Sender::new(true),
+            served: AtomicU64::new(0),
+            requests: Account::new(memory::REQUESTS.sidecar),
+            answers: Account::new(memory::ANSWERS.sidecar),
+            watches: Arc::new(Semaphore::new(WATCHES_MAX)),
+            large_answers: Arc::new(Semaphore::new(LARGE_ANSWERS_MAX)),
+        }
+    }
+
+    /// Finds out whether the cluster has a quorum, until the sidecar stops.
+    pub(super) async fn follow_quorum(self: Arc<Etcd>) {
+        let (mut said, mut unserved) = (None, 0);
+        let trying = async {
+            loop {
+                let before = self.served.load(Ordering::Relaxed);
+                tokio::time::sleep(LOOK_EVERY).await;
+                // Under load, its short time would send all requests from node to node.
+                if self.served.load(Ordering::Relaxed) != before {
+                    continue;
+                }
+                let nothing = &mut Request::txn(Txn::default()).into();
+                let failure = keys::ask(&self.cluster, nothing, LEADERLESS_MAX).await.err();
+                let code = failure.as_ref().map(|failure| failure.code);
+                if code != Some(Code::NoQuorum) {
+                    self.served.fetch_add(1, Ordering::Relaxed);
+                    // Calls get such a failure themselves, but without its hint.
+                    if let Some(Failure { message, hint, .. }) = failure.filter(|_| said != code) {
+                        warn!("etcd's API cannot be served: {message}; {hint}");
+                    }
+                    said = code;
+                }
+            }
+        };
+        // In steps and not by the clock: a pause of this process says nothing about the cluster.
+        let counting = async {
+            loop {
+                let before = self.served.load(Ordering::Relaxed);
+                tokio::time::sleep(LOOK_EVERY / 2).await;
+                let was_served = self.served.load(Ordering::Relaxed) != before;
+                unserved = if was_served { 0 } else { unserved + 1 };
+                let has_leader = LOOK_EVERY / 2 * unserved < LEADERLESS_MAX + LOOK_EVERY;
+                self.has_leader.send_if_modified(|had| std::mem::replace(had, has_leader) != *had);
+            }
+        };
+        self.stop.run_until_cancelled(futures::future::join(trying, counting)).await;
+    }
+
+    /// Makes one request, after it has waited for a place among those in progress.
+    async fn ask(&self, request: Request) -> Result<Response, Failure> {
+        let (started, effect) = (Instant::now(), request.facts().effect);
+        let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
+        let asking = async {
+            let _place = self.room.wait(TIMEOUT).await?;
+            self.begin().await?;
+            let left = TIMEOUT.saturating_sub(started.elapsed());
+            keys::ask(&self.cluster, &mut request.into(), left).await
+        };
+        let answer = asking.await;
+        if needs_quorum && answer.is_ok() {
+            self.served.fetch_add(1, Ordering::Relaxed);
+        }
+        self.metrics.answered_etcd(answer.as_ref().err(), started.elapsed());
+        answer
+    }
+
+    /// An empty etcd is at revision 1, and Kubernetes refuses 0.
+    async fn begin(&self) -> Result<(), Failure> {
+        for request in [Request::txn(Txn::default()), Request::Begin] {
+            if self.revision() == 0 {
+                Box::pin(keys::ask(&self.cluster, &mut request.into(), TIMEOUT)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn run(&self, txn: Arc<Txn>, consistency: Consistency) -> Result<TxnResult, Failure> {
+        match self.ask(Request::Txn { txn, consistency }).await? {
+            Response::Txn(result) => Ok(result),
+            _ => Err(mismatch()),
+        }
+    }
+
+    /// For what waits long, and so takes no place.
+    fn through(&self) -> Through {
+        Through(Arc::clone(&self.cluster), TIMEOUT)
+    }
+
+    /// The highest revision that the sidecar has seen.
+    fn revision(&self) -> u64 {
+        self.cluster.floor().revision()
+    }
+
+    fn header_at(&self, revision: u64) -> Option<Header> {
+        let floor = self.cluster.floor();
+        floor.raise_to(revision);
+        // The last sixteen digits of the cluster's own id.
+        let id = floor.cluster.get().and_then(|id| u128::from_str_radix(id, 16).ok());
+        let (cluster_id, revision) = (id.unwrap_or(1) as u64, revision.cast_signed());
+        Some(Header { cluster_id, member_id: MEMBER_ID, revision, raft_term: RAFT_TERM })
+    }
+
+    fn header(&self) -> Option<Header> {
+        // Revision 1 is named before the store has been moved there, but not counted as seen.
+        let header = self.header_at(self.revision())?;
+        Some(Header { revision: header.revision.max(1), ..header })
+    }
+}
+
+/// Waits for memory, or for a turn.
+async fn in_time<T>(waiting: impl Future<Output = T>) -> Result<T, Status> {
+    tokio::time::timeout(ROOM_WAIT_MAX, waiting).await.map_err(|_| Status::TOO_MANY_REQUESTS)
+}
+
+fn is_no_lease(failure: &Failure) -> bool {
+    failure.code == Code::NotFound && failure.message.starts_with(NO_LEASE)
+}
+
+/// etcd's error for a failure. Its text is fixed, so the cause and the hint go to the log.
+impl From<Failure> for Status {
+    fn from(failure: Failure) -> Status {
+        let Failure { code, message, hint, .. } = &failure;
+        match code {
+            Code::Denied | Code::NoSpace | Code::TooLarge => warn!("{message}; {hint}"),
+            _ => debug!("{message}; {hint}"),
+        }
+        let own = |code| Status::new(code, format!("paxos: {message}; {hint}"));
+        match (failure.new_code(), code) {
+            (Some(NewCode::Compacted), _) => Status::COMPACTED,
+            (Some(NewCode::FutureRevision), _) => Status::FUTURE_REVISION,
+            _ if is_no_lease(&failure) => Status::NO_LEASE,
+            (_, Code::NotFound) => Status::NO_KEY,
+            (_, Code::NoQuorum | Code::SessionExpired | Code::Interrupted) => Status::NO_LEADER,
+            (_, Code::UnknownOutcome) => Status::TIMED_OUT,
+            (_, Code::Busy) => Status::TOO_MANY_REQUESTS,
+            (_, Code::Denied) => Status::DENIED,
+            (_, Code::NoSpace) => Status::NO_SPACE,
+            (_, Code::TooLarge) => Status::TOO_LARGE,
+            (_, Code::Usage) => own(INVALID_ARGUMENT),
+            (_, Code::ConditionFailed | Code::NotAcquired) => own(FAILED_PRECONDITION),
+            (_, Code::Internal | Code::Corrupt | Code::BadSettings) => own(INTERNAL),
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! etcd's requests about keys as the store's, checked in etcd's order, and the store's keys as
+//! etcd's.
+
+use crate::etcd::frames::{Format, Splitter};
+use crate::etcd::messages::{
+    self as etcd, DeleteRequest, KeyValue, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
+use crate::etcd::status::{INVALID_ARGUMENT, Status};
+use crate::store::command::KEY_BYTES_MAX;
+use crate::store::range::{Detail, Item, KeyRange, LeaseId, RangeRead, SortBy};
+use crate::store::txn::{Attach, Compare, Op, Relation, TXN_OPERATIONS_MAX, Target, Txn, TxnError};
+use bytes::Bytes;
+
+pub(super) fn key_value(item: Item) -> KeyValue {
+    KeyValue {
+        key: item.key,
+        create_revision: item.create_revision.cast_signed(),
+        mod_revision: item.revision.cast_signed(),
+        version: item.version.cast_signed(),
+        value: item.value,
+        lease: item.lease.map_or(0, |lease| lease.0),
+    }
+}
+
+pub(super) fn positive(number: i64) -> Option<u64> {
+    u64::try_from(number).ok().filter(|number| *number > 0)
+}
+
+pub(super) fn key_range(key: Bytes, end: Bytes) -> Result<KeyRange, Status> {
+    match &end[..] {
+        _ if key.is_empty() => Err(Status::EMPTY_KEY),
+        [] => Ok(KeyRange::Key(key)),
+        [0] if key == [0][..] => Ok(KeyRange::Prefix(Bytes::new())),
+        [0] => Ok(KeyRange::From(key)),
+        _ => Ok(KeyRange::Between(key, end)),
+    }
+}
+
+pub(super) fn read(mut request: RangeRequest) -> Result<RangeRead, Status> {
+    // The page after a key of the greatest length begins with one byte more.
+    let is_beyond = request.key.len() > KEY_BYTES_MAX && !request.range_end.is_empty();
+    if is_beyond {
+        request.key.truncate(KEY_BYTES_MAX);
+    }
+    let after = is_beyond.then(|| request.key.clone());
+    let keys = key_range(request.key, request.range_end)?;
+    let sort_by = match request.sort_target {
+        0 => SortBy::Key,
+        1 => SortBy::Version,
+        2 => SortBy::CreateRevision,
+        3 => SortBy::Revision,
+        4 => SortBy::Value,
+        _ => return Err(Status::INVALID_SORT),
+    };
+    let descending = match request.sort_order {
+        0 | 1 => false,
+        2 => true,
+        _ => return Err(Status::INVALID_SORT),
+    };
+    let within = |least: i64, most: i64| {
+        let most = if most == 0 { u64::MAX } else { positive(most).unwrap_or(0) };
+        (positive(least).unwrap_or(0), most)
+    };
+    Ok(RangeRead {
+        keys,
+        after,
+        revision: positive(request.revision),
+        limit: positive(request.limit),
+        detail: if request.count_only { Detail::Count } else { Detail::of(request.keys_only) },
+        sort_by,
+        descending,
+        created: within(request.min_create_revision, request.max_create_revision),
+        changed: within(request.min_mod_revision, request.max_mod_revision),
+    })
+}
+
+pub(super) fn put(request: PutRequest) -> Result<Op, Status> {
+    let PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease } = request;
+    let lease = match lease {
+        _ if key.is_empty() => return Err(Status::EMPTY_KEY),
+        _ if ignore_value && !value.is_empty() => return Err(Status::VALUE_PROVIDED),
+        0 if ignore_lease => Attach::Keep,
+        _ if ignore_lease => return Err(Status::LEASE_PROVIDED),
+        0 => Attach::None,
+        id => Attach::Lease(LeaseId(id)),
+    };
+    Ok(Op::Put { key, value: (!ignore_value).then_some(value), lease, previous: prev_kv })
+}
+
+pub(super) fn delete(request: DeleteRequest) -> Result<Op, Status> {
+    Ok(Op::Delete { keys: key_range(request.key, request.range_end)?, previous: request.prev_kv })
+}
+
+fn compare(given: etcd::Compare) -> Result<Compare, Status> {
+    const UNKNOWN: Status = Status::fixed(INVALID_ARGUMENT, "paxos: unknown kind of compare");
+    let keys = key_range(given.key, given.range_end)?;
+    let relation = match given.result {
+        0 => Relation::Equal,
+        1 => Relation::Greater,
+        2 => Relation::Less,
+        3 => Relation::NotEqual,
+        _ => return Err(UNKNOWN),
+    };
+    let (target, number): (fn(u64) -> Target, _) = match given.target {
+        0 => (Target::Version, given.version),
+        1 => (Target::CreateRevision, given.create_revision),
+        2 => (Target::Revision, given.mod_revision),
+        3 => return Ok(Compare { keys, relation, target: Target::Value(given.value) }),
+        4 => return Ok(Compare { keys, relation, target: Target::Lease(LeaseId(given.lease)) }),
+        _ => return Err(UNKNOWN),
+    };
+    // Every key's number is above a negative one.
+    let (relation, number) = match (u64::try_from(number), relation) {
+        (Ok(number), _) => (relation, number),
+        (Err(_), Relation::Greater | Relation::NotEqual) => (Relation::Less, u64::MAX),
+        (Err(_), Relation::Less | Relation::Equal) => (Relation::Less, 0),
+    };
+    Ok(Compare { keys, relation, target: target(number) })
+}
+
+fn operation(given: RequestOp, room: usize) -> Result<Op, Status> {
+    match given {
+        RequestOp { request_range: Some(request), .. } => read(*request).map(Op::Get),
+        RequestOp { request_put: Some(request), .. } => put(*request),
+        RequestOp { request_delete_range: Some(request), .. } => delete(*request),
+        RequestOp { request_txn: Some(request), .. } => nested(*request, room).map(Op::Txn),
+        _ => Err(Status::NO_KEY),
+    }
+}
+
+fn nested(request: TxnRequest, room: usize) -> Result<Txn, Status> {
+    let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
+    let room = room.checked_sub(longest).ok_or(Status::TOO_MANY_OPERATIONS)?;
+    let branch = |given: Vec<RequestOp>| -> Result<Vec<Op>, Status> {
+        given.into_iter().map(|given| operation(given, room)).collect()
+    };
+    let compares = request.compare.into_iter().map(compare).collect::<Result<_, _>>()?;
+    Ok(Txn { compares, then: branch(request.success)?, otherwise: branch(request.failure)? })
+}
+
+pub(super) fn txn(request: TxnRequest) -> Result<Txn, Status> {
+    let txn = nested(request, TXN_OPERATIONS_MAX)?;
+    match txn.check() {
+        Ok(()) => Ok(txn),
+        Err(TxnError::ChangedTwice(_)) => Err(Status::DUPLICATE_KEY),
+        Err(TxnError::TooManyOperations | TxnError::TooDeep) => Err(Status::TOO_MANY_OPERATIONS),
+    }
+}
+
+/// Reads a body as transactions in both formats, and counts those that are accepted. For the
+/// fuzzer: a transaction has all kinds of fields.
+///
+/// # Panics
+/// If a message is another after it was written in either format and read again.
+pub fn translates(body: &[u8]) -> usize {
+    let messages = |format, body: &[u8]| {
+        let mut splitter = Splitter::new(format, 1 << 20);
+        splitter.push(body);
+        std::iter::from_fn(move || splitter.next().ok()??.decode::<TxnRequest>().ok())
+    };
+    let formats = [Format::Grpc, Format::Json];
+    let all = formats.into_iter().flat_map(|format| messages(format, body));
+    let accepted = all.filter(|request| txn(request.clone()).is_ok()).inspect(|request| {
+        for format in formats {
+            assert_eq!(messages(format, &format.encode(request)).next().as_ref(), Some(request));
+        }
+    });
+    accepted.count()
+}

@@ -1,0 +1,158 @@
+//! Accepts the connections of etcd's clients: HTTP/2 for gRPC, and HTTP/1.1 for the JSON gateway.
+
+use super::auth::Guard;
+use super::authority::AnyAuthority;
+use super::memory::{ANSWERS, Account, REQUESTS, RESERVE_BYTES};
+use super::{Etcd, calls};
+use crate::api::connections::{Connections, HttpPermit};
+use crate::api::http::Listener;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{sleep, timeout};
+
+/// Calls at a time on one connection; its client keeps further ones waiting.
+const STREAMS_MAX: u32 = 16_384;
+
+/// Bytes of a request's headers.
+const HEAD_BYTES_MAX: u32 = 16 << 10;
+
+/// While the sidecar has no memory for answers, a client that holds more than its reserve must
+/// take so many bytes in this time, or it is cut off.
+const STALL_MAX: Duration = Duration::from_secs(2);
+const TAKEN_BYTES_MIN: usize = 1 << 20;
+
+/// How long calls in progress may take when the sidecar stops: longer than a request.
+const STOP_MAX: Duration = Duration::from_secs(8);
+
+/// Accepting fails when file descriptors run out; another attempt at once would fail as well.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A socket or a port.
+pub(in crate::sidecar) struct Door {
+    pub(in crate::sidecar) etcd: Arc<Etcd>,
+    /// How its clients name it.
+    pub(in crate::sidecar) url: String,
+    /// None where every client that can connect is let in.
+    pub(in crate::sidecar) guard: Option<Guard>,
+}
+
+/// What the calls of one connection share.
+pub(super) struct Connection {
+    pub(super) door: Arc<Door>,
+    pub(super) requests: Arc<Account>,
+    pub(super) answers: Arc<Account>,
+    place: HttpPermit,
+    calls: Mutex<usize>,
+}
+
+/// A call in progress. Its connection does not count as idle meanwhile.
+pub(super) struct InUse(pub(super) Arc<Connection>);
+
+impl InUse {
+    /// None if the connection has just lost its place to another.
+    pub(super) fn of(connection: Arc<Connection>) -> Option<InUse> {
+        let mut calls = connection.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        if *calls == 0 && !connection.place.set_used() {
+            return None;
+        }
+        *calls += 1;
+        drop(calls);
+        Some(InUse(connection))
+    }
+}
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        let mut calls = self.0.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        *calls -= 1;
+        if *calls == 0 {
+            self.0.place.set_idle();
+        }
+    }
+}
+
+/// Serves until the sidecar stops, and until the calls in progress are answered then.
+pub(in crate::sidecar) async fn serve(listener: impl Listener, door: Door, connections_max: usize) {
+    let (door, connections) = (Arc::new(door), Connections::new(connections_max));
+    let (etcd, stop) = (&door.etcd, &door.etcd.stop);
+    loop {
+        let accepting = listener.accept();
+        let stream = match stop.run_until_cancelled(accepting).await {
+            Some(Ok(stream)) => stream,
+            Some(Err(error)) => {
+                tracing::warn!(%error, "cannot accept a client of etcd's API; trying again");
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+            None => break,
+        };
+        let Some(place) = stop.run_until_cancelled(connections.enter()).await else { break };
+        place.set_idle();
+        let connection = Connection {
+            door: Arc::clone(&door),
+            requests: etcd.requests.part(REQUESTS.connection, RESERVE_BYTES),
+            answers: etcd.answers.part(ANSWERS.connection, RESERVE_BYTES),
+            place,
+            calls: Mutex::default(),
+        };
+        tokio::spawn(converse(Box::new(stream), Arc::new(connection)));
+    }
+    drop(listener);
+    connections.ended().await;
+}
+
+/// So that the server's code is compiled once for both kinds of listener.
+trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Io for S {}
+
+async fn converse(stream: Box<dyn Io>, connection: Arc<Connection>) {
+    let mut builder = Builder::new(TokioExecutor::new());
+    // An idle connection stays until another needs its place.
+    builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX as usize * 4);
+    builder.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
+    builder.http2().max_header_list_size(HEAD_BYTES_MAX);
+    // A client that ends may cancel all of its calls at once.
+    builder.http2().max_pending_accept_reset_streams(STREAMS_MAX as usize);
+    let service = service_fn(|request| {
+        let answering = calls::answer(Arc::clone(&connection), request);
+        Box::pin(async { Ok::<_, Infallible>(answering.await) })
+    });
+    let (reader, writer) = tokio::io::split(stream);
+    let stream = tokio::io::join(AnyAuthority::new(reader), writer);
+    let mut serving = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
+    let ended = tokio::select! {
+        ended = &mut serving => ended,
+        () = connection.place.lost() => Ok(()),
+        () = stalled(&connection) => {
+            tracing::warn!("a client of etcd's API takes no answers, and is cut off");
+            Ok(())
+        }
+        () = connection.door.etcd.stop.cancelled() => {
+            serving.as_mut().graceful_shutdown();
+            timeout(STOP_MAX, serving).await.unwrap_or(Ok(()))
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a connection to etcd's API ended early");
+    }
+}
+
+/// Resolves when the connection keeps memory that others wait for.
+async fn stalled(connection: &Connection) {
+    loop {
+        let (answers, released) = (&connection.answers, connection.answers.released());
+        let held = answers.used();
+        sleep(STALL_MAX).await;
+        let is_stuck = held.min(answers.used()) >= RESERVE_BYTES
+            && answers.released().wrapping_sub(released) < TAKEN_BYTES_MIN;
+        if is_stuck && !connection.door.etcd.answers.has_room() {
+            return;
+        }
+    }
+}

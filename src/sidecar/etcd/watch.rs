@@ -1,0 +1,322 @@
+//! The service Watch. One task has all watches of a stream, so its messages have one order.
+//!
+//! The task never waits for its client. A page for which the stream has no room is dropped, and
+//! asked for again later: a slow client holds only its positions.
+//!
+//! A request for progress fixes a revision. Each watch is brought up to it and no further, then the
+//! progress is sent, and then the watches go on. So progress neither overtakes an event nor names a
+//! revision below one that was sent.
+
+use super::Etcd;
+use super::bodies::{Input, Sink};
+use super::memory::WATCH_BYTES;
+use super::requests::{key_range, positive};
+use super::watcher::{POLL_WAIT, Polled, Watcher};
+use crate::etcd::frames::Format;
+use crate::etcd::messages::{Header, WatchCreate, WatchRequest, WatchResponse};
+use crate::etcd::status::{Status, UNAVAILABLE};
+use crate::store::events::{Events, Position};
+use crate::store::range::{Detail, KeyRange, RangeRead};
+use crate::store::request::{Consistency, Request};
+use crate::store::txn::{Op, Txn};
+use crate::wire::failure::{Failure, NewCode};
+use bytes::Bytes;
+use futures::future::{Abortable, BoxFuture};
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The id in a message about no one watch.
+const NO_WATCH: i64 = -1;
+
+/// Dropped pages that are asked for again at a time: more would not find room either.
+const RETRIES_MAX: usize = 4;
+
+/// The pause while progress waits for a node that lags, or for a watch that begins in the future.
+const PROGRESS_PAUSE: Duration = Duration::from_millis(50);
+
+const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
+const ID_IN_USE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
+
+#[derive(Default)]
+enum Progress {
+    #[default]
+    NotAsked,
+    /// A watch begins in the future.
+    Asked,
+    /// The watches that have not reached the revision, and those that have events beyond it.
+    At { revision: u64, behind: BTreeSet<i64>, held: BTreeSet<i64> },
+}
+
+struct Stream<'a> {
+    etcd: &'a Etcd,
+    sink: &'a Sink,
+    watchers: BTreeMap<i64, Watcher>,
+    next_id: i64,
+    polls: FuturesUnordered<Abortable<BoxFuture<'static, Polled>>>,
+    /// Watches whose page was dropped, and those of them that are asked for again.
+    starved: VecDeque<i64>,
+    retrying: BTreeSet<i64>,
+    progress: Progress,
+    /// Progress was asked for while the watches were brought to the last one.
+    is_asked_again: bool,
+}
+
+pub(super) async fn serve(etcd: &Etcd, input: &mut Input, sink: &Sink) -> Result<(), Status> {
+    let (watchers, next_id, polls, starved, retrying, progress, is_asked_again) =
+        Default::default();
+    let mut stream = Stream {
+        etcd,
+        sink,
+        watchers,
+        next_id,
+        polls,
+        starved,
+        retrying,
+        progress,
+        is_asked_again,
+    };
+    let (mut is_open, mut look) = (true, tokio::time::interval(PROGRESS_PAUSE));
+    look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        let may_retry = !stream.starved.is_empty() && stream.retrying.len() < RETRIES_MAX;
+        tokio::select! {
+            Some(polled) = stream.polls.next() => {
+                if let Ok(polled) = polled {
+                    stream.polled(polled).await?;
+                }
+            }
+            () = sink.account.room(), if may_retry => stream.retry(),
+            _ = look.tick(), if matches!(stream.progress, Progress::Asked) => stream.aim(),
+            next = async { sink.account.room().await; input.next().await }, if is_open => {
+                match next? {
+                    Some(request) => Box::pin(stream.request(request, input)).await?,
+                    // The watches go on; the JSON gateway depends on that.
+                    None => is_open = false,
+                }
+            }
+            else => std::future::pending().await,
+        }
+        stream.report_progress()?;
+    }
+}
+
+impl Stream<'_> {
+    fn message(&self, watch_id: i64, revision: u64) -> WatchResponse {
+        WatchResponse { header: self.etcd.header_at(revision), watch_id, ..Default::default() }
+    }
+
+    async fn request(&mut self, request: WatchRequest, input: &Input) -> Result<(), Status> {
+        if let Some(plan) = request.create_request {
+            let created = self.create(plan, input).await?;
+            let (id, revision) = created.clone().unwrap_or((NO_WATCH, self.etcd.revision()));
+            let (canceled, cancel_reason) = (created.is_err(), created.err().unwrap_or_default());
+            let message = self.message(id, revision);
+            self.sink.send(&WatchResponse { created: true, canceled, cancel_reason, ..message })?;
+        } else if let Some(cancel) = request.cancel_request {
+            if self.remove(cancel.watch_id) {
+                let message = self.message(cancel.watch_id, self.etcd.revision());
+                self.sink.send(&WatchResponse { canceled: true, ..message })?;
+            }
+        } else if request.progress_request.is_some() && !self.watchers.is_empty() {
+            if !matches!(self.progress, Progress::NotAsked) {
+                self.is_asked_again = true;
+                return Ok(());
+            }
+            // What was written through another sidecar counts too.
+            let _the_known_revision_will_do =
+                self.etcd.run(Arc::default(), Consistency::Local).await;
+            self.aim();
+        }
+        Ok(())
+    }
+
+    /// The id of the new watch and the newest revision, or why there is no watch.
+    async fn create(
+        &mut self,
+        mut plan: WatchCreate,
+        input: &Input,
+    ) -> Result<Result<(i64, u64), String>, Status> {
+        // Copied, or they would keep the buffer of their request.
+        let [key, end] = [&mut plan.key, &mut plan.range_end]
+            .map(|it| Bytes::copy_from_slice(&std::mem::take(it)));
+        let charge = input.account().charge(WATCH_BYTES + key.len() + end.len());
+        let keys = key_range(if key.is_empty() { Bytes::from_static(&[0]) } else { key }, end)?;
+        // The right is checked for the branch that is not taken, too.
+        let read = RangeRead { detail: Detail::Count, ..RangeRead::new(keys.clone()) };
+        let check = Txn { otherwise: vec![Op::Get(read)], ..Txn::default() };
+        let revision = match self.etcd.run(Arc::new(check), Consistency::Local).await {
+            Ok(result) => result.revision,
+            Err(failure) => match Status::from(failure) {
+                status if status.code == UNAVAILABLE => return Err(status),
+                status => return Ok(Err(status.message.into())),
+            },
+        };
+        let place = Arc::clone(&self.etcd.watches).try_acquire_owned().ok();
+        let Some(place) = place.filter(|_| input.account().has_room()) else {
+            return Ok(Err(Status::TOO_MANY_REQUESTS.message.into()));
+        };
+        let id = match plan.watch_id {
+            _ if plan.start_revision < 0 => return Ok(Err(Status::COMPACTED.message.into())),
+            _ if matches!(&keys, KeyRange::Between(start, end) if start >= end) => {
+                return Ok(Err(EMPTY_RANGE.to_owned()));
+            }
+            0 => loop {
+                self.next_id += 1;
+                if !self.watchers.contains_key(&(self.next_id - 1)) {
+                    break self.next_id - 1;
+                }
+            },
+            id if self.watchers.contains_key(&id) => return Ok(Err(ID_IN_USE.to_owned())),
+            id => id,
+        };
+        let start = positive(plan.start_revision).unwrap_or(revision + 1);
+        self.watchers.insert(id, Watcher::new((keys, start), plan, (place, charge)));
+        self.poll(id, POLL_WAIT);
+        if !matches!(self.progress, Progress::NotAsked) {
+            self.aim();
+        }
+        Ok(Ok((id, revision)))
+    }
+
+    fn remove(&mut self, id: i64) -> bool {
+        if let Progress::At { behind, .. } = &mut self.progress {
+            behind.remove(&id);
+        }
+        self.retrying.remove(&id);
+        self.watchers.remove(&id).is_some()
+    }
+
+    fn poll(&mut self, id: i64, wait: Duration) {
+        let is_behind =
+            matches!(&self.progress, Progress::At { behind, .. } if behind.contains(&id));
+        let wait = if is_behind { wait.min(PROGRESS_PAUSE) } else { wait };
+        if let Some(watcher) = self.watchers.get_mut(&id) {
+            let poll = watcher.poll((id, wait), self.etcd.through(), &self.etcd.large_answers);
+            self.polls.push(poll);
+        }
+    }
+
+    fn retry(&mut self) {
+        if let Some(id) = self.starved.pop_front().filter(|id| self.watchers.contains_key(id)) {
+            self.retrying.insert(id);
+            self.poll(id, Duration::ZERO);
+        }
+    }
+
+    /// Fixes the revision of the progress, unless a watch begins in the future.
+    fn aim(&mut self) {
+        let revision = self.etcd.revision();
+        let (hurried, mut again) = match std::mem::replace(&mut self.progress, Progress::Asked) {
+            Progress::At { behind, held, .. } => (behind, held),
+            Progress::NotAsked | Progress::Asked => Default::default(),
+        };
+        if self.watchers.values().all(|watcher| watcher.start <= revision + 1) {
+            let is_behind = |(_, watcher): &(&i64, &Watcher)| watcher.reached() < revision;
+            let behind: BTreeSet<i64> =
+                self.watchers.iter().filter(is_behind).map(|(id, _)| *id).collect();
+            // A new poll would drop the answer that is on its way to those.
+            again.extend(behind.difference(&hurried));
+            self.progress = Progress::At { revision, behind, held: BTreeSet::new() };
+        }
+        // These wait for room, and are polled then.
+        self.starved.iter().for_each(|id| _ = again.remove(id));
+        again.into_iter().for_each(|id| self.poll(id, Duration::ZERO));
+    }
+
+    fn report_progress(&mut self) -> Result<(), Status> {
+        while matches!(&self.progress, Progress::At { behind, .. } if behind.is_empty())
+            && let Progress::At { revision, held, .. } = std::mem::take(&mut self.progress)
+        {
+            if !self.watchers.is_empty() {
+                self.sink.send(&self.message(NO_WATCH, revision))?;
+            }
+            held.into_iter().for_each(|id| self.poll(id, POLL_WAIT));
+            if std::mem::take(&mut self.is_asked_again) {
+                self.aim();
+            }
+        }
+        Ok(())
+    }
+
+    async fn failed(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
+        if failure.new_code() != Some(NewCode::Compacted) {
+            // The whole stream ends: some clients never look whether one watch was cancelled.
+            return Err(failure.into());
+        }
+        self.remove(id);
+        let compact_revision = failure.revision.unwrap_or(1).cast_signed();
+        let header = self.etcd.header().map(|header| Header { revision: 0, ..header });
+        let ended = WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
+        self.sink.send(&WatchResponse { compact_revision, ..ended })?;
+        if compact_revision.cast_unsigned() > self.etcd.revision() {
+            // Not even the newest revision can be watched, where Patroni begins.
+            Box::pin(self.etcd.ask(Request::Begin)).await?;
+        }
+        // Patroni overlooks the message, and reads its keys again only when the stream ends.
+        if self.sink.format == Format::Json && self.watchers.is_empty() {
+            return Err(Status::COMPACTED);
+        }
+        Ok(())
+    }
+
+    async fn polled(&mut self, (id, page, turn): Polled) -> Result<(), Status> {
+        self.retrying.remove(&id);
+        let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
+        let is_putting_together = watcher.turn.is_some();
+        let has_room = is_putting_together || self.sink.account.has_room();
+        let mut page = match page {
+            Ok(page) if has_room || page.events.is_empty() => page,
+            Err(failure) if has_room => return Box::pin(self.failed(id, failure)).await,
+            _ => {
+                self.starved.push_back(id);
+                return Ok(());
+            }
+        };
+        watcher.turn = watcher.turn.take().or(turn);
+        let is_held = match &self.progress {
+            Progress::At { revision, .. } => cut(&mut page, watcher.position(), *revision),
+            Progress::NotAsked | Progress::Asked => false,
+        };
+        let is_cut = page.events.last().is_some_and(|last| last.revision == page.next.revision);
+        if is_cut && watcher.turn.is_none() {
+            watcher.needs_turn = true;
+            self.poll(id, Duration::ZERO);
+            return Ok(());
+        }
+        let mut messages = watcher.take(page).into_iter().peekable();
+        let reached = watcher.reached();
+        let is_in_present = watcher.start <= self.etcd.revision() + 1;
+        let may_notify = has_room && is_in_present && !matches!(self.progress, Progress::At { .. });
+        if may_notify && watcher.is_due() {
+            self.sink.send(&self.message(id, reached))?;
+        }
+        while let Some(events) = messages.next() {
+            let fragment = messages.peek().is_some();
+            self.sink.send(&WatchResponse { events, fragment, ..self.message(id, reached) })?;
+        }
+        if let Progress::At { revision, behind, held } = &mut self.progress {
+            if reached >= *revision {
+                behind.remove(&id);
+            }
+            if is_held {
+                held.insert(id);
+                return Ok(());
+            }
+        }
+        self.poll(id, POLL_WAIT);
+        Ok(())
+    }
+}
+
+/// Takes the events after `revision` off a page that began at `from`. False if it has none.
+fn cut(page: &mut Events, from: Position, revision: u64) -> bool {
+    let within = page.events.partition_point(|event| event.revision <= revision);
+    let is_beyond = within < page.events.len();
+    if is_beyond {
+        page.events.truncate(within);
+        page.next = from.max(Position::at(revision + 1));
+    }
+    is_beyond
+}

@@ -1,0 +1,280 @@
+//! The same random requests go to etcd and to a sidecar, by gRPC and as JSON, and all answers,
+//! errors and events must be equal. `scripts/etcd-differential` runs it for long.
+
+use super::api::client::Client;
+use super::api::frames::{Format, Message};
+use super::api::json::Json;
+use super::api::messages::{
+    AtRevision, DeleteResponse, Done, Empty, Lease, LeasesResponse, PutRequest, PutResponse,
+    RangeResponse, Renewed, TimeToLiveRequest, TimeToLiveResponse, TxnResponse, WatchCancel,
+    WatchCreate, WatchRequest, WatchResponse,
+};
+use super::api::methods::Method;
+use super::generate::Generator;
+use super::{Gateway, Server, Stream, ask_for_progress, block_on, create};
+use crate::harness::{ALL_ROLES, Cluster, Quorums};
+use crate::{beside_others, times_from_environment};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Requests between two comparisons of the watches' events.
+const ROUND: usize = 150;
+
+/// etcd is silent about progress while a watch catches up, and has to be asked again.
+const PROGRESS_AGAIN: Duration = Duration::from_millis(50);
+
+struct Side {
+    server: Server,
+    grpc: Client,
+    gateway: Gateway,
+    stream: Option<Stream>,
+    /// Of this round, by watch.
+    events: BTreeMap<i64, Vec<Value>>,
+}
+
+fn as_json(message: &impl Json) -> Value {
+    let mut text = Vec::new();
+    message.write(&[], &mut text);
+    serde_json::from_slice(&text).unwrap()
+}
+
+fn number(value: &Value) -> i64 {
+    value.as_str().map_or(0, |text| text.parse().unwrap())
+}
+
+/// Takes out what names the server or depends on the time, and sorts what has no order.
+fn normalise(value: &mut Value) {
+    if let Some(object) = value.as_object_mut() {
+        object.retain(|name, _| !["cluster_id", "member_id", "raft_term"].contains(&name.as_str()));
+        let granted = object.get("grantedTTL").map(number);
+        if let Some(ttl) = object.get_mut("TTL").filter(|ttl| number(ttl) > 0) {
+            // An answer that took long has whole seconds less.
+            let granted_now = (number(ttl) + 9) / 10;
+            *ttl = json!(granted.map_or(granted_now, |granted| (number(ttl) < granted).into()));
+        }
+        for name in ["keys", "leases"] {
+            object.get_mut(name).and_then(Value::as_array_mut).into_iter().for_each(|list| {
+                list.sort_by_key(Value::to_string);
+            });
+        }
+        object.values_mut().for_each(normalise);
+    }
+    value.as_array_mut().into_iter().flatten().for_each(normalise);
+}
+
+impl Side {
+    async fn new(server: Server) -> Side {
+        let (grpc, gateway) = (server.grpc().await, server.gateway().await);
+        Side { server, grpc, gateway, stream: None, events: BTreeMap::new() }
+    }
+
+    async fn call<A: Message>(&mut self, how: (Method, Format), request: &impl Message) -> Value {
+        let mut answer = match how {
+            (method, Format::Grpc) => match self.grpc.call::<A>(method, request).await {
+                Ok(answer) => as_json(&answer),
+                Err(status) => json!({"code": status.code, "message": status.message}),
+            },
+            (method, Format::Json) => {
+                let path = format!("/v3/{}", method.json_paths()[0]);
+                let (status, mut body) = self.gateway.post(&path, how.1.encode(request)).await;
+                // Older versions repeat the message under this name.
+                body.as_object_mut().unwrap().retain(|name, it| name != "error" || it.is_object());
+                body["http"] = status.into();
+                body
+            }
+        };
+        normalise(&mut answer);
+        answer
+    }
+
+    /// The next message that has no events.
+    async fn control(&mut self) -> Value {
+        loop {
+            let message: WatchResponse = self.stream.as_mut().unwrap().next().await;
+            if message.events.is_empty() {
+                let mut message = as_json(&message);
+                normalise(&mut message);
+                return message;
+            }
+            let events = message.events.iter().map(as_json);
+            self.events.entry(message.watch_id).or_default().extend(events);
+        }
+    }
+
+    async fn tell(&mut self, request: &WatchRequest) -> Value {
+        match &self.stream {
+            Some(stream) => stream.send(request),
+            None => self.stream = Some(Stream::open(&self.grpc, Method::Watch, request).await),
+        }
+        loop {
+            let message = self.control().await;
+            if message["created"] == true || message["canceled"] == true {
+                return message;
+            }
+        }
+    }
+
+    /// Progress says that all events up to its revision have come.
+    async fn catch_up(&mut self, revision: i64) {
+        for _ in 0..1000 {
+            self.stream.as_ref().unwrap().send(&ask_for_progress());
+            if let Ok(message) = tokio::time::timeout(PROGRESS_AGAIN, self.control()).await {
+                let header = json!({"revision": revision.to_string()});
+                return assert_eq!(message, json!({"header": header, "watch_id": "-1"}));
+            }
+        }
+        panic!("no progress was reported");
+    }
+
+    /// The answers to a watch at the gateway up to its end, or up to the event of this revision.
+    async fn replay(&self, plan: &WatchCreate, last: i64) -> Vec<Value> {
+        let (mut gateway, mut all) = (self.server.gateway().await, Vec::new());
+        let body = Format::Json.encode(&create(plan.clone()));
+        let (_, mut objects) = gateway.open("/v3/watch", body).await;
+        while !all.last().is_some_and(|it: &Value| {
+            it["canceled"] == true || number(&it["kv"]["mod_revision"]) == last
+        }) {
+            let mut message = objects.next().await.unwrap()["result"].take();
+            normalise(&mut message);
+            all.extend(message["events"].as_array().cloned().unwrap_or(vec![message]));
+        }
+        all
+    }
+}
+
+struct Run {
+    sides: [Side; 2],
+    generator: Generator,
+    compacted: i64,
+    watches: Vec<i64>,
+    /// Requests and events so far, by their kind and how they ended.
+    seen: BTreeMap<String, usize>,
+    requests: usize,
+}
+
+impl Run {
+    #[track_caller]
+    fn compare(
+        &mut self,
+        kind: &str,
+        request: &impl Json,
+        (theirs, ours): (Value, Value),
+    ) -> Value {
+        let (request, count) = (as_json(request), self.requests);
+        assert!(theirs == ours, "request {count}: {kind} {request}\netcd: {theirs}\nours: {ours}");
+        let end = ours["message"].as_str().or(ours["cancel_reason"].as_str()).unwrap_or("ok");
+        *self.seen.entry(format!("{kind}: {end}")).or_default() += 1;
+        self.requests += 1;
+        self.generator.revision = self.generator.revision.max(number(&ours["header"]["revision"]));
+        ours
+    }
+
+    async fn both<A: Message>(&mut self, method: Method, request: &impl Message) -> Value {
+        let how = (method, if self.generator.one_in(2) { Format::Grpc } else { Format::Json });
+        let [theirs, ours] = &mut self.sides;
+        let answers = tokio::join!(theirs.call::<A>(how, request), ours.call::<A>(how, request));
+        self.compare(&format!("{method:?}"), request, answers)
+    }
+
+    async fn tell_both(&mut self, request: WatchRequest) -> Value {
+        let [theirs, ours] = &mut self.sides;
+        let answers = tokio::join!(theirs.tell(&request), ours.tell(&request));
+        self.compare("Watch", &request, answers)
+    }
+
+    async fn watch(&mut self, plan: WatchCreate) {
+        let answer = self.tell_both(create(plan)).await;
+        self.watches.extend((answer["canceled"] != true).then(|| number(&answer["watch_id"])));
+    }
+
+    async fn step(&mut self) {
+        let it = self.generator.fresh();
+        let (lease, keys) = (Lease { id: it.lease() }, it.one_in(2));
+        macro_rules! send {
+            ($method:ident, $answer:ty, $request:expr) => {{
+                let request = $request;
+                drop(Box::pin(self.both::<$answer>(Method::$method, &request)).await)
+            }};
+        }
+        match it.below(100) {
+            0..22 => send!(Put, PutResponse, it.put()),
+            22..47 => send!(Range, RangeResponse, it.range()),
+            47..52 => send!(Delete, DeleteResponse, it.delete()),
+            52..82 => send!(Txn, TxnResponse, it.txn(2)),
+            82..87 => send!(Grant, Renewed, it.grant()),
+            87..89 => send!(Revoke, Done, lease),
+            89..91 => send!(KeepAlive, Renewed, lease),
+            91..94 => {
+                send!(TimeToLive, TimeToLiveResponse, TimeToLiveRequest { id: lease.id, keys })
+            }
+            94 => send!(Leases, LeasesResponse, Empty {}),
+            _ => {
+                let plan = it.watch(self.compacted);
+                Box::pin(self.watch(plan)).await;
+            }
+        }
+    }
+
+    /// etcd has no previous value for the change at the compacted revision.
+    fn compare_events(&mut self, what: &str, mut both: [Vec<Value>; 2]) {
+        for event in both.iter_mut().flatten() {
+            if number(&event["kv"]["mod_revision"]) == self.compacted {
+                event.as_object_mut().unwrap().remove("prev_kv");
+            }
+        }
+        assert_eq!(both[0], both[1], "{what}, after request {}", self.requests);
+        *self.seen.entry("events".to_owned()).or_default() += both[0].len();
+    }
+
+    async fn round(&mut self) {
+        self.watch(WatchCreate { key: "z".into(), ..Default::default() }).await;
+        for _ in 0..ROUND {
+            self.step().await;
+        }
+        // Beyond the start of every watch.
+        let last = PutRequest { key: "z".into(), ..Default::default() };
+        for _ in 0..2 {
+            self.both::<PutResponse>(Method::Put, &last).await;
+        }
+        let ([theirs, ours], revision) = (&mut self.sides, self.generator.revision);
+        tokio::join!(theirs.catch_up(revision), ours.catch_up(revision));
+        for watch_id in std::mem::take(&mut self.watches) {
+            let cancel_request = Some(WatchCancel { watch_id });
+            self.tell_both(WatchRequest { cancel_request, ..Default::default() }).await;
+            let both =
+                self.sides.each_mut().map(|it| it.events.remove(&watch_id).unwrap_or_default());
+            self.compare_events(&format!("watch {watch_id}"), both);
+        }
+        self.sides.iter_mut().for_each(|side| side.stream = None);
+        let compaction = AtRevision { revision: self.generator.recent() };
+        if self.both::<Done>(Method::Compact, &compaction).await["code"].is_null() {
+            self.compacted = compaction.revision;
+        }
+        let start_revision = self.generator.recent().min(revision);
+        let plan = WatchCreate { start_revision, prev_kv: true, ..super::all_changes() };
+        let [theirs, ours] = &self.sides;
+        let both = tokio::join!(theirs.replay(&plan, revision), ours.replay(&plan, revision));
+        self.compare_events("the watch at the gateway", both.into());
+    }
+}
+
+#[test]
+fn answers_are_those_of_etcd() {
+    let _others = beside_others();
+    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let Some(etcd) = Server::etcd(&cluster, "http", &[]) else { return };
+    let seed = times_from_environment("PAXOS_ETCD_SEED", 1);
+    let requests = times_from_environment("PAXOS_ETCD_REQUESTS", 2000) as usize;
+    block_on(async {
+        let sides = [Side::new(etcd).await, Side::new(Server::sidecar(&cluster)).await];
+        let (generator, (compacted, watches, seen)) =
+            (Generator::new(seed.into()), Default::default());
+        let mut run = Run { sides, generator, compacted, watches, seen, requests: 0 };
+        while run.requests < requests {
+            Box::pin(run.round()).await;
+        }
+        println!("seed {seed}: {} requests without a difference: {:#?}", run.requests, run.seen);
+        assert!(run.seen.len() > 20 && run.seen["events"] > 100, "the requests are too alike");
+    });
+}

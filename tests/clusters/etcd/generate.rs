@@ -1,0 +1,193 @@
+//! Seeded random requests over a few keys and leases, so that they collide often.
+//!
+//! They leave out the accidents of etcd that `docs/etcd.md` lists, and nothing else.
+
+use super::ZERO;
+use super::api::messages::{
+    Compare, DeleteRequest, GrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    WatchCreate,
+};
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+/// With the key that ends a round, no more than etcd's sort keeps ties in order for.
+const KEYS: [&[u8]; 10] = [b"\0", b"a", b"a/", b"a/1", b"a/2", b"a0", b"b", b"b\0", b"c", b"\xff"];
+
+const VALUES: [&[u8]; 4] = [b"", b"one", b"two", b"\0\xfe"];
+
+pub const LEASES: [i64; 5] = [1 << 40, (1 << 40) + 1, -7, i64::MAX, i64::MIN];
+
+pub struct Generator {
+    random: StdRng,
+    /// The newest revision.
+    pub revision: i64,
+    /// The transaction that is being made has an operation that the store may refuse.
+    may_fail: bool,
+}
+
+impl Generator {
+    pub fn new(seed: u64) -> Generator {
+        Generator { random: StdRng::seed_from_u64(seed), revision: 1, may_fail: false }
+    }
+
+    pub fn below(&mut self, end: i64) -> i64 {
+        self.random.random_range(0..end)
+    }
+
+    pub fn one_in(&mut self, count: i64) -> bool {
+        self.below(count) == 0
+    }
+
+    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+        all[self.random.random_range(0..all.len())]
+    }
+
+    fn sometimes<T: Default>(&mut self, one_in: i64, make: impl FnOnce(&mut Self) -> T) -> T {
+        if self.one_in(one_in) { make(self) } else { T::default() }
+    }
+
+    fn key(&mut self) -> Bytes {
+        if self.one_in(200) { Bytes::new() } else { self.pick(&KEYS).into() }
+    }
+
+    fn range_end(&mut self) -> Bytes {
+        self.sometimes(2, |it| if it.one_in(4) { ZERO } else { it.key() })
+    }
+
+    pub fn lease(&mut self) -> i64 {
+        self.pick(&LEASES)
+    }
+
+    /// Mostly a recent one, but also a compacted one, or one in the future.
+    pub fn recent(&mut self) -> i64 {
+        let back = if self.one_in(4) { self.below(300) } else { self.below(12) };
+        (self.revision + 2 - back).max(1)
+    }
+
+    /// With several faults in a request, etcd may name another one than we do.
+    fn may_add_fault(&mut self, one_in: i64) -> bool {
+        let adds = !self.may_fail && self.one_in(one_in);
+        self.may_fail |= adds;
+        adds
+    }
+
+    /// Begins a request.
+    pub fn fresh(&mut self) -> &mut Generator {
+        self.may_fail = false;
+        self
+    }
+
+    pub fn range(&mut self) -> RangeRequest {
+        let (sort_order, limit) = (self.below(3) as i32, self.sometimes(2, |it| it.below(6) - 1));
+        // Without an order etcd sorts only the first keys.
+        let sort_target = if sort_order == 0 && limit > 0 { 0 } else { self.below(5) as i32 };
+        let mut bound = || self.sometimes(8, |it| if it.one_in(9) { -1 } else { it.recent() });
+        let bounds = [(); 4].map(|()| bound());
+        RangeRequest {
+            key: self.key(),
+            range_end: self.range_end(),
+            limit,
+            revision: if self.may_add_fault(4) { self.recent() } else { 0 },
+            sort_order,
+            sort_target,
+            serializable: self.one_in(4),
+            keys_only: self.one_in(5),
+            count_only: self.one_in(8),
+            min_mod_revision: bounds[0],
+            max_mod_revision: bounds[1],
+            min_create_revision: bounds[2],
+            max_create_revision: bounds[3],
+        }
+    }
+
+    pub fn put(&mut self) -> PutRequest {
+        let (key, value, prev_kv) = (self.key(), self.pick(&VALUES).into(), self.one_in(3));
+        let plain = PutRequest { key, value, prev_kv, ..Default::default() };
+        match self.may_add_fault(2).then(|| self.below(40)) {
+            None => plain,
+            Some(0) => PutRequest { ignore_value: true, ..plain },
+            Some(1) => PutRequest { ignore_lease: true, lease: self.lease(), ..plain },
+            Some(2..8) => PutRequest { ignore_value: true, value: Bytes::new(), ..plain },
+            Some(8..14) => PutRequest { ignore_lease: true, ..plain },
+            Some(_) => PutRequest { lease: self.lease(), ..plain },
+        }
+    }
+
+    pub fn delete(&mut self) -> DeleteRequest {
+        let range_end = self.sometimes(3, Generator::range_end);
+        DeleteRequest { key: self.key(), range_end, prev_kv: self.one_in(2) }
+    }
+
+    fn compare(&mut self) -> Compare {
+        let (result, target) = (self.below(4) as i32, self.below(5) as i32);
+        let (key, range_end) = (self.key(), self.sometimes(2, Generator::range_end));
+        let zero = Compare { result, target, key, range_end, ..Default::default() };
+        let revision = if self.one_in(3) { self.below(2) - 1 } else { self.recent() };
+        match if self.one_in(20) { self.below(5) as i32 } else { target } {
+            0 => Compare { version: self.below(5) - 1, ..zero },
+            1 => Compare { create_revision: revision, ..zero },
+            2 => Compare { mod_revision: revision, ..zero },
+            3 => Compare { value: self.pick(&VALUES).into(), ..zero },
+            _ => Compare { lease: self.sometimes(2, Generator::lease), ..zero },
+        }
+    }
+
+    /// etcd's check for duplicates misses a delete without an end, and one in a second nested
+    /// transaction. It takes an empty range for the keys between its ends.
+    fn operation(&mut self, depth: u32, may_nest: &mut bool) -> RequestOp {
+        let none = RequestOp::default();
+        match self.below(300) {
+            0 => none,
+            1..100 => RequestOp { request_range: Some(self.range().into()), ..none },
+            100..150 => {
+                let mut delete = self.delete();
+                if delete.range_end <= delete.key {
+                    delete.range_end.clear();
+                }
+                RequestOp { request_delete_range: Some(delete.into()), ..none }
+            }
+            150..190 if depth > 0 && std::mem::take(may_nest) => {
+                RequestOp { request_txn: Some(self.txn(depth - 1).into()), ..none }
+            }
+            _ => RequestOp { request_put: Some(self.put().into()), ..none },
+        }
+    }
+
+    pub fn txn(&mut self, depth: u32) -> TxnRequest {
+        let compares = if self.one_in(100) { 124 + self.below(7) } else { self.below(3) };
+        let compare = match compares {
+            0..3 => (0..compares).map(|_| self.compare()).collect(),
+            _ => vec![self.compare(); compares as usize],
+        };
+        let [success, failure] = [(); 2].map(|()| {
+            let mut may_nest = true;
+            (0..self.below(4)).map(|_| self.operation(depth, &mut may_nest)).collect()
+        });
+        TxnRequest { compare, success, failure }
+    }
+
+    /// None ends within a run.
+    pub fn grant(&mut self) -> GrantRequest {
+        let ttl = self.pick(&[100_000, 200_000, 9_000_000_000, 9_000_000_001]);
+        GrantRequest { ttl, id: self.lease() }
+    }
+
+    /// It begins at `oldest` or later, and at the next revision but one at the latest.
+    pub fn watch(&mut self, oldest: i64) -> WatchCreate {
+        WatchCreate {
+            key: self.key(),
+            range_end: self.range_end(),
+            start_revision: match self.below(30) {
+                0 => -1,
+                1..15 => self.recent().max(oldest),
+                _ => 0,
+            },
+            filters: self.sometimes(4, |it| vec![it.below(2) as i32]),
+            prev_kv: self.one_in(2),
+            watch_id: self.sometimes(3, |it| it.below(6)),
+            fragment: self.one_in(4),
+            progress_notify: false,
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! `paxos import --from-etcd`, from a real etcd that demands a client certificate.
+
+use super::api::client::{Client, TlsFiles};
+use super::api::messages::{
+    Done, GrantRequest, PutRequest, Renewed, TimeToLiveRequest, TimeToLiveResponse, WatchCreate,
+    WatchResponse,
+};
+use super::api::methods::Method;
+use super::services::one_node;
+use super::{Server, Stream, all_changes, all_keys, block_on, put, range};
+use crate::beside_others;
+use crate::coordination::shell;
+use crate::harness::run;
+
+const CERTIFICATES: &str = "
+    new='req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2'
+    openssl $new -subj /CN=ca -keyout ca.key -out ca.pem &&
+    openssl $new -subj /CN=etcd -keyout own.key -out own.pem -CA ca.pem -CAkey ca.key \
+        -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
+
+const WITH_TLS: [&str; 4] =
+    ["--client-cert-auth", "--trusted-ca-file=ca.pem", "--cert-file=own.pem", "--key-file=own.key"];
+
+#[test]
+fn an_etcd_with_tls_is_copied_with_revisions_and_leases() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sh = |script: &str| run(&mut shell(&cluster, script), b"");
+    sh(CERTIFICATES).expect(0);
+    let Some(etcd) = Server::etcd(&cluster, "https", &WITH_TLS) else { return };
+    let (sidecar, address) = (Server::sidecar(&cluster), &etcd.address);
+    let without_key = format!("paxos import --from-etcd {address} --cacert ca.pem");
+    let import = format!("{without_key} --cert own.pem --key own.key -o json");
+    block_on(async {
+        let identity = Some((cluster.path("own.pem"), cluster.path("own.key")));
+        let files = TlsFiles { authorities: Some(cluster.path("ca.pem")), identity };
+        let (theirs, ours) =
+            (Client::connect(address, &files).await.unwrap(), sidecar.grpc().await);
+        for id in [-3, 9] {
+            theirs.call::<Renewed>(Method::Grant, &GrantRequest { ttl: 600, id }).await.unwrap();
+        }
+        for number in 0..700 {
+            put(&theirs, &format!("app/{}", number % 600), number.to_string()).await;
+        }
+        let leased = PutRequest { key: "app/leased".into(), lease: -3, ..Default::default() };
+        theirs.call::<Done>(Method::Put, &leased).await.unwrap();
+        put(&theirs, "large", vec![7; 1_500_000]).await;
+        let too_long = "x".repeat(5000);
+        let revision = put(&theirs, &too_long, "").await;
+
+        assert!(sh(&without_key).expect(69).said().contains("--cert"));
+        assert!(sh(&import).said().contains("nothing was written"));
+        assert!(
+            cluster
+                .ssh("node1", "paxos import --from-etcd x")
+                .said()
+                .contains("connects to no etcd")
+        );
+        assert_eq!(range(&ours, all_keys()).await.count, 0);
+
+        let done = sh(&format!("{import} app/")).expect(0).json();
+        assert_eq!([&done["imported"], &done["leases"], &done["revision"]], [601, 1, revision + 1]);
+        assert!(sh(&import).expect(3).said().contains("must be empty"));
+        let start_revision = revision + 1;
+        let mut watch = Stream::watch(&ours, WatchCreate { start_revision, ..all_changes() }).await;
+        sh("paxos delete --prefix '' --all").expect(0);
+        assert_eq!(watch.next::<WatchResponse>().await.events.len(), 601);
+
+        let key = too_long.into();
+        theirs
+            .call::<Done>(Method::Delete, &PutRequest { key, ..Default::default() })
+            .await
+            .unwrap();
+        assert_eq!(sh(&import).expect(0).json()["leases"], 2);
+        assert_eq!(range(&ours, all_keys()).await.kvs, range(&theirs, all_keys()).await.kvs);
+        let asked = TimeToLiveRequest { id: -3, keys: true };
+        let lease: TimeToLiveResponse = ours.call(Method::TimeToLive, &asked).await.unwrap();
+        assert_eq!((lease.granted_ttl, lease.keys), (600, vec![leased.key]));
+        assert!(watch.next::<WatchResponse>().await.canceled, "an import is no event");
+        assert!(put(&ours, "next", "").await > revision + 1);
+    });
+}

@@ -1,0 +1,137 @@
+//! Requests that are too large or malformed, answers of any size, and clients that do not read.
+
+use super::api::messages::{
+    DeleteRequest, Done, KeyValue, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
+    WatchCreate, WatchResponse,
+};
+use super::api::methods::Method;
+use super::api::status::{INTERNAL, RESOURCE_EXHAUSTED, Status};
+use super::services::one_node;
+use super::{Format, Server, Stream, ZERO, all_changes, all_keys, block_on, put, range};
+use crate::{beside_others, times_from_environment};
+use futures::{StreamExt, stream};
+
+const MIB: usize = 1 << 20;
+
+fn peak_mebibytes(server: &Server) -> usize {
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", server.process.0.id())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    line.trim_end_matches("kB").trim().parse::<usize>().unwrap() / 1024
+}
+
+#[test]
+fn bad_requests_are_refused_and_change_nothing() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    block_on(async {
+        let client = sidecar.grpc().await;
+        let write = async |key: usize, value: usize| {
+            let (key, value) = (vec![b'k'; key].into(), vec![0; value].into());
+            client.call::<Done>(Method::Put, &PutRequest { key, value, ..Default::default() }).await
+        };
+        assert_eq!(write(4097, 0).await, Err(Status::TOO_LARGE));
+        assert_eq!(write(1, 3 * MIB / 2).await, Err(Status::TOO_LARGE));
+        assert_eq!(write(1, 2 * MIB).await.unwrap_err().code, RESOURCE_EXHAUSTED);
+        for body in [&[0, 0, 0, 0, 9, 1][..], &[0, 0, 0, 0, 2, 0x0a, 0x7f], &[]] {
+            let refused = client.open(Method::Put.grpc_path(), stream::iter([body.to_vec()])).await;
+            assert_eq!(refused.err().unwrap().code, INTERNAL);
+        }
+        let mut gateway = sidecar.gateway().await;
+        let deep = r#"{"success":[{"request_txn":"#.repeat(5000);
+        for body in [r#"{"key":"#, r#"{"key":"*"}"#, r#"{"key":"YQ==","lease":1.5}"#, "[]", &deep] {
+            let (status, answer) = gateway.post("/v3/kv/put", body.to_owned()).await;
+            assert_eq!((status, &answer["code"]), (400, &3.into()), "{answer}");
+        }
+        assert_eq!(range(&client, all_keys()).await.header.unwrap().revision, 1);
+
+        write(1, 1_572_800).await.unwrap();
+        write(4096, 0).await.unwrap();
+        let key = [&[b'k'; 4096][..], &[0]].concat().into();
+        assert_eq!(range(&client, RangeRequest { key, ..all_keys() }).await.count, 0);
+    });
+}
+
+#[test]
+fn answers_and_revisions_above_the_size_of_a_frame_arrive_whole() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    let keys = |all: &[KeyValue]| all.iter().map(|it| it.key[0] as char).collect::<String>();
+    block_on(async {
+        let client = sidecar.grpc().await;
+        for (key, byte) in ["a", "b", "c", "d", "e", "f", "g"].into_iter().zip((0..7).rev()) {
+            put(&client, key, vec![byte; MIB]).await;
+        }
+        for (request, expected, more) in [
+            (all_keys(), "abcdefg", false),
+            (RangeRequest { limit: 6, ..all_keys() }, "abcdef", true),
+            (RangeRequest { limit: 7, min_mod_revision: 3, ..all_keys() }, "bcdefg", false),
+            (
+                RangeRequest { limit: 6, sort_order: 1, sort_target: 4, ..all_keys() },
+                "gfedcb",
+                true,
+            ),
+        ] {
+            let found = range(&client, request).await;
+            assert_eq!((&*keys(&found.kvs), found.more, found.count), (expected, more, 7));
+            assert!(found.kvs.iter().all(|key| key.value.len() == MIB));
+        }
+        let plan = WatchCreate { prev_kv: true, ..all_changes() };
+        let mut whole = Stream::watch(&client, plan.clone()).await;
+        let mut parts = Stream::watch(&client, WatchCreate { fragment: true, ..plan }).await;
+        let none = RequestOp::default;
+        let read = || RequestOp { request_range: Some(all_keys().into()), ..none() };
+        let write = PutRequest { key: "a".into(), prev_kv: true, ..Default::default() };
+        let delete = DeleteRequest { key: "c".into(), range_end: ZERO, prev_kv: true };
+        let write = RequestOp { request_put: Some(write.into()), ..none() };
+        let delete = RequestOp { request_delete_range: Some(delete.into()), ..none() };
+        let txn = TxnRequest { success: vec![read(), write, delete, read()], ..Default::default() };
+        let done: TxnResponse = client.call(Method::Txn, &txn).await.unwrap();
+        let [before, written, deleted, after] = done.responses.try_into().unwrap();
+        assert_eq!(keys(&before.response_range.unwrap().kvs), "abcdefg");
+        assert_eq!(written.response_put.unwrap().prev_kv.unwrap().value.len(), MIB);
+        assert_eq!(keys(&deleted.response_delete_range.unwrap().prev_kvs), "cdefg");
+        let after = after.response_range.unwrap().kvs;
+        assert_eq!(after.iter().map(|key| key.value.len()).collect::<Vec<_>>(), [0, MIB]);
+        assert_eq!(whole.next::<WatchResponse>().await.events.len(), 6);
+        for nth in 1..=6 {
+            let part: WatchResponse = parts.next().await;
+            assert_eq!((part.events.len(), part.fragment), (1, nth < 6));
+        }
+    });
+}
+
+/// `PAXOS_ETCD_STREAMS` sets the number of streams.
+#[test]
+fn clients_that_do_not_read_hold_little_memory_and_stop_no_other() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    let streams = times_from_environment("PAXOS_ETCD_STREAMS", 300);
+    block_on(async {
+        let (client, deaf) = (sidecar.grpc().await, sidecar.grpc().await);
+        put(&client, "large", vec![1; MIB]).await;
+        let opening = stream::iter(0..streams).map(|_| Stream::watch(&deaf, all_changes()));
+        let mut unread: Vec<Stream> = opening.buffered(64).collect().await;
+        for _ in 0..200 {
+            let (deaf, request) = (deaf.clone(), Format::Grpc.encode(&all_keys()));
+            tokio::spawn(async move {
+                let _unread = deaf.open(Method::Range.grpc_path(), stream::iter([request])).await;
+                std::future::pending::<()>().await;
+            });
+        }
+        let mut lively = Stream::watch(&client, all_changes()).await;
+        for _ in 0..20 {
+            let revision = put(&client, "k", vec![2; MIB / 4]).await;
+            let event = lively.next::<WatchResponse>().await.events.remove(0);
+            assert_eq!(event.kv.unwrap().mod_revision, revision);
+        }
+        let peak = peak_mebibytes(&sidecar);
+        println!("{streams} streams that are not read: the sidecar took {peak} MiB at most");
+        // All that they are owed is 5 MiB for each stream, and 200 MiB for the reads.
+        assert!(peak < 300 + streams as usize / 40, "{peak} MiB");
+        unread.clear();
+    });
+}

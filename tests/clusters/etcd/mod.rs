@@ -1,0 +1,194 @@
+//! etcd's API at a sidecar in front of real processes, and beside a real etcd.
+
+#[allow(dead_code, reason = "the sidecar uses more of it")]
+#[path = "../../../src/etcd/mod.rs"]
+mod api;
+mod differential;
+mod generate;
+mod import;
+mod limits;
+mod services;
+mod watches;
+
+use crate::harness::{Cluster, Guarded, PATIENCE, free_port, poll_until};
+use api::client::{Answers, Client, TlsFiles};
+use api::frames::{Format, Message};
+use api::messages::{
+    PutRequest, PutResponse, RangeRequest, RangeResponse, WatchCreate, WatchRequest, WatchResponse,
+};
+use api::methods::Method;
+use bytes::Bytes;
+use futures::channel::mpsc;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use std::process::{Command, Stdio};
+
+/// A process that serves etcd's API on a port.
+struct Server {
+    process: Guarded,
+    address: String,
+}
+
+impl Server {
+    fn listening(command: &mut Command, address: String) -> Server {
+        let process = Guarded(command.stdin(Stdio::null()).spawn().unwrap());
+        poll_until("the port is open", || std::net::TcpStream::connect(&address).ok());
+        Server { process, address }
+    }
+
+    fn sidecar_with(cluster: &Cluster, flags: &[&str]) -> Server {
+        let address = format!("127.0.0.1:{}", free_port());
+        let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
+        command.args(["sidecar", "--socket=off", "--api-socket=off", "--etcd-listen", &address]);
+        command.env("PAXOS_CFG__SSH_CONFIG", cluster.ssh_config()).env_remove("SSH_AUTH_SOCK");
+        Server::listening(command.args(flags), address)
+    }
+
+    fn sidecar(cluster: &Cluster) -> Server {
+        Server::sidecar_with(cluster, &["--etcd-auth=none"])
+    }
+
+    /// The etcd on the PATH. None, and the test is skipped, unless that is of version 3.5.
+    fn etcd(cluster: &Cluster, scheme: &str, flags: &[&str]) -> Option<Server> {
+        let version = Command::new("etcd").arg("--version").output();
+        if !version.is_ok_and(|it| it.stdout.starts_with(b"etcd Version: 3.5.")) {
+            crate::skip::skip("it needs etcd 3.5: PATH=$(scripts/fetch-etcd):$PATH");
+            return None;
+        }
+        let [address, peers] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let (clients, peers) = (format!("{scheme}://{address}"), format!("http://{peers}"));
+        let mut command = Command::new("etcd");
+        command.current_dir(cluster.path("")).args(["--unsafe-no-fsync", "--log-level=fatal"]);
+        command.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
+        command.args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers]);
+        command.arg(format!("--initial-cluster=default={peers}")).args(flags);
+        Some(Server::listening(&mut command, address))
+    }
+
+    async fn grpc(&self) -> Client {
+        Client::connect(&self.address, &TlsFiles::default()).await.unwrap()
+    }
+
+    async fn gateway(&self) -> Gateway {
+        let stream = tokio::net::TcpStream::connect(&self.address).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
+        tokio::spawn(connection);
+        Gateway { sender, header: None }
+    }
+}
+
+/// A connection to the JSON gateway.
+struct Gateway {
+    sender: http1::SendRequest<Full<Bytes>>,
+    header: Option<(&'static str, String)>,
+}
+
+/// The JSON objects of a response.
+struct Objects(Incoming, Vec<u8>);
+
+impl Gateway {
+    async fn open(&mut self, path: &str, body: impl Into<Bytes>) -> (u16, Objects) {
+        let mut head = hyper::Request::post(path).header("host", "localhost");
+        if let Some((name, value)) = &self.header {
+            head = head.header(*name, value);
+        }
+        self.sender.ready().await.unwrap();
+        let response = self.sender.send_request(head.body(Full::new(body.into())).unwrap());
+        let response = response.await.unwrap();
+        (response.status().as_u16(), Objects(response.into_body(), Vec::new()))
+    }
+
+    async fn post(&mut self, path: &str, body: impl Into<Bytes>) -> (u16, Value) {
+        let (status, mut objects) = self.open(path, body).await;
+        let only = objects.next().await.expect("there is an answer");
+        assert_eq!(objects.next().await, None);
+        (status, only)
+    }
+}
+
+impl Objects {
+    async fn next(&mut self) -> Option<Value> {
+        loop {
+            let mut values = serde_json::Deserializer::from_slice(&self.1).into_iter();
+            if let Some(Ok(value)) = values.next() {
+                self.1.drain(..values.byte_offset());
+                return Some(value);
+            }
+            let frame = soon(self.0.frame()).await?.unwrap();
+            self.1.extend(frame.data_ref().into_iter().flatten());
+        }
+    }
+}
+
+async fn soon<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, work).await.expect("an answer comes")
+}
+
+fn block_on<T>(test: impl Future<Output = T>) -> T {
+    tokio::runtime::Runtime::new().unwrap().block_on(Box::pin(test))
+}
+
+/// A call with streams in both directions.
+struct Stream {
+    requests: mpsc::UnboundedSender<Vec<u8>>,
+    answers: Answers,
+}
+
+impl Stream {
+    /// etcd begins its response only when it has a first message.
+    async fn open(client: &Client, method: Method, first: &impl Message) -> Stream {
+        let (requests, sent) = mpsc::unbounded();
+        requests.unbounded_send(Format::Grpc.encode(first)).unwrap();
+        Stream { requests, answers: soon(client.open(method.grpc_path(), sent)).await.unwrap() }
+    }
+
+    /// A watch that is created.
+    async fn watch(client: &Client, plan: WatchCreate) -> Stream {
+        let mut stream = Stream::open(client, Method::Watch, &create(plan)).await;
+        let created: WatchResponse = stream.next().await;
+        assert!(created.created && !created.canceled, "{created:?}");
+        stream
+    }
+
+    fn send(&self, request: &impl Message) {
+        self.requests.unbounded_send(Format::Grpc.encode(request)).unwrap();
+    }
+
+    async fn next<A: Message>(&mut self) -> A {
+        soon(self.answers.next()).await.unwrap().expect("the stream goes on")
+    }
+}
+
+fn create(plan: WatchCreate) -> WatchRequest {
+    WatchRequest { create_request: Some(plan), ..Default::default() }
+}
+
+fn ask_for_progress() -> WatchRequest {
+    WatchRequest { progress_request: Some(Default::default()), ..Default::default() }
+}
+
+const ZERO: Bytes = Bytes::from_static(&[0]);
+
+fn all_keys() -> RangeRequest {
+    RangeRequest { key: ZERO, range_end: ZERO, ..Default::default() }
+}
+
+fn all_changes() -> WatchCreate {
+    WatchCreate { key: ZERO, range_end: ZERO, ..Default::default() }
+}
+
+/// Returns the revision.
+async fn put(client: &Client, key: &str, value: impl Into<Bytes>) -> i64 {
+    let request =
+        PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
+    let response: PutResponse = client.call(Method::Put, &request).await.unwrap();
+    response.header.unwrap().revision
+}
+
+async fn range(client: &Client, request: RangeRequest) -> RangeResponse {
+    client.call(Method::Range, &request).await.unwrap()
+}

@@ -2,15 +2,17 @@
 
 use super::daemon::supervise;
 use super::paxos::guard;
-use super::{exit, output, survey};
+use super::{exit, output, sidecar, survey};
 use crate::controller::agent;
 use crate::controller::agent::background::{self, DAEMONISE, SUPERVISE};
 use crate::controller::agent::remains::SURVEY;
 use crate::controller::host::agent_call::AGENT;
 use crate::controller::host::tunnel::{self, TUNNEL};
 use crate::controller::host::unit::SERVE;
+use crate::controller::sidecars::{self, call};
 use crate::wire::failure::Code;
 use std::ffi::OsString;
+use std::io::{StdinLock, StdoutLock};
 use std::path::Path;
 
 /// Does what a hidden word says, if the first one is; gives the exit status then.
@@ -20,7 +22,9 @@ pub(super) fn run(args: &[OsString]) -> Option<u8> {
         DAEMONISE => Some(become_daemon(rest)),
         SUPERVISE => Some(supervise::run(rest)),
         SERVE => Some(become_service(rest)),
-        AGENT => Some(become_agent()),
+        AGENT => Some(become_agent(agent::serve)),
+        call::AGENT => Some(become_agent(sidecars::agent::serve)),
+        call::SUPERVISED_SIDECAR => Some(become_supervised_sidecar(rest)),
         SURVEY => Some(survey::run(rest)),
         TUNNEL => Some(become_tunnel(rest)),
         guard::GUARD => Some(guard::guard()),
@@ -53,8 +57,17 @@ fn become_service(words: &[OsString]) -> u8 {
     Code::Internal.exit()
 }
 
-fn become_agent() -> u8 {
-    match agent::serve(std::io::stdin().lock(), std::io::stdout().lock()) {
+/// The first word is the file of its settings.
+fn become_supervised_sidecar(words: &[OsString]) -> u8 {
+    if let Err(error) = supervise::end_with_supervisor() {
+        output::stderr(format!("paxos: cannot start the sidecar: {error}\n").as_bytes());
+        return Code::Internal.exit();
+    }
+    sidecar::run(["--config".into()].into_iter().chain(words.first().cloned()).collect())
+}
+
+fn become_agent(serve: fn(StdinLock<'static>, StdoutLock<'static>) -> std::io::Result<()>) -> u8 {
+    match serve(std::io::stdin().lock(), std::io::stdout().lock()) {
         Ok(()) => exit::DONE,
         Err(error) => {
             output::stderr(format!("paxos: the agent ends: {error}\n").as_bytes());

@@ -14,6 +14,7 @@
 //!   upgrade, a rollback, a restore and a resumed run.
 //! * [`rotation`] changes the keys of a running cluster. [`backup`] copies its store to a file, and
 //!   [`recover`] continues after the loss of a quorum.
+//! * `sidecars` deploys, renews and removes the sidecars on the hosts of applications.
 //! * [`check`] tests hosts, [`verify`] the roles of a cluster, and [`bench`](mod@bench) its speed.
 //! * [`kubernetes`] writes manifests, and `left_to_kubernetes` refuses commands that do not apply
 //!   to pods.
@@ -43,6 +44,7 @@ pub(crate) mod program;
 pub mod reach;
 pub mod recover;
 pub mod rotation;
+pub(crate) mod sidecars;
 pub mod state;
 pub mod status;
 pub mod verify;

@@ -30,6 +30,7 @@ mod random;
 mod recovery;
 mod reload;
 mod sidecar;
+mod sidecar_hosts;
 #[path = "../programs/skip.rs"]
 mod skip;
 mod slow_readers;

@@ -2,6 +2,7 @@
 //! it.
 
 use super::deploy::{Invocation, carry_out, show};
+use super::plan::Plans;
 use super::reply::Reply;
 use crate::cli::exit;
 use crate::cli::paxos::snapshot_file::{CheckedFile, check};
@@ -12,6 +13,7 @@ use crate::controller::deploy::restore::{self, can_jump, form_from, is_begun};
 use crate::controller::deploy::revisions::next_revision;
 use crate::controller::plan::gather::facts;
 use crate::controller::plan::plan;
+use crate::controller::sidecars::plan::SidecarPlan;
 use crate::controller::state::Backup;
 use crate::disk::snapshots::backup::is_snapshot;
 use crate::files::file_lock::FileLock;
@@ -192,16 +194,17 @@ pub(super) fn restore(
         ));
     }
     let facts = facts(cluster)?;
-    let plan = plan(&cluster.inventory, &facts);
+    let (nodes, sidecars) = (plan(&cluster.inventory, &facts), SidecarPlan::of(cluster, None)?);
+    let plan = Plans { nodes: &nodes, sidecars: &sidecars };
     let heading = format!(
         "a new cluster from {}: {} keys, revision {}\n",
         file.display(),
         report.keys,
         report.revision.unwrap_or_default()
     );
-    show(cluster, &plan, given, &heading)?;
+    show(cluster, plan, given, &heading)?;
     let operation = Operation::Restore { file, revision: given.revision };
-    let mut reply = carry_out(cluster, given, &operation, &plan, &facts)?;
+    let mut reply = carry_out(cluster, given, &operation, plan, &facts)?;
     reply.json["restored"] = json!(report);
     let revision = restore::revision(cluster)?;
     reply.json["revision"] = json!(revision.unwrap_or(stored));

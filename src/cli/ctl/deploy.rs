@@ -2,22 +2,22 @@
 //! carries the plan out, and suggests what to type next.
 
 use super::audit::{journaled, told};
-use super::plan::{make_plan, plan_json, plan_text};
+use super::plan::{Plans, make_plan, plan_json, plan_text};
 use super::progress::speaker;
 use super::reply::Reply;
 use crate::cli::advice;
 use crate::cli::{exit, output};
 use crate::controller::cluster::{Cluster, Progress};
-use crate::controller::deploy::apply_at;
 use crate::controller::deploy::operation::{DeployOptions, Operation};
 use crate::controller::deploy::raise::{raise_version, version};
 use crate::controller::deploy::upgrade::ProgramChange;
-use crate::controller::plan::{Facts, Plan};
+use crate::controller::deploy::{apply_at, together};
+use crate::controller::plan::{Blocker, Facts};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::json;
 use std::io::{BufRead, IsTerminal};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// How a command that changes the cluster was given.
 #[derive(Clone, Copy)]
@@ -37,9 +37,10 @@ pub(super) fn deploy(
     given: Invocation<'_>,
     options: DeployOptions,
 ) -> Result<Reply, Failure> {
-    let (plan, facts) = make_plan(cluster, &options)?;
-    show(cluster, &plan, given, "")?;
-    carry_out(cluster, given, &Operation::Deploy(options), &plan, &facts)
+    let (nodes, sidecars, facts) = make_plan(cluster, &options)?;
+    let plan = Plans { nodes: &nodes, sidecars: &sidecars };
+    show(cluster, plan, given, "")?;
+    carry_out(cluster, given, &Operation::Deploy(options), plan, &facts)
 }
 
 /// Installs another program, one node at a time.
@@ -71,9 +72,11 @@ fn change_program(
              keep one, upgrade with the paxos-ctl that deployed it\n",
         );
     }
-    show(cluster, &change.preview, given, &heading)?;
-    let (plan, facts) = change.commit(cluster)?;
-    let mut reply = carry_out(cluster, given, &operation, &plan, &facts)?;
+    let sidecars = &change.sidecars;
+    show(cluster, Plans { nodes: &change.preview, sidecars }, given, &heading)?;
+    let (nodes, facts) = change.commit(cluster)?;
+    let plan = Plans { nodes: &nodes, sidecars };
+    let mut reply = carry_out(cluster, given, &operation, plan, &facts)?;
     reply.json["program"] = json!(program);
     Ok(reply)
 }
@@ -118,13 +121,13 @@ pub(super) fn raise(
 }
 
 /// Shows a plan and has it confirmed, unless there is nothing to confirm.
-pub(crate) fn show(
+pub(super) fn show(
     cluster: &Cluster,
-    plan: &Plan,
+    plan: Plans<'_>,
     given: Invocation<'_>,
     heading: &str,
 ) -> Result<(), Failure> {
-    if let Some(blocker) = plan.stopper() {
+    if let Some(blocker) = plan.nodes.stopper() {
         return Err(blocker.failure());
     }
     let shown = format!("{heading}{}", plan_text(plan, &cluster.inventory.cluster));
@@ -142,12 +145,15 @@ pub(super) fn carry_out(
     cluster: &Cluster,
     given: Invocation<'_>,
     operation: &Operation,
-    plan: &Plan,
+    plan: Plans<'_>,
     facts: &Facts,
 ) -> Result<Reply, Failure> {
     let mut say = speaker(given.format);
     let verb = operation.verb();
-    let apply = |say: Progress<'_>| apply_at(cluster, verb, plan, facts, given.revision, say);
+    let apply = |say: Progress<'_>| {
+        let nodes = apply_at(cluster, verb, plan.nodes, facts, given.revision, say);
+        apply_to_sidecars(cluster, verb, plan, nodes, say)
+    };
     let ssh_config = if plan.is_empty() {
         told(cluster, &mut say, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {
@@ -166,6 +172,23 @@ pub(super) fn carry_out(
     json["ssh_config"] = json!(ssh_config);
     json["next"] = json!(next);
     Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Deploys the sidecars if the work on the nodes succeeded, apart from the nodes that the plan left
+/// out. Returns the result of both.
+fn apply_to_sidecars(
+    cluster: &Cluster,
+    verb: &str,
+    plan: Plans<'_>,
+    nodes: Result<PathBuf, Failure>,
+    say: Progress<'_>,
+) -> Result<PathBuf, Failure> {
+    let foreseen = together(plan.nodes.blockers.iter().map(Blocker::failure).collect());
+    if plan.nodes.stopper().is_some() || nodes.as_ref().err() != foreseen.as_ref() {
+        return nodes;
+    }
+    let failed = plan.sidecars.apply(cluster, verb, say).err();
+    together(foreseen.into_iter().chain(failed).collect()).map_or(nodes, Err)
 }
 
 /// What to type next, with absolute paths, so that it works in any directory.

@@ -10,6 +10,7 @@ use crate::controller::deploy::operation::Operation;
 use crate::controller::deploy::stop::{self, Halting, stop};
 use crate::controller::host::Halt;
 use crate::controller::nodes::{self, NodeManager};
+use crate::controller::sidecars;
 use crate::controller::status::{self, is_known};
 use crate::controller::verify::verdict::report;
 use crate::controller::verify::verify_cluster;
@@ -21,7 +22,20 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
     let overview = status::status(cluster)?;
     let mut json = json!(overview);
     json["ok"] = json!(true);
-    Ok(Reply { exit: overview.exit(), text: overview.to_table(), json })
+    let mut text = overview.to_table();
+    // The exit status stays that of the cluster.
+    match sidecars::status::status(cluster) {
+        Ok(all) if all.is_empty() => {}
+        Ok(all) => {
+            text.push_str(&format!("\n{}", sidecars::status::to_table(&all)));
+            json["sidecars"] = json!(all);
+        }
+        Err(failure) => {
+            text.push_str(&format!("\nsidecars: {}\n  next: {}\n", failure.message, failure.hint));
+            json["sidecars_error"] = json!(failure);
+        }
+    }
+    Ok(Reply { exit: overview.exit(), text, json })
 }
 
 pub(super) fn verify(cluster: &Cluster, passive: bool) -> Result<Reply, Failure> {
@@ -96,7 +110,7 @@ pub(super) fn destroy(
         let message = format!("this ends cluster {name} and deletes all its data and keys");
         return Err(Failure::usage(message, format!("if you mean it: --confirm {name}")));
     };
-    let was_known = is_known(cluster);
+    let was_known = is_known(cluster) || sidecars::renewal::are_deployed(cluster);
     let again = format!("continue with: paxos-ctl destroy --confirm {name}");
     let destroy = |say: Progress<'_>| destroy::destroy_and_report(cluster, confirm, say);
     let left = told(cluster, &mut speaker(format), None, again, |_step| {}, destroy)?;
@@ -121,6 +135,14 @@ pub(super) fn destroy(
             path.display()
         ));
     }
-    let json = json!({"ok": true, "cluster": name, "left": left.files, "left_nodes": left.nodes});
+    let mut json =
+        json!({"ok": true, "cluster": name, "left": left.files, "left_nodes": left.nodes});
+    for Failure { message, hint, .. } in &left.sidecars {
+        text.push_str(&format!("not removed: {message}\n  next: {hint}\n"));
+    }
+    if !left.sidecars.is_empty() {
+        text.push_str(&format!("then remove the rest: paxos-ctl destroy --confirm {name}\n"));
+        json["left_sidecars"] = json!(left.sidecars);
+    }
     Ok(Reply { exit: exit::DONE, text, json })
 }

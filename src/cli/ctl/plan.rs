@@ -6,7 +6,8 @@ use crate::controller::cluster::Cluster;
 use crate::controller::deploy::operation::DeployOptions;
 use crate::controller::plan::gather::facts_for;
 use crate::controller::plan::member_plan::check_options;
-use crate::controller::plan::{Blocker, Facts, Plan, plan};
+use crate::controller::plan::{Facts, Plan, plan};
+use crate::controller::sidecars::plan::SidecarPlan;
 use crate::wire::failure::Failure;
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -14,18 +15,46 @@ use std::fmt::Display;
 /// Exit status of a plan with changes in it.
 pub(super) const CHANGES_PENDING: u8 = 2;
 
-pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
-    let mut text = String::new();
-    for note in &plan.notes {
+/// The plan for the nodes, and the one for the sidecars, which is carried out after it.
+#[derive(Clone, Copy)]
+pub(super) struct Plans<'a> {
+    pub(super) nodes: &'a Plan,
+    pub(super) sidecars: &'a SidecarPlan,
+}
+
+impl Plans<'_> {
+    /// Whether nothing is to be done.
+    pub(super) fn is_empty(self) -> bool {
+        self.nodes.is_empty() && self.sidecars.is_empty()
+    }
+
+    fn steps(self) -> Vec<String> {
+        self.nodes.steps.iter().map(ToString::to_string).chain(self.sidecars.steps()).collect()
+    }
+
+    fn notes(self) -> Vec<String> {
+        [&self.nodes.notes[..], &self.sidecars.notes].concat()
+    }
+
+    fn blockers(self) -> Vec<Failure> {
+        let of_nodes = self.nodes.blockers.iter();
+        let of_nodes = of_nodes.map(|one| Failure::new(one.code(), one.to_string(), one.hint()));
+        of_nodes.chain(self.sidecars.blockers.iter().cloned()).collect()
+    }
+}
+
+pub(super) fn plan_text(plan: Plans<'_>, cluster: &str) -> String {
+    let (mut text, blockers) = (String::new(), plan.blockers());
+    for note in plan.notes() {
         text.push_str(&format!("note: {note}\n"));
     }
     if !plan.is_empty() {
-        text.push_str(&steps_text(&plan.steps, cluster));
-    } else if plan.blockers.is_empty() {
+        text.push_str(&steps_text(&plan.steps(), cluster));
+    } else if blockers.is_empty() {
         text.push_str(&format!("cluster {cluster} is as it should be; nothing to do\n"));
     }
-    for blocker in &plan.blockers {
-        text.push_str(&format!("cannot: {blocker}\n  next: {}\n", blocker.hint()));
+    for Failure { message, hint, .. } in blockers {
+        text.push_str(&format!("cannot: {message}\n  next: {hint}\n"));
     }
     text
 }
@@ -36,41 +65,47 @@ pub(crate) fn steps_text(steps: &[impl Display], cluster: &str) -> String {
     format!("to do for cluster {cluster}:\n{lines}")
 }
 
-pub(super) fn plan_json(plan: &Plan, cluster: &str) -> Value {
-    let blocker = |o: &Blocker| json!({"message": o.to_string(), "hint": o.hint()});
+pub(super) fn plan_json(plan: Plans<'_>, cluster: &str) -> Value {
+    let blocker = |one: &Failure| json!({"message": one.message, "hint": one.hint});
+    let steps = plan.steps();
     json!({
         "ok": true,
         "cluster": cluster,
-        "changes": plan.steps.len(),
-        "steps": plan.steps.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "obstacles": plan.blockers.iter().map(blocker).collect::<Vec<_>>(),
-        "notes": plan.notes,
+        "changes": steps.len(),
+        "steps": steps,
+        "obstacles": plan.blockers().iter().map(blocker).collect::<Vec<_>>(),
+        "notes": plan.notes(),
     })
 }
 
-fn plan_exit(plan: &Plan) -> u8 {
+fn plan_exit(plan: Plans<'_>) -> u8 {
     // A mistake in the inventory takes precedence over a failure that may be temporary.
-    match (plan.blockers.iter().map(|blocker| blocker.code().exit()).max(), plan.is_empty()) {
+    match (plan.blockers().iter().map(|blocker| blocker.code.exit()).max(), plan.is_empty()) {
         (Some(exit), _) => exit,
         (None, false) => CHANGES_PENDING,
         (None, true) => exit::DONE,
     }
 }
 
-/// The plan that `plan` prints and `deploy` carries out, and what it was made of.
+/// The plans that `plan` prints and `deploy` carries out, and what the first was made of.
 pub(super) fn make_plan(
     cluster: &Cluster,
     options: &DeployOptions,
-) -> Result<(Plan, Facts), Failure> {
+) -> Result<(Plan, SidecarPlan, Facts), Failure> {
     let limit = options.limit.as_deref();
-    let only = limit.map(|pattern| cluster.inventory.matching(pattern)).transpose()?;
+    let only = limit.map(|pattern| cluster.inventory.matching_hosts(pattern)).transpose()?;
     let facts = facts_for(cluster, options.members.clone())?;
     check_options(&cluster.inventory, &facts)?;
-    Ok((plan(&cluster.inventory, &facts).limited(only.as_ref()), facts))
+    let nodes = plan(&cluster.inventory, &facts).limited(only.as_ref());
+    let sidecars = match nodes.stopper() {
+        None => SidecarPlan::of(cluster, only.as_ref())?,
+        Some(_) => SidecarPlan::default(),
+    };
+    Ok((nodes, sidecars, facts))
 }
 
 pub(super) fn show_plan(cluster: &Cluster, options: &DeployOptions) -> Result<Reply, Failure> {
-    let (plan, _facts) = make_plan(cluster, options)?;
-    let name = &cluster.inventory.cluster;
-    Ok(Reply { exit: plan_exit(&plan), text: plan_text(&plan, name), json: plan_json(&plan, name) })
+    let (nodes, sidecars, _facts) = make_plan(cluster, options)?;
+    let (plan, name) = (Plans { nodes: &nodes, sidecars: &sidecars }, &cluster.inventory.cluster);
+    Ok(Reply { exit: plan_exit(plan), text: plan_text(plan, name), json: plan_json(plan, name) })
 }

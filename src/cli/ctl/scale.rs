@@ -1,12 +1,14 @@
 //! `paxos-ctl scale`: has a number of the inventory's nodes vote, by the steps of a deployment.
 
 use super::deploy::{Invocation, carry_out, show};
+use super::plan::Plans;
 use super::reply::Reply;
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::operation::Operation;
 use crate::controller::plan::gather::facts;
 use crate::controller::plan::plan;
 use crate::controller::plan::scale::{check_voters, save_voters, set_voters};
+use crate::controller::sidecars::plan::SidecarPlan;
 use crate::wire::failure::Failure;
 use clap::Args;
 use serde_json::json;
@@ -37,11 +39,13 @@ pub(super) fn scale_to(
     if let Some(state) = &mut facts.state {
         set_voters(state, &cluster.inventory, voters);
     }
-    let plan = plan(&cluster.inventory, &facts);
-    show(cluster, &plan, given, &heading(voters))?;
+    // Sidecars know all nodes, whether they vote or not.
+    let (nodes, sidecars) = (plan(&cluster.inventory, &facts), SidecarPlan::default());
+    let plan = Plans { nodes: &nodes, sidecars: &sidecars };
+    show(cluster, plan, given, &heading(voters))?;
     // From here on every deployment applies this number.
     save_voters(cluster, voters)?;
-    let mut reply = carry_out(cluster, given, &Operation::Scale(voters), &plan, &facts)?;
+    let mut reply = carry_out(cluster, given, &Operation::Scale(voters), plan, &facts)?;
     reply.json["voters"] = json!(voters);
     Ok(reply)
 }

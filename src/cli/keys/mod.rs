@@ -240,7 +240,9 @@ impl KeysCommand<'_> {
     ) -> Result<T, Failure> {
         let words = operation.words(self.cluster)?;
         journaled(self.cluster, operation.verb(), &words, &mut speaker(self.format), |say| {
-            work(KeyManager::of(self.cluster).leaving_out(self.left_out)?, say)
+            let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
+            let done = work(manager, say)?;
+            manager.deliver_to_sidecars(say).map(|()| done)
         })
     }
 }

@@ -4,10 +4,11 @@
 use super::ownership;
 use crate::controller::host::{Layout, NodePaths, names, system};
 use crate::transport::pki::certify;
+use crate::transport::pki::no_follow::Account;
 use rustix::fs::Mode;
 use rustix::io::Errno;
 use std::ffi::OsString;
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
@@ -30,16 +31,27 @@ pub(super) fn start_in_background(paths: &NodePaths) -> io::Result<u32> {
         // supervisor does.
         Layout::System { .. } => system::current()?,
     };
-    let mut words: Vec<OsString> = vec![DAEMONISE.into(), paths.path(names::PID).into()];
-    words.push("--".into());
+    let mut words: Vec<OsString> = Vec::new();
     if paths.supervised {
         words.extend([executable.clone().into(), SUPERVISE.into()]);
     }
     words.push(executable.clone().into());
     words.extend(["node".into(), "--config".into()]);
     words.push(paths.path(names::SETTINGS).into());
-    let mut command = Command::new(&executable);
-    command.args(words).current_dir(&paths.directory);
+    spawn_daemon(&executable, &paths.path(names::PID), &words, &paths.directory, output, account)
+}
+
+/// Has our `executable` run the command `words` as a daemon, and returns its pid.
+pub(in crate::controller) fn spawn_daemon(
+    executable: &Path,
+    pid_file: &Path,
+    words: &[OsString],
+    directory: &Path,
+    output: File,
+    account: Option<Account>,
+) -> io::Result<u32> {
+    let mut command = Command::new(executable);
+    command.arg(DAEMONISE).arg(pid_file).arg("--").args(words).current_dir(directory);
     if let Some(account) = account {
         command.uid(account.user).gid(account.group);
     }

@@ -111,18 +111,53 @@ impl Systemd {
     /// # Errors
     /// When a file cannot be written or is not ours, systemd refuses, or could not run the program.
     pub fn start(&self, service: &Service<'_>, identity: &Identity) -> io::Result<u32> {
-        let name = unit::name(service.cluster);
         let changed = self.install(service)?;
-        let before = self.show(&name)?;
+        self.launch(&unit::name(service.cluster), changed, identity)
+    }
+
+    /// Like [`Systemd::start`], for a unit that is this one text.
+    pub(crate) fn start_unit(&self, name: &str, text: &str, of: &Identity) -> io::Result<u32> {
+        let changed = write_ours(&self.units.join(name), text)?;
+        self.launch(name, changed, of)
+    }
+
+    /// The text of such a unit. An error if paxos-ctl did not write it.
+    pub(crate) fn unit_text(&self, name: &str) -> io::Result<Option<String>> {
+        read_ours(&self.units.join(name))
+    }
+
+    /// Stops such a unit if it is there, and waits for its end.
+    pub(crate) fn stop_unit(&self, name: &str) -> io::Result<()> {
+        self.unit_text(name)?.map_or(Ok(()), |_text| self.stop_and_wait(name).map(drop))
+    }
+
+    /// Stops, disables and deletes such a unit if it is there.
+    pub(crate) fn remove_unit(&self, name: &str) -> io::Result<()> {
+        if self.unit_text(name)?.is_none() {
+            return Ok(());
+        }
+        let state = self.stop_and_wait(name)?;
+        if state.enabled {
+            self.ask(&["disable", "--quiet", name])?;
+        }
+        if state.active == "failed" {
+            self.ask(&["reset-failed", name])?;
+        }
+        remove_ours(&self.units.join(name))?;
+        self.ask(&["daemon-reload"]).map(drop)
+    }
+
+    fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
+        let before = self.show(name)?;
         if changed || before.stale {
             self.ask(&["daemon-reload"])?;
         }
         if !before.enabled {
-            self.ask(&["enable", "--quiet", &name])?;
+            self.ask(&["enable", "--quiet", name])?;
         }
-        self.ask(&["start", "--no-block", &name])?;
+        self.ask(&["start", "--no-block", name])?;
         let look = || -> io::Result<Option<u32>> {
-            let state = self.show(&name)?;
+            let state = self.show(name)?;
             if state.pid != 0 && identity.is_process(state.pid) {
                 return Ok(Some(state.pid));
             }
@@ -142,11 +177,23 @@ impl Systemd {
     /// # Errors
     /// When systemd cannot be asked or refuses.
     pub fn stop(&self, cluster: &str) -> io::Result<bool> {
-        let name = unit::name(cluster);
-        if self.show(&name)?.is_over() {
+        self.begin_stop(&unit::name(cluster))
+    }
+
+    fn begin_stop(&self, name: &str) -> io::Result<bool> {
+        if self.show(name)?.is_over() {
             return Ok(false);
         }
-        self.ask(&["stop", "--no-block", &name]).map(|_nothing| true)
+        self.ask(&["stop", "--no-block", name]).map(|_nothing| true)
+    }
+
+    fn stop_and_wait(&self, name: &str) -> io::Result<UnitState> {
+        self.begin_stop(name)?;
+        let over = || Ok::<_, io::Error>(Some(self.show(name)?).filter(UnitState::is_over));
+        poll_until(STOP_LIMIT, LOOK_EVERY, over)?.ok_or_else(|| {
+            let message = format!("{name} did not stop within {STOP_LIMIT:?}");
+            io::Error::new(io::ErrorKind::TimedOut, message)
+        })
     }
 
     /// Takes away what is the cluster's alone, once nothing of it runs.
@@ -156,13 +203,7 @@ impl Systemd {
     /// removed.
     pub fn forget(&self, cluster: &str) -> io::Result<()> {
         let name = unit::name(cluster);
-        self.stop(cluster)?;
-        let over = || Ok::<_, io::Error>(Some(self.show(&name)?).filter(UnitState::is_over));
-        let Some(state) = poll_until(STOP_LIMIT, LOOK_EVERY, over)? else {
-            let message = format!("{name} did not stop within {STOP_LIMIT:?}");
-            return Err(io::Error::new(io::ErrorKind::TimedOut, message));
-        };
-        if state.enabled {
+        if self.stop_and_wait(&name)?.enabled {
             self.ask(&["disable", "--quiet", &name])?;
         }
         let folder = self.units.join(unit::drop_in_folder(cluster));

@@ -13,6 +13,7 @@ use crate::controller::host::remove::remove_known;
 use crate::controller::host::{Halt, NodePaths};
 use crate::controller::inventory::{Connection, NodeSpec};
 use crate::controller::keys::{self, KeysError};
+use crate::controller::sidecars::removal;
 use crate::controller::state::STATE;
 use crate::transport::pki::identity;
 use crate::transport::pki::no_follow::Confined;
@@ -35,6 +36,8 @@ pub(crate) struct Left {
     pub(crate) files: Vec<PathBuf>,
     /// Nodes that the inventory does not lead to, each in words.
     pub(crate) nodes: Vec<String>,
+    /// Why sidecars were not removed.
+    pub(crate) sidecars: Vec<Failure>,
 }
 
 /// Ends the cluster: its processes, its data and its keys. Gives what was left because it is not
@@ -78,7 +81,9 @@ pub(crate) fn destroy_and_report(
         // again is ended for good where its data is removed.
         halt(cluster, &nodes, Halt::AtOnce)?;
     }
-    let mut left = Vec::new();
+    // After the stop, which fails and leaves the sidecars alone if a node is out of reach.
+    let sidecars = removal::destroy(cluster, say)?;
+    let mut left = sidecars.files;
     for node in &nodes {
         say(&format!("{}: remove {}", node.name, node.data_dir.display()))?;
         left.extend(cluster.host.remove(&NodePaths::of(node))?);
@@ -95,7 +100,9 @@ pub(crate) fn destroy_and_report(
     };
     left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(unable)?);
     keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(unable)?;
-    Ok(Left { files: left, nodes: strays.iter().map(ToString::to_string).collect() })
+    left.retain(|path| Some(path) != sidecars.records.as_ref());
+    let nodes = strays.iter().map(ToString::to_string).collect();
+    Ok(Left { files: left, nodes, sidecars: sidecars.failures })
 }
 
 /// Fails unless the keys directory has none of our files, or its bundle or state names this

@@ -130,7 +130,7 @@ fn changed_since() -> Failure {
 }
 
 /// Several failures as one, with the first one's code.
-fn together(failures: Vec<Failure>) -> Option<Failure> {
+pub(crate) fn together(failures: Vec<Failure>) -> Option<Failure> {
     let code = failures.first()?.code;
     let join =
         |part: fn(&Failure) -> &str| failures.iter().map(part).collect::<Vec<_>>().join("\n");

@@ -22,6 +22,7 @@ use crate::controller::plan::facts::Facts;
 use crate::controller::plan::gather::facts;
 use crate::controller::plan::{Plan, plan};
 use crate::controller::program::Program;
+use crate::controller::sidecars::plan::SidecarPlan;
 use crate::wire::failure::{Code, Failure};
 use std::path::{Path, PathBuf};
 
@@ -40,6 +41,8 @@ pub(crate) struct ProgramChange {
     binary: PathBuf,
     /// The steps, to show before the operator confirms.
     pub(crate) preview: Plan,
+    /// The steps for the sidecars, which follow those for the nodes.
+    pub(crate) sidecars: SidecarPlan,
     /// Whether it replaces a program of which there is no copy to roll back to.
     pub(crate) is_irreversible: bool,
     /// The facts before the change.
@@ -74,10 +77,12 @@ impl ProgramChange {
         let before = facts(cluster)?;
         cluster.binary = Some(binary.clone());
         let with_program = facts(cluster);
+        let sidecars = SidecarPlan::of(cluster, None);
         cluster.binary = None;
+        let sidecars = sidecars?;
         let preview = plan(&cluster.inventory, &with_program?);
         let is_irreversible = !preview.is_empty() && !can_go_back(cluster, &before)?;
-        Ok(ProgramChange { direction, program, binary, preview, is_irreversible, before })
+        Ok(ProgramChange { direction, program, binary, preview, sidecars, is_irreversible, before })
     }
 
     /// What the journal records.

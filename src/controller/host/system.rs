@@ -54,8 +54,12 @@ pub fn version_path(version: &str, digest: &Digest) -> PathBuf {
 
 /// The account of the nodes, if there is one.
 pub fn account() -> Option<Account> {
+    account_named(ACCOUNT)
+}
+
+fn account_named(name: &str) -> Option<Account> {
     let number = |flag: &str| -> Option<u32> {
-        let output = Command::new("id").args([flag, ACCOUNT]).output().ok()?;
+        let output = Command::new("id").args([flag, name]).output().ok()?;
         String::from_utf8_lossy(&output.stdout).trim().parse().ok()
     };
     Some(Account { user: number("-u")?, group: number("-g")? })
@@ -88,7 +92,7 @@ pub fn prepare(paths: &NodePaths) -> io::Result<Account> {
     if let Some(parent) = paths.directory.parent() {
         make_public(parent)?;
     }
-    let account = make_account()?;
+    let account = make_account(ACCOUNT, STATE)?;
     for directory in [SETTINGS, STATE] {
         let_in(Path::new(directory), account)?;
     }
@@ -160,16 +164,17 @@ pub(in crate::controller) fn can_make_account() -> bool {
     Command::new("useradd").arg("--help").output().is_ok()
 }
 
-fn make_account() -> io::Result<Account> {
-    if let Some(account) = account() {
+/// Makes a system account with a group of the same name, unless it is there.
+pub(in crate::controller) fn make_account(name: &str, home: &str) -> io::Result<Account> {
+    if let Some(account) = account_named(name) {
         return Ok(account);
     }
     let mut command = Command::new("useradd");
-    command.args(["--system", "--user-group", "--no-create-home", "--home-dir", STATE]);
-    let output = command.args(["--shell", "/usr/sbin/nologin", ACCOUNT]).output()?;
-    account().ok_or_else(|| {
+    command.args(["--system", "--user-group", "--no-create-home", "--home-dir", home]);
+    let output = command.args(["--shell", "/usr/sbin/nologin", name]).output()?;
+    account_named(name).ok_or_else(|| {
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        io::Error::other(format!("cannot create the account {ACCOUNT}: {said}"))
+        io::Error::other(format!("cannot create the account {name}: {said}"))
     })
 }
 

@@ -129,8 +129,8 @@ WantedBy=multi-user.target
     )
 }
 
-/// The unit's restrictions on a node.
-const HARDENING: &str = "
+/// The unit's restrictions on a node, and on a sidecar.
+pub(in crate::controller) const HARDENING: &str = "
 NoNewPrivileges=yes
 CapabilityBoundingSet=
 AmbientCapabilities=

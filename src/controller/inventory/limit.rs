@@ -5,7 +5,8 @@
 //! takes away or keeps counts after all that adds, wherever it stands. A part that fits no node is
 //! an error: it is a slip, and what is left would be more than was meant.
 
-use super::{Inventory, NodeSpec};
+use super::sidecars::SidecarSpec;
+use super::{Inventory, load_sidecars};
 use crate::wire::failure::{Code, Failure};
 use std::collections::BTreeSet;
 
@@ -17,18 +18,31 @@ impl Inventory {
     ///
     /// When a part fits no node, or no node is left.
     pub fn matching(&self, pattern: &str) -> Result<BTreeSet<String>, Failure> {
+        self.matching_with(&[], pattern)
+    }
+
+    /// Like [`Inventory::matching`], among the hosts of nodes and of sidecars.
+    pub(crate) fn matching_hosts(&self, pattern: &str) -> Result<BTreeSet<String>, Failure> {
+        self.matching_with(&load_sidecars(self)?, pattern)
+    }
+
+    fn matching_with(
+        &self,
+        sidecars: &[SidecarSpec],
+        pattern: &str,
+    ) -> Result<BTreeSet<String>, Failure> {
         let parts = || pattern.split([',', ':']).map(str::trim).filter(|part| !part.is_empty());
         let is_filter = |part: &&str| part.starts_with(['!', '&']);
         let mut chosen = BTreeSet::new();
         // A pattern with only exclusions and intersections starts from all nodes.
         if parts().all(|part| is_filter(&part)) {
-            chosen.extend(self.fitting(ALL)?);
+            chosen.extend(self.fitting(sidecars, ALL)?);
         }
         for part in parts().filter(|part| !is_filter(part)) {
-            chosen.extend(self.fitting(part)?);
+            chosen.extend(self.fitting(sidecars, part)?);
         }
         for part in parts().filter(is_filter) {
-            let fitting = self.fitting(&part[1..])?;
+            let fitting = self.fitting(sidecars, &part[1..])?;
             let keeps = part.starts_with('&');
             chosen.retain(|name| fitting.contains(name) == keeps);
         }
@@ -40,14 +54,13 @@ impl Inventory {
         }
     }
 
-    fn fitting(&self, part: &str) -> Result<BTreeSet<String>, Failure> {
-        let fits = |node: &&NodeSpec| {
-            part == ALL
-                || glob(part, &node.name)
-                || node.groups.iter().any(|group| glob(part, group))
+    fn fitting(&self, sidecars: &[SidecarSpec], part: &str) -> Result<BTreeSet<String>, Failure> {
+        let fits = |(name, groups): &(&String, &BTreeSet<String>)| {
+            part == ALL || glob(part, name) || groups.iter().any(|group| glob(part, group))
         };
-        let found: BTreeSet<String> =
-            self.nodes.iter().filter(fits).map(|node| node.name.clone()).collect();
+        let nodes = self.nodes.iter().map(|node| (&node.name, &node.groups));
+        let hosts = nodes.chain(sidecars.iter().map(|sidecar| (&sidecar.name, &sidecar.groups)));
+        let found: BTreeSet<String> = hosts.filter(fits).map(|(name, _)| name.clone()).collect();
         if found.is_empty() {
             let names = self.nodes.iter().map(|node| node.name.as_str());
             let names = names.collect::<Vec<_>>().join(", ");

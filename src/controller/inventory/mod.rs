@@ -7,7 +7,8 @@
 //!   builds hosts with their variables, with `hosts`, `membership` and `names`.
 //! * Interpreting: `values` and [`scalars`] convert values; `access` and `pods` say how a host is
 //!   reached, `addresses` where its node listens, `people` which plain keys may log in, and
-//!   [`tuning`] which settings nodes get. `limit` selects nodes by a pattern.
+//!   [`tuning`] which settings nodes get, `sidecars` which hosts get a sidecar. `limit` selects
+//!   hosts by a pattern.
 //! * Writing: [`problem`] describes mistakes, [`init`] writes a first inventory, and [`settings`]
 //!   the settings file of a node.
 
@@ -25,6 +26,7 @@ mod pods;
 pub mod problem;
 pub mod scalars;
 pub mod settings;
+pub(crate) mod sidecars;
 pub mod tuning;
 mod values;
 pub use crate::files::yaml;
@@ -43,6 +45,7 @@ use groups::{Host, Sources, Tree};
 use names::{OURS, misspelt, nearest};
 use people::PEOPLE;
 use problem::{Fault, InventoryError, Problem};
+use sidecars::{SIDECARS, SidecarSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tuning::{SETTINGS, Tuning};
@@ -167,23 +170,7 @@ impl Inventory {
     /// # Errors
     /// Everything that is wrong with them.
     pub fn from_sources(sources: &Sources, state_home: &Path) -> Result<Inventory, InventoryError> {
-        let (tree, problems) = groups::read(sources);
-        let broken = !problems.is_empty();
-        let file = sources.file.clone();
-        let (state_home, notes) = (state_home.to_owned(), Vec::new());
-        let mut checker = Checker { file, problems, notes, state_home };
-        checker.spelling(&tree);
-        // With half of the file unread, whatever else is missing may be in the other half.
-        let cluster = if broken { None } else { checker.cluster(&tree) };
-        match cluster {
-            Some(inventory) if checker.problems.is_empty() => Ok(inventory),
-            _ => {
-                let mut problems = checker.problems;
-                problems.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
-                problems.dedup();
-                Err(InventoryError { problems })
-            }
-        }
+        read(sources, state_home).map(|(inventory, _sidecars)| inventory)
     }
 
     /// Whether its groups say which nodes have which roles.
@@ -196,6 +183,41 @@ impl Inventory {
     pub fn node(&self, name: &str) -> Option<&NodeSpec> {
         self.nodes.iter().find(|node| node.name == name)
     }
+}
+
+fn read(
+    sources: &Sources,
+    state_home: &Path,
+) -> Result<(Inventory, Vec<SidecarSpec>), InventoryError> {
+    let (tree, problems) = groups::read(sources);
+    let broken = !problems.is_empty();
+    let file = sources.file.clone();
+    let (state_home, notes) = (state_home.to_owned(), Vec::new());
+    let mut checker = Checker { file, problems, notes, state_home };
+    checker.spelling(&tree);
+    // With half of the file unread, whatever else is missing may be in the other half.
+    let cluster = if broken { None } else { checker.cluster(&tree) };
+    let sidecars = cluster.as_ref().map(|inventory| checker.sidecars(&tree, &inventory.cluster));
+    match cluster.zip(sidecars) {
+        Some(both) if checker.problems.is_empty() => Ok(both),
+        _ => {
+            let mut problems = checker.problems;
+            problems.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
+            problems.dedup();
+            Err(InventoryError { problems })
+        }
+    }
+}
+
+/// The sidecars of an inventory. Its files are read again, because a new field in [`Inventory`]
+/// would break programs that build one. An inventory that is not a plain file has none.
+pub(crate) fn load_sidecars(inventory: &Inventory) -> Result<Vec<SidecarSpec>, InventoryError> {
+    if !inventory.file.is_file() {
+        return Ok(Vec::new());
+    }
+    let sources = files::gather(&inventory.file);
+    let sources = sources.map_err(|problem| InventoryError { problems: vec![*problem] })?;
+    read(&sources, &state_directory()).map(|(_inventory, sidecars)| sidecars)
 }
 
 /// Where programs keep what must survive: `$XDG_STATE_HOME`, else `~/.local/state`.
@@ -244,20 +266,23 @@ impl Checker {
     /// Names that are nearly those of variables or groups that count here.
     fn spelling(&mut self, tree: &Tree) {
         let ansibles: Vec<&str> = access::used().collect();
+        // Names that only look like those of sidecars are the user's own, as in earlier releases.
+        let variables = [&VARIABLES[..], &sidecars::VARIABLES].concat();
+        let groups = [&GROUPS[..], &[SIDECARS]].concat();
         for (name, file, line) in &tree.given {
             let meant = misspelt(name, &VARIABLES).or_else(|| misspelt(name, &ansibles));
-            let is_unknown = name.starts_with(OURS) && !VARIABLES.contains(&name.as_str());
+            let is_unknown = name.starts_with(OURS) && !variables.contains(&name.as_str());
             if meant.is_some() || is_unknown {
-                let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &VARIABLES));
+                let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &variables));
                 let fault = Fault::UnknownVariable { name: name.clone(), nearest };
                 self.problem((file.clone(), *line), fault);
             }
         }
         for (name, line) in &tree.groups {
             let meant = misspelt(name, &GROUPS);
-            let is_unknown = name.starts_with(OURS) && !GROUPS.contains(&name.as_str());
+            let is_unknown = name.starts_with(OURS) && !groups.contains(&name.as_str());
             if meant.is_some() || is_unknown {
-                let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &GROUPS));
+                let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &groups));
                 let fault = Fault::UnknownGroup { name: name.clone(), nearest };
                 self.problem((self.file.clone(), *line), fault);
             }
@@ -518,9 +543,11 @@ impl Checker {
     }
 }
 
-/// Whether a host belongs to a cluster of ours: anything of ours is said about it.
+/// Whether a host is a node: a variable or a group of nodes applies to it. The host of a sidecar
+/// gets such variables from `all`, so of these only its id counts.
 fn is_ours(host: &Host) -> bool {
-    host.variables.keys().any(|name| VARIABLES.contains(&name.as_str()))
+    let counting = if host.groups.contains(SIDECARS) { &["paxos_id"][..] } else { &VARIABLES };
+    host.variables.keys().any(|name| counting.contains(&name.as_str()))
         || host.groups.iter().any(|group| GROUPS.contains(&group.as_str()))
 }
 

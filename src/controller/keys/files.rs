@@ -74,7 +74,7 @@ pub(crate) fn parse_public(path: &Path, line: &str) -> Result<PublicKey, KeysErr
         .map_err(|error| KeysError::malformed(path, format!("no public key: {error}")))
 }
 
-pub(super) fn read_certificate(path: &Path) -> Result<Option<Certificate>, KeysError> {
+pub(crate) fn read_certificate(path: &Path) -> Result<Option<Certificate>, KeysError> {
     let parse = |text: String| {
         Certificate::from_openssh(text.trim())
             .map_err(|error| KeysError::malformed(path, format!("no certificate: {error}")))
@@ -82,7 +82,7 @@ pub(super) fn read_certificate(path: &Path) -> Result<Option<Certificate>, KeysE
     read_optional(path)?.map(parse).transpose()
 }
 
-pub(super) fn make_directory(path: &Path) -> Result<(), KeysError> {
+pub(crate) fn make_directory(path: &Path) -> Result<(), KeysError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(KeysError::file("make the directory", path))
 }

@@ -9,6 +9,7 @@
 //! people/NAME     NAME.pub  NAME-cert.pub
 //! nodes/NAME/     node_key.pub  host-cert.pub  peer-cert.pub     public halves only
 //! people/NAME.ssh_config              how OpenSSH reaches the nodes as NAME
+//! sidecars/NAME.yaml                  where the sidecar of a host was installed
 //! serial  issued  revoked  lock       next serial; certificates; revocations; the holder's pid
 //! .gitignore                          keeps all of it out of a repository
 //! ```
@@ -273,7 +274,7 @@ fn incomplete(directory: &Path, missing: &'static str) -> KeysError {
 }
 
 /// Whether a certificate is valid now, and for this much longer.
-fn is_valid_for(certificate: &Certificate, now: SystemTime, left: Duration) -> bool {
+pub(super) fn is_valid_for(certificate: &Certificate, now: SystemTime, left: Duration) -> bool {
     has_begun(certificate, now) && has_left(certificate, now, left)
 }
 
@@ -287,7 +288,7 @@ fn has_left(certificate: &Certificate, now: SystemTime, left: Duration) -> bool 
 }
 
 /// When a certificate has no more than this left; none if that time cannot be expressed.
-fn time_with_left(certificate: &Certificate, left: Duration) -> Option<SystemTime> {
+pub(super) fn time_with_left(certificate: &Certificate, left: Duration) -> Option<SystemTime> {
     UNIX_EPOCH.checked_add(Duration::from_secs(certificate.valid_before()))?.checked_sub(left)
 }
 

@@ -10,7 +10,7 @@
 //! there already is not sent.
 
 use super::remote_process::RemoteProcess;
-use crate::controller::host::agent_call::{AGENT, Digest};
+use crate::controller::host::agent_call::Digest;
 use crate::controller::host::connect_error::ConnectError;
 use crate::controller::host::executable::{ELF_HEADER_BYTES, hex, misfit};
 use crate::controller::host::login::Login;
@@ -261,9 +261,13 @@ impl Bootstrap {
         }
     }
 
-    /// Turns the shell into the agent.
-    pub(super) fn become_agent(mut self, executable: &Path) -> Result<RemoteProcess, ConnectError> {
-        let words = format!("run {AGENT} - {}\n", executable.display());
+    /// Turns the shell into the agent that this hidden word starts.
+    pub(super) fn become_agent(
+        mut self,
+        executable: &Path,
+        word: &str,
+    ) -> Result<RemoteProcess, ConnectError> {
+        let words = format!("run {word} - {}\n", executable.display());
         self.ssh.home = Some(self.machine.home).filter(|home| home.is_absolute());
         match self.ssh.send(words.as_bytes()) {
             Ok(()) => Ok(self.ssh),

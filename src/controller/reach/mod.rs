@@ -9,5 +9,5 @@ pub mod bootstrap;
 pub mod host_pool;
 pub mod pod_host;
 pub mod remote;
-mod remote_process;
-mod session;
+pub(super) mod remote_process;
+pub(super) mod session;

@@ -5,7 +5,10 @@ use crate::controller::host::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL
 use crate::controller::host::login::{Login, SSH};
 use crate::controller::host::pipe::{Complaints, Inlet};
 use crate::controller::host::pod::{KUBECTL, Pod};
+use crate::wire::agent_frame::{read_frame, write_frame};
 use rustix::process::{Pid, Signal, kill_process};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::{ChildStdin, Command, Stdio};
@@ -109,6 +112,18 @@ impl RemoteProcess {
             Err(_) if begun.elapsed() >= limit => Err(io::ErrorKind::TimedOut.into()),
             sent => sent,
         }
+    }
+
+    /// Sends a call to an agent and reads its answer, both within this time.
+    pub(crate) fn exchange<A: DeserializeOwned>(
+        &mut self,
+        call: &impl Serialize,
+        limit: Duration,
+    ) -> io::Result<A> {
+        let (deadline, mut frame) = (Instant::now() + limit, Vec::new());
+        write_frame(&mut frame, call)?;
+        self.send_within(&frame, limit)?;
+        read_frame(|into| self.output.read_exact(into, deadline))
     }
 
     /// Whether the process succeeded, once its output has ended.

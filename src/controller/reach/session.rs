@@ -3,7 +3,7 @@
 
 use super::bootstrap::{Bootstrap, unreadable};
 use super::remote_process::{Destination, RemoteProcess};
-use crate::controller::host::agent_call::{Answer, Call, Hello, PROTOCOL};
+use crate::controller::host::agent_call::{AGENT, Answer, Call, Hello, PROTOCOL};
 use crate::controller::host::connect_error::ConnectError;
 use crate::controller::host::executable::checked;
 use crate::controller::host::login::Login;
@@ -11,7 +11,7 @@ use crate::controller::host::pod::Pod;
 use crate::controller::host::{HostError, Layout, NodePaths, system};
 use crate::controller::wait::poll_until;
 use crate::controller::watch::Watched;
-use crate::wire::agent_frame::{read_frame, write_frame};
+use crate::wire::agent_frame::read_frame;
 use rand::RngExt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,9 @@ impl Session {
         agents: &[PathBuf],
     ) -> Result<Session, ConnectError> {
         match target {
-            Destination::Host(login) => Session::over_ssh(login, paths, agents),
+            Destination::Host(login) => {
+                Session::over_ssh(login, paths.layout == Layout::Own, agents, AGENT)
+            }
             Destination::Pod(pod) => Session::in_pod(pod),
         }
     }
@@ -59,15 +61,16 @@ impl Session {
         Ok(Session::Agent(greet(RemoteProcess::at_pod(pod, &pod.agent())?)??))
     }
 
-    fn over_ssh(
+    /// Logs in, and starts the first of `agents` that is there with the hidden `word`.
+    pub(crate) fn over_ssh(
         login: &Login,
-        paths: &NodePaths,
+        private: bool,
         agents: &[PathBuf],
+        word: &str,
     ) -> Result<Session, ConnectError> {
-        let private = paths.layout == Layout::Own;
         let mut bootstrap = log_in(login, private, agents)?;
         if let Some(executable) = bootstrap.found.take() {
-            match greet(bootstrap.become_agent(&executable)?)? {
+            match greet(bootstrap.become_agent(&executable, word)?)? {
                 Ok(agent) => return Ok(Session::Agent(agent)),
                 // A file that cannot run, because it is truncated or for another machine, counts as
                 // missing. The next deployment replaces it.
@@ -99,18 +102,34 @@ impl Session {
             Layout::Own | Layout::Image => paths.executable(),
             Layout::System { .. } => system::version_path(&version, &digest),
         };
+        let sent = |sent, total| watched.sent(&paths.node, sent, total);
+        let private = paths.layout == Layout::Own;
+        Session::put(session, login, private, source, &executable, AGENT, sent)?;
+        Ok(executable)
+    }
+
+    /// Sends the file `source` to the path `executable`, and starts it with the hidden `word`.
+    pub(crate) fn put(
+        session: &mut Option<Session>,
+        login: &Login,
+        private: bool,
+        source: &Path,
+        executable: &Path,
+        word: &str,
+        sent: impl Fn(u64, u64),
+    ) -> Result<(), ConnectError> {
+        let (digest, _version) = checked(source).map_err(|error| unreadable(source, &error))?;
         let mut bootstrap = match session.take() {
             Some(Session::Bare(bootstrap)) => *bootstrap,
             older => {
                 // The old connection first: the new one would share it, and end with it.
                 drop(older);
-                Bootstrap::open(login, paths.layout == Layout::Own, &[])?
+                Bootstrap::open(login, private, &[])?
             }
         };
-        let sent = |sent, total| watched.sent(&paths.node, sent, total);
-        bootstrap.put(source, &digest, &executable, sent)?;
-        *session = Some(Session::Agent(greet(bootstrap.become_agent(&executable)?)??));
-        Ok(executable)
+        bootstrap.put(source, &digest, executable, sent)?;
+        *session = Some(Session::Agent(greet(bootstrap.become_agent(executable, word)?)??));
+        Ok(())
     }
 
     /// Sends a call to the agent; none if there is no agent. A failed connection is closed.
@@ -128,12 +147,8 @@ impl Session {
             | Call::Status(_) => LOOK_LIMIT,
             _ => CALL_LIMIT,
         };
-        let deadline = Instant::now() + limit;
-        let mut frame = Vec::new();
         let resolved = agent.home.as_deref().and_then(|home| call.resolved(home));
-        let sent = write_frame(&mut frame, resolved.as_ref().unwrap_or(call))
-            .and_then(|()| agent.send_within(&frame, limit));
-        let answer = sent.and_then(|()| read_frame(|into| agent.output.read_exact(into, deadline)));
+        let answer = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
         let (paths, what) = call.subject();
         match answer {
             Ok(Answer::Failed { what, reason, hint }) => {

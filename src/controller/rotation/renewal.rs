@@ -17,6 +17,7 @@ use crate::controller::keys::certified::Certified;
 use crate::controller::keys::{ClusterKeys, KeysError, OPERATOR};
 use crate::controller::kubernetes::ApplicationSecret;
 use crate::controller::plan::step::{CaAction, Step};
+use crate::controller::sidecars;
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::failure::Failure;
 use std::collections::BTreeSet;
@@ -129,18 +130,36 @@ impl KeyManager<'_> {
         let (delivered, unreached) = self.bring_where_possible(issuer.keys(), say)?;
         missed.extend(unreached);
         missed.extend(self.put_secrets(issuer.keys(), &wanted.secrets, say)?);
+        let sidecars = sidecars::renewal::renew(self.cluster, &issuer, say)?;
+        missed.extend(sidecars.missed.into_iter().map(|(name, why)| Missed { name, why }));
 
         // Each once, with the first reason.
         let mut names = BTreeSet::new();
         missed.retain(|one| names.insert(one.name.clone()));
-        let mut renewed = [certified.nodes, certified.people].concat();
+        let mut renewed = [certified.nodes, certified.people, sidecars.renewed].concat();
         renewed.retain(|name| !names.contains(name));
         let next_due = if missed.is_empty() {
-            issuer.keys().first_due(&self.cluster.inventory.nodes, &wanted.people())?
+            let first = issuer.keys().first_due(&self.cluster.inventory.nodes, &wanted.people())?;
+            first.into_iter().chain(sidecars.next_due).min()
         } else {
             Some(now)
         };
         Ok(Renewal { renewed, missed, delivered, next_due })
+    }
+
+    /// Delivers to the sidecars what a command has changed for them, once the nodes have it.
+    pub(crate) fn deliver_to_sidecars(&self, say: Progress<'_>) -> Result<(), Failure> {
+        if !sidecars::renewal::are_deployed(self.cluster) {
+            return Ok(());
+        }
+        let issuer = self.bundle_issuer()?;
+        let missed = sidecars::renewal::deliver(self.cluster, &issuer, self.left_out, say)?;
+        if missed.is_empty() {
+            return Ok(());
+        }
+        let reasons = missed.into_iter().map(|(_, why)| (why.message, why.hint)).collect();
+        let message = "the nodes have the new keys, but not every sidecar";
+        Err(unfinished(message, reasons, "then deliver them: paxos-ctl keys renew"))
     }
 
     /// Puts the newest certificates into Secrets, where it can. Returns the applications whose

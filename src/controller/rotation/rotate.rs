@@ -30,6 +30,7 @@ use crate::controller::keys::ca_stages::Phase;
 use crate::controller::keys::certified::Certified;
 use crate::controller::keys::issuer::Issuer;
 use crate::controller::plan::step::{CaAction, Step};
+use crate::controller::sidecars;
 use crate::controller::status::observe::{ASK_LIMIT, leader};
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::failure::{Code, Failure};
@@ -246,6 +247,10 @@ impl KeyManager<'_> {
                         let brought = self.bring(issuer.keys(), say);
                         delivered = brought.map_err(|failure| certified.beside(failure))?;
                         certified.must_be_all()?;
+                        // Before the next stage needs it. A sidecar must not hold up the nodes:
+                        // the command tries again at its end, and then reports it.
+                        let _missed =
+                            sidecars::renewal::deliver(self.cluster, issuer, self.left_out, say)?;
                     }
                     CaAction::Switch(_) => issuer.switch(role)?,
                     CaAction::Return(_) => issuer.go_back(role)?,

@@ -1,0 +1,125 @@
+# shellcheck shell=bash
+# Sidecars on hosts, from the first deployment to the cluster's end: beside a node (h1), without
+# root (h2), and on a host that has no node and serves etcd's port to one group (h3). Part of
+# scripts/testbed.
+
+readonly SIDECAR_UNIT=paxos-sidecar@testbed.service
+
+# sidecar_inventory HOST…: one node, and the sidecars of these hosts.
+sidecar_inventory() {
+    local name more
+    printf 'all:\n  vars:\n    paxos_cluster: testbed\n    ansible_become: true\n'
+    printf '    ansible_ssh_common_args: -F %s/operator/ssh_config\n' "$PLACE"
+    printf '  hosts:\n    h1: {paxos_id: 1, paxos_address: %s}\n' "$(address h1)"
+    printf 'paxos_sidecars:\n  vars: {paxos_sidecar_rights: "write:/service/"}\n  hosts:\n'
+    for name in "$@"; do
+        case $name in
+        h2) more='ansible_become: false, paxos_sidecar_dir: /srv/sidecars' ;;
+        h3) more='paxos_sidecar_etcd_port: 2379, paxos_sidecar_group: ops' ;;
+        *) more='' ;;
+        esac
+        printf '    %s: {%s}\n' "$name" "$more"
+    done
+}
+
+# through_sidecar HOST WORDS…: the account `ops` there runs `paxos WORDS…`. On h1 only root may.
+through_sidecar() {
+    local sudo='' program=/opt/paxos-sidecar/testbed sockets=/run/paxos-sidecar/testbed
+    [ "$1" != h1 ] || sudo=sudo
+    if [ "$1" = h2 ]; then program=/srv/sidecars/testbed/sidecar@h2 sockets=$program; fi
+    at "$1" "$sudo $program/paxos --socket $sockets/paxos.sock ${*:2}"
+}
+
+# sidecars_serve VERSION HOST…: each is ready within a few seconds, with this version, and writes.
+sidecars_serve() {
+    local name tries=0 status=$PLACE/operator/status.txt
+    for name in "${@:2}"; do
+        until grep -qE "^$name +[0-9]+ +ready +$1 " <<<"$(ctl status | tee "$status")"; do
+            tries=$((tries + 1))
+            [ $tries -lt 20 ] || fail "the sidecar of $name is not ready: $(cat "$status")"
+            sleep 0.5
+        done
+        expect 0 through_sidecar "$name" put "/service/$name" "$1"
+    done
+}
+
+# sidecar_is_private: on h3 its key is for itself, and its token and sockets for the group `ops`.
+sidecar_is_private() {
+    # shellcheck disable=SC2016
+    on h3 '
+        fail() { echo "$*" >&2; exit 1; }
+        as() { setpriv --reuid "$1" --regid "$(id -g "$1")" --clear-groups "${@:2}"; }
+        cd /etc/paxos-sidecar/testbed
+        as ops test -r token || fail "the group cannot read the token"
+        ! as nobody test -r token || fail "every user can read the token"
+        ! as ops test -r key || fail "the group can read the key"
+        as ops test -w /run/paxos-sidecar/testbed/etcd.sock || fail "the group has no socket"
+        ! as nobody test -w /run/paxos-sidecar/testbed/etcd.sock || fail "every user has a socket"
+        exec 3<>/dev/tcp/127.0.0.1/2379
+    ' || fail "the sidecar of h3 is open to the wrong users"
+}
+
+# sidecar_is_a_unit: that of h3 is confined, and comes back after a crash and with its host.
+sidecar_is_a_unit() {
+    # shellcheck disable=SC2016
+    on h3 '
+        systemd-analyze verify "$1"
+        systemd-analyze security --threshold="$2" "$1" | tail -n 1
+        [ "${PIPESTATUS[0]}" = 0 ]
+        [ "$(stat -c %U "/proc/$(systemctl show -P MainPID "$1")")" = paxos-sidecar ]
+        systemctl kill --signal=KILL "$1"
+    ' $SIDECAR_UNIT "$EXPOSURE_MAX" || fail "the unit of h3 is not confined"
+    sidecars_serve "$FIRST" h3
+    log_out h3
+    kill -KILL "$(cat "$PLACE/machines/h3/pid")"
+    say "a host is down: nodes are deployed, and its sidecar is reported"
+    expect 0 ctl stop h1
+    expect 1 ctl deploy --yes
+    expect 0 node h1 paxos get /service/h3
+    boot h3
+    awake h3 operator
+    sidecars_serve "$FIRST" h1 h3
+}
+
+no_sidecar_left() {
+    # shellcheck disable=SC2016
+    on "$1" '
+        for path in /{opt,etc,run}/paxos-sidecar /srv/sidecars/* \
+            /etc/systemd/system/{,*/}paxos-sidecar*; do
+            [ ! -e "$path" ] && [ ! -L "$path" ] || { echo "$path is left" >&2; exit 1; }
+        done
+        ! ls -l /proc/*/exe 2>/dev/null | grep sidecar
+    ' || fail "something of a sidecar is left on $1"
+}
+
+sidecars() {
+    local INVENTORY=$PLACE/operator/sidecars.yaml name
+    second_version
+    say "a node and three sidecars are deployed, and a second deployment has nothing to do"
+    on h2 'install -d -o ops /srv/sidecars'
+    sidecar_inventory h1 h2 h3 >"$INVENTORY"
+    expect 2 ctl plan
+    expect 0 ctl deploy --yes
+    expect 0 ctl plan
+    sidecars_serve "$FIRST" h1 h2 h3
+    cat "$PLACE/operator/status.txt"
+    expect 77 through_sidecar h3 put /other value
+    sidecar_is_private
+    if [ "$INIT" = systemd ]; then sidecar_is_a_unit; fi
+    say "sidecars get a new operator CA, and then another version"
+    expect 0 ctl keys rotate --ca operator
+    sidecars_serve "$FIRST" h1 h2 h3
+    expect 0 ctl upgrade --binary "$PLACE/operator/second" --yes
+    sidecars_serve "$SECOND" h1 h2 h3
+    say "a host leaves the group, and keeps its node"
+    sidecar_inventory h2 h3 >"$INVENTORY"
+    expect 0 ctl deploy --yes
+    no_sidecar_left h1
+    grep -q 'sidecar@h1.* revoked ' <<<"$(ctl keys list)" || fail "the key of h1 is not revoked"
+    expect 0 ctl plan
+    expect 0 through_sidecar h3 get /service/h1
+    say "destroy removes the sidecars"
+    expect 0 ctl destroy --confirm testbed
+    for name in h2 h3; do no_sidecar_left "$name"; done
+    say "all held for sidecars"
+}

@@ -1,0 +1,273 @@
+//! The hosts of the group `paxos_sidecars`, and what the inventory says about their sidecars.
+//!
+//! The group and its variables begin with `paxos_`, which earlier releases refuse for unknown
+//! names. So no inventory of theirs gets a sidecar by accident.
+
+use super::Checker;
+use super::access::Access;
+use super::groups::{Host, Tree};
+use super::problem::Fault;
+use crate::controller::host::Layout;
+use crate::controller::host::connection::Connection;
+use crate::paxos::members::change::is_node_name;
+use crate::transport::pki::identity::is_person_name;
+use crate::transport::pki::rights::Rights;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+/// The group whose hosts get a sidecar.
+pub(crate) const SIDECARS: &str = "paxos_sidecars";
+
+const RIGHTS: &str = "paxos_sidecar_rights";
+const ETCD_PORT: &str = "paxos_sidecar_etcd_port";
+const ETCD_AUTH: &str = "paxos_sidecar_etcd_auth";
+const GROUP: &str = "paxos_sidecar_group";
+const HTTP: &str = "paxos_sidecar_http";
+const DIRECTORY: &str = "paxos_sidecar_dir";
+
+/// The variables of a sidecar. They have no effect on a host outside of the group.
+pub(super) const VARIABLES: [&str; 6] = [RIGHTS, ETCD_PORT, ETCD_AUTH, GROUP, HTTP, DIRECTORY];
+
+/// A sidecar has no capabilities, so it cannot listen below this port.
+const PORT_MIN: u16 = 1024;
+
+/// One sidecar as the inventory wants it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SidecarSpec {
+    /// The name of its host in the inventory.
+    pub(crate) name: String,
+    pub(crate) connection: Connection,
+    /// The directory with all its files, where it is installed without root.
+    pub(crate) directory: Option<PathBuf>,
+    pub(crate) rights: Rights,
+    /// The port of 127.0.0.1 for etcd's API.
+    pub(crate) etcd_port: Option<u16>,
+    /// Whether that port needs no token.
+    pub(crate) is_open: bool,
+    /// The Unix group that may use the sockets and read the token, if not the sidecar's own.
+    pub(crate) unix_group: Option<String>,
+    /// Where it serves health and metrics.
+    pub(crate) http: Option<SocketAddr>,
+    /// The executable to install instead of the cluster's.
+    pub(crate) binary: Option<PathBuf>,
+    /// The groups of the inventory that its host is in.
+    pub(crate) groups: BTreeSet<String>,
+}
+
+/// The name in the certificate of a host's sidecar.
+pub(crate) fn key_name(host: &str) -> String {
+    format!("sidecar@{host}")
+}
+
+impl Checker {
+    pub(super) fn sidecars(&mut self, tree: &Tree, cluster: &str) -> Vec<SidecarSpec> {
+        let known = self.problems.len();
+        let mut system_wide = BTreeMap::new();
+        let mut sidecars = Vec::new();
+        for host in tree.hosts.iter().filter(|host| host.groups.contains(SIDECARS)) {
+            let Some(sidecar) = self.sidecar(host, cluster) else { continue };
+            if sidecar.directory.is_none()
+                && let Some(first) = system_wide.insert(sidecar.connection.clone(), &host.name)
+            {
+                let value = format!("{first} and {}", host.name);
+                let wanted = "different machines: root installs one sidecar for each cluster";
+                self.misfit((self.file.clone(), host.line), SIDECARS, value, wanted);
+            }
+            sidecars.push(sidecar);
+        }
+        // A host may be a node as well, and hosts share the variables of their groups.
+        for problem in self.problems.split_off(known) {
+            if !self.problems.contains(&problem) {
+                self.problems.push(problem);
+            }
+        }
+        sidecars
+    }
+
+    fn sidecar(&mut self, host: &Host, cluster: &str) -> Option<SidecarSpec> {
+        self.must_be_nameable(host, cluster);
+        let Access { connection, layout, .. } = self.access(host, cluster);
+        let directory = self.sidecar_directory(host, cluster, &connection, &layout);
+        let port = self.number(host, ETCD_PORT, PORT_MIN.into()..=65_535, "a port, 1024 to 65535");
+        let is_open = self.parsed(host, ETCD_AUTH, "token or none", |text| match text {
+            "token" => Some(false),
+            "none" => Some(true),
+            _ => None,
+        });
+        let unix_group = if directory.is_some() {
+            let wanted = "left out: without root, only the user who logs in may use the sidecar";
+            self.parsed(host, GROUP, wanted, |_text| None)
+        } else {
+            self.parsed(host, GROUP, "the name of a group on the host", |text| {
+                is_unix_name(text).then(|| text.to_owned())
+            })
+        };
+        let wanted = "IP:PORT or a port of 127.0.0.1, from 1024 on; or off";
+        let http = self.parsed(host, HTTP, wanted, http_address).flatten();
+        if !host.variables.contains_key(RIGHTS) {
+            self.missing(host, RIGHTS, "say what its applications may do, such as write:/service/");
+        }
+        let wanted = "rights separated by commas, such as read,write:/app/ or write,compact";
+        Some(SidecarSpec {
+            name: host.name.clone(),
+            binary: self.path(host, "paxos_binary", true).map(|(path, _)| path),
+            rights: self.parsed(host, RIGHTS, wanted, |text| text.parse().ok())?,
+            connection,
+            directory,
+            etcd_port: port.and_then(|(port, _)| u16::try_from(port).ok()),
+            is_open: is_open.unwrap_or(false),
+            unix_group,
+            http,
+            groups: host.groups.clone(),
+        })
+    }
+
+    /// The names of the host and the cluster become part of paths and of a certificate.
+    fn must_be_nameable(&mut self, host: &Host, cluster: &str) {
+        let here = (self.file.clone(), host.line);
+        if !is_node_name(&host.name) || !is_person_name(&key_name(&host.name)) {
+            let wanted = "a name of at most 56 small letters, digits and . _ -";
+            self.misfit(here.clone(), "the host of a sidecar", host.name.clone(), wanted);
+        }
+        if cluster == "sidecar" {
+            let wanted = "another name: its nodes and all sidecars would share /run/paxos-sidecar";
+            self.misfit(here, "paxos_cluster", cluster.to_owned(), wanted);
+        }
+        let wanted = "the cluster of this inventory's nodes";
+        self.parsed(host, "paxos_cluster", wanted, |text| (text == cluster).then_some(()));
+    }
+
+    /// None where root installs the sidecar.
+    fn sidecar_directory(
+        &mut self,
+        host: &Host,
+        cluster: &str,
+        connection: &Connection,
+        layout: &Layout,
+    ) -> Option<PathBuf> {
+        let given = self.path(host, DIRECTORY, *connection == Connection::Local);
+        let base = match (connection, given) {
+            (Connection::Kubectl(_), _) => {
+                let wanted = "local or ssh for a sidecar; a pod gets one from its manifest";
+                let at = (self.file.clone(), host.line);
+                self.misfit(at, "ansible_connection", connection.to_string(), wanted);
+                return None;
+            }
+            (Connection::Local, None) => self.state_home.join("paxos"),
+            (Connection::Local, Some((path, _))) => path,
+            (Connection::Ssh(login), Some((path, at))) => {
+                if login.becomes_root || login.user.as_deref() == Some("root") {
+                    let wanted = "left out where root installs";
+                    self.misfit(at, DIRECTORY, path.display().to_string(), wanted);
+                } else if !path.is_absolute() {
+                    self.misfit(at, DIRECTORY, path.display().to_string(), "an absolute path");
+                }
+                path
+            }
+            (Connection::Ssh(_), None) => {
+                if *layout == Layout::Own && !host.variables.contains_key(DIRECTORY) {
+                    self.missing(host, DIRECTORY, "without root, name a directory of the user");
+                }
+                return None;
+            }
+        };
+        // A folder of its own, so that no file of the user or of a node is ever replaced.
+        Some(base.join(cluster).join(key_name(&host.name)))
+    }
+
+    /// The value of a variable, if it is set and `parse` accepts it.
+    fn parsed<T>(
+        &mut self,
+        host: &Host,
+        variable: &str,
+        wanted: &'static str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<T> {
+        let (value, at) = self.text(host, variable)?;
+        let parsed = parse(&value);
+        if parsed.is_none() {
+            self.problem(at, Fault::Value { variable: variable.to_owned(), value, wanted });
+        }
+        parsed
+    }
+}
+
+/// Whether useradd and systemd both accept this name.
+fn is_unix_name(text: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
+    text.len() < 32
+        && text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && text.chars().all(is_plain)
+}
+
+/// The inner none is `off`.
+fn http_address(text: &str) -> Option<Option<SocketAddr>> {
+    if text == "off" {
+        return Some(None);
+    }
+    let local = text.parse().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+    let address: SocketAddr = local.ok().or_else(|| text.parse().ok())?;
+    (address.port() >= PORT_MIN).then_some(Some(address))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Inventory, Sources, read};
+    use super::*;
+    use std::path::Path;
+
+    fn with(groups: &str) -> Result<(Inventory, Vec<SidecarSpec>), String> {
+        let text = format!(
+            "all:\n  vars: {{paxos_cluster: c}}\n  hosts:\n    n1: {{paxos_id: 1}}\n  \
+             children:\n    {groups}\n"
+        );
+        let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
+        read(&sources, Path::new("/state")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_host_of_the_group_is_a_node_only_with_an_id() {
+        let group = "paxos_sidecars: {vars: {paxos_sidecar_rights: read}, hosts: {n1: {}, db1: \
+                     {paxos_sidecar_etcd_port: 2379}, me: {ansible_connection: local}}}";
+        let (inventory, sidecars) = with(group).unwrap();
+        assert_eq!(inventory.nodes.len(), 1);
+        let [n1, db1, me] = &sidecars[..] else { panic!("{sidecars:?}") };
+        assert_eq!((n1.etcd_port, n1.http, &n1.directory), (None, None, &None));
+        assert_eq!((db1.etcd_port, db1.is_open), (Some(2379), false));
+        assert_eq!(me.directory, Some("/state/paxos/c/sidecar@me".into()));
+    }
+
+    #[test]
+    fn groups_that_earlier_releases_accept_get_no_sidecars() {
+        for name in ["sidecars", "paxos-sidecars", "Paxos_Sidecars"] {
+            let (inventory, sidecars) = with(&format!("{name}: {{hosts: {{n1: {{}}}}}}")).unwrap();
+            assert_eq!((inventory.nodes.len(), sidecars), (1, vec![]), "{name}");
+        }
+    }
+
+    #[test]
+    fn mistakes_are_refused_with_their_line() {
+        for (variables, message) in [
+            ("paxos_sidecar_etcd_port: 80", "a port, 1024 to 65535"),
+            ("paxos_sidecar_etcd_auth: false", "token or none"),
+            ("paxos_sidecar_group: \"a\\nUser=root\"", "the name of a group"),
+            ("paxos_sidecar_group: app, ansible_connection: local", "without root"),
+            ("paxos_sidecar_http: db1", "IP:PORT"),
+            ("paxos_sidecar_dir: ~/x", "an absolute path"),
+            ("paxos_sidecar_dir: /x, ansible_become: true", "where root installs"),
+            ("paxos_data_dir: /x", "paxos_sidecar_dir"),
+            ("paxos_cluster: other", "the cluster of this inventory"),
+            ("paxos_sidecar_right: read", "did you mean paxos_sidecar_rights?"),
+            ("ansible_connection: kubectl", "its manifest"),
+        ] {
+            let host = format!("{{paxos_sidecar_rights: read, {variables}}}");
+            let error = with(&format!("paxos_sidecars: {{hosts: {{db1: {host}}}}}")).unwrap_err();
+            assert!(error.contains(message) && error.contains("i.yaml:6"), "{error}");
+        }
+        for host in ["{}", "{paxos_sidecar_rights: all}"] {
+            let error = with(&format!("paxos_sidecars: {{hosts: {{db1: {host}}}}}")).unwrap_err();
+            assert!(error.contains(RIGHTS), "{error}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The requests of the controller to the agent on a sidecar's host, and their answers.
+//!
+//! The two may be of different versions, so new fields need a default.
+
+use super::place::Place;
+use super::report::Report;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The hidden word that makes the program the agent for a sidecar.
+pub(crate) const AGENT: &str = "become-sidecar-agent";
+
+/// The hidden word that makes the program a sidecar under our own supervisor.
+pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
+
+/// Texts by the names of their files.
+pub(super) type Files = BTreeMap<String, String>;
+
+/// A request. Its answer is a [`Found`] or a failure.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Call {
+    pub(super) place: Place,
+    /// A sidecar that has another owner than one of these is left alone.
+    pub(super) owners: Vec<String>,
+    pub(super) action: Action,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Action {
+    /// Changes nothing. With a setup, also compares that and the program.
+    Look(Option<Setup>),
+    /// Makes the account, the directories and the key, unless they are there.
+    Prepare { owner: String },
+    /// Writes files. With `reload`, waits until a running sidecar uses them.
+    Install { files: Files, reload: bool },
+    /// Starts or restarts the sidecar, and waits until it has reached a node.
+    Start(Setup),
+    /// Stops it and deletes its files.
+    Remove,
+}
+
+/// All that changes only with a restart.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Setup {
+    /// The text of the settings file.
+    pub(super) settings: String,
+    /// The group of the sockets and the token, if not the sidecar's own.
+    pub(super) group: Option<String>,
+    pub(super) needs_token: bool,
+}
+
+/// What is on the host. An action fills in only the fields that it is about.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Found {
+    /// The public line of its key.
+    pub(super) key: Option<String>,
+    /// Its ssh_config, known_hosts and certificate.
+    pub(super) files: Files,
+    /// SHA-256 of the installed program, in hexadecimal.
+    pub(super) program: Option<String>,
+    pub(super) pid: Option<u32>,
+    /// Whether it runs the installed program with the setup that was asked about.
+    pub(super) is_current: bool,
+    /// None if it does not answer.
+    pub(super) report: Option<Report>,
+    /// Files that a removal left, because paxos-ctl did not create them.
+    pub(super) left: Vec<String>,
+}

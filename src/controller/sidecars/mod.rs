@@ -1,0 +1,29 @@
+//! Runs `paxos sidecar` on the hosts of the inventory's group `paxos_sidecars`.
+//!
+//! To the cluster a sidecar is an application with a certificate in `people/`, so it is listed,
+//! revoked and signed by a new CA like any other. Its private key and its token are made on its
+//! host and never leave it.
+//!
+//! * On the host: `place` says where the files are, and [`agent`] answers each `call`. `service`
+//!   starts and stops the process, and `report` asks it for its state.
+//! * Here: `record` remembers where sidecars were installed, `link` reaches their agents, and
+//!   `files` writes what they get.
+//! * Commands: [`plan`] and [`deploy`], [`renewal`], [`status`] and [`removal`].
+//!
+//! What must hold: a failure on a sidecar's host never stops the work on nodes; a revoked sidecar
+//! gets no new certificate; the sidecar of another cluster is never touched; without sidecars,
+//! nothing here has an effect.
+
+pub(crate) mod agent;
+pub(crate) mod call;
+pub(crate) mod deploy;
+mod files;
+mod link;
+mod place;
+pub(crate) mod plan;
+mod record;
+pub(crate) mod removal;
+pub(crate) mod renewal;
+mod report;
+mod service;
+pub(crate) mod status;

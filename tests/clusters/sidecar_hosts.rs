@@ -1,0 +1,189 @@
+//! Sidecars that `paxos-ctl` runs for the group `paxos_sidecars`, here on this machine.
+//! `scripts/testbed sidecars` runs them over ssh and under systemd.
+
+use crate::beside_others;
+use crate::harness::{ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, free_port, inventory, run};
+use serde_json::Value;
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const APP: &str = "app: {paxos_sidecar_rights: \"write:/app/\"}";
+
+/// One node, and these hosts of sidecars.
+fn deployed(hosts: &[&str]) -> Cluster {
+    let cluster = Cluster::planned(vec!["node1"]);
+    let nodes = inventory(&[("node1", ALL_ROLES)], &[free_port()], Quorums::Majority);
+    cluster.found_by(&with_sidecars(&nodes, hosts));
+    cluster
+}
+
+fn with_sidecars(inventory: &str, hosts: &[&str]) -> String {
+    let nodes = inventory.split("paxos_sidecars:").next().unwrap_or_default();
+    format!("{nodes}paxos_sidecars:\n  hosts: {{{}}}\n", hosts.join(", "))
+}
+
+fn set_sidecars(cluster: &Cluster, hosts: &[&str]) {
+    cluster.edit_inventory(|text| with_sidecars(&text, hosts));
+}
+
+fn directory(cluster: &Cluster, host: &str) -> PathBuf {
+    cluster.directory(&format!("sidecar@{host}"))
+}
+
+/// `paxos WORDS…` at the sidecar of a host.
+fn ask(cluster: &Cluster, host: &str, words: &str) -> Ran {
+    let directory = directory(cluster, host);
+    let mut command = Command::new(directory.join("paxos"));
+    run(command.arg("--socket").arg(directory.join("paxos.sock")).args(words.split(' ')), b"")
+}
+
+/// The status of the first sidecar.
+fn first(cluster: &Cluster) -> Value {
+    cluster.ctl(&["status", "-o", "json"]).expect(0).json()["sidecars"][0].clone()
+}
+
+fn runs(pid: &Value) -> bool {
+    Path::new(&format!("/proc/{pid}/exe")).exists()
+}
+
+fn key_states(cluster: &Cluster, person: &str) -> Vec<Value> {
+    let list = cluster.keys(&["list", "-o", "json"]).expect(0).json();
+    let issued = list["issued"].as_array().unwrap().iter();
+    issued.filter(|one| one["person"] == person).map(|one| one["state"].clone()).collect()
+}
+
+#[test]
+fn a_sidecar_follows_the_inventory() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[APP]);
+    ask(&cluster, "app", "put /app/k v").expect(0);
+    ask(&cluster, "app", "put /other v").expect(77);
+    cluster.ctl(&["plan"]).expect(0);
+    let before = first(&cluster);
+    assert_eq!(before["health"], "ready", "{before}");
+    assert_eq!(before["version"], env!("CARGO_PKG_VERSION"));
+    assert!(!directory(&cluster, "app").join("token").exists(), "it has no port");
+
+    // Other rights and another node need no restart.
+    set_sidecars(&cluster, &["app: {paxos_sidecar_rights: write}"]);
+    let second = format!("  hosts:\n    node2: {{paxos_id: 2, paxos_port: {}}}\n", free_port());
+    cluster.edit_inventory(|text| text.replacen("  hosts:\n", &second, 1));
+    assert!(cluster.deploy().expect(0).out().contains("sidecar app: certify its key for write\n"));
+    ask(&cluster, "app", "put /other v").expect(0);
+    let ssh_config = fs::read_to_string(directory(&cluster, "app").join("ssh_config")).unwrap();
+    assert!(ssh_config.contains("\nHost node2\n"), "{ssh_config}");
+    assert_eq!(first(&cluster)["pid"], before["pid"]);
+
+    let port = free_port();
+    let host = format!("app: {{paxos_sidecar_rights: write, paxos_sidecar_etcd_port: {port}}}");
+    set_sidecars(&cluster, &[&host]);
+    let said = cluster.ctl(&["deploy", "--yes", "--limit", "app"]).expect(0).said();
+    let path = directory(&cluster, "app").join("token");
+    let token = fs::read_to_string(&path).unwrap();
+    assert!(token.trim().len() == 64 && !said.contains(token.trim()), "{said}");
+    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let pid = first(&cluster)["pid"].clone();
+    assert!(runs(&pid) && !runs(&before["pid"]));
+
+    set_sidecars(&cluster, &[]);
+    cluster.deploy().expect(0);
+    assert!(!runs(&pid) && !directory(&cluster, "app").exists());
+    assert_eq!(key_states(&cluster, "sidecar@app"), ["revoked", "revoked"]);
+    cluster.ctl(&["plan"]).expect(0);
+    assert_eq!(first(&cluster), Value::Null);
+}
+
+#[test]
+fn a_sidecar_gets_renewed_certificates_and_new_cas_while_it_runs() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[APP]);
+    let pid = first(&cluster)["pid"].clone();
+    let renew = || cluster.keys(&["renew", "-o", "json"]).expect(0).json()["renewed"].clone();
+    assert_eq!(renew(), serde_json::json!([]));
+    // A certificate for one day is due at once.
+    let key = cluster.path("keys/people/sidecar@app.pub");
+    let short = ["issue", "sidecar@app", "--role", "write:/app/", "--valid", "1d", "--public-key"];
+    cluster.keys(&[&short[..], &[key.to_str().unwrap()]].concat()).expect(0);
+    assert_eq!(renew(), serde_json::json!(["sidecar@app"]));
+    cluster.ctl(&["plan"]).expect(0);
+    for ca in ["operator", "host"] {
+        cluster.keys(&["rotate", "--ca", ca]).expect(0);
+        ask(&cluster, "app", "put /app/k v").expect(0);
+    }
+    cluster.ctl(&["plan"]).expect(0);
+    assert_eq!(first(&cluster)["pid"], pid);
+}
+
+#[test]
+fn a_revoked_sidecar_stays_revoked_until_it_is_installed_again() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[APP]);
+    cluster.keys(&["revoke", "sidecar@app"]).expect(0);
+    assert_eq!(first(&cluster)["health"], "revoked");
+    cluster.keys(&["renew"]).expect(0);
+    assert!(cluster.deploy().expect(78).said().contains("take app out of the group"));
+    assert_eq!(key_states(&cluster, "sidecar@app"), ["revoked"]);
+    for hosts in [&[][..], &[APP]] {
+        set_sidecars(&cluster, hosts);
+        cluster.deploy().expect(0);
+    }
+    ask(&cluster, "app", "put /app/k v").expect(0);
+}
+
+#[test]
+fn a_sidecar_that_fails_stops_neither_nodes_nor_other_sidecars() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[]);
+    cluster.kill("node1");
+    // No process listens on the port of its sshd.
+    let gone = format!(
+        "gone: {{paxos_sidecar_rights: read, ansible_connection: ssh, ansible_host: 127.0.0.1, \
+         ansible_port: {}}}",
+        free_port()
+    );
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port();
+    let busy = format!("busy: {{paxos_sidecar_rights: read, paxos_sidecar_http: {port}}}");
+    set_sidecars(&cluster, &[&gone, &busy, APP]);
+    let said = cluster.deploy().expect(1).said();
+    assert!(said.contains("sidecar gone: cannot reach its host"), "{said}");
+    assert!(said.contains("sidecar busy: it exited after its start"), "{said}");
+    ask(&cluster, "app", "put /app/k v").expect(0);
+    let status = cluster.ctl(&["status", "-o", "json"]).expect(0).json();
+    let health: Vec<&Value> = (0..3).map(|at| &status["sidecars"][at]["health"]).collect();
+    assert_eq!(health, ["unknown", "stopped", "ready"]);
+    let left = cluster.ctl(&["destroy", "--confirm", CLUSTER, "-o", "json"]).expect(0).json();
+    assert_eq!(left["left_sidecars"].as_array().map(Vec::len), Some(1), "{left}");
+    assert!(!cluster.directories().exists() && !cluster.path("keys").exists());
+}
+
+#[test]
+fn destroy_leaves_foreign_files_and_the_sidecar_of_another_cluster() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[APP, "node1: {paxos_sidecar_rights: read}"]);
+    let status = cluster.ctl(&["status", "-o", "json"]).expect(0).json();
+    let pid = |name: &str| {
+        let mut all = status["sidecars"].as_array().unwrap().iter();
+        all.find(|one| one["name"] == name).unwrap()["pid"].clone()
+    };
+    let notes = directory(&cluster, "node1").join("notes.txt");
+    fs::write(&notes, "mine").unwrap();
+    let owner = directory(&cluster, "app").join("owner");
+    let ours = fs::read(&owner).unwrap();
+    fs::write(&owner, "host app of cluster 7\n").unwrap();
+    cluster.ctl(&["plan"]).expect(78);
+    let said = cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0).out();
+    assert!(said.contains("not removed: sidecar app") && said.contains("notes.txt"), "{said}");
+    assert!(runs(&pid("app")) && !runs(&pid("node1")));
+    assert_eq!(fs::read_dir(directory(&cluster, "node1")).unwrap().count(), 1);
+
+    // The keys are gone, and the record of the sidecar still shows whose it is.
+    fs::write(&owner, ours).unwrap();
+    cluster.run_printed(&said, "destroy").expect(0);
+    assert!(!runs(&pid("app")) && !directory(&cluster, "app").exists());
+    assert!(notes.exists() && !cluster.path("keys").exists());
+}

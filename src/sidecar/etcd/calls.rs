@@ -159,7 +159,7 @@ async fn serve_one(
         Method::MoveLeader => reply(call, |it| async { etcd.move_leader(it) }),
         Method::Authenticate => reply(call, |it| auth::authenticate(door, it)),
         Method::MemberList => return Ok(format.encode(&etcd.members(&door.url))),
-        Method::Defragment => return Ok(format.encode(&Done { header: etcd.header() })),
+        Method::Defragment => return Ok(format.encode(&Done::default())),
         Method::AuthStatus => {
             let status =
                 AuthStatusResponse { header: etcd.header(), enabled: door.guard.is_some() };

@@ -107,11 +107,11 @@ impl Etcd {
         Ok(HashResponse { header: self.header(), hash, compact_revision: -1 })
     }
 
-    /// The only member leads already.
+    /// The only member leads already. As in etcd, the answer has no header.
     pub(super) fn move_leader(&self, request: MoveLeaderRequest) -> Result<Done, Status> {
         if request.target_id != MEMBER_ID {
             return Err(Status::BAD_TRANSFEREE);
         }
-        Ok(Done { header: self.header() })
+        Ok(Done::default())
     }
 }

@@ -1,20 +1,25 @@
 //! The channel for programs on the sidecar's socket. The program `paxos` runs its watches and locks
 //! over it, and all of them share the sidecar's one channel to a node.
+//!
+//! A channel lasts for as long as its program, so it takes a place among the waits. Without one it
+//! gets a single answer and is closed. Its program connects again for the next request, so it can
+//! still renew and revoke a lease; all else is refused.
 
 use super::budget::{AS_BYTES, Terms};
 use super::cluster::Cluster;
 use super::metrics::{Metrics, Way};
 use super::room::Room;
+use super::waits::WaitPermit;
 use crate::api::memory::{Account, Charge, INTAKE_WAIT_MAX, SMALL_BYTES};
 use crate::api::send_all;
 use crate::client::TIMEOUT_MAX;
 use crate::transport::server::session::{Output, Stdin};
-use crate::wire::client_request::Effect;
-use crate::wire::failure::Code;
+use crate::wire::client_request::{Effect, Request};
+use crate::wire::failure::{Code, Failure};
 use crate::wire::frame::FrameDecoder;
 use crate::wire::rpc::{self, Framed};
 use bytes::{Buf, Bytes};
-use futures::stream::{self, TryStreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;
@@ -62,17 +67,25 @@ impl Requests<'_> {
 /// Serves until the program is gone, and answers the exit status. `unread` counts its answers.
 pub(super) async fn serve(
     (cluster, room, metrics): (&Cluster, &Room, &Metrics),
+    place: Result<WaitPermit, Failure>,
     stdin: Stdin,
     (output, unread): (&Output, &Arc<Account>),
 ) -> u8 {
     // Each request waits for its own turn to write, so the answers of the others keep counting.
     let (turn, budget) = (&Mutex::new(()), &room.budget);
+    let refusal = place.as_ref().err();
     let answer = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {
         let started = Instant::now();
         let is_poll = matches!(asked.request.facts().effect, Effect::Watch(_));
         let terms = Terms::of_call(timeout.min(TIMEOUT_MAX), AS_BYTES);
-        // A poll only waits, so it takes no place.
-        let result = match (!is_poll).then(|| room.enter()).transpose() {
+        let is_of_holder =
+            matches!(asked.request, Request::RenewLease(_) | Request::RevokeLease(_));
+        let entered = match refusal {
+            Some(busy) if !is_of_holder => Err(busy.clone()),
+            // A poll only waits, so it takes no place.
+            _ => (!is_poll).then(|| room.enter_for(&asked.request)).transpose(),
+        };
+        let result = match entered {
             Ok(_place) => budget.ask(cluster, &mut asked, terms).await,
             Err(busy) => Err(busy),
         };
@@ -92,5 +105,6 @@ pub(super) async fn serve(
         let next = requests.next().await?;
         Ok::<_, u8>(Some((next, requests)))
     });
+    let requests = requests.take(if place.is_ok() { usize::MAX } else { 1 });
     requests.try_for_each_concurrent(UNDER_WAY_MAX, answer).await.err().unwrap_or(0)
 }

@@ -10,6 +10,7 @@ use super::pages::Pages;
 use super::room::Room;
 use super::routes::{Route, Routed, routes};
 use super::target::{Observed, Resource, place};
+use super::waits::Waits;
 use super::{conditions, streams, token};
 use crate::api::http::preferences::prefers;
 use crate::api::http::{
@@ -61,6 +62,23 @@ pub struct Http {
     pub timeout: Duration,
     /// Holds the token that requests carry; without it the mode of the socket decides who may ask.
     pub token_file: Option<PathBuf>,
+}
+
+/// [`Http`] at one listener. Each request gets the listener's places among its extensions.
+pub(super) struct Listening {
+    pub(super) http: Http,
+    pub(super) waits: Arc<Waits>,
+}
+
+impl Service for Listening {
+    fn answer(&self, mut request: Request) -> Answering<'_> {
+        request.extensions_mut().insert(Arc::clone(&self.waits));
+        self.http.answer(request)
+    }
+
+    fn refuse(&self, status: StatusCode, why: String) -> Response {
+        self.http.refuse(status, why)
+    }
 }
 
 /// A request that was not granted, the status that says so, and a header that says what to do.
@@ -198,7 +216,7 @@ impl Http {
         request.extensions().get().cloned().unwrap_or_else(|| self.room.budget.answers.client())
     }
 
-    /// It may wait for long, so it takes no place among the requests in progress.
+    /// It may wait for long, so it takes a place among the waits, not among the requests.
     async fn recipe(
         &self,
         mut recipe: Recipe,
@@ -217,8 +235,17 @@ impl Http {
             }
         }
         let style = if is_events { Style::Events } else { Style::Lines(Format::Json) };
+        let is_short = match &recipe {
+            Recipe::Take(plan, _) => plan.wait == Some(Duration::ZERO),
+            other => matches!(other, Recipe::Import { .. }),
+        };
+        let _place = match request.extensions().get::<Arc<Waits>>().filter(|_| !is_short) {
+            Some(waits) => Some(waits.enter().await?),
+            None => None,
+        };
         let (cluster, room) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
-        let context = streams::Context { cluster, room, unread: self.unread(request), timeout };
+        let context =
+            streams::Context { cluster, room, unread: self.unread(request), timeout, _place };
         let response = streams::answer(context, recipe, style, request.body().clone()).await?;
         Ok(if has_events { with_header(response, header::VARY, "Accept") } else { response })
     }
@@ -229,7 +256,7 @@ impl Http {
         conditions: Headers<'_>,
         request: &Request,
     ) -> Result<Response, Refusal> {
-        let (_place, unread) = (self.room.enter()?, self.unread(request));
+        let (_place, unread) = (self.room.enter_for(&asked.request)?, self.unread(request));
         let is_raw = matches!(asked.request, data::Request::Get { .. })
             && (is_raw || !prefers(request.headers(), JSON, RAW));
         let terms = Terms::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });

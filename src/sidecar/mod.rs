@@ -9,7 +9,7 @@
 //!   Prometheus.
 //! * [`etcd`] serves etcd's API.
 //! * [`keys`] runs what reads and writes data, for all; [`room`] bounds how many requests run at
-//!   once, and [`budget`] their memory.
+//!   once, [`budget`] their memory, and [`waits`] the connections of waits and streams.
 //!
 //! What must hold: a request is answered as granted, as certainly not applied or as perhaps
 //! applied, whatever happens to nodes, credentials and connections meanwhile. A program that can
@@ -35,6 +35,7 @@ mod streams;
 pub mod target;
 mod token;
 mod verbs;
+mod waits;
 
 #[doc(hidden)]
 pub use {etcd::translates, http::header_refusals, routes::refusals};
@@ -49,7 +50,7 @@ use crate::wire::local::SocketPath;
 use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;
 use cluster::Cluster;
 use etcd::{Door, Etcd, Guard};
-use http::Http;
+use http::{Http, Listening};
 use metrics::Metrics;
 use pages::Pages;
 use room::Room;
@@ -67,6 +68,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use verbs::Verbs;
+use waits::Waits;
 
 /// How long requests in progress may take to end when the sidecar stops. Longer than a request's
 /// usual timeout, and shorter than Kubernetes waits before it kills.
@@ -97,12 +99,14 @@ pub(crate) async fn run_with_etcd(
     let stop = CancellationToken::new();
     let mut serving = JoinSet::new();
     let pages = Pages { cluster: Arc::clone(&cluster), metrics: Arc::clone(&metrics) };
+    let waits = || Waits::within(settings.connections_max);
     let http = |token_file| {
         let (pages, room, timeout) = (pages.clone(), Arc::clone(&room), settings.timeout);
-        Arc::new(Http { pages, room, timeout, token_file })
+        let http = Http { pages, room, timeout, token_file };
+        Arc::new(Listening { http, waits: Arc::new(waits()) })
     };
     let limits =
-        Limits { connections_max: settings.connections_max, body_bytes_max: TXN_TEXT_BYTES_MAX };
+        Limits { connections_max: waits().connections_max(), body_bytes_max: TXN_TEXT_BYTES_MAX };
     let bounds = || (limits, Grace::FOR_WRITES, room.budget.for_http());
     if let Some(path) = &settings.api_socket {
         let socket = bind(path, |path| Socket::bind(path, settings.access))?;
@@ -113,9 +117,8 @@ pub(crate) async fn run_with_etcd(
         serving.spawn(serve_within(listener, bounds(), http(Some(file.clone())), stop.clone()));
     }
     if let Some(address) = settings.http {
-        let limits = Limits { body_bytes_max: 0, ..limits };
-        let pages = Arc::new(pages.clone());
-        serving.spawn(serve(listen(address).await?, limits, pages, stop.clone()));
+        let limits = Limits { connections_max: settings.connections_max, body_bytes_max: 0 };
+        serving.spawn(serve(listen(address).await?, limits, Arc::new(pages.clone()), stop.clone()));
     }
     let etcd_token = for_etcd.listen.as_ref().and_then(|(_, file)| file.clone());
     let guard = etcd_token.clone().map(Guard::new);
@@ -128,8 +131,8 @@ pub(crate) async fn run_with_etcd(
     let socket = settings.socket.as_deref();
     let socket = socket.map(|path| bind(path, |path| LocalSocket::bind_at(path, settings.access)));
     let verbs = socket.transpose()?.map(|socket| {
-        socket.connections().set_max(settings.connections_max);
-        let verbs = Verbs::new(Arc::clone(&cluster), metrics, Arc::clone(&room));
+        socket.connections().set_max(limits.connections_max);
+        let verbs = Verbs::new(Arc::clone(&cluster), metrics, Arc::clone(&room), waits());
         let socket = socket.reading_ahead(SMALL_BYTES);
         tokio::spawn(socket.serve(Arc::new(verbs), Watchdog::default().watch(local::watched())))
     });

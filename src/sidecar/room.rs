@@ -1,16 +1,43 @@
 //! Places for requests in progress, over all interfaces together.
+//!
+//! Renewals and releases have places of their own, so that no other request costs a holder its
+//! lease or keeps it from passing a lock on.
 
 use super::budget::Budget;
+use crate::store::locks::lock_of;
+use crate::wire::client_request::{KeyRange, Op, Request};
 use crate::wire::failure::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Releases at a time beyond the other requests: one for each connection of a listener.
+const RELEASES_MAX: u32 = 256;
+
+/// Renewals at a time. Each connection bounds its own, so this is never reached.
+const RENEWALS_MAX: u32 = 1 << 28;
+
+/// Whether it ends a lease, or does nothing but delete a key that has the form of a contender's.
+fn is_release(request: &Request) -> bool {
+    let key = match request {
+        Request::RevokeLease(_) => return true,
+        Request::Delete { key, .. } => key,
+        Request::Txn { txn, .. } => match (&txn.compares[..], &txn.then[..], &txn.otherwise[..]) {
+            ([] | [_], [Op::Delete { keys: KeyRange::Key(key), previous: false }], []) => key,
+            _ => return false,
+        },
+        _ => return false,
+    };
+    lock_of(key).is_some()
+}
 
 /// A bounded number of places.
 #[derive(Debug)]
 pub struct Room {
     places: Semaphore,
     count: u32,
+    releases: Semaphore,
+    renewals: Semaphore,
     taken: Gauge,
     /// The memory for the requests and their answers. etcd's API has its own.
     pub(super) budget: Budget,
@@ -28,7 +55,16 @@ impl Room {
     pub fn new(count: usize, taken: Gauge) -> Room {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let places = usize::try_from(count).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        Room { places: Semaphore::new(places), count, taken, budget: Budget::default() }
+        let [releases, renewals] =
+            [RELEASES_MAX, RENEWALS_MAX].map(|it| Semaphore::new(it as usize));
+        Room {
+            places: Semaphore::new(places),
+            count,
+            releases,
+            renewals,
+            taken,
+            budget: Budget::default(),
+        }
     }
 
     /// Takes a place.
@@ -39,9 +75,26 @@ impl Room {
         self.take(self.places.try_acquire().ok())
     }
 
+    /// The same for a request that may be a renewal or a release.
+    pub(super) fn enter_for(&self, request: &Request) -> Result<RoomPermit<'_>, Failure> {
+        self.take(self.free_place(request))
+    }
+
+    fn free_place(&self, request: &Request) -> Option<SemaphorePermit<'_>> {
+        if matches!(request, Request::RenewLease(_)) {
+            return self.renewals.try_acquire().ok();
+        }
+        let of_releases = || is_release(request).then(|| self.releases.try_acquire().ok())?;
+        self.places.try_acquire().ok().or_else(of_releases)
+    }
+
     /// Waits for a place, but no longer than `limit`.
-    pub(super) async fn wait(&self, limit: Duration) -> Result<RoomPermit<'_>, Failure> {
-        if let Ok(permit) = self.places.try_acquire() {
+    pub(super) async fn wait(
+        &self,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<RoomPermit<'_>, Failure> {
+        if let Some(permit) = self.free_place(request) {
             return self.take(Some(permit));
         }
         let waited = tokio::time::timeout(limit, self.places.acquire()).await;
@@ -62,7 +115,11 @@ impl Room {
 
     /// Waits until no request is in progress.
     pub async fn emptied(&self) {
-        let _never_closed = self.places.acquire_many(self.count).await;
+        let _never_closed = tokio::join!(
+            self.places.acquire_many(self.count),
+            self.releases.acquire_many(RELEASES_MAX),
+            self.renewals.acquire_many(RENEWALS_MAX),
+        );
     }
 }
 

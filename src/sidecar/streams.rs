@@ -3,6 +3,7 @@
 use super::budget::Terms;
 use super::cluster::Cluster;
 use super::room::Room;
+use super::waits::WaitPermit;
 use crate::api::http::{self, EVENT_STREAM, Response};
 use crate::api::memory::{Account, Charge};
 use crate::recipes::Ask;
@@ -28,6 +29,8 @@ pub(super) struct Context {
     pub(super) unread: Arc<Account>,
     /// Of each request.
     pub(super) timeout: Duration,
+    /// Kept until the recipe has ended, which may be after its client is gone.
+    pub(super) _place: Option<WaitPermit>,
 }
 
 /// A recipe's way to the cluster, the body of its request, and that of its response.

@@ -11,7 +11,8 @@ use super::budget::{self, AS_TEXT, Terms};
 use super::cluster::{Cluster, unasked};
 use super::lists::Listing;
 use super::metrics::{Metrics, Way};
-use super::room::Room;
+use super::room::{Room, RoomPermit};
+use super::waits::{WaitPermit, Waits};
 use super::{calls, keys};
 use crate::api::memory::{Account, PIECE_BYTES, SMALL_BYTES};
 use crate::api::{answer_failure, complain, finish, read_value, send, send_all};
@@ -50,6 +51,7 @@ pub struct Verbs {
     cluster: Arc<Cluster>,
     metrics: Arc<Metrics>,
     room: Arc<Room>,
+    waits: Arc<Waits>,
 }
 
 impl Sessions for Verbs {
@@ -67,8 +69,23 @@ impl Sessions for Verbs {
 
 impl Verbs {
     /// Answers from the cluster; each command takes a place in `room`.
-    pub fn new(cluster: Arc<Cluster>, metrics: Arc<Metrics>, room: Arc<Room>) -> Verbs {
-        Verbs { cluster, metrics, room }
+    pub(super) fn new(
+        cluster: Arc<Cluster>,
+        metrics: Arc<Metrics>,
+        room: Arc<Room>,
+        waits: Waits,
+    ) -> Verbs {
+        Verbs { cluster, metrics, room, waits: Arc::new(waits) }
+    }
+
+    /// A place among the requests, and one among the waits if the command may last for long.
+    fn enter(&self, subject: &Subject) -> Result<(RoomPermit<'_>, Option<WaitPermit>), Failure> {
+        if let Subject::Data(words) = subject {
+            return Ok((self.room.enter_for(&words.asked.request)?, None));
+        }
+        let lasts =
+            subject.is_batch() || subject.is_endless() || matches!(subject, Subject::Top(..));
+        Ok((self.room.enter()?, lasts.then(|| self.waits.try_enter()).transpose()?))
     }
 
     /// `unread` counts the answers that the program has not read yet.
@@ -78,7 +95,7 @@ impl Verbs {
         };
         if line == RPC_SUBSYSTEM.as_bytes() {
             let parts = (&*self.cluster, &*self.room, &*self.metrics);
-            let exit = calls::serve(parts, stdin, (&output, unread)).await;
+            let exit = calls::serve(parts, self.waits.try_enter(), stdin, (&output, unread)).await;
             return finish(output, exit).await;
         }
         let started = Instant::now();
@@ -89,7 +106,7 @@ impl Verbs {
             }
             Err((failure, format)) => (Err(failure), format),
         };
-        let place = self.room.enter();
+        let place = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.subject));
         let answered = match (request, &place) {
             (Err(failure), _) => Err(failure),
             // Also without a place: a supervisor may restart a sidecar that does not answer.

@@ -3,6 +3,7 @@
 mod http;
 mod memory;
 mod page;
+mod renewals;
 
 use crate::beside_others;
 use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, Ran, free_port, poll_until, run};

@@ -1,7 +1,7 @@
 //! One call: which method it names, whether it is let in, and what serves it.
 
 use super::bodies::{Answer, Input, Sink};
-use super::memory::CALL_BYTES;
+use super::memory::{Account, CALL_BYTES};
 use super::server::{Connection, InUse};
 use super::{Etcd, auth, in_time, watch};
 use crate::api::http::framing;
@@ -9,6 +9,7 @@ use crate::etcd::frames::{Format, Message};
 use crate::etcd::messages::{AuthStatusResponse, Done};
 use crate::etcd::methods::Method;
 use crate::etcd::status::{INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, Status, UNIMPLEMENTED};
+use crate::sidecar::waits::WaitPermit;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, ORIGIN};
@@ -53,14 +54,15 @@ pub(super) async fn answer(
         Err(status) => return door.etcd.page(&head.uri).await.unwrap_or_else(|| refuse(status)),
     };
     let needs_leader = has_header(&head.headers, ["hasleader", "grpc-metadata-hasleader"]);
-    if let Err(status) = admit(&call.0, method, &head.headers, needs_leader).await {
-        return Answer::error(format, &status, method.is_stream());
-    }
-    let charge = call.0.requests.charge(CALL_BYTES);
+    let place = match admit(&call.0, method, &head.headers, needs_leader).await {
+        Ok(place) => place,
+        Err(status) => return Answer::error(format, &status, method.is_stream()),
+    };
+    let charge = account(&call.0, method).charge(CALL_BYTES);
     let mut input = Input::new(body, format, method.is_stream(), charge);
     if method.is_stream() {
         let (sink, queued) = Sink::new(format, &call.0.answers, method == Method::KeepAlive);
-        tokio::spawn(stream(call, (method, needs_leader), input, sink));
+        tokio::spawn(stream(call, place, (method, needs_leader), input, sink));
         return Answer::stream(format, queued).await;
     }
     match serve_one(&call.0, method, format, &mut input).await {
@@ -91,31 +93,58 @@ fn method_at(format: Format, path: &str) -> Result<Method, Status> {
     })
 }
 
+/// Where the request of a call counts.
+fn account(connection: &Connection, method: Method) -> &Arc<Account> {
+    match method {
+        Method::KeepAlive | Method::Revoke | Method::Unlock | Method::Resign => {
+            &connection.of_holders
+        }
+        _ => &connection.requests,
+    }
+}
+
+/// Lets a call in. One that may last for long gets its connection's place among the waits.
 async fn admit(
     connection: &Connection,
     method: Method,
     headers: &HeaderMap,
     needs_leader: bool,
-) -> Result<(), Status> {
+) -> Result<Option<Arc<WaitPermit>>, Status> {
     // Patroni lists the members before it logs in; the list names only this address.
     let is_open = matches!(method, Method::Authenticate | Method::AuthStatus | Method::MemberList);
     if let Some(guard) = connection.door.guard.as_ref().filter(|_| !is_open) {
         guard.check(headers).await?;
     }
-    if !connection.requests.has_room() {
+    if !account(connection, method).has_room() {
         return Err(Status::TOO_MANY_REQUESTS);
     }
     if needs_leader && !*connection.door.etcd.has_leader.borrow() {
         return Err(Status::NO_LEADER);
     }
-    Ok(())
+    Ok(match method {
+        Method::Watch | Method::Observe | Method::Lock | Method::Campaign => {
+            Some(connection.wait().await?)
+        }
+        Method::KeepAlive => connection.try_wait(),
+        _ => None,
+    })
 }
 
-async fn stream(call: InUse, (method, needs_leader): (Method, bool), mut input: Input, sink: Sink) {
-    let etcd = &call.0.door.etcd;
+async fn stream(
+    call: InUse,
+    place: Option<Arc<WaitPermit>>,
+    (method, needs_leader): (Method, bool),
+    mut input: Input,
+    sink: Sink,
+) {
+    let connection = Arc::clone(&call.0);
+    // A stream of renewals is never refused. Without a place it leaves its connection idle between
+    // two renewals, so that a new connection can replace that.
+    let _in_use = place.is_some().then_some(call);
+    let etcd = &connection.door.etcd;
     let serving = match method {
         Method::Watch => watch::serve(etcd, &mut input, &sink).boxed(),
-        Method::KeepAlive => etcd.keep_alive(&mut input, &sink).boxed(),
+        Method::KeepAlive => etcd.keep_alive(&connection, &mut input, &sink).boxed(),
         _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
     };
     let mut has_leader = etcd.has_leader.subscribe();

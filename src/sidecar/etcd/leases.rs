@@ -1,6 +1,7 @@
 //! The service Lease.
 
 use super::bodies::{Input, Sink};
+use super::server::{Connection, InUse};
 use super::{Etcd, is_no_lease};
 use crate::etcd::messages::{
     Done, Empty, GrantRequest, Lease, LeasesResponse, Renewed, TimeToLiveRequest,
@@ -14,6 +15,7 @@ use crate::store::request::{Request, Response};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use futures::stream::{FuturesOrdered, StreamExt};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// Renewals of one stream at a time: one entry of the log takes as many.
@@ -71,7 +73,12 @@ impl Etcd {
         }
     }
 
-    pub(super) async fn keep_alive(&self, input: &mut Input, sink: &Sink) -> Result<(), Status> {
+    pub(super) async fn keep_alive(
+        &self,
+        connection: &Arc<Connection>,
+        input: &mut Input,
+        sink: &Sink,
+    ) -> Result<(), Status> {
         let (mut renewing, mut is_open) = (FuturesOrdered::new(), true);
         while is_open || !renewing.is_empty() {
             let has_place = renewing.is_empty() || input.account().has_room();
@@ -83,8 +90,9 @@ impl Etcd {
                         is_open = false;
                         continue;
                     };
-                    let charge = input.account().charge(RENEWAL_BYTES);
-                    renewing.push_back(async move { (self.renew(lease).await, charge).0 });
+                    let in_use = InUse::of(Arc::clone(connection)).ok_or(Status::STOPPED)?;
+                    let held = (in_use, input.account().charge(RENEWAL_BYTES));
+                    renewing.push_back(async move { (self.renew(lease).await, held).0 });
                 }
             }
         }

@@ -19,6 +19,9 @@ pub(super) const ANSWERS: Limits = Limits { sidecar: 128 << 20, connection: 32 <
 /// What each connection may hold although the sidecar's account is full.
 pub(super) const RESERVE_BYTES: usize = 512 << 10;
 
+/// What the renewals and releases of a connection may hold whatever its other calls do.
+pub(super) const HOLDER_BYTES: usize = 1 << 20;
+
 /// Of the answers of one stream: a few pages of events.
 pub(super) const STREAM_BYTES: usize = 1 << 20;
 

@@ -144,7 +144,7 @@ impl Etcd {
         let (started, effect) = (Instant::now(), request.facts().effect);
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
         let asking = async {
-            let _place = self.room.wait(TIMEOUT).await?;
+            let _place = self.room.wait(&request, TIMEOUT).await?;
             self.begin().await?;
             let left = TIMEOUT.saturating_sub(started.elapsed());
             keys::ask(&self.cluster, &mut request.into(), left).await

@@ -3,11 +3,13 @@
 use super::auth::Guard;
 use super::authority::AnyAuthority;
 use super::bodies::Answer;
-use super::memory::{ANSWERS, Account, REQUESTS, RESERVE_BYTES};
+use super::memory::{ANSWERS, Account, HOLDER_BYTES, REQUESTS, RESERVE_BYTES};
 use super::{Etcd, calls};
 use crate::api::connections::{Connections, HttpPermit};
 use crate::api::http::peer::{Filler, Peer};
 use crate::api::http::{Grace, Listener, UNBUFFERED, with_header};
+use crate::sidecar::waits::{WaitPermit, Waits};
+use crate::wire::failure::Failure;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
 use hyper::service::service_fn;
@@ -15,7 +17,7 @@ use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -54,9 +56,40 @@ pub(in crate::sidecar) struct Door {
 pub(super) struct Connection {
     pub(super) door: Arc<Door>,
     pub(super) requests: Arc<Account>,
+    /// The part of `requests` for renewals and releases.
+    pub(super) of_holders: Arc<Account>,
     pub(super) answers: Arc<Account>,
     place: HttpPermit,
     calls: Mutex<usize>,
+    waits: Arc<Waits>,
+    /// The one place that all its waits and streams share.
+    waiting: Mutex<Weak<WaitPermit>>,
+}
+
+impl Connection {
+    /// Its place among the waits, if it has one or one is free.
+    pub(super) fn try_wait(&self) -> Option<Arc<WaitPermit>> {
+        self.share(|| self.waits.try_enter()).ok()
+    }
+
+    /// The same, but it stands by for a place. Fails with `busy`.
+    pub(super) async fn wait(&self) -> Result<Arc<WaitPermit>, Failure> {
+        if let Some(place) = self.try_wait() {
+            return Ok(place);
+        }
+        let entered = self.waits.enter().await;
+        self.share(|| entered)
+    }
+
+    fn share(
+        &self,
+        enter: impl FnOnce() -> Result<WaitPermit, Failure>,
+    ) -> Result<Arc<WaitPermit>, Failure> {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let place = waiting.upgrade().map_or_else(|| enter().map(Arc::new), Ok)?;
+        *waiting = Arc::downgrade(&place);
+        Ok(place)
+    }
 }
 
 /// A call in progress. Its connection does not count as idle meanwhile.
@@ -91,7 +124,8 @@ pub(in crate::sidecar) async fn serve<L: Listener>(
     door: Door,
     connections_max: usize,
 ) {
-    let (door, connections) = (Arc::new(door), Connections::new(connections_max));
+    let waits = Arc::new(Waits::within(connections_max));
+    let (door, connections) = (Arc::new(door), Connections::new(waits.connections_max()));
     let (etcd, stop) = (&door.etcd, &door.etcd.stop);
     loop {
         let accepting = listener.accept();
@@ -106,12 +140,16 @@ pub(in crate::sidecar) async fn serve<L: Listener>(
         };
         let Some(place) = stop.run_until_cancelled(connections.enter()).await else { break };
         place.set_idle_after(Grace::FOR_WRITES.before_first);
+        let requests = etcd.requests.part(REQUESTS.connection, RESERVE_BYTES);
         let connection = Connection {
             door: Arc::clone(&door),
-            requests: etcd.requests.part(REQUESTS.connection, RESERVE_BYTES),
+            of_holders: requests.part(REQUESTS.connection, HOLDER_BYTES),
+            requests,
             answers: etcd.answers.part(ANSWERS.connection, RESERVE_BYTES),
             place,
             calls: Mutex::default(),
+            waits: Arc::clone(&waits),
+            waiting: Mutex::default(),
         };
         tokio::spawn(attend(Peer::new(stream, L::HIDES_CLOSE), Arc::new(connection)));
     }

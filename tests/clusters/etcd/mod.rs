@@ -7,6 +7,7 @@ mod differential;
 mod generate;
 mod import;
 mod limits;
+mod renewals;
 mod services;
 mod watches;
 

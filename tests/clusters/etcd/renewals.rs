@@ -1,0 +1,82 @@
+//! Renewals and releases get through while other calls use all that a sidecar allows them.
+
+use super::api::client::Client;
+use super::api::messages::{
+    Contend, Done, GrantRequest, LeaderRequest, Lease, LockResponse, Renewed, UnlockRequest,
+};
+use super::api::methods::Method;
+use super::api::status::Status;
+use super::services::one_node;
+use super::{Format, Server, Stream, all_changes, block_on, create, soon};
+use crate::beside_others;
+use futures::{StreamExt, stream};
+
+/// Grants lease 1, and takes a lock under it.
+async fn hold(client: &Client) -> LockResponse {
+    client.call::<Renewed>(Method::Grant, &GrantRequest { ttl: 3600, id: 1 }).await.unwrap();
+    let contend = Contend { name: "job".into(), lease: 1, ..Default::default() };
+    client.call(Method::Lock, &contend).await.unwrap()
+}
+
+async fn renewing(client: &Client) -> Stream {
+    let mut renewals = Stream::open(client, Method::KeepAlive, &Lease { id: 1 }).await;
+    assert!(renewals.next::<Renewed>().await.ttl > 0);
+    renewals
+}
+
+async fn renew_and_release(client: &Client, held: LockResponse) {
+    renewing(client).await;
+    soon(client.call::<Done>(Method::Unlock, &UnlockRequest { key: held.key })).await.unwrap();
+    soon(client.call::<Done>(Method::Revoke, &Lease { id: 1 })).await.unwrap();
+}
+
+#[test]
+fn waits_and_streams_leave_connections_for_renewals_and_releases() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar_with(&cluster, &["--etcd-auth=none", "--connections-max=3"]);
+    block_on(async {
+        let watcher = sidecar.grpc().await;
+        let _first = Stream::watch(&watcher, all_changes()).await;
+        // They share the place of their connection.
+        let _second = Stream::watch(&watcher, all_changes()).await;
+        let held = hold(&watcher).await;
+
+        let late = sidecar.grpc().await;
+        let contend = Contend { name: "other".into(), lease: 1, ..Default::default() };
+        for (method, request) in [
+            (Method::Watch, Format::Grpc.encode(&create(all_changes()))),
+            (Method::Observe, Format::Grpc.encode(&LeaderRequest { name: "job".into() })),
+            (Method::Lock, Format::Grpc.encode(&contend)),
+            (Method::Campaign, Format::Grpc.encode(&contend)),
+        ] {
+            let opened = soon(late.open(method.grpc_path(), stream::iter([request]))).await;
+            assert_eq!(opened.err(), Some(Status::TOO_MANY_REQUESTS), "{method:?}");
+        }
+        drop(late);
+
+        // Streams of renewals are never refused, so the idle ones make room.
+        let mut idle = Vec::new();
+        for _ in 0..3 {
+            let client = soon(sidecar.grpc()).await;
+            idle.push((renewing(&client).await, client));
+        }
+        renew_and_release(&soon(sidecar.grpc()).await, held).await;
+    });
+}
+
+#[test]
+fn a_connection_whose_calls_use_all_its_memory_still_renews_and_releases() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    block_on(async {
+        let client = sidecar.grpc().await;
+        let held = hold(&client).await;
+        let opening = stream::repeat(()).take(12_400);
+        let opening = opening.map(|()| client.open(Method::Watch.grpc_path(), stream::pending()));
+        let streams: Vec<_> = opening.buffered(64).collect().await;
+        assert!(streams.iter().any(Result::is_err), "the memory is used up");
+        renew_and_release(&client, held).await;
+    });
+}

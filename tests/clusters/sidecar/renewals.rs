@@ -1,0 +1,102 @@
+//! Renewals and releases get through while other clients use all that a sidecar allows them.
+
+use super::{Response, Sidecar, one_node};
+use crate::beside_others;
+use crate::harness::{Guarded, PATIENCE, poll_until};
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
+
+fn grant(sidecar: &Sidecar) -> String {
+    let granted = sidecar.ask("POST /v1/lease?ttl=1h").expect(200).json();
+    granted["lease"].as_str().unwrap().to_owned()
+}
+
+/// Fails instead of waiting for ever for a connection.
+#[track_caller]
+fn ask(sidecar: &Sidecar, target: &str) -> Response {
+    let stream = sidecar.send(target, "", b"");
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    Response::read(stream)
+}
+
+/// Starts `paxos WORDS` on the socket, and waits for its first line.
+fn running(sidecar: &Sidecar, words: &str, input: &[u8]) -> Guarded {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
+    command.env("PAXOS_SOCKET", sidecar.folder.join("paxos.sock")).args(words.split(' '));
+    let mut child = Guarded(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    child.0.stdin.as_mut().unwrap().write_all(input).unwrap();
+    let line = BufReader::new(child.0.stdout.as_mut().unwrap()).lines().next();
+    assert!(line.is_some(), "paxos {words} ended");
+    child
+}
+
+#[test]
+fn waits_over_http_leave_connections_for_renewals_and_releases() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Sidecar::start(&cluster, &["--connections-max=5"]);
+    let [holder, first, second, third, late] = [(); 5].map(|()| grant(&sidecar));
+    sidecar.ask(&format!("POST /v1/lock/job?lease={holder}")).expect(200);
+    let mut queued = 1;
+    let [first, _second, _third] = [first, second, third].map(|lease| {
+        let waiter = sidecar.send(&format!("POST /v1/lock/job?lease={lease}"), "", b"");
+        queued += 1;
+        let has_joined = || sidecar.ask("GET /v1/kv?prefix=job/&count").json()["count"] == queued;
+        poll_until("it is in the queue", || has_joined().then_some(()));
+        waiter
+    });
+    let wait = format!("POST /v1/lock/job?lease={late}");
+    for target in ["GET /v1/export", &wait, "GET /v1/watch/k", "GET /v1/election/job"] {
+        assert_eq!(ask(&sidecar, target).expect(503).code(), "busy", "{target}");
+    }
+    ask(&sidecar, &format!("{wait}&wait=0s")).expect(409);
+    ask(&sidecar, &format!("PUT /v1/lease/{holder}")).expect(200);
+    ask(&sidecar, &format!("DELETE /v1/lease/{holder}")).expect(200);
+    Response::read(first).expect(200);
+    ask(&sidecar, "GET /v1/export").expect(200);
+}
+
+#[test]
+fn waits_on_the_socket_leave_connections_for_renewals_and_releases() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Sidecar::start(&cluster, &["--connections-max=5"]);
+    let lease = grant(&sidecar);
+    sidecar.ask_with("PUT /v1/kv/k", "", b"v").expect(200);
+    let _waits = [
+        running(&sidecar, "watch k --initial", b""),
+        running(&sidecar, "lock job --ttl 1h", b""),
+        running(&sidecar, "batch", b"get k\n"),
+    ];
+    let paxos = |words: &str| {
+        sidecar.paxos(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), b"get k\n")
+    };
+    for words in ["batch", "--timeout 2s watch k --initial --limit 1"] {
+        let said = paxos(words).expect(75).said();
+        assert!(said.contains("connections_max"), "{words}: {said}");
+    }
+    paxos(&format!("lease renew {lease}")).expect(0);
+    // Its renewals are served without a place of its own, until it learns that the lease is gone.
+    let short = sidecar.ask("POST /v1/lease?ttl=2s").expect(200).json()["lease"].clone();
+    sidecar.ask(&format!("DELETE /v1/lease/{}", short.as_str().unwrap())).expect(200);
+    let said = paxos(&format!("lease renew {} --keep", short.as_str().unwrap())).said();
+    assert!(said.contains("there is no lease"), "{said}");
+    paxos(&format!("lease revoke {lease}")).expect(0);
+}
+
+#[test]
+fn renewals_and_releases_do_not_count_towards_requests_max() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Sidecar::start(&cluster, &["--requests-max=1"]);
+    let [first, second] = [(); 2].map(|()| grant(&sidecar));
+    let held = sidecar.ask(&format!("POST /v1/lock/job?lease={first}")).expect(200).json();
+    let _takes_the_place = running(&sidecar, "batch", b"get k\n");
+    assert_eq!(sidecar.ask("DELETE /v1/kv/k").expect(503).code(), "busy");
+    sidecar.ask(&format!("PUT /v1/lease/{first}")).expect(200);
+    sidecar.ask(&format!("DELETE /v1/kv/{}", held["key"].as_str().unwrap())).expect(200);
+    sidecar.ask(&format!("DELETE /v1/lease/{first}")).expect(200);
+    for verb in ["renew", "revoke"] {
+        sidecar.paxos(&[b"lease", verb.as_bytes(), second.as_bytes()], b"").expect(0);
+    }
+}

@@ -11,7 +11,7 @@ use super::inventory::{Connection, NodeSpec};
 use super::status::membership::Membership;
 use super::status::observe::{ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader};
 use super::status::starting::is_progress;
-use super::wait::{poll_until, poll_while_advancing};
+use super::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
@@ -152,7 +152,7 @@ impl<'a> NodeManager<'a> {
             let received = transfer.map(|transfer| transfer.received_bytes);
             // Without a target it could advance for ever.
             target.map_or(Some((None, None)), |_| (applied < target).then_some((applied, received)))
-        });
+        })?;
         let Err((applied, _)) = caught_up else { return Ok(()) };
         let message = format!(
             "{} takes part again, but does not catch up with slot {}{}",
@@ -209,13 +209,26 @@ impl<'a> NodeManager<'a> {
 
     /// Waits until each of the nodes answers, and one of them has a leader.
     pub(super) fn wait(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
-        self.wait_answers(nodes)?;
-        if nodes.is_empty() { Ok(()) } else { self.wait_leader(nodes) }
+        self.wait_with_grace(nodes, STOP_GRACE)
+    }
+
+    /// The same, for no longer than `grace` after a signal.
+    pub(super) fn wait_with_grace(
+        &self,
+        nodes: &[&NodeSpec],
+        grace: Duration,
+    ) -> Result<(), Failure> {
+        self.answers_with_grace(nodes, grace)?;
+        if nodes.is_empty() { Ok(()) } else { self.wait_leader(nodes, grace) }
     }
 
     /// Waits until each of the nodes answers. One that is still reading its log has all the time
     /// that it needs, as long as it gets on. The failure of one that dies has its last words.
     pub fn wait_answers(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
+        self.answers_with_grace(nodes, STOP_GRACE)
+    }
+
+    fn answers_with_grace(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut waiting = nodes.to_vec();
         let mut last = None;
         // A process that turns into its program has no words for a moment by which it is known.
@@ -237,7 +250,7 @@ impl<'a> NodeManager<'a> {
                 last = waiting.first().map(|node| (*node, answers.get(&node.name).cloned()));
                 Ok(waiting.is_empty().then_some(()))
             };
-            if poll_until(ANSWER_LIMIT, LOOK_EVERY, look)?.is_some() {
+            if poll_unless_stopped(grace, ANSWER_LIMIT, LOOK_EVERY, look)?.is_some() {
                 return Ok(());
             }
             let now: Vec<String> =
@@ -288,14 +301,15 @@ impl<'a> NodeManager<'a> {
         Failure::new(Code::Internal, message, hint)
     }
 
-    /// Waits until one of the nodes knows a leader and has a quorum.
-    pub(super) fn wait_leader(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
+    /// Waits until one of the nodes knows a leader and has a quorum, and for no longer than `grace`
+    /// after a signal.
+    pub(super) fn wait_leader(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut answers = BTreeMap::new();
         let look = || -> Result<Option<()>, Failure> {
             answers = self.client.ask(nodes, ASK_LIMIT);
             Ok(answers.values().flatten().any(takes_part).then_some(()))
         };
-        if poll_until(LEADER_LIMIT, LOOK_EVERY, look)?.is_some() {
+        if poll_unless_stopped(grace, LEADER_LIMIT, LOOK_EVERY, look)?.is_some() {
             return Ok(());
         }
         let why = answers.iter().map(|(name, answer)| match answer {

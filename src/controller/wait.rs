@@ -1,8 +1,11 @@
 //! Waiting: always for something that can be looked at, and never without an end.
+//!
+//! A signal lets a run finish its current step. But a node may replay its log or catch up for an
+//! hour, so the waits for that end soon after a signal, and leave their step unfinished.
 
-use std::convert::Infallible;
-use std::sync::Mutex;
+use crate::wire::failure::{Code, Failure};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Looks until there is an answer or `limit` is over; at least once, and a last time at the end.
@@ -24,33 +27,82 @@ pub fn poll_until<T, E>(
     }
 }
 
+/// How long a step that changes something may still wait after a signal: enough for a node with a
+/// small store to come back from its restart, and well below the time that a supervisor allows.
+pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
+
+/// A signal that asked the run under way to stop.
+struct Stop {
+    signal: &'static str,
+    at: Instant,
+    has_ended_wait: bool,
+}
+
+static STOP: Mutex<Option<Stop>> = Mutex::new(None);
+
+fn stop() -> MutexGuard<'static, Option<Stop>> {
+    STOP.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Notes the signal that asks the current run to stop; none when a run begins.
+pub(crate) fn set_stop(signal: Option<&'static str>) {
+    *stop() = signal.map(|signal| Stop { signal, at: Instant::now(), has_ended_wait: false });
+}
+
+/// Whether a signal has ended a wait of the last run, whose step is therefore not done.
+pub(crate) fn was_cut_short() -> bool {
+    stop().as_ref().is_some_and(|stop| stop.has_ended_wait)
+}
+
+/// For each look of a long wait. Fails with `interrupted` once `grace` has passed since a signal.
+pub(crate) fn heed_stop(grace: Duration) -> Result<(), Failure> {
+    let mut stop = stop();
+    let Some(stop) = stop.as_mut().filter(|stop| stop.at.elapsed() >= grace) else { return Ok(()) };
+    stop.has_ended_wait = true;
+    let message = format!("stopped by {} while it waited for nodes", stop.signal);
+    Err(Failure::new(Code::Interrupted, message, "continue with: paxos-ctl resume"))
+}
+
+/// Like [`poll_until`], but it also ends `grace` after a signal.
+pub(super) fn poll_unless_stopped<T>(
+    grace: Duration,
+    limit: Duration,
+    look_every: Duration,
+    mut look: impl FnMut() -> Result<Option<T>, Failure>,
+) -> Result<Option<T>, Failure> {
+    poll_until(limit, look_every, || match look()? {
+        None => heed_stop(grace).map(|()| None),
+        seen => Ok(seen),
+    })
+}
+
 /// How often progress may fall back, as when the transfer of a snapshot begins again.
 const SETBACKS_MAX: u32 = 3;
 
 /// Polls `look`, which returns `None` when the work is done and otherwise how far it is. The wait
 /// goes on for as long as that value changes within each `limit`.
 ///
-/// # Errors
-/// The progress at which it stood still, or to which it fell back once too often.
+/// The inner error is the progress at which it stood still, or to which it fell back once too
+/// often. The outer one is `interrupted`.
 pub(super) fn poll_while_advancing<P: Ord + Copy>(
     limit: Duration,
     look_every: Duration,
     mut look: impl FnMut() -> Option<P>,
-) -> Result<(), P> {
-    let (Some(mut reached), mut setbacks) = (look(), 0) else { return Ok(()) };
+) -> Result<Result<(), P>, Failure> {
+    let (Some(mut reached), mut setbacks) = (look(), 0) else { return Ok(Ok(())) };
     loop {
         let before = reached;
         let is_done = || {
             let now = look();
             reached = now.unwrap_or(reached);
-            Ok::<_, Infallible>(now.is_none().then_some(()))
+            Ok(now.is_none().then_some(()))
         };
-        if let Ok(Some(())) = poll_until(limit, look_every, is_done) {
-            return Ok(());
+        if poll_unless_stopped(STOP_GRACE, limit, look_every, is_done)?.is_some() {
+            return Ok(Ok(()));
         }
         setbacks += u32::from(reached < before);
         if reached == before || setbacks > SETBACKS_MAX {
-            return Err(reached);
+            return Ok(Err(reached));
         }
     }
 }
@@ -102,7 +154,7 @@ mod tests {
     fn waiting_continues_with_progress_and_tolerates_a_few_setbacks() {
         let wait = |steps: &[u32]| {
             let mut steps = steps.iter().copied();
-            poll_while_advancing(Duration::ZERO, Duration::ZERO, || steps.next())
+            poll_while_advancing(Duration::ZERO, Duration::ZERO, || steps.next()).unwrap()
         };
         assert_eq!(wait(&[]), Ok(()));
         assert_eq!(wait(&[1, 2, 3, 4]), Ok(()));

@@ -31,6 +31,7 @@ mod recovery;
 mod reload;
 mod sidecar;
 mod sidecar_hosts;
+mod signals;
 #[path = "../programs/skip.rs"]
 mod skip;
 mod slow_readers;

@@ -90,6 +90,7 @@ pub(crate) fn told<T>(
         telling.step(step);
         Ok(())
     });
+    let result = result.map_err(|failure| working.explain(failure));
     telling.end(StepEnd::of(&result));
     result
 }

@@ -6,6 +6,8 @@
 //! continues it. A second signal has the effect of SIGKILL, after which `resume` works too. Outside
 //! a run the first signal ends the program and its children.
 //!
+//! A step that waits for nodes is not finished: [`wait`] ends it, and `resume` takes it again.
+//!
 //! What must never happen: a second signal is ignored because the program hangs.
 //!
 //! The cost: a thread, for as long as the program runs.
@@ -18,6 +20,7 @@ use crate::cli::keys::passphrase;
 use crate::cli::output;
 use crate::cli::progress_view;
 use crate::controller::host::{child, login, process};
+use crate::controller::wait;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::words::request::Format;
 use futures::FutureExt;
@@ -58,6 +61,7 @@ impl Drop for Working {
 impl Working {
     /// Begins a run; `go_on` is the hint on how to continue it.
     pub(crate) fn begin(go_on: String) -> Working {
+        wait::set_stop(None);
         *work() = Some(RunUnderWay { go_on, asked: None });
         Working { step: None }
     }
@@ -76,6 +80,18 @@ impl Working {
             None => format!("stopped by {signal} before the first step; nothing was changed"),
         };
         Err(Failure::new(Code::Interrupted, message, go_on))
+    }
+
+    /// The failure of the run. If a signal ended a wait, that is its cause, whatever the steps have
+    /// made of it.
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
+        let asked = work().as_ref().and_then(|work| Some((work.asked?, work.go_on.clone())));
+        let (Some((signal, go_on)), Some(step), true) = (asked, &self.step, wait::was_cut_short())
+        else {
+            return failure;
+        };
+        let message = format!("stopped by {signal} while it waited in this step: {step}");
+        Failure::new(Code::Interrupted, message, go_on)
     }
 }
 
@@ -128,6 +144,7 @@ fn heed(signal: &'static str, format: Format) {
     let failure = match under_way.as_mut() {
         Some(work) if work.asked.is_none() && signal != "SIGQUIT" => {
             work.asked = Some(signal);
+            wait::set_stop(Some(signal));
             drop(under_way);
             // A terminal that takes nothing must not keep this thread from the second signal.
             std::thread::spawn(move || acknowledge(signal));

@@ -12,6 +12,7 @@
 use crate::cli::output;
 use crate::cli::progress_view::{self, Foot};
 use crate::controller::deploy::journal::short;
+use crate::controller::wait::was_cut_short;
 use crate::controller::watch::Watch;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::words::request::Format;
@@ -49,10 +50,10 @@ pub(crate) enum StepEnd {
 }
 
 impl StepEnd {
-    /// An interrupted run has finished its current step.
+    /// An interrupted run has finished its current step, unless the signal ended a wait in it.
     pub(crate) fn of<T>(result: &Result<T, Failure>) -> StepEnd {
         match result {
-            Err(failure) if failure.code != Code::Interrupted => StepEnd::Failed,
+            Err(failure) if failure.code != Code::Interrupted || was_cut_short() => StepEnd::Failed,
             _ => StepEnd::Done,
         }
     }

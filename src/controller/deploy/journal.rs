@@ -6,6 +6,7 @@
 //! nodes are done.
 
 use crate::controller::keys::ignored;
+use crate::controller::wait::was_cut_short;
 use crate::wire::build::Build;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::redact::without_private_keys;
@@ -102,10 +103,10 @@ impl Journal {
     }
 
     /// Ends the run, with its failure if any. The current step counts as done unless it failed; an
-    /// interrupted run has finished it.
+    /// interrupted run has finished it, unless the signal ended a wait in it.
     pub fn end(mut self, failure: Option<&Failure>) -> io::Result<()> {
         let interrupted = failure.is_some_and(|failure| failure.code == Code::Interrupted);
-        if failure.is_none() || interrupted {
+        if failure.is_none() || (interrupted && !was_cut_short()) {
             self.done()?;
         }
         let error = failure.map(|failure| without_private_keys(&failure.message).into_owned());

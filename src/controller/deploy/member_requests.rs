@@ -9,7 +9,7 @@ use crate::controller::inventory::NodeSpec;
 use crate::controller::nodes::NodeManager;
 use crate::controller::status::membership::{Membership, newest};
 use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
-use crate::controller::wait::{poll_until, poll_while_advancing};
+use crate::controller::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::report::StatusReport;
@@ -122,7 +122,7 @@ impl NodeManager<'_> {
             }
             answer => answer.map(Some),
         };
-        let changed = poll_until(CHANGE_LIMIT, ASK_EVERY, look)?;
+        let changed = poll_unless_stopped(STOP_GRACE, CHANGE_LIMIT, ASK_EVERY, look)?;
         changed.ok_or_else(|| {
             let why = last.map_or_else(String::new, |failure| format!(": {}", failure.message));
             let message = format!("the members were not changed within {CHANGE_LIMIT:?}{why}");
@@ -187,7 +187,7 @@ impl NodeManager<'_> {
 
     /// Ends a membership, if there is one.
     pub(crate) fn remove(&self, node: &str) -> Result<(), Failure> {
-        self.let_stores_catch_up(node);
+        self.let_stores_catch_up(node)?;
         match self.change(MemberChange::Remove { name: node.to_owned() }) {
             // An earlier run did this already.
             Err(failure) if failure.code == Code::NotFound => Ok(()),
@@ -209,7 +209,7 @@ impl NodeManager<'_> {
         let name = || node.name.clone();
         let demote = || {
             if !wanted.learner {
-                self.let_stores_catch_up(&node.name);
+                self.let_stores_catch_up(&node.name)?;
             }
             self.change(MemberChange::Demote { name: name(), to: wanted })
         };
@@ -288,7 +288,7 @@ impl NodeManager<'_> {
                 let is_done = is_done(status);
                 Ok((is_done || (before.is_some() && reached != before)).then_some(is_done))
             };
-            match poll_until(STANDSTILL_LIMIT, ASK_EVERY, look)? {
+            match poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, ASK_EVERY, look)? {
                 Some(true) => return Ok(()),
                 Some(false) => {}
                 None if before.is_none() && reached.is_some() => {}
@@ -315,11 +315,12 @@ impl NodeManager<'_> {
 
     /// Waits for as long as the learners that stay get on with what they lack. The leader decides
     /// afterwards whether this one may leave.
-    fn let_stores_catch_up(&self, leaving: &str) {
+    fn let_stores_catch_up(&self, leaving: &str) -> Result<(), Failure> {
         if self.roles_of(leaving).is_ok_and(|roles| roles.learner) {
             let lack = || self.lacking_copies(leaving).map(|lack| lack.progress);
-            let _stands_still = poll_while_advancing(REFUSAL_LIMIT, ASK_EVERY, lack);
+            let _stands_still = poll_while_advancing(REFUSAL_LIMIT, ASK_EVERY, lack)?;
         }
+        Ok(())
     }
 
     /// Waits until enough learners hold what the logs have dropped, so that the data of this node
@@ -330,7 +331,7 @@ impl NodeManager<'_> {
             last = self.lacking_copies(leaving)?;
             Some(last.progress)
         };
-        poll_while_advancing(STORED_LIMIT, ASK_EVERY, lack).map_err(|_| {
+        poll_while_advancing(STORED_LIMIT, ASK_EVERY, lack)?.map_err(|_| {
             let Lack { dropped, holding, needed, .. } = last;
             let message = format!(
                 "the data of {leaving} was not deleted: the logs have dropped the entries up to \
@@ -358,7 +359,7 @@ impl NodeManager<'_> {
             let holding = members.having("acceptor").iter().filter(|name| holds(name)).count();
             Ok((holding >= members.phase2).then_some(()))
         };
-        poll_until(STANDSTILL_LIMIT, ASK_EVERY, held)?.ok_or_else(|| {
+        poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, ASK_EVERY, held)?.ok_or_else(|| {
             let message = format!(
                 "too few acceptors hold the log up to slot {chosen} after {STANDSTILL_LIMIT:?}; no \
                  node was stopped"

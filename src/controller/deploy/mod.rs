@@ -51,7 +51,7 @@ use restore::{can_jump, send_backup};
 use revisions::next_revision;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// A deployment under way.
 pub struct Deployer<'a> {
@@ -234,10 +234,7 @@ impl<'a> Deployer<'a> {
                 let manager = self.manager()?;
                 outcomes.extend(nodes.iter().map(|node| manager.reload_settings(node)));
             }
-            Action::Wait => self.manager()?.wait(&nodes).or_else(|failure| {
-                // Nodes that did not run could not be asked for their clocks before.
-                KeyManager::of(cluster).must_agree_on_time().and(Err(failure))
-            })?,
+            Action::Wait => self.wait(&nodes)?,
             Action::Restart if step.nodes.iter().all(|node| self.moved.contains(node)) => {}
             Action::Restart => {
                 let manager = self.manager()?;
@@ -255,6 +252,17 @@ impl<'a> Deployer<'a> {
         }
         let outcomes = step.nodes.iter().zip(outcomes);
         Ok(outcomes.filter_map(|(node, done)| Some((node.clone(), done.err()?))).collect())
+    }
+
+    /// This step changes nothing, so a signal ends it at once.
+    fn wait(&mut self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
+        match self.manager()?.wait_with_grace(nodes, Duration::ZERO) {
+            // Nodes that did not run could not be asked for their clocks before.
+            Err(failure) if failure.code != Code::Interrupted => {
+                KeyManager::of(self.cluster).must_agree_on_time().and(Err(failure))
+            }
+            waited => waited,
+        }
     }
 
     pub(super) fn manager(&mut self) -> Result<&NodeManager<'a>, Failure> {

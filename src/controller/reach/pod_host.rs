@@ -15,7 +15,7 @@ use crate::controller::host::examine::{Examined, Unexamined};
 use crate::controller::host::operations::unexpected;
 use crate::controller::host::pod::{PROGRAM, Pod, SETTINGS};
 use crate::controller::host::{Halt, Halted, Host, HostError, HostState, NodePaths};
-use crate::controller::wait::poll_until;
+use crate::controller::wait::{STOP_GRACE, heed_stop, poll_until};
 use crate::controller::watch::Watched;
 use std::io;
 use std::path::Path;
@@ -110,6 +110,7 @@ impl PodHost {
         };
         let (mut last, mut unchanged_since) = (String::new(), None);
         let look = || -> Result<Option<u32>, HostError> {
+            heed_stop(STOP_GRACE).map_err(|stopped| failed(&stopped.message))?;
             self.agent.try_again();
             let found = match self.look(paths) {
                 Ok(found) => found,

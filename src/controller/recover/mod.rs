@@ -43,6 +43,7 @@ use crate::controller::rotation::commands::{KeyManager, Signing};
 use crate::controller::state::{ClusterState, RecoveryRecord};
 use crate::controller::status::membership::Membership;
 use crate::controller::status::observe::ASK_LIMIT;
+use crate::controller::wait::STOP_GRACE;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
@@ -285,7 +286,7 @@ impl<'a> Recovery<'a> {
             manager.wait_answers(&[node])?;
         }
         say("wait until they serve")?;
-        manager.wait_leader(&order)?;
+        manager.wait_leader(&order, STOP_GRACE)?;
         let members = Membership::from(&self.state);
         for node in &order {
             let learner = members.member(&node.name).is_some_and(|member| member.has("learner"));

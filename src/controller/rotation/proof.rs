@@ -11,7 +11,7 @@ use crate::controller::host::probed::{Dial, Outcome};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, NodeClient, leader};
-use crate::controller::wait::{in_parallel, poll_until};
+use crate::controller::wait::{STOP_GRACE, in_parallel, poll_unless_stopped};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify;
 use crate::transport::pki::identity::host_principal;
@@ -95,7 +95,7 @@ impl KeyManager<'_> {
             missing = missing_since(since, &node.name, || node_client.ask(nodes, ASK_LIMIT));
             Ok::<_, Failure>(missing.is_none().then_some(()))
         };
-        if poll_until(CONNECT_LIMIT, POLL_EVERY, look)?.is_some() {
+        if poll_unless_stopped(STOP_GRACE, CONNECT_LIMIT, POLL_EVERY, look)?.is_some() {
             return Ok(());
         }
         let message = format!(

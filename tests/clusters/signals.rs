@@ -1,0 +1,44 @@
+//! A signal ends the waits of `paxos-ctl` for nodes.
+
+use crate::beside_others;
+use crate::harness::{Cluster, Guarded, NODES, poll_until};
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+use std::process::Stdio;
+
+/// Sends SIGTERM once the journal names this step, and checks that the run ends without it.
+fn is_stopped_in(cluster: &Cluster, words: &[&str], step: &str) {
+    let journals = || {
+        let runs = fs::read_dir(cluster.path("keys/runs")).unwrap();
+        runs.map(|run| run.unwrap().path())
+    };
+    let before = journals().max();
+    let journal = || {
+        let newest = journals().max().filter(|newest| Some(newest) != before.as_ref());
+        newest.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default()
+    };
+    let mut command = cluster.ctl_command(words);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = Guarded(command.spawn().unwrap());
+    poll_until("it comes to its step", || journal().contains(step).then_some(()));
+    kill_process(Pid::from_child(&child.0), Signal::TERM).unwrap();
+    let status = child.0.wait().unwrap();
+    let said = std::io::read_to_string(child.0.stderr.take().unwrap()).unwrap();
+    assert_eq!(status.code(), Some(130), "{said}");
+    assert!(said.contains("stopped by SIGTERM while it waited"), "{said}");
+    let journal = journal();
+    let lines: Vec<&str> = journal.lines().collect();
+    let [.., unfinished, end] = lines[..] else { panic!("{journal}") };
+    assert!(unfinished.contains(step) && end.contains("\"interrupted\":true"), "{journal}");
+}
+
+/// One node of three finds no leader, however long the run waits.
+#[test]
+fn a_signal_ends_a_wait_for_nodes_and_its_step_is_not_done() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    NODES.into_iter().for_each(|node| cluster.kill(node));
+    is_stopped_in(&cluster, &["start", "node1"], "wait for");
+    is_stopped_in(&cluster, &["restart", "node1", "--force"], "node1: restart");
+    cluster.ctl(&["start"]).expect(0);
+}

@@ -156,3 +156,24 @@ fn clients_that_do_not_read_hold_little_memory_and_stop_no_other() {
         unread.clear();
     });
 }
+
+#[test]
+fn a_transaction_cannot_multiply_a_large_range() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    block_on(async {
+        let client = sidecar.grpc().await;
+        for key in 0..8 {
+            put(&client, &key.to_string(), vec![key; MIB]).await;
+        }
+        // Each is read whole for its sort, although one key of it is answered.
+        let first = RangeRequest { limit: 1, sort_order: 1, sort_target: 4, ..all_keys() };
+        let read = RequestOp { request_range: Some(first.into()), ..Default::default() };
+        let reads = |count| TxnRequest { success: vec![read.clone(); count], ..Default::default() };
+        let done: TxnResponse = client.call(Method::Txn, &reads(6)).await.unwrap();
+        assert_eq!(done.responses.len(), 6);
+        let refused = client.call::<Done>(Method::Txn, &reads(24)).await;
+        assert_eq!(refused, Err(Status::TOO_LARGE));
+    });
+}

@@ -8,13 +8,16 @@ use crate::api::http::framing;
 use crate::etcd::frames::{Format, Message};
 use crate::etcd::messages::{AuthStatusResponse, Done};
 use crate::etcd::methods::Method;
-use crate::etcd::status::{INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, Status, UNIMPLEMENTED};
+use crate::etcd::status::{
+    DEADLINE_EXCEEDED, INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, Status, UNIMPLEMENTED,
+};
 use crate::sidecar::waits::WaitPermit;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, ORIGIN};
 use hyper::{Request, Response, StatusCode};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What is not served, by a part of its path in either format, and what to use instead.
 const ELSEWHERE: [(&str, &str); 3] = [
@@ -22,6 +25,8 @@ const ELSEWHERE: [(&str, &str); 3] = [
     ("member", "edit the inventory, and run: paxos-ctl deploy INVENTORY"),
     ("auth", "users are credentials with rights: paxos-ctl keys issue --help"),
 ];
+
+const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded");
 
 pub(super) async fn answer(
     connection: Arc<Connection>,
@@ -65,10 +70,32 @@ pub(super) async fn answer(
         tokio::spawn(stream(call, place, (method, needs_leader), input, sink));
         return Answer::stream(format, queued).await;
     }
-    match serve_one(&call.0, method, format, &mut input).await {
+    let serving = serve_one(&call.0, method, format, &mut input);
+    let served = match time_limit(&head.headers) {
+        Some(limit) => tokio::time::timeout(limit, serving).await.unwrap_or(Err(LATE)),
+        None => serving.await,
+    };
+    match served {
         Ok(bytes) => Answer::one(format, &call.0.answers, bytes),
         Err(status) => refuse(status),
     }
+}
+
+/// The time that the client gives its call. Most clients cancel the call then, but one that hangs
+/// or is cut off cannot.
+fn time_limit(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(number.parse().ok()?)
 }
 
 fn has_header(headers: &HeaderMap, names: [&str; 2]) -> bool {

@@ -177,3 +177,20 @@ fn a_transaction_cannot_multiply_a_large_range() {
         assert_eq!(refused, Err(Status::TOO_LARGE));
     });
 }
+
+#[test]
+fn a_call_ends_at_its_deadline_although_its_client_stays() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    block_on(async {
+        let (client, mut gateway) = (sidecar.grpc().await, sidecar.gateway().await);
+        for id in [1, 2] {
+            client.call::<Renewed>(Method::Grant, &GrantRequest { ttl: 600, id }).await.unwrap();
+        }
+        assert_eq!(gateway.post("/v3/lock/lock", r#"{"name":"YQ==","lease":1}"#).await.0, 200);
+        gateway.header = Some(("grpc-timeout", "100m".to_owned()));
+        let waiting = gateway.post("/v3/lock/lock", r#"{"name":"YQ==","lease":2}"#);
+        assert_eq!(super::soon(waiting).await.1["code"], 4);
+    });
+}

@@ -20,5 +20,7 @@ pub(crate) mod table;
 pub(crate) mod upkeep;
 pub(crate) mod upstream;
 mod waiting;
+mod watch_index;
+mod watch_matcher;
 mod watches;
 mod write_window;

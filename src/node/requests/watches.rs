@@ -1,22 +1,33 @@
 //! The watches at a node with a store. Each is a cursor into the history.
 //!
-//! A client polls for one page at a time, so a slow one holds nothing here but its position. New
-//! changes are matched against an index of the watched ranges, and only their watches are woken.
+//! A client polls for one page at a time, so a slow one holds nothing here but its position. The
+//! [`Matcher`] looks up new changes in an index of the quiet watches, and wakes only theirs.
 //! The others move on with the history, so a compaction never overtakes a quiet watch.
+//!
+//! Matching, answering and reading far behind each have a [`Budget`] for one turn of the driver.
+//! What is left waits for the next turn, in the order of its arrival.
 
+use super::watch_index::Span;
+use super::watch_matcher::{Budget, Hit, Matcher, TURN_WORK, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::event::{Answered, Reply, RequestError};
 use crate::paxos::depths::Depth;
 use crate::store::Store;
-use crate::store::events::{Events, Poll, Position};
-use crate::store::range::KeyRange;
+use crate::store::events::{Events, Poll, Position, Reading, key_work};
+use crate::store::history::History;
 use crate::store::request::Response;
-use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Watches at one node; each takes about half a kilobyte here.
+/// Watches at one node; each takes about half a kilobyte here, beside its keys.
 pub(crate) const WATCHES_MAX: usize = 100_000;
+
+/// Bytes of the first and last keys of all watches. With the longest keys they would take 800 MB.
+const KEY_BYTES_MAX: usize = 32 << 20;
+
+/// A watch with more changes to look at waits apart, so that it delays none that is up to date.
+const NEAR_CHANGES_MAX: usize = 256;
 
 /// How often waits are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -56,27 +67,79 @@ impl Pace {
     }
 }
 
+/// Watches that wait for their turn.
+#[derive(Default)]
+struct Queue {
+    ids: VecDeque<u64>,
+    budget: Budget,
+}
+
+impl Queue {
+    fn next(&mut self) -> Option<u64> {
+        let id = self.budget.is_left().then(|| self.ids.pop_front())??;
+        self.budget.spend(WATCH_WORK);
+        Some(id)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Place {
+    /// The matcher wakes it for a change from this revision on; none since `given` has matched.
+    Quiet(u64),
+    /// Where to read on.
+    Behind(Position),
+}
+
 struct Cursor {
-    id: u64,
-    keys: KeyRange,
+    span: Arc<Span>,
     previous: bool,
     /// Where the client is.
     given: Position,
-    /// Where to read on; none while no change since `given` has matched.
-    behind: Option<Position>,
+    place: Place,
     /// The poll that waits.
     reply: Option<Reply<Answered>>,
+    /// What that poll ends with, when its turn comes.
+    refusal: Option<fn() -> RequestError>,
     /// When that is answered without events, or else when the cursor is dropped.
     until: Duration,
     /// It gets no events before this time, unless its poll ends sooner.
     rests_until: Duration,
+    /// Whether one of the queues has it.
+    is_queued: bool,
 }
 
 impl Cursor {
+    fn new(span: Span, given: Position, now: Duration) -> Cursor {
+        Cursor {
+            span: Arc::new(span),
+            previous: false,
+            given,
+            place: Place::Behind(given),
+            reply: None,
+            refusal: None,
+            until: now,
+            rests_until: now,
+            is_queued: false,
+        }
+    }
+
+    fn behind(&self) -> Option<Position> {
+        match self.place {
+            Place::Quiet(_) => None,
+            Place::Behind(position) => Some(position),
+        }
+    }
+
+    fn enqueue(&mut self, queue: &mut VecDeque<u64>) {
+        if !std::mem::replace(&mut self.is_queued, true) {
+            queue.push_back(self.span.id);
+        }
+    }
+
     fn answer(&mut self, answer: Result<Answered, RequestError>, now: Duration) {
         if let Some(reply) = self.reply.take() {
             self.until = now + CURSOR_KEPT;
-            reply(answer);
+            reply(self.refusal.take().map_or(answer, |refusal| Err(refusal())));
         }
     }
 
@@ -86,90 +149,68 @@ impl Cursor {
         self.answer(Ok(Ok(Response::Events(page))), now);
     }
 
-    /// Answers the poll if there are events, or its time is up.
-    fn serve(&mut self, store: &Store<MemoryEngine>, pace: &mut Pace, now: Duration) {
-        if self.reply.is_none() {
-            return;
+    /// Makes it read on at this position.
+    fn rewind(&mut self, given: Position, matcher: &mut Matcher) {
+        if let Place::Quiet(revision) = self.place {
+            matcher.remove(&self.span, revision);
         }
-        if now < self.rests_until.min(self.until) {
-            pace.resting.extend(self.behind.map(|_| (self.rests_until, self.id)));
-            return;
-        }
-        let end = Position::at(store.revision() + 1);
-        let from = self.behind.unwrap_or(self.given.max(end));
-        match store.history().events((&self.keys, self.previous), from, store.revision()) {
-            Err(refusal) => self.answer(Ok(Err(refusal.into())), now),
-            Ok(page) => {
-                self.behind = Some(page.next).filter(|next| *next < end);
-                if !page.events.is_empty() && self.behind.is_none() {
-                    self.rests_until = pace.count_answer(now);
+        (self.given, self.place) = (given, Place::Behind(given));
+    }
+
+    /// Answers the poll if there are events, or its time is up. Returns the work of that.
+    fn serve(
+        &mut self,
+        history: &History,
+        matcher: &mut Matcher,
+        pace: &mut Pace,
+        now: Duration,
+    ) -> usize {
+        let (last, keys) = (matcher.matched(), &self.span.keys);
+        let end = Position::at(last + 1);
+        let (mut page, mut work) = (Events { events: Vec::new(), next: self.given.max(end) }, 0);
+        if let Some(from) = self.behind() {
+            let reading = Reading { keys, previous: self.previous, from, last };
+            (page, work) = match history.events(&reading, &matcher.runs) {
+                Ok(read) => read,
+                Err(refusal) => {
+                    self.answer(Ok(Err(refusal.into())), now);
+                    return 0;
                 }
-                if !page.events.is_empty() || self.behind.is_some() || self.until <= now {
-                    self.given = page.next;
-                    self.answer(Ok(Ok(Response::Events(page))), now);
-                }
+            };
+            self.place = Place::Behind(page.next);
+            if matcher.is_before(page.next.revision) {
+                self.place = Place::Quiet(page.next.revision);
+                matcher.add(&self.span, page.next.revision);
+                work += WATCH_WORK * key_work(keys.start());
             }
         }
-    }
-
-    /// A change at this revision may be one of its own. Says whether that is news.
-    fn wake(&mut self, revision: u64) -> bool {
-        let is_news = self.behind.is_none() && revision >= self.given.revision;
-        if is_news {
-            self.behind = Some(self.given.max(Position::at(revision)));
+        let has_more = page.next < end;
+        if !page.events.is_empty() && !has_more {
+            self.rests_until = pace.count_answer(now);
         }
-        is_news
+        if !page.events.is_empty() || has_more || self.until <= now {
+            self.given = page.next;
+            self.answer(Ok(Ok(Response::Events(page))), now);
+        }
+        work
     }
 }
 
-/// Finds the watches that may cover a key.
-#[derive(Default)]
-struct Index {
-    /// Those of one key.
-    keys: BTreeMap<Bytes, BTreeSet<u64>>,
-    /// The others, by the length of their common prefix and then by that prefix.
-    prefixes: BTreeMap<usize, BTreeMap<Bytes, BTreeSet<u64>>>,
-}
-
-impl Index {
-    fn table(&mut self, keys: &KeyRange) -> &mut BTreeMap<Bytes, BTreeSet<u64>> {
-        match keys {
-            KeyRange::Key(_) => &mut self.keys,
-            _ => self.prefixes.entry(keys.common_prefix().len()).or_default(),
-        }
-    }
-
-    fn insert(&mut self, keys: &KeyRange, id: u64) {
-        let prefix = keys.start().slice(..keys.common_prefix().len());
-        self.table(keys).entry(prefix).or_default().insert(id);
-    }
-
-    fn remove(&mut self, keys: &KeyRange, id: u64) {
-        let (table, prefix) = (self.table(keys), keys.common_prefix());
-        if table.get_mut(prefix).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-            table.remove(prefix);
-        }
-        if self.prefixes.get(&prefix.len()).is_some_and(BTreeMap::is_empty) {
-            self.prefixes.remove(&prefix.len());
-        }
-    }
-
-    fn candidates(&self, key: &[u8]) -> impl Iterator<Item = u64> {
-        let tables = self.prefixes.range(..=key.len()).filter(|_| !planted!(PrefixWatchNotWoken));
-        let by_prefix = tables.filter_map(move |(length, table)| table.get(&key[..*length]));
-        self.keys.get(key).into_iter().chain(by_prefix).flatten().copied()
-    }
-}
-
-/// See the module's documentation.
+/// All watches of a node.
 #[derive(Default)]
 pub(crate) struct Watches {
     cursors: BTreeMap<u64, Cursor>,
-    index: Index,
-    /// The changes up to this revision were matched.
-    matched: u64,
-    /// Cursors with news.
-    woken: Vec<u64>,
+    /// The memory of their keys.
+    key_bytes: usize,
+    matcher: Matcher,
+    /// Cursors with news, or whose time is up.
+    ready: Queue,
+    /// Those of them that have many changes to look at.
+    far_behind: Queue,
+    /// Those that wait until the matcher has finished a revision.
+    early: VecDeque<u64>,
+    /// How far the matcher was when they last went on.
+    early_after: u64,
     pace: Pace,
     next_look: Duration,
     /// When this node last knew a leader.
@@ -187,6 +228,11 @@ impl Watches {
         Depth::new("watches", self.cursors.len(), WATCHES_MAX)
     }
 
+    /// Whether [`Watches::serve`] has left work for the next turn.
+    pub(crate) fn has_work(&self) -> bool {
+        self.matcher.has_work() || !self.ready.ids.is_empty() || !self.far_behind.ids.is_empty()
+    }
+
     /// A client asks for the next page of its watch.
     pub(crate) fn poll(
         &mut self,
@@ -196,81 +242,158 @@ impl Watches {
         now: Duration,
     ) {
         self.follow(store);
-        let (id, given) = (poll.watcher, poll.from);
-        if self.cursors.get(&id).is_some_and(|cursor| cursor.keys != poll.keys) {
-            self.remove(id, now);
+        if self.cursors.get(&poll.watcher).is_none_or(|cursor| cursor.span.keys != poll.keys)
+            && let Err(error) = self.open(poll, now)
+        {
+            return reply(Err(error));
         }
-        if !self.cursors.contains_key(&id) {
-            if self.cursors.len() >= WATCHES_MAX {
-                let why = format!("this node serves {WATCHES_MAX} watches already; use another");
-                return reply(Err(RequestError::Busy(why)));
-            }
-            self.index.insert(&poll.keys, id);
-        }
-        let cursor = self.cursors.entry(id).or_insert_with(|| {
-            let (keys, behind) = (poll.keys.clone(), Some(given));
-            let (previous, reply, until, rests_until) = (false, None, now, now);
-            Cursor { id, keys, previous, given, behind, reply, until, rests_until }
-        });
+        let cursor = self.cursors.get_mut(&poll.watcher).expect("it was there, or is opened");
         cursor.release(now);
-        if cursor.given != given {
-            (cursor.given, cursor.behind) = (given, Some(given));
+        if cursor.given != poll.from {
+            cursor.rewind(poll.from, &mut self.matcher);
         }
         cursor.until = deadline.min(now.saturating_add(Duration::from_millis(poll.wait_millis)));
         (cursor.previous, cursor.reply) = (poll.previous, Some(reply));
-        cursor.serve(store, &mut self.pace, now);
+        let is_first = self.ready.ids.is_empty();
+        cursor.enqueue(&mut self.ready.ids);
+        if is_first {
+            self.serve_queues(store.history(), now);
+        }
+    }
+
+    /// Makes the cursor for a poll, in the place of one with the same id and other keys.
+    fn open(&mut self, poll: &Poll, now: Duration) -> Result<(), RequestError> {
+        let (id, span) = (poll.watcher, Span::new(poll.watcher, &poll.keys));
+        let replaced = self.cursors.get(&id);
+        if replaced.is_none() && self.cursors.len() >= WATCHES_MAX {
+            let why = format!("this node serves {WATCHES_MAX} watches already; use another");
+            return Err(RequestError::Busy(why));
+        }
+        if self.key_bytes + span.bytes() > KEY_BYTES_MAX {
+            return Err(RequestError::Busy(format!(
+                "the keys of this node's watches take {KEY_BYTES_MAX} bytes already; \
+                 watch a common prefix, or use another node"
+            )));
+        }
+        let is_queued = replaced.is_some_and(|cursor| cursor.is_queued);
+        self.remove(id, now);
+        self.key_bytes += span.bytes();
+        self.cursors.insert(id, Cursor { is_queued, ..Cursor::new(span, poll.from, now) });
+        Ok(())
     }
 
     fn remove(&mut self, id: u64, now: Duration) {
         if let Some(mut cursor) = self.cursors.remove(&id) {
-            self.index.remove(&cursor.keys, id);
+            self.key_bytes -= cursor.span.bytes();
+            cursor.rewind(cursor.given, &mut self.matcher);
             cursor.release(now);
         }
     }
 
-    /// Matches the changes that are new. It comes after each slot, so before their compaction.
+    /// Takes in the changes that are new. It comes after each slot, so before their compaction.
     pub(crate) fn follow(&mut self, store: &Store<MemoryEngine>) {
-        let first = std::mem::replace(&mut self.matched, store.revision()) + 1;
-        if self.cursors.is_empty() || first > store.revision() {
+        let (history, revision, seen) = (store.history(), store.revision(), self.matcher.seen());
+        if revision == seen {
             return;
         }
-        let history = store.history();
-        if first < history.first() {
-            // Changes went by unseen, in a snapshot. Those who needed them are told so.
-            for (id, cursor) in &mut self.cursors {
-                cursor.behind.get_or_insert(cursor.given.max(Position::at(first)));
-                self.woken.push(*id);
-            }
-            return;
+        if self.cursors.is_empty() {
+            return self.matcher.restart(revision);
         }
-        for change in history.from(history.index_of(first)) {
-            for id in self.index.candidates(&change.key) {
-                let cursor = self.cursors.get_mut(&id).expect("the index has only cursors");
-                if cursor.keys.contains(&change.key) && cursor.wake(change.revision) {
-                    self.woken.push(id);
-                }
+        if revision > seen && seen + 1 >= history.first() {
+            self.matcher.follow(history, revision);
+            return self.wake();
+        }
+        // Changes went by unseen, in a snapshot. The watches that needed them are told so.
+        let unmatched = Position::at(self.matcher.matched().min(revision) + 1);
+        for cursor in self.cursors.values_mut() {
+            cursor.place = Place::Behind(cursor.behind().unwrap_or(cursor.given.max(unmatched)));
+            cursor.enqueue(&mut self.ready.ids);
+        }
+        self.matcher.restart(revision);
+        self.ready.ids.append(&mut self.early);
+    }
+
+    /// Queues the watches for which the matcher has news.
+    fn wake(&mut self) {
+        for Hit { id, at } in self.matcher.hits.drain(..) {
+            let cursor = self.cursors.get_mut(&id).expect("the index has only cursors");
+            cursor.place = Place::Behind(cursor.given.max(at));
+            if cursor.reply.is_some() {
+                cursor.enqueue(&mut self.ready.ids);
             }
+        }
+        let matched = self.matcher.matched();
+        if std::mem::replace(&mut self.early_after, matched) != matched {
+            self.ready.ids.append(&mut self.early);
         }
     }
 
-    /// At the end of a batch: answers the watches with news.
+    /// At the end of a turn: answers watches with news, as far as the budgets allow.
     pub(crate) fn serve(&mut self, store: Option<&Store<MemoryEngine>>, now: Duration) {
-        let Some(store) = store else {
-            // Their next polls are passed on to a node with a store.
-            while let Some(id) = self.cursors.keys().next().copied() {
+        if self.cursors.is_empty() && !self.has_work() {
+            return;
+        }
+        let Some(store) = store else { return self.give_up(now) };
+        self.follow(store);
+        self.matcher.catch_up(store.history());
+        self.wake();
+        while self.pace.resting.first().is_some_and(|(until, _)| *until <= now) {
+            let rested =
+                self.pace.resting.pop_first().and_then(|(_, id)| self.cursors.get_mut(&id));
+            rested.into_iter().for_each(|cursor| cursor.enqueue(&mut self.ready.ids));
+        }
+        self.serve_queues(store.history(), now);
+        (self.matcher.budget, self.ready.budget, self.far_behind.budget) = Default::default();
+    }
+
+    /// Drops some watches of a node that has lost its store. Their next polls are passed on to a
+    /// node with one.
+    fn give_up(&mut self, now: Duration) {
+        let ids: Vec<u64> = self.cursors.keys().copied().take(TURN_WORK / WATCH_WORK).collect();
+        ids.into_iter().for_each(|id| self.remove(id, now));
+        if self.cursors.is_empty() {
+            *self = Watches { led: self.led, ..Watches::default() };
+        }
+    }
+
+    fn serve_queues(&mut self, history: &History, now: Duration) {
+        // The revision of the newest change that is too far back.
+        let far = history.len().checked_sub(NEAR_CHANGES_MAX + 1).and_then(|at| history.get(at));
+        while let Some(id) = self.ready.next() {
+            let behind = self.cursors.get(&id).and_then(Cursor::behind);
+            if behind.zip(far).is_some_and(|(behind, far)| behind.revision <= far.revision) {
+                self.far_behind.ids.push_back(id);
+            } else {
+                let work = self.serve_one(id, history, now);
+                self.ready.budget.spend(work);
+            }
+        }
+        while let Some(id) = self.far_behind.next() {
+            let work = self.serve_one(id, history, now);
+            self.far_behind.budget.spend(work);
+        }
+    }
+
+    /// The turn of a queued watch. Returns the work of it.
+    fn serve_one(&mut self, id: u64, history: &History, now: Duration) -> usize {
+        let Some(cursor) = self.cursors.get_mut(&id) else { return 0 };
+        cursor.is_queued = false;
+        if cursor.reply.is_none() {
+            if cursor.until <= now {
                 self.remove(id, now);
             }
-            return;
-        };
-        self.follow(store);
-        while self.pace.resting.first().is_some_and(|(until, _)| *until <= now) {
-            self.woken.extend(self.pace.resting.pop_first().map(|(_, id)| id));
-        }
-        for id in self.woken.drain(..) {
-            if let Some(cursor) = self.cursors.get_mut(&id) {
-                cursor.serve(store, &mut self.pace, now);
+        } else if cursor.refusal.is_some() {
+            cursor.release(now);
+        } else if now < cursor.rests_until.min(cursor.until) {
+            self.pace.resting.extend(cursor.behind().map(|_| (cursor.rests_until, id)));
+        } else {
+            let work = cursor.serve(history, &mut self.matcher, &mut self.pace, now);
+            if cursor.reply.is_some() && cursor.behind().is_some() {
+                cursor.enqueue(&mut self.early);
             }
+            return work;
         }
+        0
     }
 
     /// Ends the polls whose time is up, and forgets the watches of clients that are gone.
@@ -286,25 +409,31 @@ impl Watches {
         if now > self.led + LEADERLESS_MAX {
             self.refuse(no_leader, now);
         }
-        let (history, mut gone) = (store.history(), Vec::new());
+        let history = store.history();
+        let old = history.partition(|_, change| change.time.0 + LAGGING_FROM < store.time().0);
+        let newest_old = old.checked_sub(1).and_then(|index| history.get(index));
         self.lagging = 0;
-        for (id, cursor) in &mut self.cursors {
-            match (cursor.until <= now, &cursor.reply) {
-                (true, Some(_)) => cursor.serve(store, &mut self.pace, now),
-                (true, None) => gone.push(*id),
-                (false, _) => {}
+        for cursor in self.cursors.values_mut() {
+            if cursor.until <= now {
+                cursor.enqueue(&mut self.ready.ids);
             }
-            let next = cursor.behind.and_then(|behind| history.get(history.index_at(behind)));
-            let lags = next.is_some_and(|next| next.time.0 + LAGGING_FROM < store.time().0);
-            self.lagging += usize::from(lags);
+            let next = cursor.behind().zip(newest_old);
+            self.lagging += usize::from(next.is_some_and(|(at, old)| at.revision <= old.revision));
         }
-        gone.into_iter().for_each(|id| self.remove(id, now));
+        self.serve_queues(history, now);
     }
 
-    /// Ends all polls.
+    /// Ends all polls: as many as the budget allows at once, and the others in the next turns.
     pub(crate) fn refuse(&mut self, error: fn() -> RequestError, now: Duration) {
-        let waiting = self.cursors.values_mut().filter(|cursor| cursor.reply.is_some());
-        waiting.for_each(|cursor| cursor.answer(Err(error()), now));
+        for cursor in self.cursors.values_mut().filter(|cursor| cursor.reply.is_some()) {
+            cursor.refusal = Some(error);
+            if self.ready.budget.is_left() {
+                self.ready.budget.spend(WATCH_WORK);
+                cursor.release(now);
+            } else {
+                cursor.enqueue(&mut self.ready.ids);
+            }
+        }
     }
 }
 
@@ -318,7 +447,14 @@ mod tests {
     use super::*;
     use crate::paxos::ballot::ClusterTime;
     use crate::store::command::{Command, Condition, Operation, SessionId};
-    use std::sync::{Arc, Mutex};
+    use crate::store::machine::Contents;
+    use crate::store::proposal::{Action, Proposal};
+    use crate::store::range::KeyRange;
+    use crate::store::request::Request;
+    use crate::store::txn::{Op, Txn};
+    use crate::store::upkeep::Upkeep;
+    use bytes::Bytes;
+    use std::sync::Mutex;
 
     /// Watches of one key that poll again at once, and the events that each has got.
     struct Rig {
@@ -349,12 +485,16 @@ mod tests {
         }
 
         fn poll(&mut self, watcher: u64, from: Position) {
-            let (keys, answers) = (KeyRange::key("k"), Arc::clone(&self.answers));
+            self.poll_keys(watcher, KeyRange::key("k"), from);
+        }
+
+        fn poll_keys(&mut self, watcher: u64, keys: KeyRange, from: Position) {
+            let answers = Arc::clone(&self.answers);
             let reply = Box::new(move |answer| {
                 let Ok(Ok(Response::Events(page))) = answer else { panic!("{answer:?}") };
                 answers.lock().unwrap().push((watcher, page));
             });
-            let poll = Poll { watcher, keys, from, previous: false, wait_millis: 60_000 };
+            let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
             self.watches.poll(&poll, (Duration::MAX, reply), &self.store, self.now);
         }
 
@@ -388,5 +528,204 @@ mod tests {
         assert!(answers < 100 * 200 / 10, "{answers}");
         (0..REST_MAX.as_millis()).for_each(|_| _ = rig.step(false));
         assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)));
+    }
+
+    /// Watches of any keys, which poll again after each turn.
+    struct Crowd {
+        rig: Rig,
+        ranges: Vec<KeyRange>,
+        /// The keys of the events of each.
+        got: Vec<Vec<Bytes>>,
+        answers: usize,
+    }
+
+    fn key(number: usize) -> String {
+        format!("k/{number:06}")
+    }
+
+    impl Crowd {
+        /// Quiet watches of a store with so many keys.
+        fn new(keys: usize, ranges: impl Iterator<Item = KeyRange>) -> Crowd {
+            let ranges: Vec<KeyRange> = ranges.collect();
+            let got = vec![Vec::new(); ranges.len()];
+            let mut crowd = Crowd { rig: Rig::new(0), ranges, got, answers: 0 };
+            for first in (0..keys).step_by(100) {
+                let puts = (first..first + 100).map(|number| Op::put(key(number), ""));
+                crowd.write(Request::txn(Txn::of(puts.collect())));
+            }
+            let from = Position::at(crowd.rig.store.revision() + 1);
+            (0..crowd.ranges.len()).for_each(|watcher| crowd.poll(watcher as u64, from));
+            crowd.settle();
+            crowd
+        }
+
+        fn apply(&mut self, contents: &Contents) {
+            let Rig { store, watches, .. } = &mut self.rig;
+            store.apply_contents(store.applied().next(), ClusterTime(0), contents, |_, _| ());
+            watches.follow(store);
+        }
+
+        fn write(&mut self, request: Request) {
+            let sequence = self.rig.store.applied().next().0;
+            let command = Command {
+                session: SessionId(1),
+                sequence,
+                acknowledged_below: sequence,
+                principal: String::new(),
+                request_id: None,
+                operation: Operation::CloseSession,
+            };
+            let command = Proposal { action: Action::Request(request), ..command.into() };
+            self.apply(&Contents { command: Some(command), ..Contents::default() });
+        }
+
+        fn delete_all(&mut self) {
+            self.write(Request::DeleteRange(KeyRange::prefix("k/")));
+        }
+
+        fn put(&mut self, key: &str) {
+            self.write(Request::txn(Txn::of(vec![Op::put(key, "")])));
+        }
+
+        fn poll(&mut self, watcher: u64, from: Position) {
+            self.rig.poll_keys(watcher, self.ranges[watcher as usize].clone(), from);
+        }
+
+        /// One turn of the driver. Returns the number of events that it sent.
+        fn turn(&mut self) -> usize {
+            self.rig.now += REST_MAX;
+            self.rig.watches.serve(Some(&self.rig.store), self.rig.now);
+            let answers = std::mem::take(&mut *self.rig.answers.lock().unwrap());
+            for (watcher, page) in &answers {
+                self.got[*watcher as usize]
+                    .extend(page.events.iter().map(|event| event.key.clone()));
+                self.poll(*watcher, page.next);
+            }
+            self.answers += answers.len();
+            answers.iter().map(|(_, page)| page.events.len()).sum()
+        }
+
+        /// Returns the most events of one turn.
+        fn settle(&mut self) -> usize {
+            let mut most = 0;
+            loop {
+                let before = self.answers;
+                most = most.max(self.turn());
+                if self.answers == before && !self.rig.watches.has_work() {
+                    return most;
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn many_woken_watches_are_served_over_several_turns() {
+        let mut crowd = Crowd::new(1000, (0..100).map(|_| KeyRange::prefix("k/")));
+        crowd.delete_all();
+        let most = crowd.settle();
+        assert!(most <= 10_000, "{most} events in one turn");
+        assert!(crowd.got.iter().all(|got| got.iter().eq(&crowd.got[0]) && got.len() == 1000));
+    }
+
+    #[test]
+    fn polls_that_arrive_together_are_served_over_several_turns() {
+        let mut crowd = Crowd::new(1000, (0..100).map(|_| KeyRange::prefix("k/")));
+        (0..100).for_each(|watcher| crowd.poll(watcher, Position::at(1)));
+        let answers = std::mem::take(&mut *crowd.rig.answers.lock().unwrap());
+        let events: usize = answers.iter().map(|(_, page)| page.events.len()).sum();
+        assert!(events <= 10_000, "{events} events in one turn");
+    }
+
+    #[test]
+    fn a_watch_finds_its_few_keys_in_a_large_deletion_with_one_answer() {
+        let ten = |first| KeyRange::Between(key(first).into(), key(first + 10).into());
+        let mut crowd = Crowd::new(20_000, (0..20_000).step_by(400).map(ten));
+        crowd.delete_all();
+        crowd.settle();
+        assert_eq!(crowd.answers, 50);
+        for (got, first) in crowd.got.iter().zip((0..).step_by(400)) {
+            assert_eq!(*got, (first..first + 10).map(key).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_quiet_watch_outlives_the_compaction_of_changes_that_are_not_matched_yet() {
+        let mut crowd = Crowd::new(20_000, [KeyRange::key("quiet")].into_iter());
+        crowd.delete_all();
+        for _ in 0..10 {
+            crowd.put("other");
+            let upkeep = Some(Upkeep::Compact(crowd.rig.store.revision() + 1));
+            crowd.apply(&Contents { upkeep, ..Contents::default() });
+            assert_eq!(crowd.rig.store.history().len(), 0);
+        }
+        crowd.put("quiet");
+        crowd.settle();
+        assert_eq!(crowd.got, [["quiet"]]);
+    }
+
+    #[test]
+    fn a_watch_that_is_up_to_date_does_not_wait_for_those_far_behind() {
+        let ranges = (0..100).map(|_| KeyRange::prefix("k/")).chain([KeyRange::key("lock")]);
+        let mut crowd = Crowd::new(1000, ranges);
+        crowd.delete_all();
+        crowd.put("lock");
+        crowd.turn();
+        assert!(crowd.got[100] == ["lock"] && crowd.got[..100].iter().any(Vec::is_empty));
+    }
+
+    #[test]
+    fn the_keys_of_all_watches_are_bounded_and_keep_no_larger_buffer() {
+        let (mut rig, buffer) = (Rig::new(0), Bytes::from(vec![b'k'; 1 << 20]));
+        let refused = Arc::new(Mutex::new(0));
+        for watcher in 0..4200 {
+            let (keys, from) = (KeyRange::Prefix(buffer.slice(..4096)), Position::at(1));
+            let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
+            let refused = Arc::clone(&refused);
+            let reply = Box::new(move |answer| {
+                *refused.lock().unwrap() +=
+                    usize::from(matches!(answer, Err(RequestError::Busy(_))));
+            });
+            rig.watches.poll(&poll, (Duration::MAX, reply), &rig.store, rig.now);
+        }
+        assert_eq!((*refused.lock().unwrap(), buffer.is_unique()), (4200 - 4096, true));
+    }
+
+    #[test]
+    fn matching_costs_watches_plus_changes() {
+        let beside =
+            |n| KeyRange::Between(format!("{}a", key(n)).into(), format!("{}b", key(n)).into());
+        let ranges = (0..200).map(|_| KeyRange::prefix("k/")).chain((0..1000).map(beside));
+        let mut crowd = Crowd::new(2000, ranges);
+        crowd.delete_all();
+        let Watches { matcher, ready, .. } = &crowd.rig.watches;
+        assert_eq!((matcher.matched(), ready.ids.len()), (crowd.rig.store.revision(), 200));
+        assert!(matcher.budget.0 <= 200 * WATCH_WORK + 2000 * 4, "{}", matcher.budget.0);
+    }
+
+    #[test]
+    fn one_change_wakes_thousands_of_watches_over_several_turns_and_none_is_missed() {
+        let mut crowd = Crowd::new(0, (0..3000).map(|_| KeyRange::prefix("a")));
+        crowd.put("a1");
+        assert!(crowd.rig.watches.matcher.has_work());
+        for key in ["a2", "a3", "a4"] {
+            assert!(crowd.turn() <= 3000);
+            crowd.put(key);
+        }
+        crowd.settle();
+        assert!(crowd.got.iter().all(|got| *got == ["a1", "a2", "a3", "a4"]));
+    }
+
+    #[test]
+    fn a_watch_from_a_later_revision_is_not_woken_before_it() {
+        let mut crowd = Crowd::new(0, [KeyRange::prefix("a")].into_iter());
+        crowd.poll(0, Position::at(3));
+        crowd.rig.answers.lock().unwrap().clear();
+        for key in ["a1", "a2"] {
+            crowd.put(key);
+            assert!(!crowd.rig.watches.has_work());
+        }
+        crowd.put("a3");
+        crowd.settle();
+        assert_eq!(crowd.got, [["a3"]]);
     }
 }

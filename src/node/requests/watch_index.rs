@@ -1,0 +1,210 @@
+//! Finds a watch whose range has a key: an interval tree, balanced as an AVL tree.
+//!
+//! Each operation takes a number of steps that grows with the logarithm of the number of watches,
+//! however their ranges nest or overlap.
+
+use crate::store::range::KeyRange;
+use bytes::Bytes;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// The keys of one watch.
+pub(super) struct Span {
+    pub(super) id: u64,
+    pub(super) keys: KeyRange,
+    /// The first key after them; none if they have no end.
+    end: Option<Bytes>,
+}
+
+impl Span {
+    /// Copies the keys, which may be slices of a large buffer.
+    pub(super) fn new(id: u64, keys: &KeyRange) -> Span {
+        let start = Bytes::copy_from_slice(keys.start());
+        let end = keys.end().map(|end| Bytes::from(end.into_boxed_slice()));
+        let keys = match keys {
+            KeyRange::Key(_) => KeyRange::Key(start),
+            KeyRange::Prefix(_) => KeyRange::Prefix(start),
+            KeyRange::Between(..) => KeyRange::Between(start, end.clone().unwrap_or_default()),
+            KeyRange::From(_) => KeyRange::From(start),
+        };
+        Span { id, keys, end }
+    }
+
+    /// The memory of its keys.
+    pub(super) fn bytes(&self) -> usize {
+        self.keys.start().len() + self.end.as_ref().map_or(0, Bytes::len)
+    }
+
+    fn ends_after(&self, key: &[u8]) -> bool {
+        self.end.as_ref().is_none_or(|end| key < end)
+    }
+
+    fn order(&self, other: &Span) -> Ordering {
+        (self.keys.start(), self.id).cmp(&(other.keys.start(), other.id))
+    }
+}
+
+type Tree = Option<Box<Node>>;
+
+struct Node {
+    span: Arc<Span>,
+    /// The span that ends last, of this one and all below.
+    furthest: Arc<Span>,
+    height: u8,
+    /// Those that start before it, and after it.
+    children: [Tree; 2],
+}
+
+fn height(tree: &Tree) -> u8 {
+    tree.as_ref().map_or(0, |node| node.height)
+}
+
+impl Node {
+    fn update(&mut self) {
+        self.height = 1 + height(&self.children[0]).max(height(&self.children[1]));
+        let mut furthest = &self.span;
+        for child in self.children.iter().flatten() {
+            if furthest.end.as_ref().is_some_and(|end| child.furthest.ends_after(end)) {
+                furthest = &child.furthest;
+            }
+        }
+        if !Arc::ptr_eq(furthest, &self.furthest) {
+            self.furthest = Arc::clone(furthest);
+        }
+    }
+
+    /// Makes the child on this side the root.
+    fn lift(mut self: Box<Node>, side: usize) -> Box<Node> {
+        let mut child = self.children[side].take().expect("the higher side has a node");
+        self.children[side] = child.children[1 - side].take();
+        self.update();
+        child.children[1 - side] = Some(self);
+        child.update();
+        child
+    }
+
+    fn balanced(mut self: Box<Node>) -> Box<Node> {
+        let [left, right] = self.children.each_ref().map(height);
+        if left.abs_diff(right) <= 1 {
+            self.update();
+            return self;
+        }
+        let side = usize::from(right > left);
+        self.children[side] = self.children[side].take().map(|child| {
+            let leans_inwards = height(&child.children[1 - side]) > height(&child.children[side]);
+            if leans_inwards { child.lift(1 - side) } else { child }
+        });
+        self.lift(side)
+    }
+
+    /// Takes out the first span, and returns it with the rest.
+    fn without_first(mut self: Box<Node>) -> (Arc<Span>, Tree) {
+        let Some(left) = self.children[0].take() else {
+            return (self.span, self.children[1].take());
+        };
+        let (first, rest) = left.without_first();
+        self.children[0] = rest;
+        (first, Some(self.balanced()))
+    }
+}
+
+fn with(tree: Tree, span: Arc<Span>) -> Box<Node> {
+    let Some(mut node) = tree else {
+        let furthest = Arc::clone(&span);
+        return Box::new(Node { span, furthest, height: 1, children: [None, None] });
+    };
+    let side = usize::from(span.order(&node.span).is_gt());
+    node.children[side] = Some(with(node.children[side].take(), span));
+    node.balanced()
+}
+
+fn without(tree: Tree, span: &Span) -> Tree {
+    let mut node = tree?;
+    let order = span.order(&node.span);
+    if order.is_eq() {
+        let Some(right) = node.children[1].take() else { return node.children[0].take() };
+        (node.span, node.children[1]) = right.without_first();
+    } else {
+        let side = usize::from(order.is_gt());
+        node.children[side] = without(node.children[side].take(), span);
+    }
+    Some(node.balanced())
+}
+
+/// Spans, in the order of their first keys.
+#[derive(Default)]
+pub(super) struct Index(Tree);
+
+impl Index {
+    pub(super) fn insert(&mut self, span: Arc<Span>) {
+        self.0 = Some(with(self.0.take(), span));
+    }
+
+    pub(super) fn remove(&mut self, span: &Span) {
+        self.0 = without(self.0.take(), span);
+    }
+
+    /// Takes out one span that has this key, and returns its watch.
+    pub(super) fn take(&mut self, key: &[u8]) -> Option<u64> {
+        let mut node = self.0.as_ref()?;
+        while !node.span.keys.contains(key) {
+            // If a span on the left ends after the key and lacks it, it starts after the key, and
+            // so do all on the right.
+            let reaching = |child: &&Box<Node>| child.furthest.ends_after(key);
+            node = node.children.iter().flatten().find(reaching)?;
+        }
+        let span = Arc::clone(&node.span);
+        self.remove(&span);
+        Some(span.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn key() -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(prop::sample::select(&[0, 1, 2, 255][..]), 0..4).prop_map(Bytes::from)
+    }
+
+    fn range() -> impl Strategy<Value = KeyRange> {
+        prop_oneof![
+            key().prop_map(KeyRange::Key),
+            key().prop_map(KeyRange::Prefix),
+            key().prop_map(KeyRange::From),
+            (key(), key()).prop_map(|(start, end)| KeyRange::Between(start, end)),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn it_finds_what_a_scan_finds(
+            rounds in prop::collection::vec((prop::collection::vec(range(), 0..20), key()), 1..10),
+        ) {
+            let (mut index, mut all, mut ids) = (Index::default(), Vec::new(), 0..);
+            for (ranges, key) in rounds {
+                for (keys, id) in ranges.iter().zip(&mut ids) {
+                    all.push(Arc::new(Span::new(id, keys)));
+                    index.insert(Arc::clone(&all[all.len() - 1]));
+                }
+                all.extract_if(.., |span| span.id % 7 == 0).for_each(|span| index.remove(&span));
+                let mut found: Vec<u64> = std::iter::from_fn(|| index.take(&key)).collect();
+                found.sort_unstable();
+                let scanned = all.extract_if(.., |span| span.keys.contains(&key));
+                prop_assert_eq!(found, scanned.map(|span| span.id).collect::<Vec<_>>());
+            }
+        }
+    }
+
+    #[test]
+    fn a_search_takes_few_steps_among_nested_prefixes_and_ranges_with_a_common_prefix() {
+        let mut index = Index::default();
+        for id in 0..4000 {
+            index.insert(Arc::new(Span::new(id, &KeyRange::prefix("a".repeat(id as usize)))));
+            let [start, end] = ["a", "b"].map(|last| format!("p/{id:04}{last}").into());
+            index.insert(Arc::new(Span::new(4000 + id, &KeyRange::Between(start, end))));
+        }
+        assert!(height(&index.0) <= 18, "{}", height(&index.0));
+    }
+}

@@ -4,6 +4,9 @@
 //! A call is repeated only if that cannot do harm: reads and writes with a request id always, other
 //! writes only when they were certainly not applied. Waits in between grow and are jittered;
 //! everything ends by the call's deadline.
+//!
+//! Renewals have a channel of their own on the connection. A node reads a channel in order, and
+//! stops reading it while it holds large requests or answers, which must not cost a lease.
 
 use super::backoff::Backoff;
 use super::endpoint::AskError;
@@ -12,10 +15,11 @@ use super::rpc::{CallError, RpcClient};
 use super::ssh_config::Node;
 use crate::transport::client::{self, Connection, DialError};
 use crate::transport::settings::Settings;
-use crate::wire::client_request::{ClientRequest, ClientSequence, Response};
+use crate::wire::client_request::{ClientRequest, ClientSequence, Request, Response};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::rpc::{Call, Reply};
 use arc_swap::ArcSwap;
+use futures::future::{BoxFuture, FutureExt, Shared};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -27,6 +31,9 @@ const SHARE_MIN: Duration = Duration::from_millis(500);
 
 /// The time is divided among so many nodes at the most.
 const SHARES_MAX: usize = 3;
+
+/// How long a node may take to open the channel for renewals: as long as any call waits.
+const OPEN_MAX: Duration = Duration::from_secs(60);
 
 /// Opens a channel for calls to one node.
 pub trait Opens: Send + Sync + 'static {
@@ -134,6 +141,9 @@ struct Current {
     /// The node to use, or to try next.
     index: usize,
     open: Option<Open>,
+    /// The channel for renewals on that connection, from the first renewal on. It resolves to none
+    /// if the node has no channel left.
+    renewals: Option<Shared<BoxFuture<'static, Option<RpcClient>>>>,
     /// Tells callers that failed together from one that fails later.
     generation: u64,
 }
@@ -147,6 +157,31 @@ impl Link {
         let current = self.current();
         let open = current.open.as_ref().filter(|open| open.client.is_open())?;
         Some((open.client.clone(), open.connection.clone(), current.generation))
+    }
+
+    /// The channel for renewals beside that of this generation, if there is one within `limit`.
+    async fn renewals(
+        &self,
+        connection: &Arc<Connection>,
+        generation: u64,
+        limit: Duration,
+    ) -> Option<RpcClient> {
+        let open = || {
+            let connection = Arc::clone(connection);
+            // In a task, so that it goes on for later renewals if this one is given up.
+            let opening = tokio::spawn(async move {
+                tokio::time::timeout(OPEN_MAX, RpcClient::open(&connection)).await.ok()?.ok()
+            });
+            opening.map(|opened| opened.ok().flatten()).boxed().shared()
+        };
+        let opening = {
+            let mut current = self.current();
+            if current.generation != generation {
+                return None;
+            }
+            current.renewals.get_or_insert_with(open).clone()
+        };
+        tokio::time::timeout(limit, opening).await.ok()?
     }
 
     /// Waits for its turn, and connects unless a task before it has done so.
@@ -170,7 +205,7 @@ impl Link {
         let in_turn: Vec<usize> = {
             let mut current = self.current();
             current.generation += 1;
-            current.open = None;
+            (current.open, current.renewals) = (None, None);
             (0..count).map(|at| (current.index + at) % count).collect()
         };
         let ways: Vec<_> = in_turn.iter().map(|at| nodes[*at].open(left)).collect();
@@ -234,9 +269,19 @@ impl<N: Opens> Cluster<N> {
             let least = if last.is_none() { Duration::ZERO } else { SHARE_MIN.min(timeout / 4) };
             match self.channel(deadline, least).await {
                 // Others may leave the node meanwhile; what is under way there goes on.
-                Ok((client, _connection, generation)) => {
+                Ok((mut client, connection, generation)) => {
                     let left = left_until(deadline);
-                    let limit = if call.is_repeatable() { self.share(left) } else { left };
+                    let mut limit = if call.is_repeatable() { self.share(left) } else { left };
+                    if let (Request::RenewLease(_), Some(connection)) = (&call.request, &connection)
+                    {
+                        let until = Instant::now() + limit;
+                        client = self
+                            .link
+                            .renewals(connection, generation, limit)
+                            .await
+                            .unwrap_or(client);
+                        limit = left_until(until);
+                    }
                     match client.ask(call, limit).await {
                         Ok(reply) => return Ok(reply),
                         Err(error) => {
@@ -355,7 +400,7 @@ impl<N: Opens> Cluster<N> {
     pub(super) fn leave(&self, generation: u64) {
         let mut current = self.link.current();
         if current.generation == generation {
-            current.open = None;
+            (current.open, current.renewals) = (None, None);
             current.generation += 1;
             current.index = (current.index + 1) % self.nodes.load().len();
         }
@@ -423,7 +468,7 @@ mod tests {
 
     #[test]
     fn a_released_node_is_recognised_by_how_it_refuses_a_newer_request() {
-        use crate::wire::client_request::{Request, Scan};
+        use crate::wire::client_request::Scan;
         let said = "the node ended it with 65 paxos: the stream of requests cannot be read any \
                     further: reading a rpc request failed: there is no kind 5; upgrade this node";
         assert!(is_too_old(&Request::ListLeases.into(), said));

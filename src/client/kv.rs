@@ -36,7 +36,7 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// when it fails. They ask for the cluster's members every 30 seconds, and then also try nodes that
 /// the ssh_config does not name. Any number of tasks may call at the same time. A node works on up
 /// to 1024 calls, or 8 MiB of them, for each connection; further calls wait, and the wait counts
-/// towards their deadlines.
+/// towards their deadlines. Renewals of leases do not wait behind other calls.
 ///
 /// Reads are linearizable: they return the newest value that was acknowledged to any client before
 /// the read began, or a newer one.

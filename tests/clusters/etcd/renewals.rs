@@ -2,7 +2,8 @@
 
 use super::api::client::Client;
 use super::api::messages::{
-    Contend, Done, GrantRequest, LeaderRequest, Lease, LockResponse, Renewed, UnlockRequest,
+    Contend, Done, GrantRequest, LeaderRequest, Lease, LockResponse, PutRequest, Renewed,
+    UnlockRequest,
 };
 use super::api::methods::Method;
 use super::api::status::Status;
@@ -78,5 +79,44 @@ fn a_connection_whose_calls_use_all_its_memory_still_renews_and_releases() {
         let streams: Vec<_> = opening.buffered(64).collect().await;
         assert!(streams.iter().any(Result::is_err), "the memory is used up");
         renew_and_release(&client, held).await;
+    });
+}
+
+/// Counts the writes that are answered between a renewal and its answer. In one queue with them it
+/// would wait for nearly all of those in progress.
+#[test]
+fn a_renewal_overtakes_the_large_requests_before_it() {
+    const WRITERS: usize = 256;
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    block_on(async {
+        let (holder, writer) = (sidecar.grpc().await, sidecar.grpc().await);
+        hold(&holder).await;
+        let mut renewals = renewing(&holder).await;
+        let (written, mut count) = tokio::sync::watch::channel(0);
+        let request =
+            PutRequest { key: "k".into(), value: vec![0; 256 << 10].into(), ..Default::default() };
+        let write = async || loop {
+            let _may_be_refused = writer.call::<Done>(Method::Put, &request).await;
+            written.send_modify(|count| *count += 1);
+        };
+        let renew = async {
+            count.wait_for(|count| *count >= WRITERS).await.unwrap();
+            let mut waited_for = Vec::new();
+            for _ in 0..5 {
+                let before = *count.borrow();
+                renewals.send(&Lease { id: 1 });
+                renewals.next::<Renewed>().await;
+                waited_for.push(*count.borrow() - before);
+            }
+            waited_for
+        };
+        let waited_for = tokio::select! {
+            _ = futures::future::join_all((0..WRITERS).map(|_| write())) => unreachable!(),
+            waited_for = renew => waited_for,
+        };
+        println!("renewals waited for {waited_for:?} writes");
+        assert!(waited_for.iter().any(|writes| *writes < WRITERS / 2), "{waited_for:?}");
     });
 }

@@ -338,12 +338,18 @@ async fn write(
         while let Some(first) = next_queued(&mut requests, shared.shortcut.as_ref()).await {
             let (mut out, mut next) = (Vec::new(), Some(first));
             while let Some(Framed { id, timeout, asked }) = next.take() {
-                rpc::put_request(id, timeout, &asked, &mut out);
+                // Its caller may have given up meanwhile.
+                if shared.lock().waiting.contains_key(&id) {
+                    rpc::put_request(id, timeout, &asked, &mut out);
+                }
                 if out.len() < WRITE_BYTES {
                     next = requests.try_recv().ok();
                 }
             }
             shared.refill(&queue);
+            if out.is_empty() {
+                continue;
+            }
             if let Some(shortcut) = &shared.shortcut {
                 shortcut.hold(1);
                 shortcut.finish().await;
@@ -420,4 +426,41 @@ fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::client_request::Request;
+    use futures::FutureExt;
+
+    impl Sends for mpsc::Sender<Bytes> {
+        async fn send(&mut self, bytes: Bytes) -> bool {
+            mpsc::Sender::send(self, bytes).await.is_ok()
+        }
+    }
+
+    struct Silent;
+
+    impl Receives for Silent {
+        async fn next(&mut self) -> ChannelEvent {
+            std::future::pending().await
+        }
+    }
+
+    #[tokio::test]
+    async fn a_queued_request_is_not_sent_once_its_caller_has_given_up() {
+        let (sender, mut sent) = mpsc::channel(1);
+        let client = RpcClient::start(sender, Silent);
+        let asked = Request::ListLeases.into();
+        for _ in 0..10 {
+            assert!(client.ask(&asked, TIMEOUT_MAX).now_or_never().is_none());
+        }
+        let bytes = tokio::select! {
+            answer = client.ask(&asked, TIMEOUT_MAX) => panic!("{answer:?}"),
+            bytes = sent.recv() => bytes.unwrap(),
+        };
+        let first = FrameDecoder::new().next(&mut &bytes[..]).unwrap().unwrap();
+        assert_eq!(rpc::decode_framed(&first.body).unwrap().id, 11);
+    }
 }

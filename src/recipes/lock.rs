@@ -17,6 +17,7 @@ use crate::wire::show::shown::Shown;
 use crate::wire::words::operands::whole_seconds;
 use crate::wire::words::recipe::LockPlan;
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Shorter than that of other watches: a node that hangs delays a hand-over by this much.
@@ -46,14 +47,28 @@ async fn insist_on(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
     }
 }
 
-/// Resolves when the keys have changed, or may have.
-async fn changed(cluster: &impl Ask, follower: &mut Follower) -> Result<(), Failure> {
+/// Resolves when a key that `matters` has changed, or may have.
+async fn changed(
+    cluster: &impl Ask,
+    follower: &mut Follower,
+    matters: impl Fn(&Bytes) -> bool,
+) -> Result<(), Failure> {
     loop {
         match follower.next(cluster, POLL_WAIT).await {
-            Ok(events) if events.is_empty() => {}
+            Ok(events) if !events.iter().any(|event| matters(&event.key)) => {}
             Err(failure) if failure.new_code() != Some(NewCode::Compacted) => return Err(failure),
             _ => return Ok(()),
         }
+    }
+}
+
+/// The keys that a look at the queue has shown: the contender's, and those just before it. Its turn
+/// cannot come before one of them changes. A look reads the whole queue, so all waiters must not
+/// look at each change.
+fn keys_in_sight(result: &TxnResult) -> BTreeSet<&Bytes> {
+    match result.results.as_deref() {
+        Some([.., OpResult::Get(found)]) => found.items.iter().map(|item| &item.key).collect(),
+        _ => BTreeSet::new(),
     }
 }
 
@@ -127,9 +142,10 @@ impl Place {
             };
             let looked = async {
                 before.turn_to(keys, next);
+                let in_sight = keys_in_sight(&result);
                 tokio::select! {
-                    moved = changed(cluster, &mut before) => moved?,
-                    moved = changed(cluster, &mut self.own) => moved?,
+                    moved = changed(cluster, &mut before, |key| in_sight.contains(key)) => moved?,
+                    moved = changed(cluster, &mut self.own, |_| true) => moved?,
                 }
                 insist_on(cluster, self.contender.look()).await
             };
@@ -204,7 +220,7 @@ impl Place {
     /// Resolves when the key of a holder is gone.
     async fn until_removed(&mut self, cluster: &impl Ask) -> Failure {
         loop {
-            let looked = match changed(cluster, &mut self.own).await {
+            let looked = match changed(cluster, &mut self.own, |_| true).await {
                 Ok(()) => insist_on(cluster, self.contender.look()).await,
                 Err(failure) => Err(failure),
             };
@@ -335,7 +351,7 @@ pub(crate) struct Observer {
     name: Bytes,
     /// None before the first read.
     changes: Option<Follower>,
-    last: Option<(u64, Bytes)>,
+    last: Option<Item>,
 }
 
 impl Observer {
@@ -351,7 +367,9 @@ impl Observer {
             None => txn(cluster, first).await?,
             Some(changes) => {
                 let mut ahead = changes.clone();
-                changed(cluster, &mut ahead).await?;
+                // While the leader stays, no other key can come before it.
+                let matters = |key: &Bytes| self.last.as_ref().is_none_or(|last| last.key == key);
+                changed(cluster, &mut ahead, matters).await?;
                 insist_on(cluster, first).await?
             }
         };
@@ -361,9 +379,78 @@ impl Observer {
             return Err(mismatch());
         };
         let leader = found.items.pop();
-        let now = leader.as_ref().map(|item| (item.create_revision, item.value.clone()));
-        let is_new = self.last != now;
-        self.last = now;
+        let shown = |item: &Item| (item.create_revision, item.value.clone());
+        let is_new = self.last.as_ref().map(shown) != leader.as_ref().map(shown);
+        self.last.clone_from(&leader);
         Ok(leader.filter(|_| is_new))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::client_request::{Event, Events, Items, Position};
+    use futures::FutureExt;
+    use std::sync::Mutex;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    /// A queue that always reads the same, and has some changes to report, one for each poll.
+    struct Queue {
+        keys: Vec<Item>,
+        changes: Mutex<Vec<Item>>,
+        reads: AtomicUsize,
+    }
+
+    fn contender(nth: u64) -> Item {
+        let (key, value) = (format!("job/{nth:x}").into(), "2".into());
+        Item { key, value, revision: nth, create_revision: nth, version: 1, lease: None }
+    }
+
+    impl Queue {
+        /// A hundred later contenders change, and then the first.
+        fn of(keys: &[u64]) -> Queue {
+            let changes = Mutex::new([1].into_iter().chain(100..200).map(contender).collect());
+            let keys = keys.iter().copied().map(contender).collect();
+            Queue { keys, changes, reads: AtomicUsize::new(0) }
+        }
+    }
+
+    impl Ask for Queue {
+        async fn ask(&self, request: Request, _: Duration) -> Result<Response, Failure> {
+            let Request::Watch(poll) = request else {
+                self.reads.fetch_add(1, Ordering::Relaxed);
+                let found = |keys: &[Item]| {
+                    OpResult::Get(Items { items: keys.to_vec(), count: 0, more: false })
+                };
+                let results = Some(vec![found(&self.keys[..1]), found(&self.keys)]);
+                return Ok(Response::Txn(TxnResult { succeeded: true, revision: 9, results }));
+            };
+            let change = self.changes.lock().unwrap().pop_if(|it| poll.keys.contains(&it.key));
+            let Some(change) = change else { return std::future::pending().await };
+            Ok(Response::Events(Events {
+                events: vec![Event::put(change)],
+                next: Position::at(10),
+            }))
+        }
+
+        fn timeout(&self) -> Duration {
+            POLL_WAIT
+        }
+    }
+
+    #[tokio::test]
+    async fn a_waiter_at_a_semaphore_reads_the_queue_only_when_a_key_before_it_changes() {
+        let queue = Queue::of(&[3, 2, 1]);
+        let plan = LockPlan { name: "job".into(), value: None, holders: 2, wait: None };
+        let mut place = Place::new(&plan, LeaseId(3));
+        assert!(place.take(&queue, &plan).now_or_never().is_none());
+        assert_eq!(queue.reads.into_inner(), 2);
+    }
+
+    #[tokio::test]
+    async fn an_observer_reads_the_queue_only_when_the_leader_changes() {
+        let (queue, mut observer) = (Queue::of(&[1]), Observer::new("job".into()));
+        while observer.next(&queue).now_or_never().is_some() {}
+        assert_eq!(queue.reads.into_inner(), 2);
     }
 }

@@ -6,6 +6,8 @@ use super::words::operands::{check_key_length, empty_key, large_value};
 pub(crate) use crate::store::command::Condition;
 use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
 pub use crate::store::events::Event;
+#[cfg(test)]
+pub(crate) use crate::store::events::Events;
 pub(crate) use crate::store::events::{Poll, Position};
 pub(crate) use crate::store::import::Imported;
 pub use crate::store::leases::LeaseInfo;

@@ -59,6 +59,12 @@ impl Input {
         self.charge.account()
     }
 
+    /// What the request counts, for work that goes on after its call.
+    pub(super) fn take_charge(&mut self) -> Charge {
+        let nothing = self.account().charge(0);
+        std::mem::replace(&mut self.charge, nothing)
+    }
+
     /// Takes in more of the body. False at its end.
     async fn fill(&mut self) -> Result<bool, Status> {
         let Some(frame) = self.body.frame().await else { return Ok(false) };

@@ -1,7 +1,7 @@
 //! One call: which method it names, whether it is let in, and what serves it.
 
 use super::bodies::{Answer, Input, Sink};
-use super::memory::{Account, CALL_BYTES};
+use super::memory::{Account, CALL_BYTES, Charge};
 use super::server::{Connection, InUse};
 use super::{Etcd, auth, in_time, watch};
 use crate::api::http::framing;
@@ -192,6 +192,18 @@ fn reply<'a, R: Message, A: Message, F: Future<Output = Result<A, Status>> + Sen
     Box::pin(async move { Ok(format.encode(&serve(input.one().await?).await?)) })
 }
 
+/// The same where `serve` decides for how long the request counts.
+fn reply_charged<'a, R: Message, A: Message, F: Future<Output = Result<A, Status>> + Send>(
+    format: Format,
+    input: &'a mut Input,
+    serve: impl FnOnce(R, Charge) -> F + Send + 'a,
+) -> BoxFuture<'a, Result<Vec<u8>, Status>> {
+    Box::pin(async move {
+        let request = input.one().await?;
+        Ok(format.encode(&serve(request, input.take_charge()).await?))
+    })
+}
+
 async fn serve_one(
     connection: &Connection,
     method: Method,
@@ -205,7 +217,7 @@ async fn serve_one(
         Method::Range => reply(call, |it| etcd.range(it, room)),
         Method::Put => reply(call, |it| etcd.put(it, room)),
         Method::Delete => reply(call, |it| etcd.delete(it, room)),
-        Method::Txn => reply(call, |it| etcd.txn(it, room)),
+        Method::Txn => reply(call, |it| etcd.txn(it, &connection.requests, room)),
         Method::Compact => reply(call, |it| etcd.compact(it)),
         Method::Grant => reply(call, |it| etcd.grant(it)),
         Method::Revoke => reply(call, |it| etcd.revoke(it)),
@@ -213,9 +225,9 @@ async fn serve_one(
             reply(call, |it| in_time(room.room()).and_then(|()| etcd.time_to_live(it)))
         }
         Method::Leases => reply(call, |it| in_time(room.room()).and_then(|()| etcd.leases(it))),
-        Method::Lock => reply(call, |it| etcd.lock(it)),
+        Method::Lock => reply_charged(format, call.1, |it, charge| etcd.lock(it, charge)),
         Method::Unlock => reply(call, |it| etcd.unlock(it)),
-        Method::Campaign => reply(call, |it| etcd.campaign(it)),
+        Method::Campaign => reply_charged(format, call.1, |it, charge| etcd.campaign(it, charge)),
         Method::Proclaim => reply(call, |it| etcd.proclaim(it)),
         Method::Leader => reply(call, |it| in_time(room.room()).and_then(|()| etcd.leader(it))),
         Method::Resign => reply(call, |it| etcd.resign(it)),

@@ -69,6 +69,16 @@ fn check_size(request: &impl Message) -> Result<(), Status> {
     if request.encoded_len() > LARGE_VALUE_BYTES_MAX { Err(Status::TOO_LARGE) } else { Ok(()) }
 }
 
+/// The memory of its compares and operations. Small ones take far less in a request.
+fn bytes_of_parts(txn: &Txn) -> usize {
+    let of_operation = |operation: &Op| match operation {
+        Op::Txn(nested) => size_of::<Op>() + bytes_of_parts(nested),
+        _ => size_of::<Op>(),
+    };
+    let operations = txn.then.iter().chain(&txn.otherwise);
+    size_of_val(&txn.compares[..]) + operations.map(of_operation).sum::<usize>()
+}
+
 fn consistency(is_serializable: bool) -> Consistency {
     if is_serializable { Consistency::Local } else { Consistency::Linearizable }
 }
@@ -190,6 +200,7 @@ impl Etcd {
     pub(super) async fn txn(
         &self,
         request: TxnRequest,
+        memory: &Arc<Account>,
         room: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
         let (consistency, size) = (consistency(is_serializable(&request)), check_size(&request));
@@ -197,6 +208,10 @@ impl Etcd {
         if txn.may_write() {
             size?;
         }
+        if !memory.has_room() {
+            return Err(Status::TOO_MANY_REQUESTS);
+        }
+        let _parts = memory.charge(bytes_of_parts(&txn));
         self.execute((txn, consistency), room).await
     }
 

@@ -1,6 +1,7 @@
 //! The services Lock and Election. They use the keys and the recipe of `paxos lock`.
 
 use super::bodies::Sink;
+use super::memory::Charge;
 use super::requests::{key_value, positive};
 use super::{Etcd, is_no_lease};
 use crate::etcd::messages::{
@@ -46,10 +47,12 @@ impl Etcd {
         self.run(Arc::new(txn), Consistency::Linearizable).await.map_err(refusal)
     }
 
-    /// Waits until the contender is the first in its queue.
+    /// Waits until the contender is the first in its queue. Its `charge` counts until it has left
+    /// that, so clients that give up cannot pile up contenders.
     async fn contend(
         &self,
         Contend { name, mut lease, value }: Contend,
+        charge: Charge,
     ) -> Result<LeaderKey, Status> {
         self.begin().await?;
         if lease == 0 {
@@ -59,6 +62,7 @@ impl Etcd {
         let ((mut done, taken), cluster) = (oneshot::channel(), self.through());
         // In a task, so that the queue is left also if the client goes away.
         tokio::spawn(async move {
+            let _charge = charge;
             let mut place = Place::new(&plan, LeaseId(lease));
             if let Some(result) = Box::pin(place.take_for((&cluster, &plan), done.closed())).await {
                 let _client_is_gone =
@@ -70,8 +74,12 @@ impl Etcd {
         Ok(LeaderKey { name, key, rev: token.cast_signed(), lease })
     }
 
-    pub(super) async fn lock(&self, request: Contend) -> Result<LockResponse, Status> {
-        let held = self.contend(Contend { value: Bytes::new(), ..request }).await?;
+    pub(super) async fn lock(
+        &self,
+        request: Contend,
+        charge: Charge,
+    ) -> Result<LockResponse, Status> {
+        let held = self.contend(Contend { value: Bytes::new(), ..request }, charge).await?;
         Ok(LockResponse { header: self.header(), key: held.key })
     }
 
@@ -86,9 +94,13 @@ impl Etcd {
         Ok(Done { header: self.header_at(self.transact(Txn::of(vec![delete])).await?.revision) })
     }
 
-    pub(super) async fn campaign(&self, request: Contend) -> Result<CampaignResponse, Status> {
+    pub(super) async fn campaign(
+        &self,
+        request: Contend,
+        charge: Charge,
+    ) -> Result<CampaignResponse, Status> {
         let value = request.value.clone();
-        let leader = self.contend(request).await?;
+        let leader = self.contend(request, charge).await?;
         // A candidate that was there before may have had another value.
         let differs =
             Compare { relation: Relation::NotEqual, ..Compare::value(&leader.key, &value) };

@@ -1,15 +1,17 @@
 //! Requests that are too large or malformed, answers of any size, and clients that do not read.
 
 use super::api::messages::{
-    DeleteRequest, Done, GrantRequest, KeyValue, Lease, PutRequest, RangeRequest, Renewed,
-    RequestOp, TxnRequest, TxnResponse, WatchCreate, WatchResponse,
+    Compare, Contend, DeleteRequest, Done, GrantRequest, KeyValue, Lease, PutRequest, RangeRequest,
+    Renewed, RequestOp, TxnRequest, TxnResponse, WatchCreate, WatchResponse,
 };
 use super::api::methods::Method;
 use super::api::status::{INTERNAL, RESOURCE_EXHAUSTED, Status};
 use super::services::one_node;
 use super::{Format, Server, Stream, ZERO, all_changes, all_keys, block_on, put, range};
 use crate::{beside_others, times_from_environment};
+use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
+use rustix::process::Signal;
 
 const MIB: usize = 1 << 20;
 
@@ -192,5 +194,52 @@ fn a_call_ends_at_its_deadline_although_its_client_stays() {
         gateway.header = Some(("grpc-timeout", "100m".to_owned()));
         let waiting = gateway.post("/v3/lock/lock", r#"{"name":"YQ==","lease":2}"#);
         assert_eq!(super::soon(waiting).await.1["code"], 4);
+    });
+}
+
+/// Each compare takes five bytes in the request, and thirty times that while it waits.
+#[test]
+fn transactions_of_many_small_parts_count_with_their_size_in_memory() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    let compare = vec![Compare { key: "k".into(), ..Default::default() }; 40];
+    let around = |inner: TxnRequest| {
+        let nested = RequestOp { request_txn: Some(inner.into()), ..Default::default() };
+        TxnRequest { success: vec![nested; 40], ..Default::default() }
+    };
+    let txn = Format::Grpc.encode(&around(around(TxnRequest { compare, ..Default::default() })));
+    block_on(async {
+        let client = sidecar.grpc().await;
+        put(&client, "k", "v").await;
+        cluster.signal("node1", Signal::STOP);
+        let call = |_| client.open(Method::Txn.grpc_path(), stream::iter([txn.clone()]));
+        let calls: FuturesUnordered<_> = (0..24).map(call).collect();
+        let is_refused = calls.any(async |it| it.err() == Some(Status::TOO_MANY_REQUESTS)).await;
+        cluster.signal("node1", Signal::CONT);
+        assert!(is_refused);
+    });
+}
+
+/// The sidecar keeps each until it has taken it out of the queue, which needs the cluster.
+#[test]
+fn contenders_that_were_given_up_count_until_they_are_gone() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    let contend = Contend { name: "job".into(), lease: 1, value: vec![0; MIB].into() };
+    block_on(async {
+        let client = sidecar.grpc().await;
+        put(&client, "k", "v").await;
+        cluster.signal("node1", Signal::STOP);
+        // A client on a slow machine needs more patience, or the sidecar does not get its request.
+        let give_up = |nth: u64| {
+            let patience = std::time::Duration::from_millis(nth / 4);
+            tokio::time::timeout(patience, client.call::<Done>(Method::Campaign, &contend))
+        };
+        let calls = stream::iter(40..500).then(give_up);
+        let is_refused = calls.any(async |it| it == Ok(Err(Status::TOO_MANY_REQUESTS))).await;
+        cluster.signal("node1", Signal::CONT);
+        assert!(is_refused);
     });
 }

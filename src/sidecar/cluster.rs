@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tracing::{info, warn};
 
 /// How often files and cluster are looked at. New keys are handed out hours before the old ones
@@ -49,6 +49,10 @@ const REFUSED_WAIT_MAX: Duration = Duration::from_secs(60);
 /// with thousands of nodes.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
+/// Questions of clients about the cluster at a time. Each takes one of the 32 sessions that a node
+/// allows on a connection, and beyond those all requests would have to wait for a new connection.
+const QUESTIONS_MAX: usize = 8;
+
 /// Reaches the cluster. Shared by all requests.
 pub struct Cluster {
     ssh_config: PathBuf,
@@ -59,6 +63,7 @@ pub struct Cluster {
     state: Mutex<ClusterHealth>,
     metrics: Arc<Metrics>,
     reload: Notify,
+    questions: Semaphore,
 }
 
 /// A client, and what its keys were read from.
@@ -185,7 +190,8 @@ impl Cluster {
         let ssh_config = ssh_config.to_owned();
         let (login, floor) = (ArcSwap::from_pointee(login), ArcSwap::default());
         let (members, reload) = Default::default();
-        Ok(Cluster { ssh_config, login, floor, members, state, metrics, reload })
+        let questions = Semaphore::new(QUESTIONS_MAX);
+        Ok(Cluster { ssh_config, login, floor, members, state, metrics, reload, questions })
     }
 
     /// Makes [`Cluster::keep`] read the files at once, even if they look unchanged.
@@ -196,6 +202,17 @@ impl Cluster {
     /// The client with the newest keys. A request uses one to its end.
     pub fn client(&self) -> Client {
         self.login.load().client.clone()
+    }
+
+    /// Like [`ask`], for a client. The wait for its turn is part of `timeout`, and ends as `busy`.
+    pub(super) async fn ask_in_turn(&self, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
+        let started = Instant::now();
+        let turn = tokio::time::timeout(timeout / 2, self.questions.acquire()).await;
+        let _turn = turn.map_err(|_| {
+            let message = "too many questions about the cluster wait at this sidecar";
+            Failure::new(Code::Busy, message, "ask again in a second, and less often")
+        })?;
+        ask(&self.client(), verb, timeout.saturating_sub(started.elapsed())).await
     }
 
     pub(super) fn floor(&self) -> Arc<Floor> {

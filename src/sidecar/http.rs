@@ -4,7 +4,6 @@
 
 use super::ask::{Headers, HttpCall, Parts, timeout_alone};
 use super::budget::{self, AS_BYTES, AS_TEXT, Terms};
-use super::cluster::ask;
 use super::metrics::Way;
 use super::pages::Pages;
 use super::room::Room;
@@ -301,7 +300,7 @@ impl Http {
         let _place = self.room.enter()?;
         allow(request, READING)?;
         let timeout = timeout_alone(query_of(request), self.timeout)?;
-        let told = ask(&self.pages.cluster.client(), verb, timeout).await.map_err(|failure| {
+        let told = self.pages.cluster.ask_in_turn(verb, timeout).await.map_err(|failure| {
             match failure.code {
                 // The place exists, and will have a leader again.
                 Code::NotFound => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, failure),

@@ -11,7 +11,6 @@ use crate::etcd::messages::{
 };
 use crate::etcd::status::{Status, UNIMPLEMENTED};
 use crate::recipes::watch::Pages;
-use crate::sidecar::cluster::ask;
 use crate::store::range::KeyRange;
 use crate::store::request::Consistency;
 use crate::wire::show::probe::Probe;
@@ -69,7 +68,7 @@ impl Etcd {
     }
 
     pub(super) async fn status(&self, _: Empty) -> Result<StatusResponse, Status> {
-        let status = ask(&self.cluster.client(), Verb::Status, TIMEOUT).await?.json;
+        let status = self.cluster.ask_in_turn(Verb::Status, TIMEOUT).await?.json;
         let has_leader = !status["leader"].is_null();
         let (bytes, slot) = (&status["store"]["bytes"], |name: &str| status[name].as_u64());
         let revision = slot("revision").unwrap_or(0).max(self.revision());
@@ -92,7 +91,7 @@ impl Etcd {
         if request.action == ACTIVATE && request.alarm != 0 {
             return Err(Status::fixed(UNIMPLEMENTED, "paxos: alarms cannot be raised by hand"));
         } else if request.action != DEACTIVATE && request.alarm <= NO_SPACE {
-            let told = ask(&self.cluster.client(), Verb::Probe(Probe::Ready), TIMEOUT).await?;
+            let told = self.cluster.ask_in_turn(Verb::Probe(Probe::Ready), TIMEOUT).await?;
             let mut checks = told.json["checks"].as_array().into_iter().flatten();
             let is_full = checks.any(|check| check["name"] == "space" && check["why"] != "");
             alarms.extend(is_full.then_some(Alarm { member_id: MEMBER_ID, alarm: NO_SPACE }));

@@ -1,8 +1,8 @@
 //! Requests that are too large or malformed, answers of any size, and clients that do not read.
 
 use super::api::messages::{
-    Compare, Contend, DeleteRequest, Done, GrantRequest, KeyValue, Lease, PutRequest, RangeRequest,
-    Renewed, RequestOp, TxnRequest, TxnResponse, WatchCreate, WatchResponse,
+    Compare, Contend, DeleteRequest, Done, Empty, GrantRequest, KeyValue, Lease, PutRequest,
+    RangeRequest, Renewed, RequestOp, TxnRequest, TxnResponse, WatchCreate, WatchResponse,
 };
 use super::api::methods::Method;
 use super::api::status::{INTERNAL, RESOURCE_EXHAUSTED, Status};
@@ -241,5 +241,22 @@ fn contenders_that_were_given_up_count_until_they_are_gone() {
         let is_refused = calls.any(async |it| it == Ok(Err(Status::TOO_MANY_REQUESTS))).await;
         cluster.signal("node1", Signal::CONT);
         assert!(is_refused);
+    });
+}
+
+/// A node takes 32 commands on a connection. For one more the sidecar would leave that connection,
+/// and all its requests would wait for a new login.
+#[test]
+fn many_questions_about_the_cluster_share_one_connection() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sidecar = Server::sidecar(&cluster);
+    block_on(async {
+        let client = sidecar.grpc().await;
+        put(&client, "k", "v").await;
+        let ask = |_| client.call::<Done>(Method::Status, &Empty {});
+        let answers = futures::future::join_all((0..200).map(ask)).await;
+        let unanswered = answers.into_iter().filter_map(Result::err);
+        assert_eq!(unanswered.filter(|it| *it != Status::TOO_MANY_REQUESTS).count(), 0);
     });
 }

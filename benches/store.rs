@@ -17,7 +17,7 @@ use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
 use paxos_ssh::store::command::*;
 use paxos_ssh::store::engine::Engine;
-use paxos_ssh::wire::log::command::{decode_command, encode_command};
+use paxos_ssh::wire::command::{decode_command, encode_command};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;

@@ -65,6 +65,22 @@ const TABLE: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
+    (
+        "released",
+        &[
+            "api",
+            "client",
+            "controller",
+            "disk",
+            "node",
+            "paxos",
+            "settings",
+            "sidecar",
+            "store",
+            "transport",
+            "wire",
+        ],
+    ),
     ("bin", &["cli"]),
 ];
 
@@ -117,8 +133,8 @@ const CALLERS_OF: &[(&str, &str)] = &[("russh", "transport"), ("ssh_key", "trans
 const WAITING: &[&str] = &["tokio", "russh"];
 const NEVER_WAITS: &[&str] = &["tests/sim/", "src/paxos/", "src/gossip/", "src/store/"];
 
-/// Every folder may import these: `files` imports no other folder, and `released` holds only old
-/// paths.
+/// Every folder may import these: `files` imports no other folder, and `released` holds what
+/// folders re-export under their released paths.
 const OPEN_TO_ALL: &[&str] = &["files", "released"];
 
 /// Source files in one folder: what a reader takes in at once.

@@ -4,7 +4,7 @@
 //! decodes: there is one reading of all bytes, or none.
 
 use bytes::Bytes;
-use paxos_ssh::wire::log::command::{decode_command, encode_command};
+use paxos_ssh::wire::command::{decode_command, encode_command};
 use paxos_ssh::wire::log::marks::{decode_upkeep, encode_upkeep, marked, split_mark};
 use paxos_ssh::wire::log::record::{decode_record, encode_record};
 use paxos_ssh::wire::peer::message::{decode_message, encode_message};

@@ -14,8 +14,8 @@ use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
 use crate::store::KeyValue;
 use crate::store::command::{Operation, Outcome};
-use crate::store::proposal::Action;
 use crate::store::request::Request;
+use crate::store::{operation, outcome};
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::failure::Failure;
 use crate::wire::peer::member_call::MembersChanged;
@@ -55,14 +55,15 @@ pub trait Backend: Clone + Send + Sync + 'static {
         request: Request,
         request_id: Option<String>,
         deadline: Instant,
-        reply: Reply<Outcome>,
+        reply: Reply<outcome::Outcome>,
     ) {
-        let Some(operation) = Action::Request(request).into_operation() else {
+        let Some(operation) = Operation::of(operation::Operation::Request(request.clone())) else {
             return reply(Err(RequestError::newer_than_adapter()));
         };
         let (node, principal) = (self.clone(), Arc::clone(principal));
         tokio::spawn(async move {
-            reply(node.write(&principal, operation, request_id, deadline).await)
+            let outcome = node.write(&principal, operation, request_id, deadline).await;
+            reply(outcome.map(|outcome| outcome.read(Some(&request))));
         });
     }
 
@@ -176,7 +177,7 @@ impl Backend for NodeHandle {
         request: Request,
         request_id: Option<String>,
         deadline: Instant,
-        reply: Reply<Outcome>,
+        reply: Reply<outcome::Outcome>,
     ) {
         NodeHandle::start_write(self, principal, request, request_id, deadline, reply);
     }

@@ -7,7 +7,7 @@ use super::execute::{Executor, failure, in_time};
 use super::list;
 use super::refusals::{Subject, refused};
 use crate::node::state::event::RequestError;
-use crate::store::command::Outcome;
+use crate::store::outcome::Outcome;
 use crate::store::request::{Effect, Request, Response};
 use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::{Code, Failure};
@@ -52,7 +52,7 @@ impl<B: Backend> Executor<B> {
             Effect::Write { respond: Some(respond) } => {
                 let reply = Box::new(move |outcome| {
                     done(match outcome {
-                        Ok(Outcome::Put { revision } | Outcome::Deleted { revision }) => {
+                        Ok(Outcome::Written { revision } | Outcome::Deleted { revision }) => {
                             Ok(respond(revision))
                         }
                         Ok(outcome) => Err(refused(outcome, &subject)),

@@ -1,9 +1,10 @@
 //! What a client is told when the store refuses its request.
 
-use crate::store::command::{Outcome, VALUE_BYTES_MAX};
+use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::history::HISTORY_VERSION;
+use crate::store::outcome::Outcome;
+use crate::store::outcome::Refusal;
 use crate::store::range::LeaseId;
-use crate::store::refusal::Refusal;
 use crate::store::request::{Kind, Part, Request};
 use crate::wire::failure::{Code, Failure, NO_LEASE, NewCode};
 use crate::wire::show::answer::not_found;
@@ -102,10 +103,8 @@ fn session_over() -> Failure {
 
 /// The failure for an outcome that is no success.
 pub(super) fn refused(outcome: Outcome, subject: &Subject) -> Failure {
-    if let Some(refusal) = Refusal::of(&outcome) {
-        return subject.refused(refusal);
-    }
     match outcome {
+        Outcome::Refused(refusal) => subject.refused(refusal),
         Outcome::NotFound => not_found(&subject.key),
         Outcome::ConditionFailed { revision } => condition_failed(&subject.key, revision),
         Outcome::SessionUnknown => session_over(),
@@ -124,8 +123,10 @@ pub(super) fn refused(outcome: Outcome, subject: &Subject) -> Failure {
              ids of the last minutes",
             "send it again under the same id in a few seconds",
         ),
-        Outcome::Put { .. }
+        Outcome::Written { .. }
         | Outcome::Deleted { .. }
+        | Outcome::Txn(_)
+        | Outcome::Granted(_)
         | Outcome::ClusterVersion(_)
         | Outcome::SessionOpened(_)
         | Outcome::SessionClosed

@@ -1,7 +1,7 @@
 //! Answers reads from a view, and computes the results of a transaction that was applied.
 //!
-//! The log keeps only a number of each transaction. The node that answers goes back to the revision
-//! before it, judges the compares there, and steps through the changes that it made.
+//! The log keeps only the outcome of each transaction. The node that answers goes back to the
+//! revision before it, judges the compares there, and steps through the changes that it made.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -9,9 +9,9 @@ use super::engine::{ReadEngine, Space};
 use super::history::{HISTORY_VERSION, KeyChange};
 use super::leases;
 use super::leases::LeaseInfo;
+use super::outcome::{Refusal, TxnOutcome};
 use super::past::{NO_BOUNDS, Past};
 use super::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead};
-use super::refusal::{Refusal, TxnOutcome};
 use super::request::{At, Page, Part, Record, Request, Response, Scan};
 use super::txn::{Op, OpResult, Txn, TxnResult};
 use super::view::{KeyValue, View};
@@ -24,16 +24,16 @@ const LEASES_LISTED_MAX: usize = 100_000;
 
 /// A request for a node with a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Question {
+pub struct Question {
     pub(crate) request: Request,
-    /// The number in its outcome, if it is a write that was applied.
-    pub(crate) applied: Option<u64>,
+    /// Its outcome, if it is a write that was applied.
+    pub(crate) applied: Option<TxnOutcome>,
 }
 
 impl Question {
     /// The revision that the store must have reached before it answers.
     pub(crate) fn revision_needed(&self) -> u64 {
-        let mut needed = self.applied.map_or(0, |number| TxnOutcome::from_number(number).revision);
+        let mut needed = self.applied.map_or(0, |outcome| outcome.revision);
         self.request.parts(&mut |part| {
             if let Part::Revision(revision) = part {
                 needed = needed.max(revision);
@@ -49,7 +49,7 @@ impl<S: ReadEngine> View<S> {
         if let Request::ShowLease { id, keys } = question.request {
             return if keys { leases::key_count(self.rows(), id) } else { 0 };
         }
-        let mut oldest = question.applied.map(|number| TxnOutcome::from_number(number).revision);
+        let mut oldest = question.applied.map(|outcome| outcome.revision);
         let (mut ranges, mut keys) = (0, 0);
         question.request.parts(&mut |part| match part {
             Part::Revision(revision) => oldest = Some(oldest.map_or(revision, |o| o.min(revision))),
@@ -80,7 +80,7 @@ impl<S: ReadEngine> View<S> {
         if self.cluster_version() < HISTORY_VERSION {
             return Err(Refusal::Version(self.cluster_version()));
         }
-        let outcome = question.applied.map(TxnOutcome::from_number);
+        let outcome = question.applied;
         match &question.request {
             Request::Get { key, at, .. } => {
                 let read = RangeRead::new(KeyRange::Key(key.clone()));

@@ -9,8 +9,8 @@
 //! equal. The log has no end then, and every start applies all of it; so the store remembers the
 //! bundles beside its rows, and writes them when the version is raised.
 
-use super::command::Outcome;
 use super::engine::{Change, Engine, ReadEngine, Space};
+use super::outcome::Outcome;
 use super::rows::{BUNDLE_KEY, decode_bundle, encode_bundle, number_key};
 use super::writer::Writer;
 use crate::paxos::ballot::Slot;

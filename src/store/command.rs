@@ -1,15 +1,10 @@
-//! What a client may ask of the replicated store, and what it may be answered.
-//!
-//! A [`Command`] is what the log carries, one to a slot. It names the session and the sequence
-//! number under which it was sent, so that one that is proposed twice is executed once. These types
-//! are not a wire format: `wire` has its own, versioned one.
-//!
-//! [`Command`] and [`Operation`] are released and get no new fields or variants. The program itself
-//! uses `proposal`, which can hold every request. An [`Outcome`] is a kind and a number, of which
-//! the node that answers makes the response.
+//! The limits of commands, the names of sessions, and the conditions of writes.
 
 use bytes::Bytes;
 use std::fmt;
+
+#[doc(hidden)]
+pub use crate::released::store_command::*;
 
 /// The longest key, in bytes. Keys are compared along every path of the tree and repeated in
 /// listings; a path of 4 KiB is as long as a file system allows.
@@ -47,68 +42,6 @@ impl SessionId {
     pub const NONE: SessionId = SessionId(0);
 }
 
-/// One request as the log carries it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Command {
-    /// Under which session; [`SessionId::NONE`] for opening one.
-    pub session: SessionId,
-    /// Names the request within its session; unique, and issued in rising order.
-    pub sequence: u64,
-    /// The client has seen the outcomes of all sequence numbers below this one.
-    pub acknowledged_below: u64,
-    /// The client's name; a session answers only to the principal that opened it.
-    pub principal: String,
-    /// A name for the request that outlives the session, so that a retry by hand finds the first
-    /// outcome. It names one operation: with another one it is refused.
-    pub request_id: Option<String>,
-    /// What is asked.
-    pub operation: Operation,
-}
-
-/// What is asked.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Operation {
-    /// Open a session. The same principal and nonce again finds the same session.
-    OpenSession {
-        /// A random number, drawn by the node that opens the session.
-        nonce: u128,
-    },
-    /// End the command's session and forget its outcomes.
-    CloseSession,
-    /// Set a key.
-    Put {
-        /// Not empty, at most [`KEY_BYTES_MAX`].
-        key: Bytes,
-        /// At most [`VALUE_BYTES_MAX`].
-        value: Bytes,
-        /// Only if this holds.
-        condition: Condition,
-    },
-    /// Remove a key.
-    Delete {
-        /// Not empty, at most [`KEY_BYTES_MAX`].
-        key: Bytes,
-        /// Only if this holds.
-        condition: Condition,
-    },
-    /// Raise the cluster version, which gates what older programs would not understand. It rises by
-    /// one at a time; to any other number than the next nothing happens.
-    RaiseVersion {
-        /// To which.
-        to: u16,
-    },
-    /// Put a trust bundle where every node finds it. Each node verifies it by itself: it may be
-    /// old, or signed with any key. So the state keeps the last one, and not the one with the
-    /// highest epoch: a forged bundle could claim the highest possible epoch, and no later one
-    /// would replace it.
-    PublishBundle {
-        /// Its epoch.
-        epoch: u64,
-        /// As it lies on disk; at most [`VALUE_BYTES_MAX`].
-        signed: Bytes,
-    },
-}
-
 /// What must hold of the key for a change to happen.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Condition {
@@ -126,107 +59,6 @@ impl Condition {
     /// A key that does not exist was last changed at revision 0, as lists and answers number them.
     pub(crate) fn unchanged_since(revision: u64) -> Condition {
         if revision == 0 { Condition::Absent } else { Condition::Revision(revision) }
-    }
-}
-
-/// What became of a command.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Outcome {
-    /// The session is open.
-    SessionOpened(SessionId),
-    /// The session is closed.
-    SessionClosed,
-    /// The key is set.
-    Put {
-        /// The revision that this change made.
-        revision: u64,
-    },
-    /// The key is gone.
-    Deleted {
-        /// The revision that this change made.
-        revision: u64,
-    },
-    /// There was no such key to delete.
-    NotFound,
-    /// The condition did not hold; nothing changed.
-    ConditionFailed {
-        /// At which revision the key was last changed; none if it does not exist.
-        revision: Option<u64>,
-    },
-    /// Not executed: no such session, or it expired, or it is another principal's.
-    SessionUnknown,
-    /// Not executed now: its outcome was acknowledged before and is forgotten.
-    SequenceAcknowledged,
-    /// Not executed: [`SESSION_WINDOW`] or more ahead of what the session acknowledged.
-    /// Acknowledge, and send it again under the same sequence number.
-    WindowFull,
-    /// Not executed: its request id was used before, and for another operation.
-    RequestIdReused,
-    /// The cluster version is this now.
-    ClusterVersion(u16),
-    /// The bundle was published; it says that this is its epoch.
-    BundleEpoch(u64),
-    /// Not executed: its request id is new, and the store keeps as many as it can. Only from
-    /// cluster version 2 on; older programs do not know this outcome.
-    RequestIdsFull,
-}
-
-// Stored and sent: a number once given keeps its meaning.
-const SESSION_OPENED: u8 = 0;
-const SESSION_CLOSED: u8 = 1;
-const PUT: u8 = 2;
-const DELETED: u8 = 3;
-const NOT_FOUND: u8 = 4;
-const CONDITION_FAILED: u8 = 5;
-const CONDITION_FAILED_ABSENT: u8 = 6;
-const SESSION_UNKNOWN: u8 = 7;
-const SEQUENCE_ACKNOWLEDGED: u8 = 8;
-const WINDOW_FULL: u8 = 9;
-const REQUEST_ID_REUSED: u8 = 10;
-const CLUSTER_VERSION: u8 = 11;
-const BUNDLE_EPOCH: u8 = 12;
-const REQUEST_IDS_FULL: u8 = 13;
-
-impl Outcome {
-    /// The outcome as its kind and one number, which say all there is of it.
-    pub fn numbers(&self) -> (u8, u64) {
-        match self {
-            Outcome::SessionOpened(id) => (SESSION_OPENED, id.0),
-            Outcome::SessionClosed => (SESSION_CLOSED, 0),
-            Outcome::Put { revision } => (PUT, *revision),
-            Outcome::Deleted { revision } => (DELETED, *revision),
-            Outcome::NotFound => (NOT_FOUND, 0),
-            Outcome::ConditionFailed { revision: Some(revision) } => (CONDITION_FAILED, *revision),
-            Outcome::ConditionFailed { revision: None } => (CONDITION_FAILED_ABSENT, 0),
-            Outcome::SessionUnknown => (SESSION_UNKNOWN, 0),
-            Outcome::SequenceAcknowledged => (SEQUENCE_ACKNOWLEDGED, 0),
-            Outcome::WindowFull => (WINDOW_FULL, 0),
-            Outcome::RequestIdReused => (REQUEST_ID_REUSED, 0),
-            Outcome::ClusterVersion(version) => (CLUSTER_VERSION, u64::from(*version)),
-            Outcome::BundleEpoch(epoch) => (BUNDLE_EPOCH, *epoch),
-            Outcome::RequestIdsFull => (REQUEST_IDS_FULL, 0),
-        }
-    }
-
-    /// The outcome of these numbers; none if there is no such kind.
-    pub fn from_numbers(kind: u8, number: u64) -> Option<Outcome> {
-        Some(match kind {
-            SESSION_OPENED => Outcome::SessionOpened(SessionId(number)),
-            SESSION_CLOSED => Outcome::SessionClosed,
-            PUT => Outcome::Put { revision: number },
-            DELETED => Outcome::Deleted { revision: number },
-            NOT_FOUND => Outcome::NotFound,
-            CONDITION_FAILED => Outcome::ConditionFailed { revision: Some(number) },
-            CONDITION_FAILED_ABSENT => Outcome::ConditionFailed { revision: None },
-            SESSION_UNKNOWN => Outcome::SessionUnknown,
-            SEQUENCE_ACKNOWLEDGED => Outcome::SequenceAcknowledged,
-            WINDOW_FULL => Outcome::WindowFull,
-            REQUEST_ID_REUSED => Outcome::RequestIdReused,
-            CLUSTER_VERSION => Outcome::ClusterVersion(u16::try_from(number).ok()?),
-            BUNDLE_EPOCH => Outcome::BundleEpoch(number),
-            REQUEST_IDS_FULL => Outcome::RequestIdsFull,
-            _ => return None,
-        })
     }
 }
 
@@ -258,68 +90,3 @@ impl fmt::Display for LimitError {
 }
 
 impl std::error::Error for LimitError {}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn put(key: usize, value: usize, condition: Condition) -> Operation {
-        Operation::Put { key: vec![b'k'; key].into(), value: vec![0; value].into(), condition }
-    }
-
-    #[test]
-    fn limits_hold_at_the_edge_and_fail_just_above() {
-        let value = |bytes| Condition::Value(Bytes::from(vec![0; bytes]));
-        let (key_max, value_max) = (KEY_BYTES_MAX, VALUE_BYTES_MAX);
-        assert_eq!(put(key_max, value_max, value(value_max)).check_limits(), Ok(()));
-        assert_eq!(put(1, 0, value(0)).check_limits(), Ok(()));
-        assert_eq!(put(0, 0, Condition::Always).check_limits(), Err(LimitError::EmptyKey));
-        assert!(put(key_max + 1, 0, Condition::Always).check_limits().is_err());
-        assert!(put(1, value_max + 1, Condition::Always).check_limits().is_err());
-        assert!(put(1, 0, value(value_max + 1)).check_limits().is_err());
-        let empty_delete = Operation::Delete { key: Bytes::new(), condition: Condition::Always };
-        assert_eq!(empty_delete.check_limits(), Err(LimitError::EmptyKey));
-    }
-
-    #[test]
-    fn names_have_limits_too() {
-        let command = |principal: usize, id: usize| Command {
-            session: SessionId(1),
-            sequence: 1,
-            acknowledged_below: 0,
-            principal: "p".repeat(principal),
-            request_id: Some("r".repeat(id)),
-            operation: Operation::CloseSession,
-        };
-        assert_eq!(command(PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX).check_limits(), Ok(()));
-        assert!(command(PRINCIPAL_BYTES_MAX + 1, 1).check_limits().is_err());
-        assert!(command(1, SCOPED_ID_BYTES_MAX + 1).check_limits().is_err());
-    }
-
-    #[test]
-    fn outcomes_keep_their_numbers() {
-        let outcomes = [
-            Outcome::SessionOpened(SessionId(7)),
-            Outcome::SessionClosed,
-            Outcome::Put { revision: 7 },
-            Outcome::Deleted { revision: 7 },
-            Outcome::NotFound,
-            Outcome::ConditionFailed { revision: Some(7) },
-            Outcome::ConditionFailed { revision: None },
-            Outcome::SessionUnknown,
-            Outcome::SequenceAcknowledged,
-            Outcome::WindowFull,
-            Outcome::RequestIdReused,
-            Outcome::ClusterVersion(7),
-            Outcome::BundleEpoch(7),
-            Outcome::RequestIdsFull,
-        ];
-        for (kind, outcome) in (0..).zip(outcomes) {
-            let (found, number) = outcome.numbers();
-            assert_eq!(found, kind, "{outcome:?} has another number at nodes that run already");
-            assert_eq!(Outcome::from_numbers(kind, number), Some(outcome));
-        }
-        assert_eq!(Outcome::from_numbers(14, 0), None);
-        assert_eq!(Outcome::from_numbers(CLUSTER_VERSION, 1 << 16), None);
-    }
-}

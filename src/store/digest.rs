@@ -8,7 +8,7 @@
 use super::command::Condition;
 use super::engine::Space;
 use super::keys;
-use super::proposal::Action;
+use super::operation::Operation;
 use super::range::KeyRange;
 use super::txn::{Attach, Op, Target, Txn};
 
@@ -154,21 +154,21 @@ impl RowsDigest {
 
 /// Tells operations apart that came under one request id. It is kept in rows, so it may never
 /// change. Every number below is part of it; none is 0, which an empty digest would swallow.
-pub(super) fn action_digest(action: &Action) -> u64 {
+pub(super) fn operation_digest(operation: &Operation) -> u64 {
     let mut digest = Digest(0);
-    match action {
-        Action::OpenSession { nonce } => {
+    match operation {
+        Operation::OpenSession { nonce } => {
             digest.word(1);
             digest.bytes(&nonce.to_be_bytes());
         }
-        Action::CloseSession => digest.word(2),
-        Action::RefuseId => digest.word(0),
-        Action::Request(request) => keys::digest(request, &mut digest),
-        Action::RaiseVersion { to } => {
+        Operation::CloseSession => digest.word(2),
+        Operation::RefuseId => digest.word(0),
+        Operation::Request(request) => keys::digest(request, &mut digest),
+        Operation::RaiseVersion { to } => {
             digest.word(5);
             digest.word(u64::from(*to));
         }
-        Action::PublishBundle { epoch, signed } => {
+        Operation::PublishBundle { epoch, signed } => {
             digest.word(6);
             digest.word(*epoch);
             digest.bytes(signed);
@@ -238,7 +238,7 @@ mod tests {
             Operation::OpenSession { nonce: 0 },
             Operation::OpenSession { nonce: 1 },
         ];
-        let all = all.map(|operation| action_digest(&operation.into()));
+        let all = all.map(|operation| operation_digest(&operation.into()));
         for (index, one) in all.iter().enumerate() {
             assert!(!all[index + 1..].contains(one), "{index} collides");
         }
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn the_digest_of_an_operation_is_fixed() {
         let operation = put("key", "a longer value", Condition::Revision(7));
-        assert_eq!(action_digest(&operation.into()), 18_178_891_319_093_031_423);
+        assert_eq!(operation_digest(&operation.into()), 18_178_891_319_093_031_423);
     }
 
     /// Nodes of different versions compare digests, so the function may never change.

@@ -2,8 +2,8 @@
 
 use super::engine::Row;
 use super::history::{History, KeyChange};
+use super::outcome::Refusal;
 use super::range::{Item, KeyRange};
-use super::refusal::Refusal;
 use super::rows::decode_item;
 use bytes::Bytes;
 use std::collections::VecDeque;

@@ -3,12 +3,13 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::answer::check_revision;
-use super::command::{Condition, Outcome};
+use super::command::Condition;
 use super::digest::Digest;
 use super::engine::{Engine, ReadEngine, Space};
 use super::import::Imported;
+use super::outcome::Outcome;
+use super::outcome::{Refusal, TxnOutcome};
 use super::range::{Item, KeyRange, LeaseId};
-use super::refusal::{Refusal, TxnOutcome};
 use super::request::{Part, Request};
 use super::rows::{Revisions, decode_item, encode_key_value, split_key_value};
 use super::txn::{Attach, Op, Txn};
@@ -65,34 +66,35 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
 
 impl<E: Engine> Writer<'_, E> {
     pub(super) fn write(&mut self, request: &Request) -> Outcome {
-        let number = match request {
+        let written = |revision| Outcome::Written { revision };
+        let outcome = match request {
             Request::Put { key, value, condition, lease } => {
                 return self.put_key(key, value, condition, *lease);
             }
             Request::Delete { key, condition } => return self.delete_key(key, condition),
-            Request::DeleteRange(keys) => {
-                self.txn(&Txn::of(vec![Op::Delete { keys: keys.clone(), previous: false }]))
-            }
+            Request::DeleteRange(keys) => self
+                .txn(&Txn::of(vec![Op::Delete { keys: keys.clone(), previous: false }]))
+                .map(Outcome::Txn),
             Request::Txn { txn, .. } => {
                 request.parts(&mut |part| {
                     if let Part::UsesLease(id) = part {
                         self.lives(id);
                     }
                 });
-                self.txn(txn)
+                self.txn(txn).map(Outcome::Txn)
             }
             Request::GrantLease { id, ttl_seconds } => {
-                self.grant(*id, *ttl_seconds).map(|id| id.0.cast_unsigned())
+                self.grant(*id, *ttl_seconds).map(Outcome::Granted)
             }
-            Request::RevokeLease(id) => self.revoke(*id),
+            Request::RevokeLease(id) => self.revoke(*id).map(written),
             Request::Compact(revision) => {
                 // As in etcd, each compaction must go further than the last.
                 let checked = check_revision(*revision, self.oldest + 1, self.meta.revision);
-                checked.map(|()| self.compact(*revision)).map(|()| *revision)
+                checked.map(|()| self.compact(*revision)).map(|()| written(*revision))
             }
             Request::Begin => {
                 self.meta.revision += u64::from(self.meta.revision <= self.oldest);
-                Ok(self.meta.revision)
+                Ok(written(self.meta.revision))
             }
             Request::Import(part) => return self.import(part),
             Request::Get { .. }
@@ -102,7 +104,7 @@ impl<E: Engine> Writer<'_, E> {
             | Request::ShowLease { .. }
             | Request::ListLeases => unreachable!("the decoder refuses reads"),
         };
-        number.map_or_else(Outcome::from, |revision| Outcome::Put { revision })
+        outcome.unwrap_or_else(Outcome::from)
     }
 
     fn import(&mut self, part: &Imported) -> Outcome {
@@ -128,7 +130,7 @@ impl<E: Engine> Writer<'_, E> {
         self.meta.revision = part.revision.max(self.meta.revision + 1);
         // These rows have older revisions, so no event and no read of the past could show them.
         self.compact(u64::MAX);
-        Outcome::Put { revision: self.meta.revision }
+        Outcome::Written { revision: self.meta.revision }
     }
 
     fn put_key(&mut self, key: &Bytes, value: &[u8], when: &Condition, lease: Attach) -> Outcome {
@@ -144,7 +146,7 @@ impl<E: Engine> Writer<'_, E> {
         }
         self.meta.revision += 1;
         self.store_row(key, value, lease);
-        Outcome::Put { revision: self.meta.revision }
+        Outcome::Written { revision: self.meta.revision }
     }
 
     /// Writes a key at the present revision.
@@ -201,7 +203,7 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     /// Judges all compares, checks the operations on the path that is taken, and then writes.
-    fn txn(&mut self, txn: &Txn) -> Result<u64, Refusal> {
+    fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
         let mut path = Vec::new();
         let succeeded = self.choose(txn, &mut path);
         path.iter().try_for_each(|operation| self.check_operation(operation))?;
@@ -225,7 +227,7 @@ impl<E: Engine> Writer<'_, E> {
             }
         }
         let wrote = self.meta.revision == revision;
-        Ok(TxnOutcome { revision: self.meta.revision, succeeded, wrote }.number())
+        Ok(TxnOutcome { revision: self.meta.revision, succeeded, wrote })
     }
 
     /// Adds the operations of the branch that is taken, with those of nested transactions.

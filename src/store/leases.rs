@@ -14,8 +14,8 @@
 //! ```
 
 use super::engine::{Engine, ReadEngine, Space};
+use super::outcome::Refusal;
 use super::range::{KeyRange, LeaseId};
-use super::refusal::Refusal;
 use super::rows::{decode_pair, pair};
 use super::writer::Writer;
 use crate::paxos::ballot::ClusterTime;

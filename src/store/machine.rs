@@ -1,13 +1,15 @@
 //! The store: applies chosen slots, one after the other.
 
 use super::bundles::{BUNDLES_VERSION, EarlyBundles, published};
-use super::command::{Command, Outcome, SessionId};
-use super::engine::{Batch, Change, Engine, Row, Space};
+use super::command::SessionId;
+use super::engine::{Batch, Change, Engine, Space};
 use super::events::Event;
 use super::history::{HISTORY_VERSION, History, HistoryLoader, KeyChange};
 use super::leases::{self, LeaseInfo, LeaseTotals, Renewal};
+use super::operation::{Command, Operation};
 use super::order::{Order, Verdict};
-use super::proposal::{Action, Proposal};
+use super::outcome::Outcome;
+use super::outcome::code::OutcomeCode;
 use super::range::LeaseId;
 use super::rows::{
     BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta, Session,
@@ -42,7 +44,7 @@ const CHANGED_KEYS_KEPT: usize = 128;
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) mark: Option<Mark>,
-    pub(crate) command: Option<Proposal>,
+    pub(crate) command: Option<Command>,
     pub(crate) upkeep: Option<Upkeep>,
     pub(crate) renewal: Option<Renewal>,
 }
@@ -277,7 +279,12 @@ impl<E: Engine> Store<E> {
     }
 
     /// What became of a command of this principal's session, while that is remembered.
-    pub fn outcome(&self, principal: &str, id: SessionId, sequence: u64) -> Option<Outcome> {
+    pub(crate) fn kept_outcome(
+        &self,
+        principal: &str,
+        id: SessionId,
+        sequence: u64,
+    ) -> Option<OutcomeCode> {
         self.engine
             .peek(Space::Sessions, &session_key(id), |row| Session::of(principal, row))??;
         self.engine.peek(Space::Outcomes, &pair(id.0, sequence), decode_outcome)
@@ -288,49 +295,16 @@ impl<E: Engine> Store<E> {
         View::new(self.engine.snapshot(), self.meta, self.history.clone())
     }
 
-    /// Applies the next slot. `command` is none for a slot without one, and for one that cannot be
-    /// decoded: time passes all the same. The outcome is none if the command is, or is void.
+    /// Applies the next slot. Time passes in one without a command too. A void command has no
+    /// outcome.
     ///
     /// # Panics
     /// When the slot is not the next one.
-    pub fn apply(
-        &mut self,
-        slot: Slot,
-        stamp: ClusterTime,
-        command: Option<&Command>,
-    ) -> Option<Outcome> {
-        let command = command.cloned().map(Proposal::from);
-        self.apply_contents(slot, stamp, &Contents { command, ..Contents::default() }, |_, _| ())
-    }
-
-    /// Like [`Store::apply`], and calls `changed` for each key that the slot writes or deletes.
-    pub fn apply_and_report(
-        &mut self,
-        slot: Slot,
-        stamp: ClusterTime,
-        command: Option<&Command>,
-        mut changed: impl FnMut(&Change),
-    ) -> Option<Outcome> {
-        let command = command.cloned().map(Proposal::from);
-        self.apply_contents(
-            slot,
-            stamp,
-            &Contents { command, ..Contents::default() },
-            |key, row| {
-                let (key, value) =
-                    (Bytes::copy_from_slice(key), row.cloned().map(Bytes::from_owner));
-                changed(&Change { space: Space::Keys, key, value });
-            },
-        )
-    }
-
-    /// The same with all that a slot may hold. A void command has no outcome.
-    pub(crate) fn apply_contents(
+    pub(crate) fn apply_slot(
         &mut self,
         slot: Slot,
         stamp: ClusterTime,
         contents: &Contents,
-        mut changed: impl FnMut(&[u8], Option<&Row>),
     ) -> Option<Outcome> {
         let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
@@ -364,7 +338,6 @@ impl<E: Engine> Store<E> {
         }
         let outcome = command.filter(|_| counts).map(|command| writer.run(slot, command));
         let (sums, edits) = writer.finish();
-        self.changed_keys.iter().for_each(|(key, [_, after])| changed(key, after.as_ref()));
         let has_history = self.meta.cluster_version >= HISTORY_VERSION;
         (self.meta, self.leases) = sums;
         if has_history {
@@ -395,22 +368,24 @@ impl<E: Engine> Store<E> {
 }
 
 impl<E: Engine> Writer<'_, E> {
-    fn run(&mut self, slot: Slot, command: &Proposal) -> Outcome {
-        if let Action::OpenSession { nonce } = command.action {
+    fn run(&mut self, slot: Slot, command: &Command) -> Outcome {
+        if let Operation::OpenSession { nonce } = command.operation {
             return self.open_session(slot, &command.principal, nonce);
         }
-        let closes = matches!(command.action, Action::CloseSession);
+        let closes = matches!(command.operation, Operation::CloseSession);
         let sequences = if closes { self.sequences(command.session) } else { Vec::new() };
-        self.once(slot, command, |writer| match &command.action {
-            Action::OpenSession { .. } => unreachable!("opening needs no session, see above"),
-            Action::CloseSession => {
+        self.once(slot, command, |writer| match &command.operation {
+            Operation::OpenSession { .. } => unreachable!("opening needs no session, see above"),
+            Operation::CloseSession => {
                 writer.end_session(command.session, &sequences);
                 Outcome::SessionClosed
             }
-            Action::Request(request) => writer.write(request),
-            Action::RefuseId => Outcome::RequestIdsFull,
-            Action::RaiseVersion { to } => writer.raise_version(*to),
-            Action::PublishBundle { epoch, signed } => writer.publish_bundle(slot, *epoch, signed),
+            Operation::Request(request) => writer.write(request),
+            Operation::RefuseId => Outcome::RequestIdsFull,
+            Operation::RaiseVersion { to } => writer.raise_version(*to),
+            Operation::PublishBundle { epoch, signed } => {
+                writer.publish_bundle(slot, *epoch, signed)
+            }
         })
     }
 

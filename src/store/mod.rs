@@ -12,7 +12,7 @@
 //! A [`request`] is executed by `keys`, `txn` and [`leases`], or answered from a view by `answer`.
 //! [`events`] are what watches get, and [`locks`] are made of transactions.
 
-pub(crate) mod answer;
+pub mod answer;
 pub mod bundles;
 pub mod command;
 mod digest;
@@ -24,11 +24,11 @@ mod keys;
 pub mod leases;
 pub mod locks;
 pub mod machine;
+pub(crate) mod operation;
 pub(crate) mod order;
+pub mod outcome;
 pub(crate) mod past;
-pub(crate) mod proposal;
 pub mod range;
-pub mod refusal;
 pub mod request;
 mod rows;
 pub mod sessions;

@@ -13,8 +13,8 @@ use super::events::{Events, Poll};
 use super::history::HISTORY_VERSION;
 use super::import::Imported;
 use super::leases::LeaseInfo;
+use super::outcome::TxnOutcome;
 use super::range::{Detail, Item, KeyRange, LeaseId};
-use super::refusal::TxnOutcome;
 use super::txn::{Attach, Op, OpResult, Target, Txn, TxnResult};
 use super::view::KeyValue;
 use bytes::Bytes;
@@ -289,13 +289,9 @@ impl Request {
         }
     }
 
-    /// The response to a write with this number in its outcome, unless that takes the history.
-    pub(crate) fn response_to(&self, number: u64) -> Option<Response> {
-        let TxnOutcome { revision, succeeded, .. } = TxnOutcome::from_number(number);
-        if let Request::GrantLease { ttl_seconds, .. } = self {
-            let id = LeaseId(number.cast_signed());
-            return Some(Response::Lease(LeaseInfo::fresh(id, *ttl_seconds)));
-        }
+    /// The response to a transaction, unless its results must be computed from the history.
+    pub(crate) fn response_to(&self, outcome: TxnOutcome) -> Option<Response> {
+        let TxnOutcome { revision, succeeded, .. } = outcome;
         let Request::Txn { txn, .. } = self else { return None };
         let result = |operation: &Op| {
             matches!(operation, Op::Put { previous: false, .. })

@@ -4,9 +4,10 @@
 //! alone; one that cannot be read means that the engine returned something else than it was given,
 //! and the store cannot go on.
 
-use super::command::{Outcome, SessionId};
+use super::command::SessionId;
 use super::engine::Space;
 use super::leases;
+use super::outcome::code::OutcomeCode;
 use super::range::{Item, LeaseId};
 use super::view::KeyValue;
 use crate::paxos::ballot::{Ballot, ClusterTime, Incarnation, ProposalNumber, Slot};
@@ -117,7 +118,7 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
     let is_outcome = |row: &[u8]| {
         let row = <[u8; OUTCOME_BYTES]>::try_from(row);
         row.is_ok_and(|[kind, number @ ..]| {
-            Outcome::from_numbers(kind, u64::from_be_bytes(number)).is_some()
+            OutcomeCode::new(kind, u64::from_be_bytes(number)).is_some()
         })
     };
     match space {
@@ -165,9 +166,9 @@ impl Row<'_> {
         u64::from_be_bytes(self.array())
     }
 
-    fn outcome(&mut self) -> Outcome {
+    fn outcome(&mut self) -> OutcomeCode {
         let (kind, number) = (self.u8(), self.u64());
-        let outcome = Outcome::from_numbers(kind, number);
+        let outcome = OutcomeCode::new(kind, number);
         outcome.unwrap_or_else(|| panic!("{DAMAGED}: an outcome of kind {kind}"))
     }
 }
@@ -330,14 +331,13 @@ pub(super) fn decode_request_time(age: &[u8]) -> Option<ClusterTime> {
 }
 
 /// The outcome as its kind and one number.
-pub(super) fn encode_outcome(outcome: &Outcome) -> [u8; OUTCOME_BYTES] {
-    let (kind, number) = outcome.numbers();
+pub(super) fn encode_outcome(OutcomeCode { kind, number }: OutcomeCode) -> [u8; OUTCOME_BYTES] {
     let mut row = [kind; OUTCOME_BYTES];
     row[1..].copy_from_slice(&number.to_be_bytes());
     row
 }
 
-pub(super) fn decode_outcome(row: &[u8]) -> Outcome {
+pub(super) fn decode_outcome(row: &[u8]) -> OutcomeCode {
     Row(row).outcome()
 }
 
@@ -346,14 +346,14 @@ pub(super) fn decode_outcome(row: &[u8]) -> Outcome {
 pub(super) struct NamedRequest {
     /// The digest of the operation.
     pub operation: u64,
-    pub outcome: Outcome,
+    pub outcome: OutcomeCode,
 }
 
 impl NamedRequest {
     pub(super) fn encode(&self) -> [u8; OUTCOME_BYTES + 8] {
         let mut whole = [0; OUTCOME_BYTES + 8];
         let mut row = &mut whole[..];
-        row.put_slice(&encode_outcome(&self.outcome));
+        row.put_slice(&encode_outcome(self.outcome));
         row.put_u64(self.operation);
         whole
     }

@@ -25,12 +25,14 @@
 //! used at the time of the raise. That keeps them longer than necessary, never shorter, and the
 //! slot that raises the version writes one row and not 65,536.
 
-use super::command::{Outcome, SESSION_WINDOW, SessionId};
-use super::digest::action_digest;
+use super::command::{SESSION_WINDOW, SessionId};
+use super::digest::operation_digest;
 use super::engine::{Engine, ReadEngine, Space};
 use super::history::HISTORY_VERSION;
-use super::proposal::{Action, Proposal};
-use super::refusal::Refusal;
+use super::operation::{Command, Operation};
+use super::outcome::Outcome;
+use super::outcome::Refusal;
+use super::outcome::code::OutcomeCode;
 use super::rows::{
     IDS_TIMED_KEY, NamedRequest, Session, decode_number, decode_outcome, decode_pair,
     decode_request_time, encode_outcome, nonce_key, number_key, pair, request_key, session_key,
@@ -178,15 +180,15 @@ impl<E: Engine> Writer<'_, E> {
     pub(super) fn once(
         &mut self,
         slot: Slot,
-        command: &Proposal,
+        command: &Command,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
         let numbers = (command.session, command.sequence, command.acknowledged_below);
-        self.once_in_session(&command.principal, numbers, None, |writer| {
+        self.once_in_session(&command.principal, numbers, None, &command.operation, |writer| {
             match &command.request_id {
                 None => execute(writer),
                 Some(id) => match ClientSequence::of(id, writer.meta.cluster_version) {
-                    None => writer.once_by_request_id(slot, id, &command.action, execute),
+                    None => writer.once_by_request_id(slot, id, &command.operation, execute),
                     Some(numbers) => writer.once_for_client(slot, (id, numbers), command, execute),
                 },
             }
@@ -199,6 +201,7 @@ impl<E: Engine> Writer<'_, E> {
         principal: &str,
         (id, sequence, acknowledged_below): (SessionId, u64, u64),
         digest: Option<u64>,
+        operation: &Operation,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
         let Some(mut session) = self.session(id, principal) else {
@@ -211,7 +214,8 @@ impl<E: Engine> Writer<'_, E> {
         let key = pair(id.0, sequence);
         if let Some(row) = self.get(Space::Outcomes, &key) {
             let is_same = digest.is_none_or(|digest| row.ends_with(&digest.to_be_bytes()));
-            return if is_same { decode_outcome(&row) } else { Outcome::RequestIdReused };
+            let first = decode_outcome(&row).read(operation.request());
+            return if is_same { first } else { Outcome::RequestIdReused };
         }
         if ahead >= SESSION_WINDOW as u64 {
             return Outcome::WindowFull;
@@ -219,9 +223,10 @@ impl<E: Engine> Writer<'_, E> {
         let outcome = execute(self);
         // A command that closed its session leaves nothing behind.
         if outcome != Outcome::SessionClosed && !planted!(OutcomeNotKept) {
-            match digest.map(|operation| NamedRequest { operation, outcome: outcome.clone() }) {
+            let outcome = OutcomeCode::of(outcome, self.meta.cluster_version);
+            match digest.map(|operation| NamedRequest { operation, outcome }) {
                 Some(named) => self.put(Space::Outcomes, &key, &named.encode()),
-                None => self.put(Space::Outcomes, &key, &encode_outcome(&outcome)),
+                None => self.put(Space::Outcomes, &key, &encode_outcome(outcome)),
             }
         }
         outcome
@@ -231,32 +236,34 @@ impl<E: Engine> Writer<'_, E> {
         &mut self,
         slot: Slot,
         (request_id, numbers): (&str, ClientSequence),
-        command: &Proposal,
+        command: &Command,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
         let ClientSequence { nonce, sequence, acknowledged_below } = numbers;
         // With the line feed, it is the name of no node.
         let client = &request_id[..=request_id.find('\n').unwrap_or_default()];
         if sequence == 0 {
-            return self.once_by_request_id(slot, request_id, &command.action, |writer| {
+            return self.once_by_request_id(slot, request_id, &command.operation, |writer| {
                 if writer.meta.sessions < CLIENT_SESSIONS_MAX {
                     writer.open_session(slot, client, nonce);
                 }
                 execute(writer)
             });
         }
-        let digest = action_digest(&command.action);
+        let digest = operation_digest(&command.operation);
         let Some(id) = self.peek(Space::Nonces, &nonce_key(nonce, client), decode_number) else {
             // It may have been executed before the cluster version was raised.
             let first = self.peek(Space::Requests, request_id.as_bytes(), NamedRequest::decode);
             return match first {
-                Some(first) if first.operation == digest => first.outcome,
+                Some(first) if first.operation == digest => {
+                    first.outcome.read(command.operation.request())
+                }
                 Some(_) => Outcome::RequestIdReused,
                 None => Refusal::NoSession.into(),
             };
         };
         let numbers = (SessionId(id), sequence, acknowledged_below);
-        match self.once_in_session(client, numbers, Some(digest), execute) {
+        match self.once_in_session(client, numbers, Some(digest), &command.operation, execute) {
             Outcome::SessionUnknown | Outcome::SequenceAcknowledged | Outcome::WindowFull => {
                 Refusal::NoSession.into()
             }
@@ -268,15 +275,19 @@ impl<E: Engine> Writer<'_, E> {
         &mut self,
         slot: Slot,
         request_id: &str,
-        action: &Action,
+        operation: &Operation,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
         let key = request_key(request_id);
-        let operation = action_digest(action);
+        let digest = operation_digest(operation);
         if let Some(row) = self.get(Space::Requests, key) {
             let first = NamedRequest::decode(&row);
-            let same = first.operation == operation;
-            return if same { first.outcome } else { Outcome::RequestIdReused };
+            let same = first.operation == digest;
+            return if same {
+                first.outcome.read(operation.request())
+            } else {
+                Outcome::RequestIdReused
+            };
         }
         // Asked before it executes: the slot that raises the version follows the old rule.
         let is_timed = self.meta.cluster_version >= TIMED_IDS_VERSION;
@@ -293,10 +304,11 @@ impl<E: Engine> Writer<'_, E> {
             self.drop_oldest_id_if_full();
             self.put(Space::RequestAges, &number_key(slot.0), key);
         }
-        let named = NamedRequest { operation, outcome };
+        let code = OutcomeCode::of(outcome, self.meta.cluster_version);
+        let named = NamedRequest { operation: digest, outcome: code };
         self.put(Space::Requests, key, &named.encode());
         self.meta.requests += 1;
-        named.outcome
+        outcome
     }
 
     /// Makes room for one more id, by the rule of cluster version 1.

@@ -97,7 +97,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    fn invalid(what: &'static str, why: impl ToString) -> DecodeError {
+    pub(crate) fn invalid(what: &'static str, why: impl ToString) -> DecodeError {
         DecodeError::Invalid { what, why: why.to_string() }
     }
 }

@@ -36,7 +36,7 @@ use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Command, Operation, Outcome, SessionId};
 use paxos_ssh::telemetry::metrics::LogMetrics;
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::wire::log::command::encode_command;
+use paxos_ssh::wire::command::encode_command;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

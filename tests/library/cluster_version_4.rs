@@ -27,7 +27,7 @@ use paxos_ssh::store::command::{Command, Operation, Outcome, SessionId};
 use paxos_ssh::store::import::Imported;
 use paxos_ssh::store::request::{Request, Response};
 use paxos_ssh::store::upkeep::Upkeep;
-use paxos_ssh::wire::log::command::encode_command;
+use paxos_ssh::wire::command::encode_command;
 use paxos_ssh::wire::log::marks::{encode_upkeep, marked, revision_jump};
 use std::fs;
 use std::path::{Path, PathBuf};

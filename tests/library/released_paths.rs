@@ -1,5 +1,5 @@
 //! Every public module and item of the release `4c5cd56` still resolves under its released path.
-//! The compiler does the checking. Never change this list: `src/released.rs` keeps old paths alive.
+//! The compiler does the checking. Never change this list: `src/released/` keeps old paths alive.
 
 macro_rules! resolve {
     ($($($module:ident)::+ { $($item:ident)* })*) => {

@@ -11,9 +11,11 @@ use paxos_ssh::disk::log::{DiskLog, open_stepped};
 use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::{LogEvent, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::state::event::{Asked, Event, Reply, RequestError, Write};
+use paxos_ssh::node::event::{Event, Write};
+use paxos_ssh::node::state::event::{Asked, Reply, RequestError};
 use paxos_ssh::node::state::settings::TimeoutBounds;
-use paxos_ssh::node::state::world::{Peers, TICK, World};
+use paxos_ssh::node::state::world::{TICK, World};
+use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
 use paxos_ssh::store::request::{Request, Response};
@@ -171,13 +173,13 @@ impl StoredNode {
     /// The same principal makes a request that succeeds.
     pub(crate) fn ask(&mut self, request: Request) -> Response {
         let ((answer, reply), deadline) = (mailbox(), self.driver.now() + TICK * TICKS_MAX);
-        self.driver.ask(Asked {
+        self.driver.take_in(paxos_ssh::node::state::event::Event::Ask(Asked {
             principal: "operator".into(),
             request,
             request_id: None,
             deadline,
             reply,
-        });
+        }));
         self.wait_for(&answer).expect("the store accepts it")
     }
 

@@ -134,24 +134,6 @@ fn conditions_hold_or_fail_with_the_current_revision() {
 }
 
 #[test]
-fn a_slot_reports_the_keys_that_it_changes() {
-    let mut fed = Fed::new();
-    let id = fed.open("alice", 1);
-    let mut changed_by = |sequence, operation| {
-        let (slot, command) = (fed.store.applied().next(), alice(id, sequence, operation));
-        let mut changed = Vec::new();
-        fed.store.apply_and_report(slot, ClusterTime(0), Some(&command), |change| {
-            changed.push((change.key.clone(), change.value.is_some()));
-        });
-        changed
-    };
-    assert_eq!(changed_by(0, put("k", "v")), [(Bytes::from("k"), true)]);
-    assert_eq!(changed_by(0, put("k", "v")), [], "a duplicate");
-    assert_eq!(changed_by(1, put_if("k", "w", Condition::Absent)), [], "a failed condition");
-    assert_eq!(changed_by(2, delete_if("k", Condition::Always)), [(Bytes::from("k"), false)]);
-}
-
-#[test]
 fn a_duplicate_finds_the_first_outcome() {
     let mut fed = Fed::new();
     let id = fed.open("alice", 1);

@@ -8,7 +8,7 @@ use paxos_ssh::paxos::message::*;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::store::command::*;
-use paxos_ssh::wire::log::command::{decode_command, encode_command};
+use paxos_ssh::wire::command::{decode_command, encode_command};
 use paxos_ssh::wire::log::record::{decode_record, encode_record};
 use paxos_ssh::wire::peer::message::{decode_message, encode_message};
 use proptest::collection::vec;

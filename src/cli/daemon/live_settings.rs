@@ -6,7 +6,7 @@ use crate::node::runtime::clock::SystemWorld;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::links::Departures;
 use crate::node::runtime::runner::Runner;
-use crate::node::state::event::{Event, Input};
+use crate::node::state::event::Event;
 use crate::node::state::settings::transport;
 use crate::settings::live::LiveSettings;
 use crate::settings::{Environment, Settings, SettingsError};
@@ -62,10 +62,10 @@ impl Live {
             let new = Arc::new(transport(settings));
             transports.iter().for_each(|in_force| in_force.store(Arc::clone(&new)));
             programs.set_max(settings.local_connections_max);
-            inbox.push_own(Event::Timeouts(settings.timeouts()));
-            inbox.push_own(Event::StoreLimit(settings.store_limit()));
-            inbox.push_own_input(Input::HistoryLimit(loaded.history_bytes_max()));
-            inbox.push_own(Event::Autopilot(settings.autopilot.clone()));
+            inbox.push_news(Event::Timeouts(settings.timeouts()));
+            inbox.push_news(Event::StoreLimit(settings.store_limit()));
+            inbox.push_news(Event::HistoryLimit(loaded.history_bytes_max()));
+            inbox.push_news(Event::Autopilot(settings.autopilot.clone()));
         });
         handle.set_settings(Arc::clone(&self.file));
         if let Err(error) = self.file.watch() {

@@ -184,7 +184,7 @@ fn log_events(
         if !matches!(event, LogEvent::ReadBack(_)) {
             let _nobody_listens = founded.try_send(event.clone());
         }
-        inbox.push_own(match event {
+        inbox.push_news(match event {
             LogEvent::Durable { position, took } => Event::Persisted(position, took),
             LogEvent::Full => Event::DiskFull(true),
             LogEvent::Room => Event::DiskFull(false),
@@ -214,7 +214,7 @@ fn open_snapshots(
         keeps_store,
         disk,
         watchdog.watch(thread::watched()),
-        move |event| events.push_own(Event::Snapshot(event)),
+        move |event| events.push_news(Event::Snapshot(event)),
     );
     let snapshots = snapshots.map_err(|error| no_snapshots(&error))?;
     snapshots.remove_after(recovered.chosen).map_err(|error| no_snapshots(&error))?;

@@ -1,9 +1,9 @@
 //! The driver: owns a node's whole state and carries out what the core decides.
 //!
-//! One thread calls [`Driver::handle`] for each event of a batch and [`Driver::finish`] once at its
-//! end; nothing here waits for anything. The same code runs in production and in simulation: disk,
-//! peers, clock and randomness come in as types. It must never send a pledge before the log is
-//! durable that far, apply a slot twice or out of order, or answer a write before its slot was
+//! One thread calls [`Driver::take_in`] for each event of a batch and [`Driver::finish`] once at
+//! its end; nothing here waits for anything. The same code runs in production and in simulation:
+//! disk, peers, clock and randomness come in as types. It must never send a pledge before the log
+//! is durable that far, apply a slot twice or out of order, or answer a write before its slot was
 //! applied here.
 
 mod questions;
@@ -35,7 +35,7 @@ pub use crate::node::start::parts::Parts;
 use crate::node::state::acceptor_log::AcceptorLog;
 use crate::node::state::applied::{Foundation, PREFETCHED_MAX};
 pub use crate::node::state::applied::{Judge, RebuildError, StoreView};
-use crate::node::state::event::{Event, Input, RequestError, Submission};
+use crate::node::state::event::{Event, RequestError, Write};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::own_votes::witnesses;
@@ -51,7 +51,7 @@ use crate::paxos::timing::Timing;
 use crate::store::Store;
 use crate::transport::pki::identity::node_principal;
 use crate::transport::pki::succession::Published;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::store_call::StoreCall;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -244,22 +244,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     /// Takes in one event. Its consequences leave with [`Driver::finish`] at the latest.
-    pub fn handle(&mut self, event: Event) {
-        self.take_in(Input::Event(event));
-    }
-
-    /// The same for requests that no event can hold.
-    pub(crate) fn take_in(&mut self, input: Input) {
+    pub fn take_in(&mut self, event: Event) {
         let now = self.now();
-        let Some(input) = self.unless_refused(input, now) else { return };
-        let is_request = matches!(input, Input::Write(_) | Input::Event(Event::Read(_)));
-        match input {
-            Input::Event(event) => self.on_event(event, now),
-            Input::Write(write) => self.on_write(write, now),
-            Input::Ask(asked) => self.on_ask(asked, now),
-            Input::HistoryLimit(bytes) => self.set_history_limit(bytes),
-            Input::View(reply) => reply(Ok(self.views().load_full())),
-        }
+        let Some(event) = self.unless_refused(event, now) else { return };
+        let is_request = matches!(event, Event::Write(_) | Event::Read(_));
+        self.on_event(event, now);
         if !(is_request && self.node.effects.is_empty()) {
             self.execute();
         }
@@ -291,7 +280,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                     }
                 }
             }
-            Event::Write(write) => self.on_write(write.into(), now),
+            Event::Write(write) => self.on_write(write, now),
+            Event::Ask(asked) => self.on_ask(asked, now),
+            Event::View(reply) => reply(Ok(self.views().load_full())),
             Event::Read(read) => handout.requests.push_read(read),
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
             Event::Leave(token) => self.upstream.leave(token, network),
@@ -317,6 +308,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::Snapshot(event) => self.snapshots.on_event(event, node, network),
             Event::Timeouts(timeouts) => network.set_timeouts(timeouts),
             Event::StoreLimit(limit) => self.admission.set_limit(limit, node),
+            Event::HistoryLimit(bytes) => self.set_history_limit(bytes),
             Event::Autopilot(settings) => self.autopilot.set(settings),
             Event::Tick => self.tick(now),
         }
@@ -325,21 +317,23 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn on_store_call(&mut self, from: NodeId, call: StoreCall, now: Duration) {
         let Driver { node, network, handout, downstreams, .. } = self;
         network.outlook.alive(from, now);
-        if let Some(job) = downstreams.question(from, &call, node) {
-            job.into_iter().for_each(|job| self.ask_store(job));
+        if let StoreCall::Ask { token, patience, question } = call {
+            if let Some(job) = downstreams.question(from, token, patience, question, node) {
+                self.ask_store(job);
+            }
         } else if let Some(answer) = downstreams.on_call(from, call, node, &mut handout.requests) {
             network.send(&[from], PeerMessage::Answer(answer));
         }
     }
 
     /// A node that belongs to no cluster refuses reads and writes at once.
-    fn unless_refused(&self, input: Input, now: Duration) -> Option<Input> {
+    fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
         match self.node.replica() {
             // As if the reader had found the view published.
-            _ if matches!(input, Input::View(_)) => Some(input),
-            None => input.refuse(RequestError::no_genesis),
-            Some(_) if self.removal.was_known_at(now) => input.refuse(removal::refusal),
-            Some(_) => Some(input),
+            _ if matches!(event, Event::View(_)) => Some(event),
+            None => event.refuse(RequestError::no_genesis),
+            Some(_) if self.removal.was_known_at(now) => event.refuse(removal::refusal),
+            Some(_) => Some(event),
         }
     }
 
@@ -416,9 +410,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     /// A client of this node writes.
-    fn on_write(&mut self, write: Submission, now: Duration) {
+    fn on_write(&mut self, write: Write, now: Duration) {
         let version = self.node.applied.cluster_version();
-        let is_newer = write.action.facts().is_some_and(|facts| facts.cluster_version > version);
+        let is_newer = write.operation.facts().is_some_and(|facts| facts.cluster_version > version);
         if is_newer && !self.knows_new_version {
             // Older nodes would skip it, and their stores would differ.
             self.questions.check_version(write);
@@ -587,7 +581,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         let Some((command, outcome)) = executed else { return };
         let Some(outcome) = outcome else { return self.handout.void(&command) };
-        self.downstreams.applied(&command, &outcome);
+        self.downstreams.applied(&command, outcome, self.node.applied.cluster_version());
         self.handout.applied(&command, outcome, &mut self.node);
     }
 }

@@ -3,8 +3,8 @@
 use super::Driver;
 use crate::disk::Log;
 use crate::node::requests::compaction::HistoryBudget;
-use crate::node::requests::questions::{Job, Next};
-use crate::node::state::event::{Asked, Input};
+use crate::node::requests::questions::{Answer, Job, Next, refusal_as_outcome};
+use crate::node::state::event::Asked;
 use crate::node::state::world::{Peers, World};
 use crate::store::answer::Question;
 use crate::store::history::HISTORY_VERSION;
@@ -12,11 +12,6 @@ use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Takes in a client's request, like [`Driver::handle`]. Its rights are not checked here.
-    pub fn ask(&mut self, asked: Asked) {
-        self.take_in(Input::Ask(asked));
-    }
-
     /// Sets `history_bytes_max`.
     pub fn set_history_limit(&mut self, bytes: u64) {
         self.history_limit = bytes;
@@ -27,6 +22,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return self.on_write(self.questions.submission(asked), now);
         }
         let Asked { request, deadline, reply, .. } = asked;
+        let reply =
+            Box::new(move |answer: Result<Answer, _>| reply(answer.map(refusal_as_outcome)));
         self.ask_store(Job { question: Question { request, applied: None }, deadline, reply });
     }
 

@@ -20,7 +20,7 @@ use crate::paxos::replica::Replica;
 use crate::store::Store;
 use crate::transport::peers::PeerAddress;
 use crate::wire::build::SNAPSHOTS_VERSION;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::member_call::{KnownMembers, MemberAddress, MemberMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -28,7 +28,7 @@ use crate::paxos::leadership_transfer::Stays;
 use crate::paxos::members::change::{ChangeError, MemberChange};
 use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::member_call::{ChangeProgress, MemberMessage, MembersChanged};
 use crate::wire::words::member_words::refusal;
 use address_check::unreached;

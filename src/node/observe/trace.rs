@@ -12,7 +12,7 @@ use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::Configuration;
 use crate::paxos::depths::Depth;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::trace_call::{EVENTS_MAX, TraceMessage};
 use crate::wire::show::event::ProtocolEvent;
 use std::collections::BTreeSet;

@@ -34,7 +34,7 @@
 use super::id_budget::IdBudget;
 use super::waiting::{Requests, scoped_id};
 use crate::disk::engine::MemoryEngine;
-use crate::node::state::event::{RequestError, Submission};
+use crate::node::state::event::{RequestError, Write};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
@@ -44,10 +44,10 @@ use crate::paxos::message::DiskHealth;
 use crate::settings::StoreLimit;
 use crate::store::Store;
 use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY};
-use crate::store::proposal::{Action, Proposal};
+use crate::store::operation::{Command, Operation};
 use crate::store::request::{Part, Request};
-use crate::wire::log::command::{decode_proposal, encode_timed};
-use crate::wire::peer::PeerMessage;
+use crate::wire::log::command::{decode_command, encode_command};
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MemberSpace};
 use crate::wire::show::report::mebibytes;
 use bytes::Bytes;
@@ -231,12 +231,12 @@ impl Admission {
     /// Whether a client's write may be proposed, while these others wait at this node.
     pub(crate) fn check(
         &self,
-        write: &Submission,
+        write: &Write,
         waiting: &Requests,
         node: &Node<impl World>,
         outlook: &PeerTable,
     ) -> Result<(), RequestError> {
-        let Some(request) = write.action.request() else { return Ok(()) };
+        let Some(request) = write.operation.request() else { return Ok(()) };
         self.check_data(request, waiting.write_bytes(), node, outlook)?;
         let store = node.applied.store().filter(|_| write.request_id.is_some());
         let Some((store, tightest)) = store.and_then(|s| Some((s, self.tightest(node, outlook)?)))
@@ -314,12 +314,13 @@ impl Admission {
             return;
         }
         commands.retain_mut(|command| {
-            let Ok(proposal) = decode_proposal(command) else { return true };
-            let Some(request) = proposal.action.request() else { return true };
+            let Ok(proposal) = decode_command(command) else { return true };
+            let Some(request) = proposal.operation.request() else { return true };
             let is_new = |id: &String| !store.has_request_id(id);
             if has_too_many_ids && proposal.request_id.as_ref().is_some_and(is_new) {
-                let (user, request_id, action) = (None, None, Action::RefuseId);
-                *command = encode_timed(&Proposal { user, request_id, action, ..proposal }, None);
+                let (user, request_id, operation) = (None, None, Operation::RefuseId);
+                *command =
+                    encode_command(&Command { user, request_id, operation, ..proposal }, None);
                 return node.applied.has_marks();
             }
             !(has_too_much && growth(request, Some(store)) > 0)

@@ -10,20 +10,21 @@ use super::waiting::Requests;
 use crate::disk::engine::MemoryEngine;
 use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 use crate::node::state::applied::StoreView;
-use crate::node::state::event::{Answered, Read, RequestError};
+use crate::node::state::event::{Read, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
 use crate::store::Store;
-use crate::store::command::{Outcome, SessionId};
-use crate::store::proposal::{Action, Proposal};
-use crate::store::refusal::Refusal;
+use crate::store::answer::Question;
+use crate::store::command::SessionId;
+use crate::store::operation::{Command, Operation};
+use crate::store::outcome::Outcome;
+use crate::store::outcome::code::OutcomeCode;
 use crate::transport::pki::identity::node_principal;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall};
-use crate::wire::peer::store_question::{unwrap_question, wrap_answer};
 use crate::wire::show::answer::Record;
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
@@ -64,7 +65,7 @@ struct Downstream {
     session: SessionId,
     until: Duration,
     /// To be told at the end of the batch.
-    news: Vec<(u64, Outcome)>,
+    news: Vec<(u64, OutcomeCode)>,
     is_due: bool,
 }
 
@@ -124,16 +125,16 @@ impl Downstreams {
     }
 
     /// A command was applied: the downstream nodes that wait for it get its outcome.
-    pub(crate) fn applied(&mut self, command: &Proposal, outcome: &Outcome) {
+    pub(crate) fn applied(&mut self, command: &Command, outcome: Outcome, cluster_version: u16) {
         for downstream in self.nodes.values_mut().filter(|c| c.principal == command.principal) {
-            if let Action::OpenSession { nonce } = &command.action {
+            if let Operation::OpenSession { nonce } = &command.operation {
                 let awaits = downstream.session == SessionId::NONE && *nonce == downstream.nonce;
                 if let (Outcome::SessionOpened(id), true) = (outcome, awaits) {
-                    downstream.session = *id;
+                    downstream.session = id;
                     downstream.is_due = true;
                 }
             } else if command.session == downstream.session {
-                downstream.news.push((command.sequence, outcome.clone()));
+                downstream.news.push((command.sequence, OutcomeCode::of(outcome, cluster_version)));
                 downstream.is_due = true;
             }
         }
@@ -167,29 +168,28 @@ impl Downstreams {
         }
     }
 
-    /// The question that a call holds, if it holds one; none in it if there is nothing to do.
+    /// The job for a peer's question; none if it is being answered already, or cannot be here.
     pub(crate) fn question(
         &mut self,
         from: NodeId,
-        call: &StoreCall,
+        token: u64,
+        patience: Duration,
+        question: Question,
         node: &Node<impl World>,
-    ) -> Option<Option<Job>> {
-        let &StoreCall::Read { token, page, patience, ref query, .. } = call else { return None };
-        let question = unwrap_question(query)?;
+    ) -> Option<Job> {
         let is_served = node.is_member(from) && node.applied.store().is_some();
         if !is_served || !self.awaited.insert((from, token)) {
-            return Some(None);
+            return None;
         }
         let answers = Arc::clone(&self.answers);
-        let reply = Box::new(move |answer: Result<Answered, RequestError>| {
-            let refusal = |outcome| Refusal::of(&outcome).expect("only refusals end a question");
-            let answer = match answer.map(|answer| wrap_answer(answer.map_err(refusal))) {
-                Ok(found) => StoreAnswer::Found { token, page, found },
-                Err(error) => PagePosition { token, page }.failed(&error),
+        let reply = Box::new(move |answer| {
+            let answer = match answer {
+                Ok(answer) => StoreAnswer::Answered { token, answer },
+                Err(error) => PagePosition { token, page: 0 }.failed(&error),
             };
             answers.lock().unwrap_or_else(PoisonError::into_inner).push((from, token, answer));
         });
-        Some(Some(Job { question, deadline: node.now() + patience.min(TIMEOUT_MAX), reply }))
+        Some(Job { question, deadline: node.now() + patience.min(TIMEOUT_MAX), reply })
     }
 
     /// A node without a store asks; the answer goes back to it.
@@ -242,6 +242,8 @@ impl Downstreams {
                     Some(self.answer_lookup(from, place, &query, &view, now))
                 }
             }
+            // See `Downstreams::question`.
+            StoreCall::Ask { .. } => None,
             StoreCall::Keep { token } => {
                 if let Some(kept) = self.views.get_mut(&(from, token)) {
                     kept.until = kept.until.max(now + VIEW_KEPT);
@@ -273,7 +275,7 @@ impl Downstreams {
             named => named,
         };
         let outcome = |sequence: &u64| {
-            store.outcome(&principal, session, *sequence).map(|outcome| (*sequence, outcome))
+            store.kept_outcome(&principal, session, *sequence).map(|outcome| (*sequence, outcome))
         };
         let outcomes = sequences.iter().filter_map(outcome).collect();
         let until = now + SUBSCRIPTION;

@@ -9,17 +9,17 @@ use super::renewals::Renewals;
 use super::upstream::Upstream;
 use super::waiting::Requests;
 use super::watches::Watches;
-use crate::node::state::event::{Answered, Asked, Lookup, Read, Reply, RequestError, Submission};
+use crate::node::state::event::{Answered, Asked, Read, Reply, RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::store::answer::Question;
-use crate::store::command::Outcome;
 use crate::store::history::HISTORY_VERSION;
-use crate::store::proposal::Action;
-use crate::store::refusal::Refusal;
+use crate::store::leases::LeaseInfo;
+use crate::store::operation::Operation;
+use crate::store::outcome::Outcome;
+use crate::store::outcome::Refusal;
 use crate::store::request::{Consistency, Effect, Request, Response};
 use crate::store::txn::Txn;
-use crate::wire::peer::store_question::{unwrap_answer, wrap_question};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -36,11 +36,18 @@ const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Tokens of look-ups count up from here, far from those of plain reads.
 const FIRST_TOKEN: u64 = 1 << 62;
 
+/// What a store says to a question.
+pub(crate) type Answer = Result<Response, Refusal>;
+
+pub(crate) fn refusal_as_outcome(answer: Answer) -> Answered {
+    answer.map_err(Outcome::from)
+}
+
 /// A question, and who waits for its answer.
 pub(crate) struct Job {
     pub(crate) question: Question,
     pub(crate) deadline: Duration,
-    pub(crate) reply: Reply<Answered>,
+    pub(crate) reply: Reply<Answer>,
 }
 
 /// What follows a reply.
@@ -49,7 +56,7 @@ pub(crate) enum Next {
     /// The store is as new as anything that was acknowledged before the question came.
     Answer(Job),
     /// The cluster is at a version that knows this write.
-    Write(Submission),
+    Write(Write),
 }
 
 #[derive(Clone, Default)]
@@ -78,37 +85,44 @@ impl Questions {
     }
 
     /// A write whose outcome becomes a response, by way of a question where that takes the history.
-    pub(crate) fn submission(&self, asked: Asked) -> Submission {
+    pub(crate) fn submission(&self, asked: Asked) -> Write {
         let Asked { principal, request, request_id, deadline, reply } = asked;
-        let (action, mailbox) = (Action::Request(request.clone()), self.mailbox.clone());
+        let (operation, mailbox) = (Operation::Request(request.clone()), self.mailbox.clone());
         let settle = move |outcome| {
-            let number = match outcome {
-                Ok(Outcome::Put { revision } | Outcome::Deleted { revision }) => revision,
-                other => return reply(other.map(Err)),
+            let applied = match (outcome, &request) {
+                (Ok(Outcome::Txn(applied)), _) => applied,
+                (Ok(Outcome::Granted(id)), Request::GrantLease { ttl_seconds, .. }) => {
+                    return reply(Ok(Ok(Response::Lease(LeaseInfo::fresh(id, *ttl_seconds)))));
+                }
+                (Ok(Outcome::Written { revision } | Outcome::Deleted { revision }), _) => {
+                    return reply(Ok(Ok(Response::Written { revision })));
+                }
+                (other, _) => return reply(other.map(Err)),
             };
-            let response = match request.facts().effect {
-                Effect::Write { respond: Some(respond) } => Some(respond(number)),
-                _ => request.response_to(number),
-            };
+            let response = request.response_to(applied);
             if let Some(response) = response {
                 return reply(Ok(Ok(response)));
             }
-            let reply = Box::new(move |answer: Result<Answered, RequestError>| {
+            let reply = Box::new(move |answer: Result<Answer, RequestError>| {
                 let why = |error| format!("the write's results could not be read ({error})");
-                reply(answer.map_err(|error| RequestError::unknown_outcome(&why(error))));
+                reply(
+                    answer
+                        .map(refusal_as_outcome)
+                        .map_err(|error| RequestError::unknown_outcome(&why(error))),
+                );
             });
-            let question = Question { request, applied: Some(number) };
+            let question = Question { request, applied: Some(applied) };
             mailbox.push(Next::Ask(Job { question, deadline, reply }));
         };
-        Submission { principal, action, request_id, deadline, reply: Box::new(settle) }
+        Write { principal, operation, request_id, deadline, reply: Box::new(settle) }
     }
 
     /// Asks whether the cluster is at the version of this write: this node may not know yet.
-    pub(crate) fn check_version(&self, write: Submission) {
+    pub(crate) fn check_version(&self, write: Write) {
         let (mailbox, deadline) = (self.mailbox.clone(), write.deadline);
-        let reply = Box::new(move |answer: Result<Answered, RequestError>| match answer {
+        let reply = Box::new(move |answer: Result<Answer, RequestError>| match answer {
             Ok(Ok(_)) => mailbox.push(Next::Write(write)),
-            Ok(Err(refused)) => (write.reply)(Ok(refused)),
+            Ok(Err(refused)) => (write.reply)(Ok(refused.into())),
             Err(error) => (write.reply)(Err(error)),
         });
         let question = Question { request: Request::txn(Txn::default()), applied: None };
@@ -148,20 +162,23 @@ impl Questions {
         let Job { question, deadline, reply } = job;
         match question.request.facts().effect {
             _ if store.cluster_version() < HISTORY_VERSION => {
-                return reply(Ok(Err(Refusal::Version(store.cluster_version()).into())));
+                return reply(Ok(Err(Refusal::Version(store.cluster_version()))));
             }
             Effect::Watch(poll) => {
+                let reply = Box::new(move |answer: Result<Answered, _>| {
+                    reply(answer.map(|answer| answer.map_err(refusal_of_watch)));
+                });
                 return self.watches.poll(poll, (deadline, reply), store, node.now());
             }
             Effect::Renew(id) if planted!(RenewalFromMemory) && store.lease(id).is_some() => {
-                return reply(Ok(store.lease(id).map(Response::Lease).ok_or(Outcome::NotFound)));
+                return reply(Ok(store.lease(id).map(Response::Lease).ok_or(Refusal::NoLease)));
             }
             Effect::Renew(id) => return self.renewals.push(id, deadline, reply),
             _ => {}
         }
         let view = store.view();
         if view.effort(&question) <= EFFORT_IN_DRIVER_MAX {
-            return reply(Ok(view.answer(&question).map_err(Outcome::from)));
+            return reply(Ok(view.answer(&question)));
         }
         if Arc::strong_count(&self.offloaded) > OFFLOADED_MAX {
             let why = format!("this node works on {OFFLOADED_MAX} large reads; try again shortly");
@@ -169,7 +186,7 @@ impl Questions {
         }
         let place = Arc::clone(&self.offloaded);
         node.offload(Box::new(move || {
-            let answer = view.answer(&question).map_err(Outcome::from);
+            let answer = view.answer(&question);
             drop((view, place));
             reply(Ok(answer));
         }));
@@ -181,13 +198,12 @@ impl Questions {
             let wait = PASSED_ON_WAIT_MAX.min(deadline.saturating_sub(node.now()) / 2);
             poll.wait_millis = poll.wait_millis.min(wait.as_millis() as u64);
         }
-        let reply = Box::new(move |found: Result<_, RequestError>| {
-            let unread = || RequestError::Internal("a peer's answer cannot be read".to_owned());
-            let answer = found.and_then(|found| unwrap_answer(found).ok_or_else(unread));
-            reply(answer.map(|answer| answer.map_err(Outcome::from)));
-        });
         self.passed_on += 1;
-        let (token, query) = (FIRST_TOKEN + self.passed_on, wrap_question(question));
-        upstream.look_up(Lookup { token, linearizable: true, page: 0, query, deadline, reply });
+        upstream.ask(FIRST_TOKEN + self.passed_on, question, deadline, reply);
     }
+}
+
+fn refusal_of_watch(outcome: Outcome) -> Refusal {
+    let Outcome::Refused(refusal) = outcome else { unreachable!("a watch writes nothing") };
+    refusal
 }

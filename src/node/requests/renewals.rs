@@ -4,14 +4,14 @@
 //! batch, and no lease joins a batch that was sent. An older entry would tell a holder that its
 //! lease lasts longer than it does. Renewals pass the window of writes, and no limit refuses them.
 
-use crate::node::state::event::{Answered, Reply, RequestError};
+use crate::node::state::event::{Reply, RequestError};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::depths::Depth;
 use crate::store::leases::Renewal;
+use crate::store::outcome::Refusal;
 use crate::store::range::LeaseId;
-use crate::store::refusal::Refusal;
 use crate::store::request::Response;
 use crate::wire::log::marks::encode_renewal;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,7 +29,7 @@ const BATCHES_MAX: usize = 4;
 struct Waiting {
     lease: LeaseId,
     deadline: Duration,
-    reply: Reply<Answered>,
+    reply: Reply<Result<Response, Refusal>>,
 }
 
 struct Batch {
@@ -54,7 +54,12 @@ impl Renewals {
         Depth::new("renewals waiting", self.unsent.len(), WAITING_MAX)
     }
 
-    pub(crate) fn push(&mut self, lease: LeaseId, deadline: Duration, reply: Reply<Answered>) {
+    pub(crate) fn push(
+        &mut self,
+        lease: LeaseId,
+        deadline: Duration,
+        reply: Reply<Result<Response, Refusal>>,
+    ) {
         if self.unsent.len() >= WAITING_MAX {
             let why = format!("{WAITING_MAX} renewals wait at this node already; use another");
             return reply(Err(RequestError::Busy(why)));
@@ -99,7 +104,7 @@ impl Renewals {
             return;
         };
         for Waiting { lease, reply, .. } in batch.waiting {
-            reply(Ok(store.lease(lease).map(Response::Lease).ok_or(Refusal::NoLease.into())));
+            reply(Ok(store.lease(lease).map(Response::Lease).ok_or(Refusal::NoLease)));
         }
     }
 

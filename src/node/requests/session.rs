@@ -8,7 +8,7 @@
 use super::waiting::WRITES_WAITING_MAX;
 use crate::paxos::depths::Depth;
 use crate::store::command::SessionId;
-use crate::store::proposal::{Action, Proposal};
+use crate::store::operation::{Command, Operation};
 use crate::store::sessions::SESSION_TTL;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,21 +59,21 @@ impl NodeSession {
     }
 
     /// The command that opens a session, with `nonce` if none was drawn for this attempt yet.
-    pub(crate) fn open(&mut self, nonce: u128, now: Duration) -> Proposal {
+    pub(crate) fn open(&mut self, nonce: u128, now: Duration) -> Command {
         self.tried = Some(now);
         let nonce = match self.state {
             SessionState::Opening { nonce } => nonce,
             SessionState::Closed | SessionState::Open { .. } => nonce,
         };
         self.state = SessionState::Opening { nonce };
-        Proposal {
+        Command {
             session: SessionId::NONE,
             sequence: 0,
             acknowledged_below: 0,
             principal: self.principal.clone(),
             request_id: None,
             user: None,
-            action: Action::OpenSession { nonce },
+            operation: Operation::OpenSession { nonce },
         }
     }
 
@@ -152,16 +152,16 @@ impl NodeSession {
         sequence: u64,
         user: Arc<str>,
         request_id: Option<String>,
-        action: Action,
-    ) -> Proposal {
-        Proposal {
+        operation: Operation,
+    ) -> Command {
+        Command {
             session: id,
             sequence,
             acknowledged_below: self.waiting.first().copied().unwrap_or(self.next),
             principal: self.principal.clone(),
             request_id,
             user: Some(user),
-            action,
+            operation,
         }
     }
 }

@@ -4,16 +4,18 @@ use super::removal;
 use super::session::NodeSession;
 use super::waiting::{Requests, overloaded};
 use crate::node::state::applied::Applied;
-use crate::node::state::event::{Reply, RequestError, Submission};
+use crate::node::state::event::{Reply, RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::Rejection;
-use crate::store::command::{Outcome, SessionId};
-use crate::store::proposal::{Action, Proposal};
-use crate::wire::log::command::encode_timed;
+use crate::store::command::SessionId;
+use crate::store::operation::{Command, Operation};
+use crate::store::outcome::Outcome;
+use crate::store::outcome::code::OutcomeCode;
+use crate::wire::log::command::encode_command;
 use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,7 +53,7 @@ impl Handout {
 
     fn open_session(&mut self, node: &mut Node<impl World>) {
         let nonce = u128::from(node.random()) << 64 | u128::from(node.random());
-        let command = encode_timed(&self.session.open(nonce, node.now()), None);
+        let command = encode_command(&self.session.open(nonce, node.now()), None);
         node.propose(0, command);
     }
 
@@ -97,12 +99,12 @@ impl Handout {
         match (self.session.id(), found) {
             (Some(id), Some(found)) if found == id => {
                 let outcome = |sequence| {
-                    let outcome = store.outcome(self.session.principal(), id, sequence)?;
+                    let outcome = store.kept_outcome(self.session.principal(), id, sequence)?;
                     Some((sequence, outcome))
                 };
                 let outcomes: Vec<_> = self.requests.numbered().filter_map(outcome).collect();
                 for (sequence, outcome) in outcomes {
-                    self.settle(id, sequence, outcome, node);
+                    self.settle_by_code(id, sequence, outcome, node);
                 }
             }
             (Some(_), _) => self.change_session(false, node),
@@ -141,7 +143,7 @@ impl Handout {
     }
 
     /// A client of this node writes.
-    pub(crate) fn write(&mut self, write: Submission, now: Duration, node: &mut Node<impl World>) {
+    pub(crate) fn write(&mut self, write: Write, now: Duration, node: &mut Node<impl World>) {
         if !self.is_leaderless() && self.requests.would_be_late(&write, now) {
             return (write.reply)(Err(overloaded()));
         }
@@ -175,7 +177,7 @@ impl Handout {
     }
 
     /// The log holds a void copy of a command. If its write still waits here, it goes again.
-    pub(crate) fn void(&mut self, command: &Proposal) {
+    pub(crate) fn void(&mut self, command: &Command) {
         let is_own = self.session.id() == Some(command.session);
         if let Some(token) = self.requests.by_sequence(command.sequence).filter(|_| is_own) {
             self.requests.refused(token);
@@ -197,12 +199,12 @@ impl Handout {
         let request_id = waiting.scoped_id();
         // Older programs would take the time for a part of the command.
         let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
-        let (user, action) = (waiting.write.principal.clone(), waiting.write.action.clone());
+        let (user, operation) = (waiting.write.principal.clone(), waiting.write.operation.clone());
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
         let sequence = numbered.unwrap_or_else(|| self.session.issue());
         self.requests.number(token, sequence);
-        let command = self.session.command(session, sequence, user, request_id, action);
-        node.propose(token, encode_timed(&command, left));
+        let command = self.session.command(session, sequence, user, request_id, operation);
+        node.propose(token, encode_command(&command, left));
     }
 
     /// Asks the leader for the reads that arrived since the last call.
@@ -311,11 +313,11 @@ impl Handout {
     /// A command was applied on this node, with this outcome.
     pub(crate) fn applied(
         &mut self,
-        command: &Proposal,
+        command: &Command,
         outcome: Outcome,
         node: &mut Node<impl World>,
     ) {
-        if let Action::OpenSession { nonce } = command.action {
+        if let Operation::OpenSession { nonce } = command.operation {
             if let Outcome::SessionOpened(id) = outcome
                 && self.session.is_of(&command.principal)
             {
@@ -340,8 +342,23 @@ impl Handout {
         opened
     }
 
+    /// Settles a write by an outcome that a store has kept or sent.
+    pub(super) fn settle_by_code(
+        &mut self,
+        session: SessionId,
+        sequence: u64,
+        code: OutcomeCode,
+        node: &mut Node<impl World>,
+    ) {
+        let waiting =
+            self.requests.by_sequence(sequence).and_then(|it| self.requests.writes.get(&it));
+        if let Some(outcome) = waiting.map(|waiting| code.read(waiting.write.operation.request())) {
+            self.settle(session, sequence, outcome, node);
+        }
+    }
+
     /// A write has its outcome, if it is one of this node's session.
-    pub(super) fn settle(
+    fn settle(
         &mut self,
         session: SessionId,
         sequence: u64,

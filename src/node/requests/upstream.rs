@@ -13,14 +13,18 @@ use super::removal;
 use super::submit::Handout;
 use super::table::{Table, Waits};
 use super::waiting::READS_WAITING_MAX;
-use crate::node::state::event::{Lookup, RequestError};
+use crate::node::state::event::{Lookup, Reply, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
-use crate::wire::peer::PeerMessage;
-use crate::wire::peer::store_call::{Found, StoreAnswer, StoreCall};
+use crate::store::answer::Question;
+use crate::store::outcome::Refusal;
+use crate::store::request::Response;
+use crate::wire::build::SNAPSHOTS_VERSION;
+use crate::wire::peer::body::PeerMessage;
+use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -74,11 +78,41 @@ struct Begun {
     kept: Duration,
 }
 
+/// What the upstream is asked, and where its answer goes.
+enum Wanted {
+    Page { query: Query, linearizable: bool, reply: Reply<Found> },
+    Answer { question: Question, reply: Reply<Result<Response, Refusal>> },
+}
+
 struct Waiting {
-    lookup: Lookup,
+    wanted: Wanted,
+    /// How many pages of its list were read before.
+    page: u64,
+    deadline: Duration,
     tried: Option<Duration>,
     /// When this upstream node was asked first.
     asked: Option<Duration>,
+}
+
+impl Waiting {
+    fn call(&self, token: u64, now: Duration) -> StoreCall {
+        let (page, patience) = (self.page, self.deadline.saturating_sub(now));
+        match &self.wanted {
+            &Wanted::Page { ref query, linearizable, .. } => {
+                StoreCall::Read { token, page, linearizable, patience, query: query.clone() }
+            }
+            Wanted::Answer { question, .. } => {
+                StoreCall::Ask { token, patience, question: question.clone() }
+            }
+        }
+    }
+
+    fn fail(self, error: RequestError) {
+        match self.wanted {
+            Wanted::Page { reply, .. } => reply(Err(error)),
+            Wanted::Answer { reply, .. } => reply(Err(error)),
+        }
+    }
 }
 
 impl Waits for Waiting {
@@ -86,7 +120,7 @@ impl Waits for Waiting {
     const WAITING_MAX: usize = READS_WAITING_MAX;
 
     fn is_over(&self, now: Duration) -> bool {
-        self.lookup.deadline <= now
+        self.deadline <= now
     }
 }
 
@@ -169,7 +203,7 @@ impl Upstream {
 
     /// Whether that page is what a client waits for.
     fn awaits(&self, token: u64, page: u64) -> bool {
-        self.lookups.get(&token).is_some_and(|waiting| waiting.lookup.page == page)
+        self.lookups.get(&token).is_some_and(|waiting| waiting.page == page)
     }
 
     /// The upstream told an outcome, or what was looked up.
@@ -184,9 +218,9 @@ impl Upstream {
         let limit = limit * 2_u32.pow(self.stuck.min(STUCK_DOUBLINGS_MAX));
         let waited = |since: Duration| now.saturating_sub(since) > limit;
         let waits = |waiting: &Waiting| {
-            let needs_leader = waiting.lookup.linearizable;
+            let needs_leader = !matches!(waiting.wanted, Wanted::Page { linearizable: false, .. });
             let floor = if needs_leader { self.leaderless } else { Duration::ZERO };
-            waiting.lookup.page == 0 && waiting.asked.is_some_and(|asked| waited(asked.max(floor)))
+            waiting.page == 0 && waiting.asked.is_some_and(|asked| waited(asked.max(floor)))
         };
         self.unsettled.is_some_and(|since| waited(since.max(self.leaderless)))
             || self.lookups.values().any(waits)
@@ -194,14 +228,29 @@ impl Upstream {
 
     /// A client of this node wants to know something.
     pub(crate) fn look_up(&mut self, lookup: Lookup) {
+        let Lookup { token, linearizable, page, query, deadline, reply } = lookup;
+        self.wait_for(token, Wanted::Page { query, linearizable, reply }, page, deadline);
+    }
+
+    /// The same for a question.
+    pub(crate) fn ask(
+        &mut self,
+        token: u64,
+        question: Question,
+        deadline: Duration,
+        reply: Reply<Result<Response, Refusal>>,
+    ) {
+        self.wait_for(token, Wanted::Answer { question, reply }, 0, deadline);
+    }
+
+    fn wait_for(&mut self, token: u64, wanted: Wanted, page: u64, deadline: Duration) {
+        let waiting = Waiting { wanted, page, deadline, tried: None, asked: None };
         if self.lookups.is_full() {
-            (lookup.reply)(Err(RequestError::Busy(format!(
+            return waiting.fail(RequestError::Busy(format!(
                 "{READS_WAITING_MAX} reads wait at this node already; try again shortly"
-            ))));
-            return;
+            )));
         }
-        let waiting = Waiting { lookup, tried: None, asked: None };
-        self.lookups.insert(waiting.lookup.token, waiting);
+        self.lookups.insert(token, waiting);
     }
 
     /// The client has read enough of a list.
@@ -255,13 +304,7 @@ impl Upstream {
             if stale {
                 waiting.tried = Some(now);
                 waiting.asked.get_or_insert(now);
-                let call = StoreCall::Read {
-                    token: self.base.wrapping_add(*token),
-                    page: waiting.lookup.page,
-                    linearizable: waiting.lookup.linearizable,
-                    patience: waiting.lookup.deadline.saturating_sub(now),
-                    query: waiting.lookup.query.clone(),
-                };
+                let call = waiting.call(self.base.wrapping_add(*token), now);
                 network.send(&[upstream], PeerMessage::Call(call));
             }
         }
@@ -358,14 +401,32 @@ impl Upstream {
     /// Lists of which pages were read go on at no other node: their view was there.
     fn fail_continued(&mut self) {
         self.begun.clear();
-        for waiting in self.lookups.take(|waiting| waiting.lookup.page > 0) {
-            (waiting.lookup.reply)(Err(list_lost()));
+        for waiting in self.lookups.take(|waiting| waiting.page > 0) {
+            waiting.fail(list_lost());
         }
     }
 
-    fn end_lookup(&mut self, token: u64, result: Result<Found, RequestError>) {
-        if let Some(waiting) = self.lookups.remove(&token) {
-            (waiting.lookup.reply)(result);
+    fn on_found(&mut self, token: u64, found: Found) {
+        match self.lookups.remove(&token).map(|waiting| waiting.wanted) {
+            Some(Wanted::Page { reply, .. }) => reply(Ok(found)),
+            // The upstream's program knows no questions.
+            Some(Wanted::Answer { reply, .. }) => {
+                reply(Ok(Err(Refusal::Version(SNAPSHOTS_VERSION))));
+            }
+            None => {}
+        }
+    }
+
+    fn on_answered(&mut self, token: u64, answer: Result<Response, Refusal>, is_upstream: bool) {
+        let is_question = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Answer { .. });
+        if self.lookups.get(&token).is_some_and(is_question)
+            && let Some(Wanted::Answer { reply, .. }) =
+                self.lookups.remove(&token).map(|it| it.wanted)
+        {
+            if is_upstream {
+                self.got_on();
+            }
+            reply(Ok(answer));
         }
     }
 
@@ -400,7 +461,7 @@ impl Upstream {
                     self.got_on();
                 }
                 for (sequence, outcome) in outcomes {
-                    handout.settle(session, sequence, outcome, node);
+                    handout.settle_by_code(session, sequence, outcome, node);
                 }
                 handout.answer(&node.applied);
             }
@@ -419,7 +480,10 @@ impl Upstream {
                         self.leave_view(token, network);
                     }
                 }
-                self.end_lookup(token, Ok(found));
+                self.on_found(token, found);
+            }
+            StoreAnswer::Answered { token, answer } => {
+                self.on_answered(token.wrapping_sub(self.base), answer, is_upstream);
             }
             StoreAnswer::Unreadable { token, page, busy, why } => {
                 let token = token.wrapping_sub(self.base);
@@ -432,7 +496,9 @@ impl Upstream {
                     (true, false) => list_lost(),
                     (false, false) => RequestError::NoQuorum(why),
                 };
-                self.end_lookup(token, Err(error));
+                if let Some(waiting) = self.lookups.remove(&token) {
+                    waiting.fail(error);
+                }
             }
         }
     }
@@ -440,17 +506,17 @@ impl Upstream {
     /// This node was removed: refuses all look-ups.
     pub(crate) fn give_up(&mut self) {
         for waiting in self.lookups.take(|_| true) {
-            (waiting.lookup.reply)(Err(removal::refusal()));
+            waiting.fail(removal::refusal());
         }
     }
 
     /// Refuses look-ups whose time is up.
     pub(crate) fn expire(&mut self, now: Duration, why: &str) {
         for waiting in self.lookups.take_overdue(now) {
-            (waiting.lookup.reply)(Err(RequestError::NoQuorum(format!(
+            waiting.fail(RequestError::NoQuorum(format!(
                 "this node keeps no store, and no learner answered the read before its \
                      deadline ({why}); try again, or ask a learner: `paxos members` lists them"
-            ))));
+            )));
         }
     }
 }

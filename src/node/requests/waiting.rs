@@ -10,7 +10,7 @@
 
 use super::table::{Table, Waits};
 use super::write_window::{WriteWindow, cost};
-use crate::node::state::event::{Read, RequestError, Submission};
+use crate::node::state::event::{Read, RequestError, Write};
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::ConfirmedRead;
@@ -38,7 +38,7 @@ const RETRY_DOUBLINGS_MAX: u32 = 2;
 
 /// A write on its way.
 pub(crate) struct WaitingWrite {
-    pub(crate) write: Submission,
+    pub(crate) write: Write,
     arrived: Duration,
     /// What it takes of the window.
     cost: u64,
@@ -133,7 +133,7 @@ pub(crate) struct Requests {
 }
 
 /// The write's request id with the name of its client, so that two clients may use one id.
-pub(super) fn scoped_id(write: &Submission) -> Option<String> {
+pub(super) fn scoped_id(write: &Write) -> Option<String> {
     write.request_id.as_ref().map(|id| format!("{}\n{id}", write.principal))
 }
 
@@ -145,8 +145,8 @@ pub(super) fn overloaded() -> RequestError {
 }
 
 /// Whether the window applies. Operators must be able to revoke a key under overload.
-fn is_limited(write: &Submission) -> bool {
-    write.action.facts().is_some()
+fn is_limited(write: &Write) -> bool {
+    write.operation.facts().is_some()
 }
 
 impl Requests {
@@ -181,7 +181,7 @@ impl Requests {
     }
 
     /// Whether a write that arrives now would be held until it is too late.
-    pub(super) fn would_be_late(&self, write: &Submission, now: Duration) -> bool {
+    pub(super) fn would_be_late(&self, write: &Write, now: Duration) -> bool {
         let longest = self.held.first().and_then(|token| self.writes.get(token));
         let waited = longest.map(|held| now.saturating_sub(held.arrived));
         is_limited(write)
@@ -190,13 +190,8 @@ impl Requests {
 
     /// Takes a write in, or answers that there are too many. Gives its token if it may leave at
     /// once. The leader may propose `alpha` slots at a time.
-    pub(super) fn push_write(
-        &mut self,
-        write: Submission,
-        now: Duration,
-        alpha: u64,
-    ) -> Option<u64> {
-        let bytes = write.action.bytes();
+    pub(super) fn push_write(&mut self, write: Write, now: Duration, alpha: u64) -> Option<u64> {
+        let bytes = write.operation.bytes();
         if self.writes.is_full() || self.write_bytes + bytes > WRITES_WAITING_BYTES_MAX {
             (write.reply)(Err(RequestError::Busy(format!(
                 "{} writes wait at this node already; nothing was applied, try again shortly",
@@ -335,7 +330,7 @@ impl Requests {
     /// Lets a write go; the caller answers it.
     pub(super) fn take_write(&mut self, token: u64) -> Option<WaitingWrite> {
         let waiting = self.writes.remove(&token)?;
-        self.write_bytes -= waiting.write.action.bytes();
+        self.write_bytes -= waiting.write.operation.bytes();
         match waiting.entered {
             Some(_) => self.window.leave(waiting.cost),
             None => _ = self.held.remove(&token),

@@ -23,14 +23,14 @@ use crate::node::observe::trace::Traced;
 use crate::node::requests::upstream::list_lost;
 use crate::node::state::applied::StoreView;
 use crate::node::state::event::{
-    Answered, Asked, ChangeMembers, Event, Input, Lookup, Read, Recall, Reply, RequestError,
-    Submission, TakeSnapshot, Trace, Transfer, Write,
+    Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot,
+    Trace, Transfer, Write,
 };
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
-use crate::store::command::{Operation, Outcome};
-use crate::store::proposal::Action;
+use crate::store::operation::Operation;
+use crate::store::outcome::Outcome;
 use crate::store::request::{Consistency, Request};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::watchdog::Watchdog;
@@ -139,7 +139,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// Says whether the write may have been applied.
-    pub async fn write(
+    pub(crate) async fn replicate(
         &self,
         principal: &str,
         operation: Operation,
@@ -148,7 +148,7 @@ impl NodeHandle {
     ) -> Result<Outcome, RequestError> {
         let (reply, answer) = channel();
         let write = Write {
-            principal: principal.to_owned(),
+            principal: principal.into(),
             operation,
             request_id,
             deadline: self.on_node_clock(deadline),
@@ -170,10 +170,10 @@ impl NodeHandle {
         deadline: Instant,
         reply: Reply<Outcome>,
     ) {
-        let (principal, action) = (Arc::clone(principal), Action::Request(request));
+        let (principal, operation) = (Arc::clone(principal), Operation::Request(request));
         let deadline = self.on_node_clock(deadline);
-        let write = Submission { principal, action, request_id, deadline, reply };
-        self.inbox.push_request(Input::Write(write));
+        let write = Write { principal, operation, request_id, deadline, reply };
+        self.inbox.push_request(Event::Write(write));
     }
 
     /// Hands any request to the driver.
@@ -186,7 +186,7 @@ impl NodeHandle {
     ) {
         let (principal, deadline) = (Arc::clone(principal), self.on_node_clock(deadline));
         let asked = Asked { principal, request, request_id, deadline, reply };
-        self.inbox.push_request(Input::Ask(asked));
+        self.inbox.push_request(Event::Ask(asked));
     }
 
     /// Reads one key, and calls `reply` once, perhaps before it returns.
@@ -206,7 +206,7 @@ impl NodeHandle {
             return Ok(Some(view));
         }
         let (reply, answer) = channel();
-        self.inbox.push_request(Input::View(reply));
+        self.inbox.push_request(Event::View(reply));
         answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
     }
 
@@ -354,7 +354,7 @@ impl NodeHandle {
     }
 
     fn push(&self, event: Event) -> Result<(), RequestError> {
-        self.inbox.push_client(event).map_err(|_| RequestError::inbox_full())
+        self.inbox.offer_request(event).map_err(|_| RequestError::inbox_full())
     }
 }
 
@@ -414,7 +414,7 @@ impl Drop for Borrowed {
         if self.page.load(Ordering::Relaxed) > 0 {
             // However much clients want: the view would be kept for long. Each list that was begun
             // causes one.
-            self.node.inbox.push_own(Event::Leave(self.token));
+            self.node.inbox.push_news(Event::Leave(self.token));
         }
     }
 }

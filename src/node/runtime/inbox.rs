@@ -10,7 +10,7 @@
 //! is handed back to be answered `busy`. Nothing that the disk or the clock says is ever dropped,
 //! and there is never more of it than the driver caused.
 
-use crate::node::state::event::{Event, Input, RequestError};
+use crate::node::state::event::{Event, RequestError};
 use crate::transport::client_threads::wake_after_turn;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,10 +27,10 @@ const CLIENT_EVENTS_PER_BATCH: usize = 1024;
 
 #[derive(Default)]
 struct Lanes {
-    own: VecDeque<Input>,
+    own: VecDeque<Event>,
     peers: VecDeque<Event>,
-    clients: VecDeque<Input>,
-    views: VecDeque<Input>,
+    clients: VecDeque<Event>,
+    views: VecDeque<Event>,
     closed: bool,
     /// Of the driver's task, while it waits: only the first event of a batch wakes it.
     reader: Option<Waker>,
@@ -64,19 +64,14 @@ impl Inbox {
     }
 
     /// From the node's own disk or clock, or about something that the node itself began.
-    pub fn push_own(&self, event: Event) {
-        self.push_own_input(Input::Event(event));
-    }
-
-    /// The same for what no [`Event`] can hold.
-    pub(crate) fn push_own_input(&self, input: Input) {
+    pub(crate) fn push_news(&self, event: Event) {
         let mut lanes = self.lock();
-        lanes.own.push_back(input);
+        lanes.own.push_back(event);
         wake(lanes);
     }
 
     /// From a peer. Answers whether there was room.
-    pub fn push_peer(&self, event: Event) -> bool {
+    pub(crate) fn push_message(&self, event: Event) -> bool {
         let mut lanes = self.lock();
         if lanes.peers.len() >= PEER_EVENTS_MAX {
             return false;
@@ -87,22 +82,22 @@ impl Inbox {
     }
 
     /// From a client. Hands the event back if there is no room.
-    pub fn push_client(&self, event: Event) -> Result<(), Event> {
+    pub(crate) fn offer_request<E: Into<Event>>(&self, event: E) -> Result<(), E> {
         let mut lanes = self.lock();
         if lanes.clients.len() >= CLIENT_EVENTS_MAX || lanes.closed {
             return Err(event);
         }
-        lanes.clients.push_back(Input::Event(event));
+        lanes.clients.push_back(event.into());
         wake(lanes);
         Ok(())
     }
 
     /// A client's read or write. It is answered `busy` if there is no room.
-    pub(crate) fn push_request(&self, request: Input) {
+    pub(crate) fn push_request(&self, request: Event) {
         let mut lanes = self.lock();
         let is_closed = lanes.closed;
         let lane = match request {
-            Input::View(_) => &mut lanes.views,
+            Event::View(_) => &mut lanes.views,
             _ => &mut lanes.clients,
         };
         if lane.len() >= CLIENT_EVENTS_MAX || is_closed {
@@ -141,19 +136,11 @@ impl Inbox {
     }
 
     /// Everything that waits, the node's own first. Answers false once the inbox is closed.
-    pub fn take(&self, batch: &mut Vec<Event>) -> bool {
-        let mut inputs = Vec::new();
-        let is_open = self.take_inputs(&mut inputs);
-        batch.extend(inputs.into_iter().filter_map(Input::into_event));
-        is_open
-    }
-
-    /// The same with requests that no [`Event`] can hold.
-    pub(crate) fn take_inputs(&self, batch: &mut Vec<Input>) -> bool {
+    pub(crate) fn take_batch(&self, batch: &mut Vec<Event>) -> bool {
         let mut lanes = self.lock();
         batch.extend(lanes.own.drain(..));
         batch.extend(lanes.views.drain(..));
-        batch.extend(lanes.peers.drain(..).map(Input::Event));
+        batch.extend(lanes.peers.drain(..));
         let clients = lanes.clients.len().min(CLIENT_EVENTS_PER_BATCH);
         batch.extend(lanes.clients.drain(..clients));
         !lanes.closed
@@ -169,14 +156,14 @@ mod tests {
     fn a_flood_of_clients_keeps_nobody_else_out_and_is_bounded() {
         let inbox = Inbox::default();
         let mut taken = 0;
-        while inbox.push_client(Event::LinkUp(NodeId(9))).is_ok() {
+        while inbox.offer_request(Event::LinkUp(NodeId(9))).is_ok() {
             taken += 1;
         }
         assert_eq!(taken, CLIENT_EVENTS_MAX);
-        assert!(inbox.push_peer(Event::LinkUp(NodeId(1))));
-        inbox.push_own(Event::Tick);
+        assert!(inbox.push_message(Event::LinkUp(NodeId(1))));
+        inbox.push_news(Event::Tick);
         let mut batch = Vec::new();
-        assert!(inbox.take(&mut batch));
+        assert!(inbox.take_batch(&mut batch));
         assert!(matches!(batch[0], Event::Tick));
         assert!(matches!(batch[1], Event::LinkUp(NodeId(1))));
         assert_eq!(batch.len(), 2 + CLIENT_EVENTS_PER_BATCH);
@@ -185,17 +172,17 @@ mod tests {
     #[test]
     fn a_local_read_passes_a_flood_of_writes() {
         let inbox = Inbox::default();
-        while inbox.push_client(Event::Tick).is_ok() {}
-        inbox.push_request(Input::View(Box::new(|_| panic!("the read was refused"))));
+        while inbox.offer_request(Event::Tick).is_ok() {}
+        inbox.push_request(Event::View(Box::new(|_| panic!("the read was refused"))));
         let mut batch = Vec::new();
-        inbox.take_inputs(&mut batch);
-        assert!(matches!(batch[0], Input::View(_)));
+        inbox.take_batch(&mut batch);
+        assert!(matches!(batch[0], Event::View(_)));
     }
 
     #[tokio::test]
     async fn other_tasks_run_though_an_event_waits() {
         let inbox = Inbox::default();
-        inbox.push_own(Event::Tick);
+        inbox.push_news(Event::Tick);
         let link = tokio::spawn(async {});
         inbox.arrived().await;
         assert!(link.is_finished());
@@ -210,7 +197,7 @@ mod tests {
         assert!(!reader.is_finished());
         inbox.close();
         tokio::time::timeout(std::time::Duration::from_secs(60), reader).await.unwrap().unwrap();
-        assert!(!inbox.take(&mut Vec::new()));
-        assert!(inbox.push_client(Event::Tick).is_err());
+        assert!(!inbox.take_batch(&mut Vec::new()));
+        assert!(inbox.offer_request(Event::Tick).is_err());
     }
 }

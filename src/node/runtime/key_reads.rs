@@ -7,7 +7,7 @@
 use super::inbox::Inbox;
 use crate::node::observe::status::NodeStatus;
 use crate::node::state::applied::StoreView;
-use crate::node::state::event::{Event, Input, Lookup, Read, Reply, RequestError};
+use crate::node::state::event::{Event, Lookup, Read, Reply, RequestError};
 use crate::store::KeyValue;
 use crate::store::request::Consistency;
 use crate::wire::peer::store_call::{Found, Query};
@@ -71,9 +71,9 @@ impl KeyReads {
             (Ok(()), None) => reads.pass_on(key, linearizable, deadline, Box::new(reply)),
         };
         self.inbox.push_request(if linearizable {
-            Input::Event(Event::Read(Read { deadline, reply: Box::new(answer) }))
+            Event::Read(Read { deadline, reply: Box::new(answer) })
         } else {
-            Input::View(Box::new(move |view| answer(view.map(drop))))
+            Event::View(Box::new(move |view| answer(view.map(drop))))
         });
     }
 
@@ -88,6 +88,6 @@ impl KeyReads {
         let reply: Reply<Found> = Box::new(move |found| reply(found.map(stored)));
         let (token, query) = (self.token(), Query::Get { key });
         let lookup = Lookup { token, linearizable, page: 0, query, deadline, reply };
-        self.inbox.push_request(Input::Event(Event::Lookup(lookup)));
+        self.inbox.push_request(Event::Lookup(lookup));
     }
 }

@@ -15,11 +15,11 @@ use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::peers::routes::Reach;
 use crate::transport::peers::{PeerAddress, Peers as SshLinks};
 use crate::transport::server::{LinkDown, PeerEvents};
-use crate::wire::frame::GOSSIP_PROTOCOL;
+use crate::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
+use crate::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
 use crate::wire::peer::member_call::MemberMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::StoreAnswer;
-use crate::wire::peer::{PeerMessage, decode_peer, encode_peer};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -67,16 +67,7 @@ impl PeerEvents for Arrivals {
     fn frame(&self, from: NodeId, _lane: Lane, body: Bytes) {
         match decode_peer(&body) {
             Ok(message) => {
-                let event = match message {
-                    PeerMessage::Paxos(message) => Event::Peer(from, message),
-                    PeerMessage::RollbackCheck(seen) => Event::RollbackCheck(from, seen),
-                    PeerMessage::Call(call) => Event::StoreCall(from, call),
-                    PeerMessage::Answer(answer) => Event::StoreAnswer(from, answer),
-                    PeerMessage::Trace(message) => Event::TraceMessage(from, message),
-                    PeerMessage::Snapshot(message) => Event::SnapshotMessage(from, message),
-                    PeerMessage::Members(message) => Event::Members(from, message),
-                };
-                if !self.inbox.push_peer(event) {
+                if !self.inbox.push_message(Event::message(from, message)) {
                     self.metrics.consensus.messages_refused.inc();
                 }
             }
@@ -114,7 +105,7 @@ impl PeerEvents for Arrivals {
             let name = self.name(peer);
             info!(peer = %name, "link up");
             self.metrics.recent.add(&name, format!("link to {name} is up"));
-            self.inbox.push_own(Event::LinkUp(peer));
+            self.inbox.push_news(Event::LinkUp(peer));
         }
     }
 
@@ -124,7 +115,7 @@ impl PeerEvents for Arrivals {
             info!(peer = %name, refused = why.refused, error = why.error, "link down");
             self.metrics.recent.add(&name, format!("link to {name} is down"));
             let LinkDown { refused, error } = why;
-            self.inbox.push_own(Event::LinkDown { peer, refused, error });
+            self.inbox.push_news(Event::LinkDown { peer, refused, error });
         }
     }
 }
@@ -139,7 +130,13 @@ pub struct Departures {
 
 impl Peers for Departures {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        let body = encode_peer(&message);
+        // Only calls to a store depend on the protocol, and each goes to one peer.
+        let is_call = matches!(message, PeerMessage::Call(_) | PeerMessage::Answer(_));
+        let protocol = to
+            .first()
+            .filter(|_| is_call)
+            .and_then(|peer| self.arrivals.protocols().get(peer).copied());
+        let body = encode_peer(&message, protocol.unwrap_or(PROTOCOL_VERSIONS.0));
         let lane = lane(&message, body.len());
         for peer in to.iter().filter(|peer| self.arrivals.knows(**peer, &message)) {
             self.links.send(*peer, lane, body.clone());
@@ -170,7 +167,7 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
         }
         _ if bytes > URGENT_BYTES_MAX && !planted!(ValuesDelayVotes) => Lane::Bulk,
         PeerMessage::Paxos(Message::Statement(Statement::Fetched { .. }))
-        | PeerMessage::Answer(StoreAnswer::Found { .. })
+        | PeerMessage::Answer(StoreAnswer::Found { .. } | StoreAnswer::Answered { .. })
         | PeerMessage::Trace(_)
         | PeerMessage::Snapshot(_) => Lane::Bulk,
         PeerMessage::Paxos(_)

@@ -7,7 +7,7 @@ use crate::node::driver::Driver;
 use crate::node::observe::report::Identity;
 use crate::node::observe::status::{NODE_LOOP, NodeStatus};
 use crate::node::observe::story::step_down_reason;
-use crate::node::state::event::{Event, Input};
+use crate::node::state::event::Event;
 use crate::node::state::world::{Peers, TICK, World};
 use crate::paxos::effects::Note;
 use crate::paxos::message::{Message, Statement};
@@ -47,8 +47,7 @@ pub fn watched() -> Watched {
 }
 
 /// What the thread does with an event.
-fn work(input: &Input) -> Work {
-    let Input::Event(event) = input else { return Work::Request };
+fn work(event: &Event) -> Work {
     match event {
         Event::Persisted(..)
         | Event::DiskFull(_)
@@ -58,6 +57,7 @@ fn work(input: &Input) -> Work {
         | Event::LinkDown { .. }
         | Event::Timeouts(_)
         | Event::StoreLimit(_)
+        | Event::HistoryLimit(_)
         | Event::Autopilot(_)
         | Event::Tick => Work::News,
         Event::Peer(..)
@@ -68,6 +68,8 @@ fn work(input: &Input) -> Work {
         | Event::SnapshotMessage(..)
         | Event::Members(..) => Work::Message,
         Event::Write(_)
+        | Event::Ask(_)
+        | Event::View(_)
         | Event::Read(_)
         | Event::Lookup(_)
         | Event::Leave(_)
@@ -79,8 +81,8 @@ fn work(input: &Input) -> Work {
     }
 }
 
-fn is_heartbeat(input: &Input) -> bool {
-    let Input::Event(Event::Peer(_, Message::Statement(statement))) = input else { return false };
+fn is_heartbeat(event: &Event) -> bool {
+    let Event::Peer(_, Message::Statement(statement)) = event else { return false };
     matches!(statement, Statement::Heartbeat { .. } | Statement::HeartbeatAck { .. })
 }
 
@@ -103,7 +105,7 @@ pub struct Runner<L, P, W> {
 impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
     /// Runs until the inbox is closed. Returns the driver, for dropping it waits for the disk.
     pub async fn run(mut self) -> Driver<L, P, W> {
-        let mut batch: Vec<Input> = Vec::new();
+        let mut batch: Vec<Event> = Vec::new();
         let mut gauges = Gauges::new(Arc::clone(&self.metrics));
         let mut next_tick = self.driver.now() + TICK;
         let (mut unpublished, mut is_idle) = (0, false);
@@ -115,7 +117,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 () = self.inbox.arrived() => {}
                 () = &mut timer => {}
             }
-            let open = self.inbox.take_inputs(&mut batch);
+            let open = self.inbox.take_batch(&mut batch);
             // Before the events: a tick looks which links are backlogged, and links cannot send
             // what this batch gives them until it ends.
             self.beat.busy(Work::Ticking);
@@ -124,10 +126,10 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 let left = next_tick.saturating_sub(self.driver.now());
                 timer.as_mut().reset(tokio::time::Instant::now() + left);
             }
-            for input in batch.drain(..) {
-                self.beat.goes_on(work(&input));
-                is_idle &= is_heartbeat(&input);
-                self.driver.take_in(input);
+            for event in batch.drain(..) {
+                self.beat.goes_on(work(&event));
+                is_idle &= is_heartbeat(&event);
+                self.driver.take_in(event);
             }
             self.beat.goes_on(Work::Answering);
             self.driver.finish();
@@ -160,7 +162,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             if *next_tick > now {
                 return ticked;
             }
-            self.driver.handle(Event::Tick);
+            self.driver.take_in(Event::Tick);
             *next_tick += TICK;
             ticked = true;
         }

@@ -16,7 +16,7 @@ use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber};
 use crate::paxos::replica::Replica;
 use crate::wire::build::COORDINATION_VERSION;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::store_claim::{Holding, StoreClaim};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -34,7 +34,7 @@ use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::record::LogPosition;
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_claim::StoreClaim;
 use bytes::Bytes;

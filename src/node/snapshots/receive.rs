@@ -18,7 +18,7 @@ use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
 
 use crate::paxos::replica::Replica;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -22,16 +22,16 @@ use crate::paxos::configuration::Genesis;
 use crate::paxos::message::{Entry, Payload};
 use crate::paxos::replica::Replica;
 use crate::store::Store;
-use crate::store::command::Outcome;
 use crate::store::engine::Engine;
 use crate::store::machine::Contents;
+use crate::store::operation::{Command, Operation};
 use crate::store::order::{Order, Verdict};
-use crate::store::proposal::{Action, Proposal};
+use crate::store::outcome::Outcome;
 use crate::store::upkeep::Upkeep;
 use crate::transport::pki::succession::Published;
 use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::failure::Code;
-use crate::wire::log::command::{decode_proposal, publishes_bundle, written_key};
+use crate::wire::log::command::{decode_command, publishes_bundle, written_key};
 use crate::wire::log::marks::{decode_renewal, decode_upkeep, split_mark};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -43,7 +43,7 @@ use tokio::sync::watch;
 pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
 
 /// The command of a slot, where there is a store to execute it, and its outcome unless it is void.
-pub(crate) type Executed = Option<(Proposal, Option<Outcome>)>;
+pub(crate) type Executed = Option<(Command, Option<Outcome>)>;
 
 /// Bytes of log read at once while a store is rebuilt.
 const LOG_READ_BYTES: usize = 1 << 20;
@@ -342,8 +342,8 @@ impl Applied {
         let command = contents.command.as_ref().filter(|_| verdict != Verdict::Void);
         let renewal = contents.renewal.as_ref().filter(|_| verdict == Verdict::Counts);
         self.renewed = renewal.map(|renewal| renewal.batch);
-        let action = command.map(|command| &command.action);
-        if let Some(Action::PublishBundle { epoch, signed }) = action {
+        let operation = command.map(|command| &command.operation);
+        if let Some(Operation::PublishBundle { epoch, signed }) = operation {
             self.judge_bundle(*epoch, signed);
             if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.store.is_none()) {
                 snapshots.published(*epoch, signed);
@@ -351,8 +351,7 @@ impl Applied {
         }
         let before = self.store.as_ref().map_or(0, Store::cluster_version);
         let store = self.store.as_mut();
-        let outcome =
-            store.and_then(|store| store.apply_contents(slot, entry.stamp, contents, |_, _| ()));
+        let outcome = store.and_then(|store| store.apply_slot(slot, entry.stamp, contents));
         if verdict == Verdict::Counts {
             self.time = self.time.max(entry.stamp);
         }
@@ -498,7 +497,7 @@ fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     // A command that this version cannot read is one that no version could write: the codec of its
     // origin checked it. It changes nothing, on any node alike.
     let is_wanted = has_store || publishes_bundle(&inner);
-    let command = is_wanted.then(|| decode_proposal(&inner).ok()).flatten();
+    let command = is_wanted.then(|| decode_command(&inner).ok()).flatten();
     let upkeep = command.is_none().then(|| decode_upkeep(&inner).ok()).flatten();
     let renewal = (has_store && command.is_none()).then(|| decode_renewal(&inner)).flatten();
     Contents { mark, command, upkeep, renewal }
@@ -507,7 +506,7 @@ fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::command::{Command, Operation, SessionId};
+    use crate::store::command::SessionId;
     use crate::wire::log::command::encode_command;
 
     fn entry(operation: Operation) -> Entry<Bytes> {
@@ -516,10 +515,11 @@ mod tests {
             sequence: 1,
             acknowledged_below: 0,
             principal: "operator".to_owned(),
+            user: None,
             request_id: None,
             operation,
         };
-        Entry { payload: Payload::Command(encode_command(&command)), ..Entry::noop() }
+        Entry { payload: Payload::Command(encode_command(&command, None)), ..Entry::noop() }
     }
 
     #[test]

@@ -13,10 +13,11 @@ use crate::paxos::record::LogPosition;
 use crate::paxos::rollback::HighestPledge;
 use crate::settings::StoreLimit;
 use crate::settings::autopilot::AutopilotSettings;
-use crate::store::command::{Operation, Outcome};
-use crate::store::proposal::Action;
+use crate::store::operation::Operation;
+use crate::store::outcome::Outcome;
 use crate::store::request::{Request, Response};
 use crate::wire::failure::Failure;
+use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MembersChanged};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
@@ -104,35 +105,16 @@ impl std::error::Error for RequestError {}
 /// A write that a client of this node wants.
 pub struct Write {
     /// The client's name; scopes the request id.
-    pub principal: String,
-    /// What is asked.
-    pub operation: Operation,
-    /// A name under which a retry by hand finds the first outcome.
-    pub request_id: Option<String>,
-    /// On the node's clock.
-    pub deadline: Duration,
-    /// Told the outcome.
-    pub reply: Reply<Outcome>,
-}
-
-/// A [`Write`] that can hold every request.
-pub(crate) struct Submission {
     pub(crate) principal: Arc<str>,
-    pub(crate) action: Action,
+    pub(crate) operation: Operation,
+    /// A name under which a retry by hand finds the first outcome.
     pub(crate) request_id: Option<String>,
+    /// On the node's clock.
     pub(crate) deadline: Duration,
     pub(crate) reply: Reply<Outcome>,
 }
 
-impl From<Write> for Submission {
-    fn from(Write { principal, operation, request_id, deadline, reply }: Write) -> Submission {
-        let (principal, action) = (principal.into(), operation.into());
-        Submission { principal, action, request_id, deadline, reply }
-    }
-}
-
-/// The response to a request, or the outcome that refuses it: see
-/// [`Refusal::of`](crate::store::refusal::Refusal::of).
+/// The response to a request, or the outcome that refuses it.
 pub type Answered = Result<Response, Outcome>;
 
 /// Any request of a client of this node.
@@ -141,63 +123,12 @@ pub struct Asked {
     pub principal: Arc<str>,
     /// What is asked.
     pub request: Request,
-    /// As that of a [`Write`].
+    /// A name under which a retry by hand finds the first outcome.
     pub request_id: Option<String>,
     /// On the node's clock.
     pub deadline: Duration,
     /// Told the answer, perhaps from another thread.
     pub reply: Reply<Answered>,
-}
-
-/// What the driver takes in. [`Event`] is released and gets no new variants; they go here.
-pub(crate) enum Input {
-    Event(Event),
-    Write(Submission),
-    Ask(Asked),
-    /// The settings have this limit for the memory of the history now.
-    HistoryLimit(u64),
-    /// A reader on another thread came while the view was withdrawn. None without a store.
-    View(Reply<Option<Arc<StoreView>>>),
-}
-
-impl Input {
-    /// Answers a read or a write with this error. Gives back whatever else it is.
-    pub(crate) fn refuse(self, error: impl FnOnce() -> RequestError) -> Option<Input> {
-        match self {
-            Input::Write(Submission { reply, .. })
-            | Input::Event(Event::Write(Write { reply, .. })) => reply(Err(error())),
-            Input::Ask(asked) => (asked.reply)(Err(error())),
-            Input::View(reply) => reply(Err(error())),
-            Input::Event(Event::Read(read)) => (read.reply)(Err(error())),
-            Input::Event(Event::Lookup(lookup)) => (lookup.reply)(Err(error())),
-            Input::Event(_) | Input::HistoryLimit(_) => return Some(self),
-        }
-        None
-    }
-
-    /// The same as the released type. A request that no event can hold is refused.
-    pub(crate) fn into_event(self) -> Option<Event> {
-        match self {
-            Input::Event(event) => Some(event),
-            Input::Write(Submission { principal, action, request_id, deadline, reply }) => {
-                let Some(operation) = action.into_operation() else {
-                    reply(Err(RequestError::newer_than_adapter()));
-                    return None;
-                };
-                let principal = principal.to_string();
-                Some(Event::Write(Write { principal, operation, request_id, deadline, reply }))
-            }
-            Input::Ask(_) | Input::HistoryLimit(_) => {
-                self.refuse(RequestError::newer_than_adapter);
-                None
-            }
-            Input::View(reply) => {
-                let view = |taken: Option<Snapshot>| Some(Arc::new(taken?.store?));
-                let reply: Reply<_> = Box::new(move |taken| reply(taken.map(view)));
-                Some(Event::TakeSnapshot(TakeSnapshot { reply }))
-            }
-        }
-    }
 }
 
 /// A linearizable read that a client of this node wants.
@@ -270,7 +201,8 @@ pub struct Trace {
     pub reply: Reply<Traced>,
 }
 
-/// See the module's documentation.
+/// What the driver takes in.
+#[non_exhaustive]
 pub enum Event {
     /// A peer, authenticated by its certificate, said something.
     Peer(NodeId, Message<Bytes>),
@@ -296,6 +228,10 @@ pub enum Event {
     },
     /// A client writes.
     Write(Write),
+    /// A client asks anything else.
+    Ask(Asked),
+    /// A reader on another thread came while the view was withdrawn. None without a store.
+    View(Reply<Option<Arc<StoreView>>>),
     /// A client reads.
     Read(Read),
     /// A client of this node, which has no store, reads.
@@ -328,8 +264,38 @@ pub enum Event {
     Timeouts(Timeouts),
     /// The settings have this limit for the memory of the store now.
     StoreLimit(StoreLimit),
+    /// The settings have this limit for the memory of the history now.
+    HistoryLimit(u64),
     /// The settings say this of the autopilot now.
     Autopilot(AutopilotSettings),
     /// One tick passed.
     Tick,
+}
+
+impl Event {
+    /// A peer's message has arrived.
+    pub fn message(from: NodeId, message: PeerMessage) -> Event {
+        match message {
+            PeerMessage::Paxos(message) => Event::Peer(from, message),
+            PeerMessage::RollbackCheck(seen) => Event::RollbackCheck(from, seen),
+            PeerMessage::Call(call) => Event::StoreCall(from, call),
+            PeerMessage::Answer(answer) => Event::StoreAnswer(from, answer),
+            PeerMessage::Trace(message) => Event::TraceMessage(from, message),
+            PeerMessage::Snapshot(message) => Event::SnapshotMessage(from, message),
+            PeerMessage::Members(message) => Event::Members(from, message),
+        }
+    }
+
+    /// Answers a read or a write with this error. Gives back whatever else it is.
+    pub(crate) fn refuse(self, error: impl FnOnce() -> RequestError) -> Option<Event> {
+        match self {
+            Event::Write(write) => (write.reply)(Err(error())),
+            Event::Ask(asked) => (asked.reply)(Err(error())),
+            Event::View(reply) => reply(Err(error())),
+            Event::Read(read) => (read.reply)(Err(error())),
+            Event::Lookup(lookup) => (lookup.reply)(Err(error())),
+            _ => return Some(self),
+        }
+        None
+    }
 }

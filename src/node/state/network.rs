@@ -15,7 +15,7 @@ use crate::paxos::rollback::HighestPledge;
 use crate::paxos::timing::Timing;
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use crate::paxos::ballot::NodeId;
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
-use crate::wire::peer::PeerMessage;
+use crate::wire::peer::body::PeerMessage;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

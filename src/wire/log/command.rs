@@ -5,10 +5,8 @@
 
 use super::fields::Fields;
 use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
-use crate::store::command::{
-    Command, Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX,
-};
-use crate::store::proposal::{Action, Proposal};
+use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
+use crate::store::operation::{Command, Operation};
 use crate::store::request::Request;
 use crate::store::txn::Attach;
 use crate::wire::mirrors::RequestMirror;
@@ -125,14 +123,9 @@ struct AnyRequest<'a>(
     #[serde(with = "RequestMirror")] Request,
 );
 
-/// The command as one slot's bytes.
-pub fn encode_command(command: &Command) -> Bytes {
-    encode_timed(&command.clone().into(), None)
-}
-
 /// The command on its way to the leader, with the time for which its client still waits. Only a
 /// cluster at version 4 or later may be told that time, and only it gets the user of a plain write.
-pub(crate) fn encode_timed(command: &Proposal, left: Option<Duration>) -> Bytes {
+pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
     let envelope = Envelope(
         command.session.0,
         command.sequence,
@@ -144,24 +137,24 @@ pub(crate) fn encode_timed(command: &Proposal, left: Option<Duration>) -> Bytes 
     if let Some(left) = left {
         begin_timed(left, &mut out);
     }
-    match &command.action {
-        Action::OpenSession { nonce } => {
+    match &command.operation {
+        Operation::OpenSession { nonce } => {
             let fields = OpenSession(envelope, nonce.to_be_bytes());
             encode(COMMAND_VERSION, OPEN_SESSION, &fields, &mut out);
         }
-        Action::CloseSession => {
+        Operation::CloseSession => {
             encode(COMMAND_VERSION, CLOSE_SESSION, &envelope, &mut out);
         }
-        Action::Request(request) => {
+        Operation::Request(request) => {
             let user = command.user.as_deref().unwrap_or_default();
             encode_request(envelope, request, (user, left.is_some()), &mut out);
         }
-        Action::RefuseId => encode(COMMAND_VERSION, REFUSE_ID, &(envelope,), &mut out),
-        Action::RaiseVersion { to } => {
+        Operation::RefuseId => encode(COMMAND_VERSION, REFUSE_ID, &(envelope,), &mut out),
+        Operation::RaiseVersion { to } => {
             let fields = RaiseVersion(envelope, *to);
             encode(COMMAND_VERSION, RAISE_VERSION, &fields, &mut out);
         }
-        Action::PublishBundle { epoch, signed } => {
+        Operation::PublishBundle { epoch, signed } => {
             let fields = PublishBundle(envelope, *epoch, signed);
             encode(COMMAND_VERSION, PUBLISH_BUNDLE, &fields, &mut out);
         }
@@ -200,7 +193,7 @@ fn encode_request(
 
 /// The client's request in a command, whichever version it needs; none in other commands.
 pub fn request_in(input: &Bytes) -> Option<Request> {
-    decode_proposal(input).ok()?.action.request().cloned()
+    decode_command(input).ok()?.operation.request().cloned()
 }
 
 /// Whether this is a command that publishes a trust bundle, if it is one at all: for a caller that
@@ -211,7 +204,7 @@ pub fn publishes_bundle(input: &Bytes) -> bool {
 
 /// Whether this command stands for a write that was refused because its request id had no room.
 pub fn refuses_request_id(input: &Bytes) -> bool {
-    decode_proposal(input).is_ok_and(|command| command.action == Action::RefuseId)
+    decode_command(input).is_ok_and(|command| command.operation == Operation::RefuseId)
 }
 
 /// The key that a command puts or deletes. Limits are not checked.
@@ -249,32 +242,25 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
 ///
 /// # Errors
 /// When the bytes are no command of a known version, or break a limit.
-pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
-    let (found, _) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;
-    let newer = DecodeError::Kind { what: COMMAND, found };
-    decode_proposal(input)?.into_command().ok_or(newer)
-}
-
-/// The same for every request.
-pub(crate) fn decode_proposal(input: &Bytes) -> Result<Proposal, DecodeError> {
+pub(crate) fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
     let (mut user, lease) = (None, Attach::None);
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;
-    let (envelope, action) = match kind {
+    let (envelope, operation) = match kind {
         OPEN_SESSION => {
             let OpenSession(envelope, nonce) = decode(COMMAND, fields)?;
-            (envelope, Action::OpenSession { nonce: u128::from_be_bytes(nonce) })
+            (envelope, Operation::OpenSession { nonce: u128::from_be_bytes(nonce) })
         }
-        CLOSE_SESSION => (decode(COMMAND, fields)?, Action::CloseSession),
+        CLOSE_SESSION => (decode(COMMAND, fields)?, Operation::CloseSession),
         PUT => {
             let Put(envelope, key, value, condition) = decode(COMMAND, fields)?;
             let condition = condition.check(input)?;
             let (key, value) = (share(input, key), share(input, value));
-            (envelope, Action::Request(Request::Put { key, value, condition, lease }))
+            (envelope, Operation::Request(Request::Put { key, value, condition, lease }))
         }
         DELETE => {
             let Delete(envelope, key, condition) = decode(COMMAND, fields)?;
             let condition = condition.check(input)?;
-            (envelope, Action::Request(Request::Delete { key: share(input, key), condition }))
+            (envelope, Operation::Request(Request::Delete { key: share(input, key), condition }))
         }
         PUT_BY | DELETE_BY => {
             let WriteBy(envelope, key, value, condition, name) = WriteBy::read(fields)?;
@@ -284,34 +270,34 @@ pub(crate) fn decode_proposal(input: &Bytes) -> Result<Proposal, DecodeError> {
                 PUT_BY => Request::Put { key, value: share(input, value), condition, lease },
                 _ => Request::Delete { key, condition },
             };
-            (envelope, Action::Request(request))
+            (envelope, Operation::Request(request))
         }
-        REFUSE_ID => (decode::<(Envelope<'_>,)>(COMMAND, fields)?.0, Action::RefuseId),
+        REFUSE_ID => (decode::<(Envelope<'_>,)>(COMMAND, fields)?.0, Operation::RefuseId),
         RAISE_VERSION => {
             let RaiseVersion(envelope, to) = decode(COMMAND, fields)?;
-            (envelope, Action::RaiseVersion { to })
+            (envelope, Operation::RaiseVersion { to })
         }
         PUBLISH_BUNDLE => {
             let PublishBundle(envelope, epoch, signed) = decode(COMMAND, fields)?;
-            (envelope, Action::PublishBundle { epoch, signed: share(input, signed) })
+            (envelope, Operation::PublishBundle { epoch, signed: share(input, signed) })
         }
         ANY_REQUEST => {
             let AnyRequest(envelope, name, request) = decode(COMMAND, fields)?;
             check_write(&request)?;
             user = Some(name.into());
-            (envelope, Action::Request(request))
+            (envelope, Operation::Request(request))
         }
         found => return Err(DecodeError::Kind { what: COMMAND, found }),
     };
     let Envelope(session, sequence, acknowledged_below, principal, request_id) = envelope;
-    let command = Proposal {
+    let command = Command {
         session: SessionId(session),
         sequence,
         acknowledged_below,
         principal: principal.to_owned(),
         request_id: request_id.map(str::to_owned),
         user,
-        action,
+        operation,
     };
     let most = if kind == ANY_REQUEST { LARGE_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
     command.check_limits(most).map_err(|error| DecodeError::invalid(COMMAND, error))?;
@@ -328,9 +314,9 @@ fn check_write(request: &Request) -> Result<(), DecodeError> {
     }
 }
 
-fn encoded_bytes_about(command: &Proposal) -> usize {
+fn encoded_bytes_about(command: &Command) -> usize {
     let names = command.principal.len() + command.request_id.as_ref().map_or(0, String::len);
-    OVERHEAD_BYTES + names + command.user.as_deref().map_or(0, str::len) + command.action.bytes()
+    OVERHEAD_BYTES + names + command.user.as_deref().map_or(0, str::len) + command.operation.bytes()
 }
 
 impl<'a> From<&'a Condition> for WireCondition<'a> {
@@ -363,19 +349,18 @@ impl WireCondition<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::command::Operation;
 
     #[test]
     fn the_general_layout_names_the_user_and_holds_no_read() {
         let head = b"\x01\x06\x93\x95\x08\x02\x01\xa4node\xc0\xa5alice\x81";
         let with = |request: &[u8]| Bytes::from([head, request].concat());
         let delete = with(b"\xa6Delete\x92\xc4\x01k\xa6Always");
-        let proposal = decode_proposal(&delete).unwrap();
-        assert_eq!((proposal.user.as_deref(), &proposal.principal[..]), (Some("alice"), "node"));
+        let command = decode_command(&delete).unwrap();
+        assert_eq!((command.user.as_deref(), &command.principal[..]), (Some("alice"), "node"));
         let request = Request::Delete { key: "k".into(), condition: Condition::Always };
-        assert_eq!(proposal.action, Action::Request(request));
+        assert_eq!(command.operation, Operation::Request(request));
         assert_eq!(request_number(&delete), Some((8, 2)));
-        let get = decode_proposal(&with(b"\xa3Get\x93\xc4\x01k\xa5Local\xa6Newest"));
+        let get = decode_command(&with(b"\xa3Get\x93\xc4\x01k\xa5Local\xa6Newest"));
         assert_eq!(get, Err(DecodeError::invalid(COMMAND, "it holds a read")));
     }
 
@@ -408,21 +393,27 @@ mod tests {
             sequence: 200,
             acknowledged_below: 3,
             principal: "p".to_owned(),
+            user: None,
             request_id: Some("r".to_owned()),
             operation,
         };
         let (key, value) = (Bytes::from_static(b"k"), Bytes::from_static(b"v"));
         for operation in [
-            Operation::Put { key: key.clone(), value, condition: Condition::Always },
-            Operation::Delete { key, condition: Condition::Revision(7) },
+            Operation::Request(Request::Put {
+                key: key.clone(),
+                value,
+                condition: Condition::Always,
+                lease: Attach::None,
+            }),
+            Operation::Request(Request::Delete { key, condition: Condition::Revision(7) }),
             Operation::CloseSession,
             Operation::RaiseVersion { to: 2 },
             Operation::PublishBundle { epoch: 2, signed: Bytes::from_static(b"s") },
         ] {
-            let encoded = encode_command(&command(operation));
+            let encoded = encode_command(&command(operation), None);
             assert_eq!(request_number(&encoded), Some((1 << 40, 200)), "{encoded:?}");
         }
-        let opens = encode_command(&command(Operation::OpenSession { nonce: 4 << 64 | 1 }));
+        let opens = encode_command(&command(Operation::OpenSession { nonce: 4 << 64 | 1 }), None);
         assert_eq!(request_number(&opens), Some((0, 5)));
         for other in [&b""[..], b"\x01\x02", b"\x01\x02\x94\x95", b"\x01\x02\x94\x95\x01"] {
             assert_eq!(request_number(other), None, "{other:?}");

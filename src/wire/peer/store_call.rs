@@ -4,7 +4,13 @@
 //! the log says, wherever it was applied; a read is served by the rules of the node that serves it.
 //! Calls and answers may get lost or come twice.
 
-use crate::store::command::{Outcome, SessionId};
+use super::store_question::{self, WireAnswer, WireQuestion};
+use crate::store::answer::Question;
+use crate::store::command::SessionId;
+use crate::store::outcome::Refusal;
+use crate::store::outcome::code::OutcomeCode;
+use crate::store::request::Response;
+use crate::wire::frame::QUESTIONS_PROTOCOL;
 use crate::wire::show::answer::Record;
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -33,8 +39,11 @@ const OUTCOMES: u8 = 35;
 const FOUND: u8 = 36;
 const UNREADABLE: u8 = 37;
 const KEEP: u8 = 38;
+/// From protocol 3 on.
+pub(super) const ASK: u8 = 80;
+pub(super) const ANSWERED: u8 = 81;
 
-/// Kinds from here to [`LAST_KIND`] are calls and answers.
+/// Kinds from here to [`LAST_KIND`] are calls and answers, and so are two later ones.
 pub(super) const FIRST_KIND: u8 = ASK_OUTCOMES;
 pub(super) const LAST_KIND: u8 = KEEP;
 
@@ -65,6 +74,15 @@ pub enum StoreCall {
         patience: Duration,
         /// What to look up.
         query: Query,
+    },
+    /// Answer a question. It is repeated, and moved to other nodes, like a look-up.
+    Ask {
+        /// Matches the answer to the question.
+        token: u64,
+        /// How long the caller waits.
+        patience: Duration,
+        /// The question.
+        question: Question,
     },
     /// Keep the view of this token: its reader is slow, and not gone.
     Keep {
@@ -109,7 +127,7 @@ pub enum StoreAnswer {
         /// The session of that nonce; [`SessionId::NONE`] if there is none so far.
         session: SessionId,
         /// Sequence numbers and their outcomes.
-        outcomes: Vec<(u64, Outcome)>,
+        outcomes: Vec<(u64, OutcomeCode)>,
     },
     /// The result of a read.
     Found {
@@ -120,7 +138,14 @@ pub enum StoreAnswer {
         /// What was found.
         found: Found,
     },
-    /// The read failed.
+    /// The answer to a question.
+    Answered {
+        /// The call's token.
+        token: u64,
+        /// The response, or why there is none.
+        answer: Result<Response, Refusal>,
+    },
+    /// The read or the question failed.
     Unreadable {
         /// The call's token.
         token: u64,
@@ -148,18 +173,17 @@ pub struct Found {
 #[derive(Serialize, Deserialize)]
 struct WireOutcome(u8, u64);
 
-impl From<&Outcome> for WireOutcome {
-    fn from(outcome: &Outcome) -> WireOutcome {
-        let (kind, number) = outcome.numbers();
-        WireOutcome(kind, number)
+impl From<&OutcomeCode> for WireOutcome {
+    fn from(code: &OutcomeCode) -> WireOutcome {
+        WireOutcome(code.kind, code.number)
     }
 }
 
 impl WireOutcome {
-    fn check(self) -> Result<Outcome, DecodeError> {
+    fn check(self) -> Result<OutcomeCode, DecodeError> {
         let WireOutcome(kind, number) = self;
         let unknown = DecodeError::Kind { what: "outcome", found: kind };
-        Outcome::from_numbers(kind, number).ok_or(unknown)
+        OutcomeCode::new(kind, number).ok_or(unknown)
     }
 }
 
@@ -234,7 +258,7 @@ fn text(bytes: &Bytes) -> Text<'_> {
     serde_bytes::Bytes::new(bytes)
 }
 
-pub(super) fn encode_call(call: &StoreCall, out: &mut Vec<u8>) {
+pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
     match call {
         StoreCall::AskOutcomes { nonce, session, sequences } => {
             let (high, low) = halves(*nonce);
@@ -255,12 +279,21 @@ pub(super) fn encode_call(call: &StoreCall, out: &mut Vec<u8>) {
                 WireRead(token, page, linearizable, micros, key, prefix, after, limit, keys_only);
             encode(VERSION, READ, &fields, out);
         }
+        StoreCall::Ask { token, patience, question } if protocol < QUESTIONS_PROTOCOL => {
+            let (token, patience, query) = (*token, *patience, store_question::as_list(question));
+            let call = StoreCall::Read { token, page: 0, linearizable: true, patience, query };
+            encode_call(&call, protocol, out);
+        }
+        StoreCall::Ask { token, patience, question } => {
+            let micros = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
+            encode(VERSION, ASK, &(token, micros, WireQuestion::from(question)), out);
+        }
         StoreCall::Keep { token } => encode(VERSION, KEEP, token, out),
         StoreCall::Leave { token } => encode(VERSION, LEAVE, token, out),
     }
 }
 
-pub(crate) fn encode_answer(answer: &StoreAnswer, out: &mut Vec<u8>) {
+pub(crate) fn encode_answer(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u8>) {
     match answer {
         StoreAnswer::Outcomes { nonce, session, outcomes } => {
             let (high, low) = halves(*nonce);
@@ -276,6 +309,13 @@ pub(crate) fn encode_answer(answer: &StoreAnswer, out: &mut Vec<u8>) {
             });
             let fields = WireFound(*token, *page, found.revision, records.collect(), found.ended);
             encode(VERSION, FOUND, &fields, out);
+        }
+        StoreAnswer::Answered { token, answer } if protocol < QUESTIONS_PROTOCOL => {
+            let (token, found) = (*token, store_question::as_record(answer));
+            encode_answer(&StoreAnswer::Found { token, page: 0, found }, protocol, out);
+        }
+        StoreAnswer::Answered { token, answer } => {
+            encode(VERSION, ANSWERED, &(token, WireAnswer::from(answer)), out);
         }
         StoreAnswer::Unreadable { token, page, busy, why } => {
             encode(VERSION, UNREADABLE, &(token, page, busy, why), out);
@@ -299,6 +339,15 @@ pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
             Either::Call(StoreCall::AskOutcomes { nonce, session, sequences })
         }
         READ => Either::Call(decode::<WireRead<'_>>(STORE_CALL, fields)?.check(input)),
+        ASK => {
+            let (token, micros, question): (u64, u64, WireQuestion) = decode(STORE_CALL, fields)?;
+            let (patience, question) = (Duration::from_micros(micros), question.into());
+            Either::Call(StoreCall::Ask { token, patience, question })
+        }
+        ANSWERED => {
+            let (token, answer): (u64, WireAnswer) = decode(STORE_CALL, fields)?;
+            Either::Answer(StoreAnswer::Answered { token, answer: answer.check()? })
+        }
         KEEP => Either::Call(StoreCall::Keep { token: decode(STORE_CALL, fields)? }),
         LEAVE => Either::Call(StoreCall::Leave { token: decode(STORE_CALL, fields)? }),
         OUTCOMES => {
@@ -316,7 +365,7 @@ pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
             let WireFound(token, page, revision, records, ended) = decode(STORE_CALL, fields)?;
             let records = records.into_iter().map(|record| record.check(input)).collect();
             let found = Found { revision, records, ended };
-            Either::Answer(StoreAnswer::Found { token, page, found })
+            Either::Answer(StoreAnswer::found(token, page, found))
         }
         UNREADABLE => {
             let (token, page, busy, why) = decode(STORE_CALL, fields)?;
@@ -338,7 +387,29 @@ impl WireRead<'_> {
             }
         };
         let patience = Duration::from_micros(micros);
-        StoreCall::Read { token, page, linearizable, patience, query }
+        StoreCall::Read { token, page, linearizable, patience, query }.unwrapped()
+    }
+}
+
+impl StoreCall {
+    /// The question that a look-up holds below protocol 3, or else the call itself.
+    pub(crate) fn unwrapped(self) -> StoreCall {
+        if let StoreCall::Read { token, patience, query, .. } = &self
+            && let Some(question) = store_question::in_list(query)
+        {
+            return StoreCall::Ask { token: *token, patience: *patience, question };
+        }
+        self
+    }
+}
+
+impl StoreAnswer {
+    /// What a look-up found, or the answer that it holds below protocol 3.
+    pub(crate) fn found(token: u64, page: u64, found: Found) -> StoreAnswer {
+        match store_question::in_record(&found) {
+            Some(answer) => StoreAnswer::Answered { token, answer },
+            None => StoreAnswer::Found { token, page, found },
+        }
     }
 }
 

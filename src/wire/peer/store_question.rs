@@ -1,35 +1,80 @@
-//! Any request of cluster version 4 that a node without a store passes on, and its answer.
+//! Layout of the questions that a node without a store passes on, and of their answers.
 //!
-//! The calls of `store_call` are released and get no new variants. So a question travels as a list
-//! of no keys whose prefix holds it, and the answer as the value of one record. It is repeated and
-//! moved to other nodes like any look-up. An older program answers with no record.
+//! Below protocol 3 they have no messages of their own. A question travels as a list of no keys
+//! whose prefix holds it, and the answer as the value of a record without a key. A program that
+//! knows no questions answers with no record.
 
 use super::store_call::{Found, Query};
 use crate::store::answer::Question;
-use crate::store::refusal::Refusal;
+use crate::store::outcome::{Refusal, TxnOutcome};
 use crate::store::request::{Record, Request, Response};
 use crate::wire::mirrors::{RequestMirror, ResponseMirror};
-use crate::wire::{decode, encode, split};
+use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 const QUESTION: &str = "question to a store";
 
+/// The layout and the kinds of what lists and records hold.
 const VERSION: u8 = 1;
-
 const ASKED: u8 = 0;
 const ANSWERED: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// The last cluster version that older programs run.
-const OLDER_PROGRAMS_VERSION: u16 = 3;
+/// request, and if it is a write that was applied: revision, succeeded, wrote.
+#[derive(Serialize, Deserialize)]
+pub(super) struct WireQuestion(#[serde(with = "RequestMirror")] Request, Option<(u64, bool, bool)>);
+
+impl From<&Question> for WireQuestion {
+    fn from(question: &Question) -> WireQuestion {
+        let applied = question.applied.map(|it| (it.revision, it.succeeded, it.wrote));
+        WireQuestion(question.request.clone(), applied)
+    }
+}
+
+impl From<WireQuestion> for Question {
+    fn from(WireQuestion(request, applied): WireQuestion) -> Question {
+        let outcome = |(revision, succeeded, wrote)| TxnOutcome { revision, succeeded, wrote };
+        Question { request, applied: applied.map(outcome) }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum WireAnswer {
+    Response(#[serde(with = "ResponseMirror")] Response),
+    /// kind, number.
+    Refused(u8, u64),
+}
+
+impl From<&Result<Response, Refusal>> for WireAnswer {
+    fn from(answer: &Result<Response, Refusal>) -> WireAnswer {
+        match answer {
+            Ok(response) => WireAnswer::Response(response.clone()),
+            Err(refusal) => {
+                let (kind, number) = refusal.numbers();
+                WireAnswer::Refused(kind, number)
+            }
+        }
+    }
+}
+
+impl WireAnswer {
+    pub(super) fn check(self) -> Result<Result<Response, Refusal>, DecodeError> {
+        match self {
+            WireAnswer::Response(response) => Ok(Ok(response)),
+            WireAnswer::Refused(found, number) => Refusal::from_numbers(found, number)
+                .map(Err)
+                .ok_or(DecodeError::Kind { what: "refusal", found }),
+        }
+    }
+}
 
 /// request, the number in its outcome.
 #[derive(Serialize, Deserialize)]
-struct Asked(#[serde(with = "RequestMirror")] Request, Option<u64>);
+struct Listed(#[serde(with = "RequestMirror")] Request, Option<u64>);
 
 #[derive(Serialize, Deserialize)]
-struct Answered(#[serde(with = "ResponseMirror")] Response);
+struct Recorded(#[serde(with = "ResponseMirror")] Response);
 
 fn encoded(kind: u8, fields: &impl Serialize) -> Bytes {
     let mut out = Vec::new();
@@ -37,36 +82,34 @@ fn encoded(kind: u8, fields: &impl Serialize) -> Bytes {
     out.into()
 }
 
-pub(crate) fn wrap_question(Question { request, applied }: Question) -> Query {
-    let prefix = encoded(ASKED, &Asked(request, applied));
-    Query::List { prefix, after: None, limit: 0, keys_only: true }
+pub(crate) fn as_list(question: &Question) -> Query {
+    let listed = Listed(question.request.clone(), question.applied.map(TxnOutcome::number));
+    Query::List { prefix: encoded(ASKED, &listed), after: None, limit: 0, keys_only: true }
 }
 
 /// None for an ordinary look-up.
-pub(crate) fn unwrap_question(query: &Query) -> Option<Question> {
+pub(super) fn in_list(query: &Query) -> Option<Question> {
     let Query::List { prefix, limit: 0, .. } = query else { return None };
     let (ASKED, fields) = split(QUESTION, VERSION, prefix).ok()? else { return None };
-    let Asked(request, applied) = decode(QUESTION, fields).ok()?;
-    Some(Question { request, applied })
+    let Listed(request, applied) = decode(QUESTION, fields).ok()?;
+    Some(Question { request, applied: applied.map(TxnOutcome::from_number) })
 }
 
-pub(crate) fn wrap_answer(answer: Result<Response, Refusal>) -> Found {
+pub(crate) fn as_record(answer: &Result<Response, Refusal>) -> Found {
     let value = Some(match answer {
-        Ok(response) => encoded(ANSWERED, &Answered(response)),
-        Err(refusal) => encoded(REFUSED, &refusal.number()),
+        Ok(response) => encoded(ANSWERED, &Recorded(response.clone())),
+        Err(refusal) => encoded(REFUSED, &refusal.packed()),
     });
     let record = Record { key: Bytes::new(), value, revision: 0, create_revision: 0, version: 0 };
     Found { revision: 0, records: vec![record], ended: true }
 }
 
-/// None if it cannot be read.
-pub(crate) fn unwrap_answer(mut found: Found) -> Option<Result<Response, Refusal>> {
-    let Some(record) = found.records.pop() else {
-        return Some(Err(Refusal::Version(OLDER_PROGRAMS_VERSION)));
-    };
-    match split(QUESTION, VERSION, &record.value?).ok()? {
-        (ANSWERED, fields) => decode(QUESTION, fields).ok().map(|Answered(response)| Ok(response)),
-        (REFUSED, fields) => Refusal::from_number(decode(QUESTION, fields).ok()?).map(Err),
+/// None for ordinary records.
+pub(super) fn in_record(found: &Found) -> Option<Result<Response, Refusal>> {
+    let [Record { key, value: Some(value), .. }] = &found.records[..] else { return None };
+    match split(QUESTION, VERSION, value).ok().filter(|_| key.is_empty())? {
+        (ANSWERED, fields) => decode(QUESTION, fields).ok().map(|Recorded(response)| Ok(response)),
+        (REFUSED, fields) => Refusal::unpacked(decode(QUESTION, fields).ok()?).map(Err),
         _ => None,
     }
 }

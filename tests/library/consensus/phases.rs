@@ -6,9 +6,10 @@ use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::state::event::Event;
+use paxos_ssh::node::event::Event;
 use paxos_ssh::node::state::settings::TimeoutBounds;
-use paxos_ssh::node::state::world::{Peers, TICK, World};
+use paxos_ssh::node::state::world::{TICK, World};
+use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
 };

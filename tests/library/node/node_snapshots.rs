@@ -13,10 +13,12 @@ use paxos_ssh::disk::snapshots::{
     Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
 };
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
+use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::node::state::event::{Event, RequestError, Write};
+use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::node::state::settings::TimeoutBounds;
-use paxos_ssh::node::state::world::{Peers, TICK, World};
+use paxos_ssh::node::state::world::{TICK, World};
+use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, ClusterTime, Incarnation, NodeId, ProposalNumber, ProposerId, Slot,
     VoterGeneration,
@@ -31,7 +33,7 @@ use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh::wire::log::command::{decode_command, encode_command};
+use paxos_ssh::wire::command::{decode_command, encode_command};
 use paxos_ssh::wire::peer::PeerMessage;
 use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use std::sync::{Arc, Mutex};

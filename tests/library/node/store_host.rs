@@ -6,9 +6,10 @@ use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::state::event::{Event, Write};
+use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::state::settings::TimeoutBounds;
-use paxos_ssh::node::state::world::{Peers, TICK, World};
+use paxos_ssh::node::state::world::{TICK, World};
+use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use paxos_ssh::paxos::message::{Message, Statement};
@@ -18,9 +19,9 @@ use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionI
 use paxos_ssh::store::sessions::SESSION_TTL;
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
 use paxos_ssh::transport::pki::identity::node_principal;
-use paxos_ssh::wire::log::command::encode_command;
+use paxos_ssh::wire::command::encode_command;
 use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::peer::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall};
+use paxos_ssh::wire::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -6,11 +6,13 @@ use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
 use paxos_ssh::node::driver::{Driver, Parts};
+use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::node::state::event::{Event, Lookup, RequestError, Write};
+use paxos_ssh::node::state::event::{Lookup, RequestError};
 use paxos_ssh::node::state::settings::TimeoutBounds;
-use paxos_ssh::node::state::world::{Peers, TICK, World};
+use paxos_ssh::node::state::world::{TICK, World};
+use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
 };
@@ -20,9 +22,9 @@ use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh::wire::log::command::decode_command;
+use paxos_ssh::wire::command::decode_command;
 use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
+use paxos_ssh::wire::store_call::{Found, Query, StoreAnswer, StoreCall};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -10,7 +10,8 @@ use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::store::command::Operation;
 use paxos_ssh::store::request::Request;
-use paxos_ssh::wire::log::command::{decode_command, refuses_request_id, request_in};
+use paxos_ssh::wire::command::decode_command;
+use paxos_ssh::wire::log::command::{refuses_request_id, request_in};
 use paxos_ssh::wire::log::marks::{decode_upkeep, renewed_leases, split_mark};
 use std::collections::{BTreeSet, HashSet};
 

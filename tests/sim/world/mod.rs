@@ -36,7 +36,8 @@ use crate::world::shape::Shape;
 use bytes::Bytes;
 use paxos_ssh::node::observe::recorder::Recalled;
 use paxos_ssh::node::runtime::links::lane;
-use paxos_ssh::node::state::event::{Event, Recall};
+use paxos_ssh::node::state::event::Event;
+use paxos_ssh::node::state::event::Recall;
 use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::{Ballot, ClusterId, NodeId, ProposerId, Slot, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
@@ -45,7 +46,8 @@ use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::settings::StoreLimit;
 use paxos_ssh::store::command::Outcome;
-use paxos_ssh::wire::peer::{PeerMessage, decode_peer, encode_peer};
+use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
+use paxos_ssh::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
 use paxos_ssh::wire::show::event::Columns;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -764,20 +766,12 @@ impl World {
         if self.tape.wants_steps() {
             self.note(&format!("{from} -> {machine} {message:?}"));
         }
-        let event = match message {
-            PeerMessage::Paxos(message) => Event::Peer(from, message),
-            PeerMessage::RollbackCheck(seen) => Event::RollbackCheck(from, seen),
-            PeerMessage::Call(call) => Event::StoreCall(from, call),
-            PeerMessage::Answer(answer) => Event::StoreAnswer(from, answer),
-            PeerMessage::Trace(message) => Event::TraceMessage(from, message),
-            PeerMessage::Snapshot(message) => Event::SnapshotMessage(from, message),
-            PeerMessage::Members(message) => Event::Members(from, message),
-        };
-        self.event(machine, event);
+        self.event(machine, Event::message(from, message));
     }
 
     /// Hands an event to a process and carries on what comes of it. For a stopped one it waits.
-    pub fn event(&mut self, machine: Machine, event: Event) {
+    pub fn event(&mut self, machine: Machine, event: impl Into<Event>) {
+        let event = event.into();
         if !self.is_up(machine) {
             return;
         }
@@ -789,7 +783,7 @@ impl World {
             }
             return;
         }
-        self.hand(machine, |driver| driver.handle(event));
+        self.hand(machine, |driver| driver.take_in(event));
     }
 
     /// Gives a process that is awake something to take in.
@@ -904,7 +898,7 @@ impl World {
                     *slot.lock().unwrap() = told;
                 }
             });
-            driver.handle(Event::Recall(Recall { since: *since, reply }));
+            driver.take_in(Event::Recall(Recall { since: *since, reply }));
             let recalled = std::mem::take(&mut *recalled.lock().unwrap());
             if recalled.events.is_empty() {
                 return;
@@ -942,7 +936,7 @@ impl World {
         let sent = std::mem::take(&mut *node.outbox.lock().unwrap());
         self.write_soon(machine);
         for (to, message) in sent {
-            let encoded = encode_peer(&message);
+            let encoded = encode_peer(&message, self.protocol());
             let decoded = decode_peer(&encoded);
             assert_eq!(decoded.as_ref(), Ok(&message), "a message changed on its way");
             if let PeerMessage::Paxos(message) = &message {
@@ -956,6 +950,11 @@ impl World {
                 self.nodes[&machine].clocks.queued_until(peer, until);
             }
         }
+    }
+
+    /// Clusters that stay below the newest version speak as older programs do.
+    fn protocol(&self) -> u16 {
+        if self.shape.version < shape::NEWEST { GOSSIP_PROTOCOL } else { PROTOCOL_VERSIONS.1 }
     }
 
     fn transmit(&mut self, link: Link, parcel: &Parcel<'_>) {

@@ -27,7 +27,7 @@ use paxos_ssh::paxos::message::Message;
 use paxos_ssh::paxos::message::Statement::Fetched;
 use paxos_ssh::transport::Lane;
 use paxos_ssh::transport::settings::{Settings, WINDOW_BYTES};
-use paxos_ssh::wire::peer::PeerMessage;
+use paxos_ssh::wire::peer::body::PeerMessage;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A direction of a connection: from, to.

@@ -19,7 +19,7 @@ use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::transport::peers::PeerAddress;
 use paxos_ssh::transport::peers::routes::Reach;
-use paxos_ssh::wire::peer::PeerMessage;
+use paxos_ssh::wire::peer::body::PeerMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,9 +3,10 @@
 use crate::checks::Machine;
 use crate::world::World;
 use bytes::Bytes;
+use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::NodeStatus;
-use paxos_ssh::node::state::event::{Event, Read, Reply, RequestError, Transfer, Write};
+use paxos_ssh::node::state::event::{Read, Reply, RequestError, Transfer};
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -5,12 +5,12 @@ use super::{Chosen, LEADER, ME, Node, PEER, SECOND, WITNESS, is_done, is_unknown
 use bytes::Bytes;
 use paxos_ssh::disk::ReadBack;
 use paxos_ssh::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
-use paxos_ssh::node::state::event::Event;
+use paxos_ssh::node::event::Event;
 use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::{ClusterTime, NodeId, Slot};
 use paxos_ssh::store::command::{Operation, Outcome, SessionId};
 use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
-use paxos_ssh::wire::peer::store_call::StoreAnswer;
+use paxos_ssh::wire::store_call::StoreAnswer;
 
 /// Where the snapshots are compared. Those of [`Chosen`] have the digest 5.
 const AT: Slot = Slot(2);

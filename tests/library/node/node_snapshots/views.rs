@@ -2,11 +2,11 @@
 
 use super::{Chosen, ME, Node, WITNESS};
 use bytes::Bytes;
-use paxos_ssh::node::state::event::Event;
+use paxos_ssh::node::event::Event;
 use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::store::command::{Condition, Operation};
 use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::peer::store_call::{Query, StoreAnswer, StoreCall};
+use paxos_ssh::wire::store_call::{Query, StoreAnswer, StoreCall};
 
 /// Keys of a mebibyte each: three such stores are more than views may keep, two are not.
 const KEYS: usize = 20;

@@ -7,7 +7,7 @@ use crate::checks::violated;
 use paxos_ssh::client::{Attach, LeaseId, Op, OpResult, Txn, TxnResult};
 use paxos_ssh::store::events::{Poll, Position};
 use paxos_ssh::store::locks::{Contender, Standing, trusted_millis};
-use paxos_ssh::store::refusal::Refusal;
+use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
 

@@ -11,8 +11,8 @@ use crate::checks::{Machine, violated};
 use crate::random::Random;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
-use paxos_ssh::node::state::event::{Answered, Asked};
-use paxos_ssh::store::refusal::Refusal;
+use paxos_ssh::node::state::event::{Answered, Asked, Event};
+use paxos_ssh::store::outcome::{Outcome, Refusal};
 use paxos_ssh::store::request::{Request, Response};
 use std::cell::{Cell, RefCell, RefMut};
 use std::future::poll_fn;
@@ -92,7 +92,8 @@ impl Desk {
                 }
                 Some(Ok(response))
             }
-            Err(outcome) => Refusal::of(&outcome).map(Err),
+            Err(Outcome::Refused(refusal)) => Some(Err(refusal)),
+            Err(_) => None,
         }
     }
 
@@ -220,7 +221,7 @@ impl World {
         let ((pending, reply), deadline) = (Pending::new(), self.deadline(to));
         let principal = format!("actor{client}").into();
         self.hand(to, |driver| {
-            driver.ask(Asked { principal, request, request_id, deadline, reply })
+            driver.take_in(Event::Ask(Asked { principal, request, request_id, deadline, reply }))
         });
         pending
     }

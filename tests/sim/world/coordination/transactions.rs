@@ -6,7 +6,7 @@ use bytes::Bytes;
 use paxos_ssh::client::{
     Attach, Compare, Detail, KeyRange, Op, RangeRead, Relation, SortBy, Target, Txn,
 };
-use paxos_ssh::store::refusal::Refusal;
+use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
 

@@ -5,7 +5,7 @@ use super::{Desk, unexpected};
 use crate::checks::coordination::{ROOT, watches};
 use paxos_ssh::client::KeyRange;
 use paxos_ssh::store::events::{Poll, Position};
-use paxos_ssh::store::refusal::Refusal;
+use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
 

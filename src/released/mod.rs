@@ -1,7 +1,15 @@
-//! The paths under which released versions had modules that lie elsewhere now.
+//! What released versions promised: the paths of modules that lie elsewhere now, and frozen copies
+//! of types whose shape has changed, with their conversions and the functions that take them.
 //!
 //! Each folder re-exports its part of this file, hidden from the documentation. Code of this
 //! project uses the new paths. `tests/library/released_paths.rs` lists what must resolve.
+
+mod node_event;
+mod node_links;
+mod store_call;
+pub mod store_command;
+mod wire_command;
+pub mod wire_peer;
 
 pub mod controller {
     pub use crate::controller::deploy::{destroy, restore};
@@ -35,10 +43,27 @@ pub mod disk {
 pub mod node {
     pub use crate::node::members::contacts;
     pub use crate::node::observe::{recorder, report, status, story, trace};
-    pub use crate::node::runtime::{clock, gossip, handle, inbox, links, runner};
+    pub use crate::node::runtime::{clock, gossip, handle, inbox, runner};
     pub use crate::node::snapshots::schedule as due_snapshots;
     pub use crate::node::start::{genesis as founding, restored, unsafe_recovery};
-    pub use crate::node::state::{event, settings, timeouts as estimate, world};
+    pub use crate::node::state::{settings, timeouts as estimate};
+
+    /// The events of a node.
+    pub mod event {
+        pub use crate::released::node_event::*;
+    }
+
+    /// Between a node and its SSH links.
+    pub mod links {
+        pub use crate::node::runtime::links::Arrivals;
+        pub use crate::released::node_links::{Departures, lane};
+    }
+
+    /// What a node needs from the world.
+    pub mod world {
+        pub use crate::node::state::world::{TICK, World};
+        pub use crate::released::node_links::Peers;
+    }
 }
 
 pub mod paxos {
@@ -58,13 +83,21 @@ pub mod transport {
 pub mod wire {
     pub use crate::files::{encoding, file_lock, home_path, yaml, yaml_slips};
     pub use crate::wire::log::{
-        command, configuration, entry, genesis, record, recovery_file, snapshot_head,
+        configuration, entry, genesis, record, recovery_file, snapshot_head,
     };
-    pub use crate::wire::peer::{
-        gossip, member_call, message, snapshot_call, store_call, trace_call,
-    };
+    pub use crate::wire::peer::{gossip, member_call, message, snapshot_call, trace_call};
     pub use crate::wire::show::{
         answer, escape as visible, event, probe, report, settings_report, snapshot_file, trace,
     };
     pub use crate::wire::words::{grammar, help, logs, member_words, request, spelling, verb};
+
+    /// The encoding of commands.
+    pub mod command {
+        pub use crate::released::wire_command::*;
+    }
+
+    /// Calls to a node with a store.
+    pub mod store_call {
+        pub use crate::released::store_call::*;
+    }
 }

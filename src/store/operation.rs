@@ -1,0 +1,87 @@
+//! What one slot of the log asks of the store, and the session under which it is executed once.
+
+use super::command::{
+    LimitError, PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX, SessionId, VALUE_BYTES_MAX,
+};
+use super::request::{Facts, Request, limit};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// One request as the log carries it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Command {
+    /// [`SessionId::NONE`] for opening one.
+    pub(crate) session: SessionId,
+    /// Names the request within its session; unique, and issued in rising order.
+    pub(crate) sequence: u64,
+    /// The outcomes of all sequence numbers below this one have been seen.
+    pub(crate) acknowledged_below: u64,
+    /// The owner of the session: usually the node that took the request.
+    pub(crate) principal: String,
+    /// The client that asked. The log carries it from cluster version 4 on.
+    pub(crate) user: Option<Arc<str>>,
+    /// Outlives the session, so that a retry at any node finds the first outcome.
+    pub(crate) request_id: Option<String>,
+    pub(crate) operation: Operation,
+}
+
+/// What a command asks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Request(Request),
+    /// The same principal and nonce again finds the same session.
+    OpenSession {
+        nonce: u128,
+    },
+    CloseSession,
+    /// The cluster version rises by one at a time; for any other number nothing happens.
+    RaiseVersion {
+        to: u16,
+    },
+    /// Each node verifies the trust bundle by itself: it may be old, or signed with any key. So the
+    /// store keeps the last ones, and not those with the highest epoch, which a forger could claim.
+    PublishBundle {
+        epoch: u64,
+        signed: Bytes,
+    },
+    /// Takes the place of a forwarded write whose request id has no room. It uses up the write's
+    /// number in its session, so no other copy of the write is executed.
+    RefuseId,
+}
+
+impl Operation {
+    /// The facts of a client's request. No limit on load or space applies to the other operations.
+    pub(crate) fn facts(&self) -> Option<Facts<'_>> {
+        self.request().map(Request::facts)
+    }
+
+    /// Bytes of its keys and values.
+    pub(crate) fn bytes(&self) -> usize {
+        if let Operation::PublishBundle { signed, .. } = self {
+            return signed.len();
+        }
+        self.request().map_or(0, Request::bytes)
+    }
+
+    pub(crate) fn request(&self) -> Option<&Request> {
+        let Operation::Request(request) = self else { return None };
+        Some(request)
+    }
+
+    pub(crate) fn check_limits(&self, value_bytes_max: usize) -> Result<(), LimitError> {
+        let Some(request) = self.request() else {
+            return limit("trust bundle", self.bytes(), VALUE_BYTES_MAX);
+        };
+        request.check_lengths(value_bytes_max)
+    }
+}
+
+impl Command {
+    /// Checks every length. The decoder calls this, and the store relies on it.
+    pub(crate) fn check_limits(&self, value_bytes_max: usize) -> Result<(), LimitError> {
+        limit("principal's name", self.principal.len(), PRINCIPAL_BYTES_MAX)?;
+        limit("user's name", self.user.as_deref().map_or(0, str::len), PRINCIPAL_BYTES_MAX)?;
+        limit("request id", self.request_id.as_deref().map_or(0, str::len), SCOPED_ID_BYTES_MAX)?;
+        self.operation.check_limits(value_bytes_max)
+    }
+}

@@ -1,0 +1,74 @@
+//! The body of a frame of kind message: any message that one node sends to another.
+
+use super::member_call::MemberMessage;
+use super::message::{decode_message, encode_message};
+use super::snapshot_call::SnapshotMessage;
+use super::store_call::{Either, StoreAnswer, StoreCall};
+use super::trace_call::TraceMessage;
+use super::{member_call, rollback, snapshot_call, store_call, trace_call};
+use crate::paxos::message::Message;
+use crate::paxos::rollback::HighestPledge;
+use crate::wire::DecodeError;
+use bytes::Bytes;
+
+/// A message between nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PeerMessage {
+    /// The protocol.
+    Paxos(Message<Bytes>),
+    /// What the sender saw the receiver's acceptor pledge.
+    RollbackCheck(HighestPledge),
+    /// A question to a node with a store.
+    Call(StoreCall),
+    /// The answer to a call.
+    Answer(StoreAnswer),
+    /// What the recorders know of a slot.
+    Trace(TraceMessage),
+    /// About snapshots.
+    Snapshot(SnapshotMessage),
+    /// About the members.
+    Members(MemberMessage),
+}
+
+/// The message as a frame's body, for a peer that speaks this protocol.
+pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
+    let mut out = Vec::new();
+    match message {
+        PeerMessage::Paxos(message) => return encode_message(message),
+        PeerMessage::RollbackCheck(seen) => rollback::encode_rollback_check(*seen, &mut out),
+        PeerMessage::Call(call) => store_call::encode_call(call, protocol, &mut out),
+        PeerMessage::Answer(answer) => store_call::encode_answer(answer, protocol, &mut out),
+        PeerMessage::Trace(message) => trace_call::encode_trace(message, &mut out),
+        PeerMessage::Snapshot(message) => snapshot_call::encode_snapshot(message, &mut out),
+        PeerMessage::Members(message) => member_call::encode_members(message, &mut out),
+    }
+    Bytes::from(out)
+}
+
+/// Reads a message back. Values stay slices of `input`.
+///
+/// # Errors
+/// When the bytes are not a message of a known version.
+pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
+    match input.get(1) {
+        Some(
+            store_call::FIRST_KIND..=store_call::LAST_KIND | store_call::ASK..=store_call::ANSWERED,
+        ) => store_call::decode_either(input).map(|either| match either {
+            Either::Call(call) => PeerMessage::Call(call),
+            Either::Answer(answer) => PeerMessage::Answer(answer),
+        }),
+        Some(trace_call::FIRST_KIND..=trace_call::LAST_KIND) => {
+            trace_call::decode_trace(input).map(PeerMessage::Trace)
+        }
+        Some(snapshot_call::FIRST_KIND..=snapshot_call::LAST_KIND) => {
+            snapshot_call::decode_snapshot(input).map(PeerMessage::Snapshot)
+        }
+        Some(member_call::FIRST_KIND..=member_call::LAST_KIND) => {
+            member_call::decode_members(input).map(PeerMessage::Members)
+        }
+        Some(&rollback::KIND) => {
+            rollback::decode_rollback_check(input).map(PeerMessage::RollbackCheck)
+        }
+        _ => decode_message(input).map(PeerMessage::Paxos),
+    }
+}

@@ -254,7 +254,10 @@ async fn retry_after(
     if !is_passing(&failure) {
         return Err(failure);
     }
-    if cluster.is_one_node() || until.is_some_and(|until| until.left().is_zero()) {
+    let is_late = until.is_some_and(|until| until.left().is_zero());
+    if is_late && failure.code == Code::Busy && !cluster.is_one_node() {
+        return Err(failure);
+    } else if is_late || cluster.is_one_node() {
         let message = format!("the cluster did not serve the lock: {}", failure.message);
         return Err(Failure::new(
             Code::NoQuorum,

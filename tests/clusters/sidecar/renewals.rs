@@ -71,17 +71,17 @@ fn waits_on_the_socket_leave_connections_for_renewals_and_releases() {
     let paxos = |words: &str| {
         sidecar.paxos(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), b"get k\n")
     };
-    for words in ["batch", "--timeout 2s watch k --initial --limit 1"] {
+    for words in
+        ["batch", "--timeout 2s watch k --initial --limit 1", "--timeout 2s lock other --wait 0s"]
+    {
         let said = paxos(words).expect(75).said();
         assert!(said.contains("connections_max"), "{words}: {said}");
     }
     paxos(&format!("lease renew {lease}")).expect(0);
-    // Its renewals are served without a place of its own, until it learns that the lease is gone.
-    let short = sidecar.ask("POST /v1/lease?ttl=2s").expect(200).json()["lease"].clone();
-    sidecar.ask(&format!("DELETE /v1/lease/{}", short.as_str().unwrap())).expect(200);
-    let said = paxos(&format!("lease renew {} --keep", short.as_str().unwrap())).said();
-    assert!(said.contains("there is no lease"), "{said}");
     paxos(&format!("lease revoke {lease}")).expect(0);
+    // Its renewal is passed on without a place, so it learns that the lease is gone.
+    let said = paxos(&format!("lease renew {lease} --keep")).said();
+    assert!(said.contains("there is no lease"), "{said}");
 }
 
 #[test]

@@ -1,14 +1,21 @@
 //! Reads JSON objects that people write, strictly: each field is taken once, and one that is left
 //! over or given twice is a mistake.
 
-use crate::wire::failure::Failure;
+use super::txn::TXN_TEXT_BYTES_MAX;
+use crate::wire::failure::{Code, Failure};
 use crate::wire::show::escape::printable;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use std::collections::BTreeMap;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use std::cell::Cell;
 use std::fmt;
 
 const HINT: &str = "docs/coordination.md lists the fields";
+
+/// Values of one text. A legal transaction has fewer: more than six bytes of text for each.
+const VALUES_MAX: usize = TXN_TEXT_BYTES_MAX / 6;
+
+/// Fields of one object; the largest has a dozen. They are searched one by one.
+const FIELDS_MAX: usize = 64;
 
 enum Value {
     Flag(bool),
@@ -21,11 +28,13 @@ enum Value {
 }
 
 /// The fields that are not taken yet.
-pub(crate) struct Object(BTreeMap<String, Value>);
+pub(crate) struct Object(Vec<(String, Value)>);
 
-struct AnyValue;
+/// Reads a value, and counts it and those in it.
+#[derive(Clone, Copy)]
+struct AnyValue<'a>(&'a Cell<usize>);
 
-impl<'de> Visitor<'de> for AnyValue {
+impl<'de> Visitor<'de> for AnyValue<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -57,26 +66,39 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
-        let values = std::iter::from_fn(|| list.next_element().transpose());
-        values.collect::<Result<_, _>>().map(Value::List)
+        let values = std::iter::from_fn(|| list.next_element_seed(self).transpose());
+        let mut values: Vec<Value> = values.collect::<Result<_, _>>()?;
+        values.shrink_to_fit();
+        Ok(Value::List(values))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let mut fields = BTreeMap::new();
-        while let Some((name, value)) = map.next_entry::<String, Value>()? {
-            if fields.contains_key(&name) {
+        let mut fields: Vec<(String, Value)> = Vec::new();
+        while let Some(name) = map.next_key::<String>()? {
+            let value = map.next_value_seed(self)?;
+            if fields.len() == FIELDS_MAX {
+                return Err(A::Error::custom(format!("an object has over {FIELDS_MAX} fields")));
+            }
+            if fields.iter().any(|(known, _)| *known == name) {
                 let name = printable(name.as_bytes());
                 return Err(A::Error::custom(format!("\"{name}\" is given twice")));
             }
-            fields.insert(name, value);
+            fields.push((name, value));
         }
+        fields.shrink_to_fit();
         Ok(Value::Object(Object(fields)))
     }
 }
 
-impl<'de> Deserialize<'de> for Value {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(AnyValue)
+impl<'de> DeserializeSeed<'de> for AnyValue<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        self.0.update(|values| values + 1);
+        if self.0.get() > VALUES_MAX {
+            return Err(D::Error::custom("too many values"));
+        }
+        deserializer.deserialize_any(self)
     }
 }
 
@@ -91,9 +113,15 @@ pub(crate) fn needed<T>(name: &str, value: Option<T>) -> Result<T, Failure> {
 
 impl Object {
     pub(crate) fn parse(text: &[u8]) -> Result<Object, Failure> {
-        match serde_json::from_slice(text) {
+        let (values, mut reader) = (Cell::new(0), serde_json::Deserializer::from_slice(text));
+        let read = AnyValue(&values).deserialize(&mut reader);
+        match read.and_then(|value| reader.end().map(|()| value)) {
             Ok(Value::Object(object)) => Ok(object),
             Ok(_) => Err(mistake("this JSON is no object")),
+            Err(_) if values.get() > VALUES_MAX => {
+                let message = format!("this JSON has more than {VALUES_MAX} values");
+                Err(Failure::new(Code::TooLarge, message, "split it into several"))
+            }
             Err(error) => {
                 let hint = "write JSON in UTF-8, with plain double quotes";
                 Err(Failure::usage(format!("this is no valid JSON: {error}"), hint))
@@ -107,7 +135,8 @@ impl Object {
         read: impl FnOnce(Value) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
         let wrong = || mistake(format!("\"{name}\" is no {kind}"));
-        self.0.remove(name).map(|value| read(value).ok_or_else(wrong)).transpose()
+        let at = self.0.iter().position(|(known, _)| known == name);
+        at.map(|at| read(self.0.swap_remove(at).1).ok_or_else(wrong)).transpose()
     }
 
     pub(crate) fn flag(&mut self, name: &str) -> Result<Option<bool>, Failure> {
@@ -153,7 +182,7 @@ impl Object {
 
     /// Refuses fields that were not taken.
     pub(crate) fn end(self) -> Result<(), Failure> {
-        self.0.keys().next().map_or(Ok(()), |name| {
+        self.0.iter().map(|(name, _)| name).min().map_or(Ok(()), |name| {
             Err(mistake(format!("\"{}\" has no meaning here", printable(name.as_bytes()))))
         })
     }

@@ -16,7 +16,7 @@ use super::request::{
 use super::top::{self, TopQuery};
 use super::txn::{TXN_TEXT_BYTES_MAX, text_too_large};
 use super::verb::{Consistency, Format, SnapshotVerb, ValueSource, Verb};
-use super::{WordsError, data, spelling};
+use super::{WORDS_MAX, WordsError, data, spelling};
 use crate::store::command::LARGE_VALUE_BYTES_MAX;
 use crate::wire::calls::Call;
 use crate::wire::client_request::{self, ClientRequest, Detail, Kind, Scan};
@@ -256,14 +256,14 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
 ///
 /// `usage` or `too_large`, and the format in which the client asked for its answer.
 pub(crate) fn of_command(line: &[u8]) -> Result<Line, (Failure, Format)> {
-    let words = super::split(line).map_err(|error| {
+    let words = super::cut(line, true, WORDS_MAX).map_err(|error| {
         let hint = "close it, or put a backslash before it";
         (Failure::usage(format!("cannot cut the command into words: {error}"), hint), Format::Table)
     })?;
     let format = if grammar::asks_for_json(&words) { Format::Json } else { Format::Table };
     match words.split_first() {
         Some((program, words)) if names_program(program) => {
-            of_words(words).map_err(|failure| (failure, format))
+            check_count(words).and_then(|()| of_words(words)).map_err(|failure| (failure, format))
         }
         Some((program, _)) => {
             let message = format!("\"{}\" is no command here", printable(program));
@@ -275,6 +275,14 @@ pub(crate) fn of_command(line: &[u8]) -> Result<Line, (Failure, Format)> {
             Err((failure, format))
         }
     }
+}
+
+fn check_count(words: &[Vec<u8>]) -> Result<(), Failure> {
+    if words.len() < WORDS_MAX {
+        return Ok(());
+    }
+    let message = format!("the command has {WORDS_MAX} words or more");
+    Err(Failure::usage(message, "put quotes around keys and values"))
 }
 
 /// `paxos`, or a path to it: what an operator's alias or a forced command may say.
@@ -317,7 +325,8 @@ fn not_cut(error: WordsError) -> Failure {
 }
 
 fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<Line, Failure> {
-    let words = super::split_line(line).map_err(not_cut)?;
+    let words = super::cut(line.trim_ascii_end(), false, WORDS_MAX).map_err(not_cut)?;
+    check_count(&words)?;
     let request = parse_within(&words, timeout)?;
     if request.format == Some(Format::Table) {
         return Err(Failure::usage("a batch answers in JSON only", "leave out -o table"));

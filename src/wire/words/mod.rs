@@ -51,7 +51,7 @@ pub enum WordsError {
 /// # Errors
 /// [`WordsError`] when a quote or a backslash has no end.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
-    cut(line, true)
+    cut(line, true, usize::MAX)
 }
 
 /// As [`split`], for a line of a file, in which a carriage return parts lines and not words.
@@ -59,10 +59,14 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
 /// # Errors
 /// Also [`WordsError::Return`].
 pub fn split_line(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
-    cut(line.trim_ascii_end(), false)
+    cut(line.trim_ascii_end(), false, usize::MAX)
 }
 
-fn cut(line: &[u8], may_return: bool) -> Result<Vec<Vec<u8>>, WordsError> {
+/// Words of a command that a node reads; none has nearly as many. A word takes 50 bytes at least.
+const WORDS_MAX: usize = 16 * 1024;
+
+/// Stops once it has more than `most` words.
+fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, WordsError> {
     let mut words = Vec::new();
     // `None` between words; `''` is a word, and an empty one.
     let mut word: Option<Vec<u8>> = None;
@@ -70,6 +74,7 @@ fn cut(line: &[u8], may_return: bool) -> Result<Vec<Vec<u8>>, WordsError> {
     while let Some(byte) = bytes.next() {
         match byte {
             b'\r' if !may_return => return Err(WordsError::Return),
+            b' ' | b'\t' | b'\n' | b'\r' if words.len() > most => break,
             b' ' | b'\t' | b'\n' | b'\r' => words.extend(word.take()),
             b'\'' => single_quoted(&mut bytes, word.get_or_insert_default())?,
             b'"' => double_quoted(&mut bytes, word.get_or_insert_default())?,

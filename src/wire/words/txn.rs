@@ -88,7 +88,7 @@ fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {
     if line.starts_with(b"#") && !line.contains(&b'\r') {
         return Ok(());
     }
-    let words = super::split_line(line).map_err(|error| {
+    let words = super::cut(line, false, LINE_WORDS_MAX).map_err(|error| {
         let hint = "close each quote on its line, and use Unix or Windows line ends";
         Failure::usage(format!("cannot cut it into words: {error}"), hint)
     })?;
@@ -216,6 +216,17 @@ mod tests {
                 assert_eq!(parse_text(&saved), Ok(expected()));
             }
         }
+    }
+
+    #[test]
+    fn text_with_more_values_or_words_than_any_request_is_refused_before_they_are_built() {
+        let values = format!("{{\"if\":[{}0]}}", "0,".repeat(TXN_TEXT_BYTES_MAX / 4));
+        assert_eq!(parse_text(values.as_bytes()).unwrap_err().code, Code::TooLarge);
+        // The quote at its end would be another mistake.
+        let words = format!("then {}'", "a ".repeat(100_000));
+        assert!(parse_text(words.as_bytes()).unwrap_err().message.contains("too many words"));
+        let line = super::super::line::of_batch(words.as_bytes(), std::time::Duration::ZERO);
+        assert!(line.unwrap().1.unwrap_err().message.contains("words or more"));
     }
 
     #[test]

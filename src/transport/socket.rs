@@ -18,6 +18,7 @@
 //! borrows its thread's read buffer, and holds it only until russh has taken all of it.
 
 use super::counters::Traffic;
+use super::holdings::{Held, Holder, Holdings};
 use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
@@ -44,6 +45,9 @@ const HANG_UP: Duration = Duration::from_secs(2);
 /// enough that other channels of its connection hardly notice.
 pub(super) const BRAKE_PAUSE: Duration = Duration::from_millis(2);
 
+/// The same while the node is short of memory: the client's window then waits in the kernel.
+pub(super) const TIGHT_BRAKE_PAUSE: Duration = Duration::from_millis(50);
+
 /// A buffer that once grew over this is given back when it is empty.
 const KEPT_CAPACITY_BYTES: usize = 64 << 10;
 
@@ -59,6 +63,7 @@ pub(crate) struct SocketControl {
     brake: Arc<AtomicU32>,
     cut: CancellationToken,
     traffic: Arc<OnceLock<Traffic>>,
+    holder: Arc<OnceLock<Holder>>,
 }
 
 impl SocketControl {
@@ -81,6 +86,15 @@ impl SocketControl {
     /// Counts what the connection sends and receives from now on.
     pub(super) fn count(&self, traffic: Traffic) {
         let _counted_already = self.traffic.set(traffic);
+    }
+
+    /// Counts the connection's memory as this user's from now on.
+    pub(super) fn hold_for(&self, user: &str, holdings: &Arc<Holdings>) {
+        self.holder.get_or_init(|| holdings.enter(user, self.cut.clone()));
+    }
+
+    pub(super) fn holder(&self) -> Holder {
+        self.holder.get().cloned().unwrap_or_default()
     }
 
     fn sent(&self, bytes: usize) {
@@ -111,6 +125,8 @@ pub(super) struct Socket<S> {
     behind: Vec<u8>,
     behind_from: usize,
     behind_max: usize,
+    /// The memory of `behind`, while bytes wait in it.
+    held: Option<Held>,
     control: SocketControl,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
     pause: Option<Pin<Box<Sleep>>>,
@@ -131,6 +147,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             behind: Vec::new(),
             behind_from: 0,
             behind_max,
+            held: None,
             control,
             cut,
             pause: None,
@@ -154,7 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             self.control.sent(written);
             self.behind_from += written;
         }
-        self.behind_from = 0;
+        (self.behind_from, self.held) = (0, None);
         if self.behind.capacity() > KEPT_CAPACITY_BYTES {
             self.behind = Vec::new();
         } else {
@@ -171,6 +188,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
         let taken = bytes.len().min(self.behind_max - self.behind_bytes());
         self.behind.extend_from_slice(&bytes[..taken]);
+        self.held.get_or_insert_with(|| self.control.holder().hold(0)).set(self.behind.len());
         taken
     }
 

@@ -162,6 +162,23 @@ async fn a_client_over_the_connection_limit_is_told_so() {
 }
 
 #[tokio::test]
+async fn a_user_with_all_connections_gives_one_up_for_another_user() {
+    let settings = Settings { connections_max: 2, ..Settings::default() };
+    let Some(stock) = Stock::with(settings).await else { return };
+    let [alice, bob] = ["alice", "bob"].map(|name| stock.cluster.person(name));
+    let oldest = stock.node.dial_as(&alice).await.unwrap();
+    let newest = stock.node.dial_as(&alice).await.unwrap();
+    let reason = match stock.node.dial_as(&alice).await {
+        Ok(third) => within("its end", third.closed()).await,
+        Err(error) => error.to_string(),
+    };
+    assert!(reason.contains("this node has 2 connections, as many as it allows"), "{reason}");
+    let bobs = stock.node.dial_as(&bob).await.unwrap();
+    within("its end", newest.closed()).await;
+    assert!(bobs.exec("wait").await.is_ok() && oldest.exec("wait").await.is_ok());
+}
+
+#[tokio::test]
 async fn an_agent_signs_for_a_certificate_that_it_does_not_hold() {
     let Some(stock) = Stock::new().await else { return };
     let key = new_key();

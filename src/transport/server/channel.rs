@@ -11,7 +11,7 @@
 use super::session::{Life, StdinFeed};
 use super::terminal::{Keyboard, Terminal};
 use crate::transport::peers::inbound::Link;
-use crate::transport::socket::BRAKE_PAUSE;
+use crate::transport::socket::{BRAKE_PAUSE, TIGHT_BRAKE_PAUSE};
 use russh::ChannelWriteHalf;
 use russh::server::Msg;
 use std::sync::Arc;
@@ -45,7 +45,9 @@ impl GuestChannel {
     /// Time to leave the client unread after each read; none unless it must be held back.
     pub(super) fn pause(&self) -> Duration {
         match &self.purpose {
-            Purpose::Session { stdin, .. } if stdin.is_clogged() => BRAKE_PAUSE,
+            Purpose::Session { stdin, life, .. } if stdin.is_clogged() => {
+                if life.holder.is_tight() { TIGHT_BRAKE_PAUSE } else { BRAKE_PAUSE }
+            }
             Purpose::Link(link) => link.pause(),
             Purpose::Session { .. } | Purpose::Idle => Duration::ZERO,
         }

@@ -14,7 +14,8 @@ use super::channel::{GuestChannel, Purpose, TRICKLE_WINDOW};
 use super::context::GuestContext;
 use super::limits::ConnectionPermit;
 use super::outbound::write_output;
-use super::session::{ExecRequest, ExecSession, FarEnds, Probe};
+use super::probe::Probe;
+use super::session::{ExecRequest, ExecSession, FarEnds};
 use super::terminal::{Terminal, to_screen};
 use super::window_reserve::{WindowReserve, is_needed_for};
 use crate::paxos::ballot::NodeId;
@@ -149,7 +150,8 @@ impl Guest {
         let pty = terminal.map(|terminal| terminal.pty.clone());
         let write = Arc::new(write);
         let shortcut = (!words).then(|| Arc::new(Shortcut::to(&write)));
-        let (mut opened, far) = ExecSession::open(principal, self.source, request, pty);
+        let (mut opened, far) =
+            ExecSession::open(principal, self.source, request, pty, self.control.holder());
         opened.output.no_color = channel.no_color;
         opened.output.set_shortcut(shortcut.clone());
         opened.output.set_probe(Probe(session.handle()));
@@ -299,8 +301,16 @@ impl Handler for Guest {
         Ok(self.decide(user, proof, decision, &presented, now))
     }
 
-    async fn auth_succeeded(&mut self, _session: &mut Session) -> Result<(), russh::Error> {
-        self.place.authenticated();
+    async fn auth_succeeded(&mut self, session: &mut Session) -> Result<(), russh::Error> {
+        let user = match &self.principal {
+            Some(Principal::Person { name, .. }) => Some(name.as_str()),
+            _ => None,
+        };
+        if let Err(reason) = self.place.authenticated(user, &self.control) {
+            self.context.counters.connections_refused.increment();
+            return session.disconnect(Disconnect::TooManyConnections, &reason, "");
+        }
+        user.inspect(|user| self.control.hold_for(user, &self.context.holdings));
         if let Some(visitor) = self.visitor.take() {
             if let Some(name) = self.context.trust.load().member(&visitor.principal) {
                 self.control.count(self.context.counters.labelled.traffic(name));

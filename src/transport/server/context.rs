@@ -3,6 +3,7 @@
 use super::{PeerEvents, Sessions};
 use crate::transport::LocalNode;
 use crate::transport::counters::Counters;
+use crate::transport::holdings::Holdings;
 use crate::transport::pki::live::LiveTrust;
 use crate::transport::settings::Settings;
 use arc_swap::ArcSwap;
@@ -15,4 +16,5 @@ pub(crate) struct GuestContext {
     pub(crate) peers: Arc<dyn PeerEvents>,
     pub(crate) sessions: Arc<dyn Sessions>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) holdings: Arc<Holdings>,
 }

@@ -4,8 +4,13 @@
 //! time. When there are too many, the oldest of them goes, not the newest: a client that means it
 //! is through within milliseconds, while an attacker that fills the table sits in it. So a flood
 //! from one address costs only that address, and peers still get in.
+//!
+//! One user may have all connections until another wants one. So while a user has more than half
+//! of a full node, a few more clients may log in, and one of another user takes its newest place.
 
+use crate::telemetry::throttle::throttled;
 use crate::transport::settings::Settings;
+use crate::transport::socket::SocketControl;
 use arc_swap::ArcSwap;
 use rustix::process::{Resource, getrlimit};
 use std::collections::{BTreeMap, HashMap};
@@ -19,6 +24,9 @@ const IPV6_SOURCE_MASK: u128 = !0 << 64;
 /// File descriptors for everything but connections of clients: the log, the store, links to peers,
 /// the local socket, and clients that are told that there is no room.
 const FILES_KEPT: u64 = 128;
+
+/// Logins beyond the limit on connections, which show whether another user wants one.
+const SPARE_LOGINS_MAX: usize = 16;
 
 /// How many connections the system lets this process have. Without this limit a client beyond it
 /// would wait in the kernel's queue and hear nothing.
@@ -44,6 +52,8 @@ struct AdmissionState {
     /// In order of arrival.
     strangers: BTreeMap<u64, Stranger>,
     per_source: HashMap<IpAddr, usize>,
+    /// The connections of each user, in order of arrival.
+    users: HashMap<String, BTreeMap<u64, SocketControl>>,
 }
 
 #[derive(Debug)]
@@ -58,6 +68,9 @@ pub(crate) struct ConnectionPermit {
     admission: Arc<Admission>,
     number: u64,
     cut: CancellationToken,
+    /// It came when the node was full.
+    is_spare: bool,
+    user: Option<String>,
 }
 
 /// What one more connection means.
@@ -95,7 +108,11 @@ impl Admission {
         if state.strangers.len() >= limits.unauthenticated_max {
             cut += state.cut_oldest(|_| true);
         }
-        if state.connections >= self.connections_max() {
+        let most = self.connections_max();
+        let is_spare = state.connections >= most;
+        if is_spare
+            && (state.connections >= most + SPARE_LOGINS_MAX || state.beyond_share(most).is_none())
+        {
             return Entry::Full;
         }
         state.connections += 1;
@@ -106,7 +123,13 @@ impl Admission {
         *state.per_source.entry(source).or_default() += 1;
         drop(state);
         Entry::ConnectionPermit {
-            place: ConnectionPermit { admission: self.clone(), number, cut: token },
+            place: ConnectionPermit {
+                admission: self.clone(),
+                number,
+                cut: token,
+                is_spare,
+                user: None,
+            },
             cut,
         }
     }
@@ -119,6 +142,14 @@ impl Admission {
 }
 
 impl AdmissionState {
+    /// The user that has more than half of so many connections, and more than one.
+    fn beyond_share(
+        &mut self,
+        most: usize,
+    ) -> Option<(&String, &mut BTreeMap<u64, SocketControl>)> {
+        self.users.iter_mut().find(|(_, connections)| connections.len() > (most / 2).max(1))
+    }
+
     fn cut_oldest(&mut self, eligible: impl Fn(&Stranger) -> bool) -> usize {
         let oldest = self.strangers.iter().find(|(_, stranger)| eligible(stranger));
         let Some(number) = oldest.map(|(number, _)| *number) else { return 0 };
@@ -141,9 +172,30 @@ impl AdmissionState {
 }
 
 impl ConnectionPermit {
-    /// The connection has authenticated: it is no stranger any more, and cannot be cut as one.
-    pub(crate) fn authenticated(&self) {
-        self.admission.lock().forget(self.number);
+    /// The connection has authenticated, as this user or as a node: it is no stranger any more, and
+    /// cannot be cut as one. Fails with the reason if there is no place for it.
+    pub(crate) fn authenticated(
+        &mut self,
+        user: Option<&str>,
+        control: &SocketControl,
+    ) -> Result<(), String> {
+        let (most, mut state) = (self.admission.connections_max(), self.admission.lock());
+        state.forget(self.number);
+        if self.is_spare && state.connections - state.strangers.len() > most {
+            let other = state.beyond_share(most).filter(|(name, _)| Some(name.as_str()) != user);
+            let (name, connections) = other.ok_or_else(|| no_room(most))?;
+            connections.pop_last().into_iter().for_each(|(_, newest)| newest.cut());
+            throttled!(
+                warn,
+                principal = name,
+                "connection closed: the node is full, and this user has more than half"
+            );
+        }
+        if let Some(user) = user {
+            state.users.entry(user.to_owned()).or_default().insert(self.number, control.clone());
+            self.user = Some(user.to_owned());
+        }
+        Ok(())
     }
 
     /// Resolves when the connection has to go to make room.
@@ -157,7 +209,23 @@ impl Drop for ConnectionPermit {
         let mut state = self.admission.lock();
         state.forget(self.number);
         state.connections -= 1;
+        if let Some(user) = &self.user
+            && let Some(connections) = state.users.get_mut(user)
+        {
+            connections.remove(&self.number);
+            if connections.is_empty() {
+                state.users.remove(user);
+            }
+        }
     }
+}
+
+/// What a client of a full node is told.
+pub(super) fn no_room(limit: usize) -> String {
+    format!(
+        "this node has {limit} connections, as many as it allows; \
+         use another node, or close connections"
+    )
 }
 
 fn source_of(address: IpAddr) -> IpAddr {
@@ -220,8 +288,8 @@ mod tests {
     #[test]
     fn the_authenticated_are_not_cut_and_places_come_back() {
         let admission = admission(1, 1, 2);
-        let (known, _) = enter(&admission, address(1));
-        known.authenticated();
+        let (mut known, _) = enter(&admission, address(1));
+        known.authenticated(Some("alice"), &SocketControl::default()).unwrap();
         let (stranger, cut) = enter(&admission, address(1));
         assert_eq!(cut, 0);
         assert_eq!(admission.counts(), (2, 1));
@@ -230,6 +298,26 @@ mod tests {
         drop(known);
         assert_eq!(admission.counts(), (0, 0));
         assert!(admission.lock().per_source.is_empty());
+    }
+
+    #[test]
+    fn one_user_has_all_connections_until_others_want_their_half() {
+        let admission = admission(100, 100, 8);
+        let log_in = |user| {
+            let (mut place, _) = enter(&admission, address(1));
+            place.authenticated(user, &SocketControl::default()).map(|()| place)
+        };
+        let mut greedy: Vec<_> = (0..8).map(|_| log_in(Some("greedy")).unwrap()).collect();
+        assert_eq!(log_in(Some("greedy")).unwrap_err(), no_room(8));
+        let mut others = Vec::new();
+        for user in [Some("bob"), None, Some("bob"), Some("carol")] {
+            others.push(log_in(user).unwrap());
+            let newest = greedy.pop().unwrap();
+            assert!(!admission.lock().users["greedy"].contains_key(&newest.number));
+        }
+        assert!(matches!(admission.enter(address(1)), Entry::Full));
+        drop((greedy, others));
+        assert!(admission.lock().users.is_empty());
     }
 
     #[test]

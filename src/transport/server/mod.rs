@@ -13,6 +13,7 @@ mod keepalive;
 mod limits;
 mod outbound;
 mod overload;
+mod probe;
 pub mod session;
 mod terminal;
 mod window_reserve;
@@ -221,7 +222,8 @@ impl Server {
         }
         let settings = Arc::new(ArcSwap::from_pointee(settings));
         let admission = Admission::new(Arc::clone(&settings), possible);
-        let context = GuestContext { local, settings, trust, peers, sessions, counters };
+        let holdings = Arc::default();
+        let context = GuestContext { local, settings, trust, peers, sessions, counters, holdings };
         let (farewell, threads) = (Farewell::default(), OnceLock::new());
         let shared = Shared { context: Arc::new(context), keys, admission, farewell, threads };
         Ok(Server { listeners, shared: Arc::new(shared), watchdog })
@@ -337,11 +339,7 @@ fn admit(
             counters.connections_refused.increment();
             let limit = shared.admission.connections_max();
             throttled!(warn, %source, limit, "connection closed: as many as allowed are open");
-            let reason = format!(
-                "this node has {limit} connections, as many as it allows; \
-                 use another node, or close connections"
-            );
-            shared.farewell.send(stream, VERSION_LINE, &reason);
+            shared.farewell.send(stream, VERSION_LINE, &limits::no_room(limit));
         }
         Entry::ConnectionPermit { place, cut } => {
             if cut > 0 {

@@ -2,6 +2,7 @@
 
 use super::session::{EXIT_UNFINISHED, Life, OutputEvent};
 use super::window_reserve::WindowReserve;
+use crate::transport::holdings::Holder;
 use crate::transport::shortcut::{Shortcut, next_queued};
 use bytes::{Bytes, BytesMut};
 use russh::ChannelWriteHalf;
@@ -42,7 +43,7 @@ pub(super) async fn write_output(
                 Some(OutputEvent::Stdout(bytes)) => (false, bytes),
                 Some(OutputEvent::Stderr(bytes)) => (true, bytes),
             };
-            let (bytes, after) = gather(first, stderr, &mut queue);
+            let (bytes, after) = gather(first, stderr, &mut queue, &life.holder);
             let (length, bytes) = (bytes.len(), show(bytes));
             if !send(&write, reserve.as_mut(), stderr, bytes).await? {
                 break EXIT_UNREAD;
@@ -98,6 +99,7 @@ fn gather(
     first: Bytes,
     stderr: bool,
     queue: &mut mpsc::Receiver<OutputEvent>,
+    holder: &Holder,
 ) -> (Bytes, Option<OutputEvent>) {
     let mut gathered = BytesMut::new();
     loop {
@@ -105,7 +107,8 @@ fn gather(
             Ok(OutputEvent::Stdout(bytes)) if !stderr => bytes,
             Ok(OutputEvent::Stderr(bytes)) if stderr => bytes,
             other => {
-                let bytes = if gathered.is_empty() { first } else { gathered.freeze() };
+                let bytes =
+                    if gathered.is_empty() { first } else { holder.count(gathered.freeze()) };
                 return (bytes, other.ok());
             }
         };
@@ -114,7 +117,7 @@ fn gather(
         }
         gathered.extend_from_slice(&more);
         if gathered.len() >= WRITE_BYTES {
-            return (gathered.freeze(), None);
+            return (holder.count(gathered.freeze()), None);
         }
     }
 }

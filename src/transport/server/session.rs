@@ -7,6 +7,8 @@
 //! told to the sender, and output goes through a bounded queue to one writer task that is never
 //! cancelled (a write that is cancelled in the middle would cost window for ever).
 
+use super::probe::Probe;
+use crate::transport::holdings::{Held, Holder};
 use crate::transport::pki::identity::Principal;
 use crate::transport::shortcut::Shortcut;
 use bytes::Bytes;
@@ -26,6 +28,9 @@ pub(super) const STDIN_HIGH_WATER_BYTES: usize = 256 << 10;
 /// allowed to send until then; only one that ignores its window gets here, and its channel is
 /// closed.
 pub(super) const STDIN_BYTES_MAX: usize = 4 << 20;
+
+/// Memory of a piece of input beside its bytes.
+const STDIN_PIECE_BYTES: usize = 64;
 
 /// How long the end of a client's input may be followed by the end of its channel and mean that the
 /// client was killed. When an `ssh` dies that shares the connection of another, the other one ends
@@ -91,6 +96,7 @@ struct Inflow {
     is_raw: bool,
     /// See [`Stdin::divert`].
     sink: Option<Sink>,
+    held: Held,
 }
 
 /// Answers how many of the bytes it took.
@@ -119,6 +125,12 @@ impl InflowShared {
         self.inflow.lock().expect("no holder of this lock panics")
     }
 
+    /// Follows each change of the waiting input.
+    fn count(&self, inflow: &mut Inflow) {
+        self.waiting.store(inflow.bytes, Ordering::Relaxed);
+        inflow.held.set(inflow.bytes + inflow.pieces.len() * STDIN_PIECE_BYTES);
+    }
+
     fn end(&self) {
         self.lock().ended = true;
         self.arrived.notify_one();
@@ -139,7 +151,7 @@ impl Stdin {
                 let mut inflow = self.0.lock();
                 if let Some(piece) = inflow.pieces.pop_front() {
                     inflow.bytes -= piece.len();
-                    self.0.waiting.store(inflow.bytes, Ordering::Relaxed);
+                    self.0.count(&mut inflow);
                     self.0.taken.notify_one();
                     return Some(piece);
                 }
@@ -165,19 +177,19 @@ impl Stdin {
 
     /// Offers the sink what it has left. Answers whether the input has ended and all is taken.
     pub(crate) fn resume(&self) -> bool {
-        let Inflow { pieces, bytes, ended, sink, .. } = &mut *self.0.lock();
-        while let (Some(Sink(sink)), Some(piece)) = (&mut *sink, pieces.front_mut()) {
+        let inflow = &mut *self.0.lock();
+        while let (Some(Sink(sink)), Some(piece)) = (&mut inflow.sink, inflow.pieces.front_mut()) {
             let taken = sink(piece);
-            *bytes -= taken;
-            self.0.waiting.store(*bytes, Ordering::Relaxed);
+            *piece = piece.slice(taken..);
+            let is_taken = inflow.pieces.pop_front_if(|piece| piece.is_empty()).is_some();
+            inflow.bytes -= taken;
+            self.0.count(inflow);
             self.0.taken.notify_one();
-            if taken < piece.len() {
-                *piece = piece.slice(taken..);
+            if !is_taken {
                 break;
             }
-            pieces.pop_front();
         }
-        *ended && pieces.is_empty()
+        inflow.ended && inflow.pieces.is_empty()
     }
 
     /// Resolves when the input ends, or the sink leaves some of it. Cancelling is safe.
@@ -193,7 +205,7 @@ impl Drop for Stdin {
         inflow.sink = None;
         inflow.pieces.clear();
         inflow.bytes = 0;
-        self.0.waiting.store(0, Ordering::Relaxed);
+        self.0.count(&mut inflow);
         self.0.taken.notify_one();
     }
 }
@@ -225,7 +237,7 @@ impl StdinFeed {
         }
         inflow.pieces.push_back(Bytes::copy_from_slice(piece));
         inflow.bytes += piece.len();
-        self.0.waiting.store(inflow.bytes, Ordering::Relaxed);
+        self.0.count(&mut inflow);
         drop(inflow);
         self.0.arrived.notify_one();
         Ok(())
@@ -274,8 +286,9 @@ impl Drop for StdinFeed {
     }
 }
 
-fn stdin() -> (StdinFeed, Stdin) {
+fn stdin(holder: &Holder) -> (StdinFeed, Stdin) {
     let shared = Arc::new(InflowShared::default());
+    shared.lock().held = holder.hold(0);
     (StdinFeed(shared.clone()), Stdin(shared))
 }
 
@@ -334,6 +347,11 @@ impl Output {
         self.life.close();
     }
 
+    /// Counts the memory that is kept for this client.
+    pub(crate) fn holder(&self) -> &Holder {
+        &self.life.holder
+    }
+
     /// Whether nothing can be sent any more.
     pub(crate) fn is_closed(&self) -> bool {
         self.life.is_closed()
@@ -379,7 +397,8 @@ impl Output {
         Echo(self.queue.downgrade())
     }
 
-    async fn send(&self, mut bytes: Bytes, make: fn(Bytes) -> OutputEvent) -> Result<(), Gone> {
+    async fn send(&self, bytes: Bytes, make: fn(Bytes) -> OutputEvent) -> Result<(), Gone> {
+        let mut bytes = self.life.holder.count(bytes);
         self.hold(bytes.len());
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(OUTPUT_PIECE_BYTES));
@@ -398,19 +417,6 @@ impl Output {
             () = self.life.closed.cancelled() => Err(Gone),
             sent = self.queue.send(refused.into_inner()) => sent.map_err(|_| Gone),
         }
-    }
-}
-
-/// Finds out whether the client of a connection is still there.
-#[derive(Debug, Clone)]
-pub(super) struct Probe(pub(super) russh::server::Handle);
-
-impl Probe {
-    /// Resolves when the client has answered, or the connection has ended.
-    async fn answered(&self) {
-        // russh's handle has no ping. A client must answer every global request, and refuses this
-        // one (RFC 4254, sections 4 and 7.1).
-        let _refused = self.0.cancel_forward_tcpip(String::new(), 0).await;
     }
 }
 
@@ -436,6 +442,8 @@ pub(crate) struct Life {
     closed: CancellationToken,
     /// The client does not want the rest; also set once `closed` is.
     unwanted: CancellationToken,
+    /// Counts the memory of its connection.
+    pub(super) holder: Holder,
 }
 
 impl Life {
@@ -471,10 +479,11 @@ impl ExecSession {
         source: SocketAddr,
         request: ExecRequest,
         pty: Option<Pty>,
+        holder: Holder,
     ) -> (ExecSession, FarEnds) {
-        let (feed, stdin) = stdin();
+        let (feed, stdin) = stdin(&holder);
         let (queue, output) = mpsc::channel(OUTPUT_PIECES_MAX);
-        let life = Life::default();
+        let life = Life { holder, ..Life::default() };
         let near =
             Output { queue, life: life.clone(), shortcut: None, probe: None, no_color: false };
         let session = ExecSession { principal, source, request, pty, stdin, output: near };
@@ -487,7 +496,7 @@ impl ExecSession {
         source: SocketAddr,
         request: ExecRequest,
     ) -> (ExecSession, Attachment) {
-        let (session, far) = ExecSession::open(principal, source, request, None);
+        let (session, far) = ExecSession::open(principal, source, request, None, Holder::default());
         (session, Attachment { far })
     }
 }

@@ -3,15 +3,18 @@
 use super::access::Access;
 use super::backend::Backend;
 use super::execute::Executor;
+use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::memory::{Account, Charge, Intake};
 use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot, top};
+use crate::transport::holdings::{Held, Holder};
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
 use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::render_failure;
+use crate::wire::show::shown::Shown;
 use crate::wire::words::help;
-use crate::wire::words::line::{self, Line, Subject};
+use crate::wire::words::line::{self, DataWords, Line, Subject};
 use crate::wire::words::request::{Format, SnapshotVerb, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -75,13 +78,19 @@ fn forced(principal: &Principal) -> Option<ExecRequest> {
 }
 
 async fn serve_command<B: Backend>(
-    executor: &Executor<B>,
+    executor: &Arc<Executor<B>>,
     access: &Access,
     line: &[u8],
     (pty, stdin): (Option<Pty>, Stdin),
     output: Output,
 ) {
-    let (request, format) = match line::of_command(line) {
+    let parsed = if line.len() > INLINE_REQUEST_BYTES_MAX {
+        let (_held, line) = (output.holder().hold(line.len()), line.to_vec());
+        executor.turns.run(access.name(), move || line::of_command(&line)).await
+    } else {
+        line::of_command(line)
+    };
+    let (request, format) = match parsed {
         Ok(request) => {
             let format = request.format.unwrap_or_default();
             (request, format)
@@ -121,18 +130,22 @@ async fn serve_command<B: Backend>(
 
 /// Runs one request and sends its answer; the exit status is left to the caller.
 async fn serve_one<B: Backend>(
-    executor: &Executor<B>,
+    executor: &Arc<Executor<B>>,
     access: &Access,
     request: Line,
     format: Format,
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, Gone> {
-    let Line { mut subject, timeout, .. } = request;
-    match read_value(&mut subject, stdin, None).await {
-        Ok(_no_charge) => {}
-        Err(failure) => return answer_failure(output, &failure, format).await,
-    }
+    let Line { subject, timeout, .. } = request;
+    let subject = match subject {
+        Subject::Data(words) if words.reads_stdin() => {
+            let running = run_with_input(executor, access, words, timeout, stdin, output.holder());
+            return answer(executor, access, Box::pin(running).await, format, output).await;
+        }
+        other => other,
+    };
+    drop(stdin);
     let started = Instant::now();
     let deadline = started + timeout;
     if let Subject::Data(words) = &subject
@@ -168,13 +181,78 @@ async fn serve_one<B: Backend>(
             Err(failure) => answer_failure(output, &failure, format).await,
         };
     }
-    match executor.run(access, subject, deadline).await {
-        Ok(answer) => {
-            send(output, answer.render(format)).await?;
-            Ok(answer.exit())
+    answer(executor, access, executor.run(access, subject, deadline).await, format, output).await
+}
+
+/// Sends the one answer of a command, and returns its exit status.
+async fn answer<B: Backend>(
+    executor: &Executor<B>,
+    access: &Access,
+    result: Result<Shown, Failure>,
+    format: Format,
+    output: &Output,
+) -> Result<u8, Gone> {
+    let shown = match result {
+        Ok(shown) => shown,
+        Err(failure) => return answer_failure(output, &failure, format).await,
+    };
+    let (exit, size) = (shown.exit(), Size::of_shown(&shown));
+    let text = if size.is_large() {
+        let _waiting = output.holder().hold(size.own);
+        let _text = output.holder().reserve(size.total()).await;
+        executor.turns.run(access.name(), move || shown.render(format)).await
+    } else {
+        let text = shown.render(format);
+        drop(shown);
+        text
+    };
+    send(output, text).await.map(|()| exit)
+}
+
+/// Runs a request whose value or transaction is standard input.
+async fn run_with_input<B: Backend>(
+    executor: &Arc<Executor<B>>,
+    access: &Access,
+    mut words: DataWords,
+    timeout: Duration,
+    mut stdin: Stdin,
+    holder: &Holder,
+) -> Result<Shown, Failure> {
+    let (mut input, mut held, most) = (Vec::new(), Held::default(), words.stdin_bytes_max());
+    while input.len() <= most {
+        let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;
+        let Some(piece) = next.map_err(|_| stalled(STDIN_STALL_MAX))? else { break };
+        input.extend_from_slice(&piece);
+        if input.len() > INLINE_REQUEST_BYTES_MAX && held.bytes() < most {
+            held = holder.reserve(most).await;
+        } else if input.len() > held.bytes() {
+            held = holder.hold(input.len());
         }
-        Err(failure) => answer_failure(output, &failure, format).await,
     }
+    drop(stdin);
+    let bytes = input.len();
+    held.set(bytes);
+    if bytes <= INLINE_REQUEST_BYTES_MAX {
+        words.set_value(input)?;
+        held.set(bytes + size::of_parts(&words.asked.request));
+        return executor.run(access, Subject::Data(words), Instant::now() + timeout).await;
+    }
+    let (node, client) = (Arc::clone(executor), access.clone());
+    let parse = move || {
+        words.set_value(input)?;
+        node.admit_counted(&client, &words.asked)?;
+        Ok::<_, Failure>((size::of_parts(&words.asked.request), words))
+    };
+    let (parts, words) = executor.turns.run(access.name(), parse).await?;
+    held.set(bytes + parts);
+    executor.run_admitted(access, words, Instant::now() + timeout).await
+}
+
+fn stalled(time: Duration) -> Failure {
+    Failure::usage(
+        format!("nothing came on standard input for {} s; nothing was written", time.as_secs()),
+        "end the input (Ctrl-D), or give the value as a word",
+    )
 }
 
 /// Puts all of standard input in the place of `put KEY -`'s value. Others' standard input is
@@ -194,13 +272,7 @@ pub(crate) async fn read_value(
         match tokio::time::timeout(STDIN_STALL_MAX, value.unless_stalled(stdin.next())).await {
             Ok(Some(Some(piece))) => value.push(&piece).await?,
             Ok(Some(None)) => break,
-            Ok(None) | Err(_) => {
-                let seconds = since.elapsed().as_secs();
-                return Err(Failure::usage(
-                    format!("nothing came on standard input for {seconds} s; nothing was written"),
-                    "end the input (Ctrl-D), or give the value as a word",
-                ));
-            }
+            Ok(None) | Err(_) => return Err(stalled(since.elapsed())),
         }
     }
     let (bytes, charge) = value.finish();

@@ -3,10 +3,12 @@
 use super::access::Access;
 use super::backend::Backend;
 use super::last_backup::LastBackup;
+use super::load::places::Places;
+use super::load::turns::Turns;
 use super::protocol::{self, Show, Tape};
 use super::recipes::ForClient;
 use super::top::{Samples, Views};
-use super::{health, logs, settings, snapshot, status};
+use super::{data, health, list, logs, settings, snapshot, status};
 use crate::node::observe::recorder::Recorded;
 use crate::node::observe::status::NodeStatus;
 use crate::node::state::event::RequestError;
@@ -14,10 +16,13 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::recipes::command::take;
 use crate::store::command::{Operation, Outcome};
+use crate::store::request::Response;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::metrics::{self, ApiMetrics, Metrics, VerbMetrics};
+use crate::transport::holdings::Holder;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
+use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
@@ -36,7 +41,7 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, oneshot};
 
 /// The node keeps deadlines itself and says what became of the request; only if it does not say
 /// anything for this much longer (its thread is stuck, say) is the request given up here.
@@ -50,7 +55,11 @@ pub(super) struct Executor<B> {
     /// Held by the one request that reads the settings file.
     settings_turn: Arc<Mutex<()>>,
     /// Each client that copies the store holds one of these.
-    copies: Arc<Semaphore>,
+    pub(super) copies: Places,
+    /// For parsing large requests and encoding large answers.
+    pub(super) turns: Turns,
+    /// For large imports, which are in memory as a whole.
+    pub(super) imports: Turns,
     verbs: BTreeMap<&'static str, VerbMetrics>,
     coordination: CoordinationMetrics,
     last_backup: LastBackup,
@@ -72,7 +81,7 @@ impl<B: Backend> Executor<B> {
         samples: Samples,
     ) -> Executor<B> {
         let (verbs, coordination) = (numbers(&metrics.api), metrics.coordination.clone());
-        let (settings_turn, copies) = (Arc::default(), snapshot::turns());
+        let (settings_turn, copies) = (Arc::default(), snapshot::places());
         let data_dir = log_path.parent().unwrap_or(&log_path);
         let last_backup = LastBackup::load(data_dir, metrics.api.last_backup.clone());
         let (samples, views) = (Arc::new(samples), Views::default());
@@ -81,6 +90,8 @@ impl<B: Backend> Executor<B> {
             log_path,
             settings_turn,
             copies,
+            turns: Turns::default(),
+            imports: Turns::default(),
             verbs,
             coordination,
             last_backup,
@@ -125,6 +136,50 @@ impl<B: Backend> Executor<B> {
                 })
             }
         }
+    }
+
+    /// As [`Executor::admit`], and counts a refusal.
+    pub(super) fn admit_counted(
+        &self,
+        access: &Access,
+        asked: &ClientRequest,
+    ) -> Result<(), Failure> {
+        let started = Instant::now();
+        self.admit(access, asked).inspect_err(|it| self.count(data::name(asked), started, Some(it)))
+    }
+
+    /// Runs a request about keys that was admitted.
+    pub(super) async fn run_admitted(
+        &self,
+        access: &Access,
+        DataWords { asked, raw, .. }: DataWords,
+        deadline: Instant,
+    ) -> Result<Shown, Failure> {
+        let (request, writes) = (asked.request.clone(), asked.writes());
+        let (name, started) = (data::name(&asked), Instant::now());
+        let (sender, response) = oneshot::channel();
+        let result = match self.start(access, asked, deadline, |done| _ = sender.send(done)) {
+            Some(asked) => self.finish(access, *asked, deadline).await,
+            None => {
+                let response = in_time(deadline, async { response.await.map_err(drop) }, || ());
+                response.await.unwrap_or_else(|()| Err(data::unanswered(writes)))
+            }
+        };
+        self.count(name, started, result.as_ref().err());
+        Ok(Shown::of(request, result?, raw))
+    }
+
+    /// Runs a list with one answer, whose memory counts for `holder`.
+    pub(super) async fn run_list(
+        &self,
+        access: &Access,
+        asked: &ClientRequest,
+        deadline: Instant,
+        holder: &Holder,
+    ) -> Result<Response, Failure> {
+        let scan = asked.request.facts().scan().expect("only lists come here").clone();
+        let listing = list::open(self, access, scan, deadline).await?;
+        listing.collect_for(holder).await.map(Response::Listed)
     }
 
     /// Counts an answer.
@@ -382,10 +437,6 @@ impl<B: Backend> Executor<B> {
 
     pub(super) fn backend(&self) -> &B {
         &self.backend
-    }
-
-    pub(super) fn copies(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.copies)
     }
 }
 

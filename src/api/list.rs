@@ -5,10 +5,12 @@
 use super::access::Access;
 use super::backend::{Backend, Reads};
 use super::execute::{Executor, failure};
+use super::load::size::{INLINE_ANSWER_BYTES_MAX, ITEM_BYTES};
 use super::send;
 use crate::node::runtime::handle::{OldView, VIEW_ENDED};
 use crate::store::range::Detail;
 use crate::store::request::{At, Consistency, Request, Response, Scan};
+use crate::transport::holdings::{Held, Holder};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::peer::store_call::{Found, LISTED_MAX};
@@ -25,6 +27,9 @@ const PAGE_KEYS: usize = LISTED_MAX;
 
 /// A page keeps its values in memory until the client has read them, so it ends at this size.
 const PAGE_BYTES: usize = 1 << 20;
+
+/// Keys of one answer. Short keys that fill its bytes would take 200 MB, and fit into no frame.
+const ANSWER_KEYS_MAX: usize = 128 * 1024;
 
 /// Bytes of rendered output that are sent at once.
 const OUTPUT_BYTES: usize = 64 << 10;
@@ -112,13 +117,27 @@ impl<B: Backend> Listing<'_, B> {
     }
 
     /// Everything in one answer, as far as it fits.
-    pub(super) async fn collect(mut self) -> Result<Page, Failure> {
+    pub(super) async fn collect(self) -> Result<Page, Failure> {
+        self.collect_for(&Holder::default()).await
+    }
+
+    /// The same for a client whose memory is counted.
+    pub(super) async fn collect_for(mut self, holder: &Holder) -> Result<Page, Failure> {
         let mut answer = Page { revision: self.revision, ..Page::default() };
-        let mut bytes = 0;
+        let (mut bytes, mut held) = (0, Held::default());
         while let Some(page) = self.next_page().await? {
+            let keys = answer.items.len() + page.len();
+            if keys * ITEM_BYTES + bytes > held.bytes().max(INLINE_ANSWER_BYTES_MAX) {
+                // Most lists are short. A long one reserves all that it may come to.
+                let keys = (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(ANSWER_KEYS_MAX);
+                let rest = if held.bytes() == 0 { 0 } else { keys * ITEM_BYTES };
+                held = holder.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * held.bytes())).await;
+            }
             for record in page {
                 bytes += record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
-                if bytes > LIST_ANSWER_BYTES_MAX && !answer.items.is_empty() {
+                let is_full =
+                    bytes > LIST_ANSWER_BYTES_MAX || answer.items.len() == ANSWER_KEYS_MAX;
+                if is_full && !answer.items.is_empty() {
                     return Ok(Page { more: true, ..answer });
                 }
                 answer.items.push(record);
@@ -151,6 +170,11 @@ impl<B: Backend> Listing<'_, B> {
                 }
             };
             for record in page {
+                let bytes = record.value.as_ref().map_or(0, Bytes::len);
+                if bytes > INLINE_ANSWER_BYTES_MAX {
+                    // Its text counts from the send below on.
+                    drop(output.holder().reserve(bytes).await);
+                }
                 if format == Format::Table {
                     write_row(&mut out, &record);
                 } else {

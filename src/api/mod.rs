@@ -12,6 +12,7 @@
 //! * [`http`] is a small server for clients that do not speak SSH, as the kubelet.
 //! * [`local`] is the socket that only root and the node's owner can open; [`socket`] binds it.
 //! * [`connections`] limits how many there are, for both, and [`memory`] what they hold.
+//! * [`load`] keeps large requests and answers from stopping the others.
 //! * [`backend`] is all that a node is to this folder, so that tests can put something simpler
 //!   there.
 //!
@@ -30,6 +31,7 @@ pub mod health_http;
 pub mod http;
 mod last_backup;
 mod list;
+mod load;
 pub mod local;
 mod logs;
 pub(crate) mod memory;

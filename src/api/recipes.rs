@@ -4,17 +4,29 @@
 use super::access::Access;
 use super::backend::Backend;
 use super::execute::Executor;
+use super::load::size::Size;
+use super::load::turns::{Turn, Turns};
 use super::send;
 use crate::recipes::Ask;
 use crate::recipes::command::{self, Console, Style};
 use crate::store::request::{Request, Response};
+use crate::transport::holdings::Held;
 use crate::transport::server::session::{Output, Stdin};
-use crate::wire::failure::Failure;
+use crate::wire::failure::{Code, Failure};
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
 use std::time::{Duration, Instant};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
+
+/// An import that has read more needs a turn.
+const SMALL_IMPORT_BYTES: usize = 256 << 10;
+
+/// An import takes about so many times its text while it is parsed and written.
+const IMPORT_GROWTH: usize = 4;
+
+/// How long an import waits for its turn; the largest one is written well within this time.
+const IMPORT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// This node, as one client may use it.
 pub(super) struct ForClient<'a, B> {
@@ -29,7 +41,14 @@ impl<B: Backend> Ask for ForClient<'_, B> {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         // The driver may share this thread, and it may answer without a wait.
         tokio::task::coop::consume_budget().await;
-        self.executor.ask(self.access, request.into(), Instant::now() + timeout).await
+        let response =
+            self.executor.ask(self.access, request.into(), Instant::now() + timeout).await?;
+        let size = Size::of(&response);
+        if let Some(output) = self.output.filter(|_| size.is_large()) {
+            // Its text counts from when it is printed.
+            drop(output.holder().reserve(size.total()).await);
+        }
+        Ok(response)
     }
 
     fn timeout(&self) -> Duration {
@@ -50,6 +69,34 @@ impl<B: Backend> Ask for ForClient<'_, B> {
 struct Session<'a> {
     stdin: Mutex<Stdin>,
     output: &'a Output,
+    /// None for the other recipes, which keep no input.
+    import: Option<Import<'a>>,
+}
+
+/// Bounds the memory of an import: a small one counts as its client's, a large one takes a turn.
+struct Import<'a> {
+    turns: &'a Turns,
+    user: &'a str,
+    held: Mutex<(Held, Option<Turn>)>,
+    /// No turn came in time.
+    refused: Notify,
+}
+
+impl Import<'_> {
+    async fn take_in(&self, bytes: usize) {
+        let (held, turn) = &mut *self.held.lock().await;
+        if turn.is_some() {
+            return;
+        }
+        held.set(held.bytes() + bytes * IMPORT_GROWTH);
+        if held.bytes() > SMALL_IMPORT_BYTES * IMPORT_GROWTH {
+            *turn = tokio::time::timeout(IMPORT_WAIT_MAX, self.turns.take(self.user)).await.ok();
+            if turn.is_none() {
+                self.refused.notify_one();
+                std::future::pending::<()>().await;
+            }
+        }
+    }
 }
 
 impl Console for Session<'_> {
@@ -65,6 +112,9 @@ impl Console for Session<'_> {
         // The input of a client that was killed ends too, and is not whole.
         if piece.is_none() && self.output.is_closed() {
             std::future::pending::<()>().await;
+        }
+        if let (Some(import), Some(piece)) = (&self.import, &piece) {
+            import.take_in(piece.len()).await;
         }
         piece
     }
@@ -86,8 +136,24 @@ pub(super) async fn serve<B: Backend>(
     output: &Output,
 ) -> Result<u8, Failure> {
     let node = ForClient { executor, access, timeout, output: Some(output) };
-    let session = Session { stdin: Mutex::new(stdin), output };
-    let ended = command::run(&node, recipe, Style::Lines(format), &session).await;
+    let import = matches!(recipe, Recipe::Import { .. }).then(|| Import {
+        turns: &executor.imports,
+        user: access.name(),
+        held: Mutex::new((output.holder().hold(0), None)),
+        refused: Notify::new(),
+    });
+    let session = Session { stdin: Mutex::new(stdin), output, import };
+    let running = command::run(&node, recipe, Style::Lines(format), &session);
+    let ended = match &session.import {
+        None => running.await,
+        Some(import) => tokio::select! {
+            ended = running => ended,
+            () = import.refused.notified() => {
+                let message = "nothing was written: this node works on other large imports";
+                Err(Failure::new(Code::Busy, message, "try again later, or at another node"))
+            }
+        },
+    };
     // Its length is the client's choice, and says nothing about the node's latency.
     executor.count(recipe.verb(), Instant::now(), ended.as_ref().err());
     ended

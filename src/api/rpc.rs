@@ -4,22 +4,31 @@
 //! its bytes arrive. If it is the only one, its answer goes into russh's queue from the thread that
 //! has it. One task for each channel does the rest: it sends the answers of a busy channel
 //! together, reads lists, resumes input that had to wait, and detects a stuck driver by one timer.
+//!
+//! A large frame is decoded on another thread, and so is a large answer encoded. Frames wait in
+//! their order behind it, or while the channel is full, but a renewal passes them.
 
 use super::access::Access;
 use super::backend::Backend;
 use super::execute::{Executor, GRACE};
+use super::load::frames::{Reader, corrupt, is_large, is_renewal};
+use super::load::size::{self, Size};
+use super::load::{self, LISTS_MAX};
 use super::{data, exec, finish, send};
 use crate::store::events::{Events, Position};
 use crate::store::request::{Effect, Response};
 use crate::transport::client_threads::Mailbox;
+use crate::transport::holdings::Held;
 use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::{Code, Failure};
-use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
 use crate::wire::rpc::{self, Framed};
 use crate::wire::words::request::Format;
+use crate::wire::{DecodeError, rpc_size};
+use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,8 +42,20 @@ const IN_FLIGHT_MAX: usize = 1024;
 /// Polls of watches that wait on one channel. They are idle, so they do not count as in flight.
 const POLLS_MAX: usize = 32 * 1024;
 
-/// Bytes of one channel's requests and unsent values from which on no more requests are read.
-const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
+/// Renewals that one channel may have in flight on top of that.
+const RENEWALS_MAX: usize = 1024;
+
+/// Frames that are read while the channel is full, so that a renewal behind them is found.
+const WAITING_BYTES_MAX: usize = 2 << 20;
+
+/// Memory of a frame that waits, beside its bytes.
+const WAITING_FRAME_BYTES: usize = 64;
+
+/// Reads that run again at once. Their answers are kept whatever their size.
+const REPEATS_MAX: usize = 4;
+
+/// A smaller answer is bounded by the number of requests in flight alone.
+const SMALL_ANSWER_BYTES: usize = 1024;
 
 /// Answers that are ready go out together, up to about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
@@ -51,8 +72,44 @@ struct Call {
     started: Instant,
     /// From when on the driver counts as stuck; none for a list, which has its own timers.
     overdue: Option<Instant>,
-    /// Where its watch is, if it is a poll.
-    watch: Option<Position>,
+    role: Role,
+    /// Of its answer, once it has one.
+    size: Size,
+}
+
+/// How a request's answer is treated.
+enum Role {
+    /// It is kept, and sent in its order.
+    Plain,
+    /// It passes the others.
+    Renewal,
+    /// A full channel drops its events; it has the watch's position.
+    Poll(Position),
+    /// A full channel drops a large one, and runs this frame again when it has room.
+    Read(Bytes),
+    /// A read that runs again.
+    Repeated,
+}
+
+/// What the decoding of a large frame gave.
+enum Decoded {
+    /// With its memory, and whether it may run.
+    Request(Box<Framed>, usize, Result<(), Failure>),
+    /// The id of a request that was not built, and why.
+    Refused(u64, Failure),
+}
+
+/// A request that needs the channel's task.
+struct Deferred {
+    ticket: u64,
+    asked: Box<ClientRequest>,
+    deadline: Instant,
+}
+
+/// A frame whose turn has come.
+struct Turn {
+    body: Bytes,
+    is_repeated: bool,
 }
 
 #[derive(Default)]
@@ -66,10 +123,21 @@ struct State {
     unsent: VecDeque<(Call, Result<Response, Failure>)>,
     /// Bytes of the requests that are running or unsent, and of the values in `unsent`.
     bytes: usize,
-    /// Whether `unsent` holds a list. No other is read meanwhile, for each is a copy.
-    has_unsent_list: bool,
-    /// For the task to run.
-    lists: Vec<(u64, Box<ClientRequest>, Instant)>,
+    /// Those of `unsent` alone.
+    unsent_bytes: usize,
+    /// For the task to run: lists, a few at a time, and other requests at once.
+    lists: VecDeque<Deferred>,
+    others: Vec<Deferred>,
+    /// Frames that wait for room or for a large one before them, and their memory.
+    waiting: VecDeque<Bytes>,
+    waiting_bytes: usize,
+    /// Frames of reads whose answers were dropped, and how many of those run again now.
+    dropped: VecDeque<Bytes>,
+    repeats: usize,
+    /// A large frame is being decoded.
+    is_decoding: bool,
+    /// The memory of the frames that wait, and of large answers beside their keys and values.
+    held: Held,
     /// More input is being read, so more answers are about to come.
     has_more: bool,
     /// Input waits for room.
@@ -85,8 +153,38 @@ impl State {
         self.running.len() - self.polls + self.unsent.len()
     }
 
-    fn has_room(&self) -> bool {
-        self.in_flight() < IN_FLIGHT_MAX && self.bytes < IN_FLIGHT_BYTES_MAX
+    fn has_room(&self, output: &Output) -> bool {
+        self.in_flight() < IN_FLIGHT_MAX && !load::is_full(self.bytes, output.holder())
+    }
+
+    /// Whether frames wait that a new one must not pass.
+    fn has_line(&self) -> bool {
+        self.waiting_bytes > 0 || self.is_decoding
+    }
+
+    fn wait(&mut self, body: Bytes, is_dropped: bool) {
+        let bytes = WAITING_FRAME_BYTES + body.len();
+        self.waiting_bytes += bytes;
+        self.held.set(self.held.bytes() + bytes);
+        if is_dropped { &mut self.dropped } else { &mut self.waiting }.push_back(body);
+    }
+
+    /// The next frame that waits, if there is room for it.
+    fn next_turn(&mut self, output: &Output) -> Option<Turn> {
+        if self.waiting_bytes == 0 || self.is_decoding || !self.has_room(output) {
+            return None;
+        }
+        let is_repeated = !self.dropped.is_empty();
+        let body = match is_repeated {
+            true => self.dropped.pop_front_if(|_| self.repeats < REPEATS_MAX)?,
+            false => self.waiting.pop_front()?,
+        };
+        let bytes = WAITING_FRAME_BYTES + body.len();
+        self.waiting_bytes -= bytes;
+        self.held.set(self.held.bytes() - bytes);
+        // No frame may pass it before it has begun.
+        self.is_decoding = true;
+        Some(Turn { body, is_repeated })
     }
 }
 
@@ -107,50 +205,151 @@ impl<B: Backend> Calls<B> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins the requests in `bytes` for which there is room. Answers how many bytes it took.
-    fn take(self: &Arc<Self>, decoder: &mut FrameDecoder, bytes: &[u8]) -> usize {
+    /// Takes in the frames in `bytes` for which there is room. Answers how many bytes it took.
+    fn take(self: &Arc<Self>, reader: &mut Reader, bytes: &[u8]) -> usize {
         let (mut input, now) = (bytes, Instant::now());
         while !input.is_empty() {
-            {
+            let may_start = {
                 let mut state = self.lock();
-                state.is_held = !state.has_room();
-                if state.is_held || state.corrupt.is_some() {
+                state.is_held = state.has_line() || !state.has_room(&self.output);
+                let most = || if self.output.holder().is_tight() { 1 } else { WAITING_BYTES_MAX };
+                if (state.is_held && state.waiting_bytes >= most()) || state.corrupt.is_some() {
                     break;
                 }
-            }
-            match decoder.next(&mut input).map_err(|error| corrupt(&error)).and_then(read) {
-                Ok(Some((request, length))) => self.start(request, length, !input.is_empty(), now),
-                Ok(None) => self.lock().has_more = false,
-                Err(failure) => {
-                    self.lock().corrupt = Some(failure);
-                    self.attention.notify_one();
+                !state.is_held
+            };
+            let taken = reader.next(&mut input).and_then(|body| match body {
+                Some(body) => self.take_frame(body, may_start, !input.is_empty(), now),
+                None => {
+                    self.lock().has_more = false;
+                    Ok(())
                 }
+            });
+            if let Err(failure) = taken {
+                self.give_up(failure);
             }
         }
         bytes.len() - input.len()
     }
 
-    fn start(self: &Arc<Self>, request: Framed, bytes: usize, has_more: bool, started: Instant) {
-        let Framed { id, timeout, asked } = request;
+    fn give_up(&self, failure: Failure) {
+        self.lock().corrupt = Some(failure);
+        self.attention.notify_one();
+    }
+
+    fn take_frame(
+        self: &Arc<Self>,
+        body: Bytes,
+        may_start: bool,
+        has_more: bool,
+        now: Instant,
+    ) -> Result<(), Failure> {
+        let may_pass =
+            || is_renewal(&body) && self.lock().in_flight() < IN_FLIGHT_MAX + RENEWALS_MAX;
+        if (may_start && !is_large(&body)) || may_pass() {
+            return self.start_small(Turn { body, is_repeated: false }, has_more, now);
+        }
+        self.lock().wait(body, false);
+        self.attention.notify_one();
+        Ok(())
+    }
+
+    fn start_small(
+        self: &Arc<Self>,
+        turn: Turn,
+        has_more: bool,
+        now: Instant,
+    ) -> Result<(), Failure> {
+        let request = rpc::decode_framed(&turn.body).map_err(|error| corrupt(&error))?;
+        let admitted = self.executor.admit(&self.access, &request.asked);
+        let bytes = turn.body.len() + size::of_parts(&request.asked.request);
+        self.start(request, turn, bytes, admitted, has_more, now);
+        Ok(())
+    }
+
+    /// Begins the frames that wait, as far as there is room. Returns the decoding of a large one.
+    fn start_waiting(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
+        // Polls do not count as in flight, and the driver may share this thread.
+        for _ in 0..IN_FLIGHT_MAX {
+            let turn = self.lock().next_turn(&self.output)?;
+            if is_large(&turn.body) {
+                return Some(Box::pin(Arc::clone(self).start_large(turn)));
+            }
+            let started = self.start_small(turn, false, Instant::now());
+            self.lock().is_decoding = false;
+            started.map_err(|failure| self.give_up(failure)).ok()?;
+        }
+        self.attention.notify_one();
+        None
+    }
+
+    async fn start_large(self: Arc<Self>, turn: Turn) {
+        let _held = self.output.holder().hold(turn.body.len());
+        let (executor, access) = (Arc::clone(&self.executor), self.access.clone());
+        let body = turn.body.clone();
+        let decode = move || {
+            if let Some((id, failure)) = rpc_size::refusal(&body)? {
+                return Ok(Decoded::Refused(id, failure));
+            }
+            let request = Box::new(rpc::decode_framed(&body)?);
+            let admitted = executor.admit(&access, &request.asked);
+            let bytes = body.len() + size::of_parts(&request.asked.request);
+            Ok::<_, DecodeError>(Decoded::Request(request, bytes, admitted))
+        };
+        match self.executor.turns.run(self.access.name(), decode).await {
+            Ok(Decoded::Request(request, bytes, admitted)) => {
+                self.start(*request, turn, bytes, admitted, false, Instant::now());
+            }
+            Ok(Decoded::Refused(id, failure)) => {
+                let (started, role, size) = (Instant::now(), Role::Plain, Size::default());
+                let (bytes, name, writes, overdue) = (0, "txn", false, None);
+                let call = Call { id, bytes, name, writes, started, overdue, role, size };
+                self.end(self.enter(call, false), Err(failure));
+            }
+            Err(error) => self.give_up(corrupt(&error)),
+        }
+        self.lock().is_decoding = false;
+    }
+
+    fn start(
+        self: &Arc<Self>,
+        Framed { id, timeout, asked }: Framed,
+        turn: Turn,
+        bytes: usize,
+        admitted: Result<(), Failure>,
+        has_more: bool,
+        started: Instant,
+    ) {
         let (deadline, facts) = (started + timeout, asked.request.facts());
         let overdue = facts.scan().is_none().then(|| deadline + GRACE);
-        let watch = if let Effect::Watch(poll) = facts.effect { Some(poll.from) } else { None };
-        let (name, writes) = (data::name(&asked), facts.writes());
-        let bytes = if watch.is_some() { 0 } else { bytes };
+        let role = match facts.effect {
+            Effect::Write { .. } => Role::Plain,
+            Effect::Watch(poll) => Role::Poll(poll.from),
+            Effect::Renew(_) => Role::Renewal,
+            _ if turn.is_repeated => Role::Repeated,
+            _ => Role::Read(turn.body),
+        };
+        let (name, writes, is_poll) =
+            (data::name(&asked), facts.writes(), matches!(role, Role::Poll(_)));
+        let (bytes, size) = (if is_poll { 0 } else { bytes }, Size::default());
         let ticket =
-            self.enter(Call { id, bytes, name, writes, started, overdue, watch }, has_more);
-        if watch.is_some() && self.lock().polls > POLLS_MAX {
+            self.enter(Call { id, bytes, name, writes, started, overdue, role, size }, has_more);
+        if is_poll && self.lock().polls > POLLS_MAX {
             let message = format!("this connection has {POLLS_MAX} watches already");
             return self.end(ticket, Err(Failure::new(Code::Busy, message, "use another one")));
         }
-        if let Err(failure) = self.executor.admit(&self.access, &asked) {
+        if let Err(failure) = admitted {
             return self.end(ticket, Err(failure));
         }
         // The driver must not keep the channel of a client that is gone.
         let calls = Arc::downgrade(self);
         let done = move |result| calls.upgrade().map_or((), |calls| calls.answer(ticket, result));
         if let Some(asked) = self.executor.start(&self.access, asked, deadline, done) {
-            self.lock().lists.push((ticket, asked, deadline));
+            let deferred = Deferred { ticket, asked, deadline };
+            match overdue {
+                None => self.lock().lists.push_back(deferred),
+                Some(_) => self.lock().others.push(deferred),
+            }
             self.attention.notify_one();
         }
     }
@@ -163,7 +362,8 @@ impl<B: Backend> Calls<B> {
         }
         state.has_more = has_more;
         state.bytes += call.bytes;
-        state.polls += usize::from(call.watch.is_some());
+        state.polls += usize::from(matches!(call.role, Role::Poll(_)));
+        state.repeats += usize::from(matches!(call.role, Role::Repeated));
         state.last_ticket += 1;
         state.running.insert(state.last_ticket, call);
         state.last_ticket
@@ -181,27 +381,46 @@ impl<B: Backend> Calls<B> {
     fn end(&self, ticket: u64, mut result: Result<Response, Failure>) {
         let state = &mut *self.lock();
         let Some(mut call) = state.running.remove(&ticket) else { return };
-        state.polls -= usize::from(call.watch.is_some());
-        match (call.watch, &mut result) {
-            // A slow client must not keep history in memory; it asks for these events again.
-            (Some(next), Ok(events)) if state.bytes >= IN_FLIGHT_BYTES_MAX => {
-                *events = Response::Events(Events { events: Vec::new(), next });
+        let mut size = result.as_ref().map(Size::of).unwrap_or_default();
+        let is_too_much = size.total() > SMALL_ANSWER_BYTES
+            && load::is_full(state.unsent_bytes, self.output.holder());
+        match &mut call.role {
+            Role::Poll(next) => {
+                state.polls -= 1;
+                // A slow client must not keep history in memory; it asks for these events again.
+                if is_too_much || state.unsent_bytes >= load::CHANNEL_BYTES_MAX {
+                    let none = Events { events: Vec::new(), next: *next };
+                    (result, size) = (result.map(|_| Response::Events(none)), Size::default());
+                }
             }
-            (Some(_), _) => {}
-            (None, _) => self.executor.count(call.name, call.started, result.as_ref().err()),
+            Role::Read(body) if is_too_much => {
+                state.bytes -= call.bytes;
+                state.wait(std::mem::take(body), true);
+                return self.attention.notify_one();
+            }
+            role => {
+                state.repeats -= usize::from(matches!(role, Role::Repeated));
+                self.executor.count(call.name, call.started, result.as_ref().err());
+            }
         }
         let is_list = matches!(result, Ok(Response::Listed(_)));
-        let bytes = result.as_ref().map_or(0, Response::bytes);
         let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_held;
-        if is_alone && !is_list && self.send_at_once(&call, &result, ANSWER_BYTES + bytes) {
+        if is_alone && !is_list && self.send_at_once(&call, &result, ANSWER_BYTES + size.shared) {
             state.bytes -= call.bytes;
-        } else {
-            call.bytes += bytes;
-            state.bytes += bytes;
-            state.has_unsent_list |= is_list;
-            state.unsent.push_back((call, result));
-            self.attention.notify_one();
+            if state.has_line() {
+                self.attention.notify_one();
+            }
+            return;
         }
+        call.size = size;
+        state.bytes += size.total();
+        state.unsent_bytes += size.total();
+        state.held.set(state.held.bytes() + size.own);
+        match call.role {
+            Role::Renewal => state.unsent.push_front((call, result)),
+            _ => state.unsent.push_back((call, result)),
+        }
+        self.attention.notify_one();
     }
 
     fn send_at_once(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
@@ -212,19 +431,55 @@ impl<B: Backend> Calls<B> {
         }
     }
 
-    /// The next answers, encoded; nothing if none is ready.
-    fn next_answers(&self) -> Vec<u8> {
+    /// The next small answers, encoded. A large one is left to `large`, if that is free.
+    fn next_answers(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Vec<u8>>>) -> Vec<u8> {
         let mut out = Vec::new();
         while out.len() < OUTPUT_BYTES {
             let mut state = self.lock();
-            let Some((call, result)) = state.unsent.pop_front() else { break };
-            state.bytes -= call.bytes;
-            state.has_unsent_list &= !matches!(result, Ok(Response::Listed(_)));
+            let may_go = |(call, _): &mut (Call, _)| large.is_none() || !call.size.is_large();
+            let Some((call, result)) = state.unsent.pop_front_if(may_go) else { break };
+            state.bytes -= call.bytes + call.size.total();
+            state.unsent_bytes -= call.size.total();
+            let held = state.held.bytes() - call.size.own;
+            state.held.set(held);
             // Not under the lock, which the driver's thread takes too.
             drop(state);
-            rpc::put_response(call.id, result.as_ref(), &mut out);
+            if call.size.is_large() {
+                *large = Some(Box::pin(Arc::clone(self).encode_large(call, result)));
+            } else {
+                rpc::put_response(call.id, result.as_ref(), &mut out);
+            }
         }
         out
+    }
+
+    async fn encode_large(
+        self: Arc<Self>,
+        call: Call,
+        result: Result<Response, Failure>,
+    ) -> Vec<u8> {
+        let (Call { id, size, .. }, holder) = (call, self.output.holder());
+        let _held = (holder.hold(size.own), holder.reserve(size.shared).await);
+        let encode = move || {
+            let mut out = Vec::with_capacity(ANSWER_BYTES + size.shared);
+            rpc::put_response(id, result.as_ref(), &mut out);
+            out
+        };
+        // A few large values are only copied.
+        if size.own <= size::INLINE_ANSWER_BYTES_MAX {
+            return encode();
+        }
+        self.executor.turns.run(self.access.name(), encode).await
+    }
+
+    /// Runs a request that needs a task.
+    async fn finish(&self, Deferred { ticket, asked, deadline }: Deferred) {
+        let (executor, access) = (&self.executor, &self.access);
+        let result = match asked.request.facts().scan() {
+            Some(_) => executor.run_list(access, &asked, deadline, self.output.holder()).await,
+            None => executor.finish(access, *asked, deadline).await,
+        };
+        self.end(ticket, result);
     }
 
     /// Gives up the requests that the driver should have answered, and sets the next alarm.
@@ -247,21 +502,6 @@ impl<B: Backend> Calls<B> {
     }
 }
 
-/// The request in a frame, and its length.
-fn read(frame: Option<Frame>) -> Result<Option<(Framed, usize)>, Failure> {
-    let Some(Frame { kind, body }) = frame else { return Ok(None) };
-    if kind != FrameKind::Request {
-        return Err(corrupt(&format!("a client sent a frame of kind {kind:?}")));
-    }
-    let request = rpc::decode_framed(&body).map_err(|error| corrupt(&error))?;
-    Ok(Some((request, body.len())))
-}
-
-fn corrupt(reason: &dyn std::fmt::Display) -> Failure {
-    let message = format!("the stream of requests cannot be read any further: {reason}");
-    Failure::new(Code::Corrupt, message, "use a client of the same version as the node")
-}
-
 /// Serves a channel until its input ends and everything is answered.
 pub(super) async fn serve<B: Backend>(
     executor: Arc<Executor<B>>,
@@ -269,43 +509,40 @@ pub(super) async fn serve<B: Backend>(
     stdin: Stdin,
     output: Output,
 ) {
-    let (state, attention, mailbox) = (Mutex::default(), Notify::new(), Mailbox::own());
+    let state = Mutex::new(State { held: output.holder().hold(0), ..State::default() });
+    let (attention, mailbox) = (Notify::new(), Mailbox::own());
     let calls = Calls { executor, access, output: output.clone(), state, attention, mailbox };
     let calls = &Arc::new(calls);
-    let (taker, mut decoder) = (Arc::clone(calls), FrameDecoder::new());
-    stdin.divert(move |bytes| taker.take(&mut decoder, bytes));
-    let mut lists = FuturesUnordered::new();
+    let (taker, mut reader) = (Arc::clone(calls), Reader::new(output.holder()));
+    stdin.divert(move |bytes| taker.take(&mut reader, bytes));
+    let (mut lists, mut decoding, mut encoding) = (FuturesUnordered::new(), None, None);
     let mut gone = std::pin::pin!(calls.output.gone());
     let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
     loop {
         // Local reads are answered without a wait, and the driver may share this thread.
         tokio::task::coop::consume_budget().await;
+        decoding = decoding.or_else(|| calls.start_waiting());
         let has_ended = stdin.resume();
-        let answers = calls.next_answers();
+        let answers = calls.next_answers(&mut encoding);
         let has_sent = !answers.is_empty();
         if has_sent && send(&output, answers.into()).await.is_err() {
             return;
         }
-        let (scans, failure, is_idle, alarm) = {
-            let mut state = calls.lock();
+        let (failure, is_idle, alarm) = {
+            let state = &mut *calls.lock();
             // From now on the last answer must wake this task.
             state.is_held |= has_ended;
-            (
-                std::mem::take(&mut state.lists),
-                state.corrupt.clone(),
-                state.in_flight() + state.polls == 0,
-                state.alarm,
-            )
+            let may_begin = LISTS_MAX.saturating_sub(lists.len()).min(state.lists.len());
+            let begun = state.lists.drain(..may_begin).chain(state.others.drain(..));
+            lists.extend(begun.map(|deferred| calls.finish(deferred)));
+            let is_idle = state.in_flight() + state.polls == 0 && !state.has_line();
+            (state.corrupt.clone(), is_idle && encoding.is_none(), state.alarm)
         };
         if let Some(failure) = failure {
             return exec::fail(output, &failure, Format::Table).await;
         } else if has_ended && is_idle {
             return finish(output, 0).await;
         }
-        lists.extend(scans.into_iter().map(|(ticket, asked, deadline)| async move {
-            calls.end(ticket, calls.executor.finish(&calls.access, *asked, deadline).await);
-        }));
-        let may_list = !lists.is_empty() && !calls.lock().has_unsent_list;
         if let Some(alarm) = alarm.filter(|alarm| timer.deadline().into_std() != *alarm) {
             timer.as_mut().reset(alarm.into());
         }
@@ -315,7 +552,14 @@ pub(super) async fn serve<B: Backend>(
             biased;
             () = &mut gone => return finish(output, Code::Interrupted.exit()).await,
             () = &mut timer, if alarm.is_some() => calls.end_overdue(timer.deadline().into_std()),
-            Some(()) = lists.next(), if may_list => {}
+            Some(()) = OptionFuture::from(decoding.as_mut()) => decoding = None,
+            Some(answer) = OptionFuture::from(encoding.as_mut()) => {
+                encoding = None;
+                if send(&output, answer.into()).await.is_err() {
+                    return;
+                }
+            }
+            Some(()) = lists.next(), if !lists.is_empty() => {}
             () = calls.attention.notified() => {}
             () = stdin.changed() => {}
             () = std::future::ready(()), if has_sent => {}

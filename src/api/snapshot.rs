@@ -6,6 +6,7 @@
 use super::access::Access;
 use super::backend::{Backend, Reads};
 use super::execute::{Executor, failure, in_time};
+use super::load::places::{Place, Places};
 use super::{send, status};
 use crate::node::observe::status::NodeStatus;
 use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_ENDED};
@@ -14,9 +15,8 @@ use crate::transport::server::session::{Gone, Output};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::verb::{Consistency, SnapshotVerb};
-use std::sync::Arc;
 use std::time::{Instant, SystemTime};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 /// How many clients get a copy at once. Each copy keeps rows in memory that were changed since it
 /// was begun; `disk::old_views` bounds that.
@@ -37,9 +37,9 @@ pub(super) fn not_local() -> Failure {
     Failure::usage(message, "type it without ssh, or redirect: ssh NODE paxos snapshot save > FILE")
 }
 
-/// Permits for copies.
-pub(super) fn turns() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(COPIES_MAX))
+/// Places for copies.
+pub(super) fn places() -> Places {
+    Places::new(COPIES_MAX)
 }
 
 /// Answers what is no stream.
@@ -79,21 +79,30 @@ pub(super) async fn save<B: Backend>(
         Ok(begun) => begun,
         Err(failure) => return Ok(Err(failure)),
     };
+    let lost = turn.lost.clone();
     let (parts, mut made) = mpsc::channel(PARTS_WAITING);
     // Making a part takes a millisecond, and freeing what the copy kept in memory much longer.
     let making = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
         while let Some(part) = stream.with(Iterator::next) {
             if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
-                return true;
+                return (true, turn);
             }
         }
-        false
+        (false, turn)
     });
-    while let Some(part) = made.recv().await {
-        send(output, part).await?;
-    }
-    if making.await.unwrap_or(false) {
+    let sending = async move {
+        while let Some(part) = made.recv().await {
+            send(output, part).await?;
+        }
+        Ok(())
+    };
+    let Some(sent) = lost.run_until_cancelled(sending).await else {
+        let message = "the copy is incomplete: you had all copies, and another user wants one";
+        let hint = "delete the incomplete file, and save again later or at another node";
+        return Ok(Err(Failure::new(Code::Busy, message, hint)));
+    };
+    sent?;
+    if making.await.is_ok_and(|(is_whole, _turn)| is_whole) {
         return Ok(Ok(()));
     }
     let hint = "delete the incomplete file, and save again over a faster connection";
@@ -105,9 +114,9 @@ async fn begin<B: Backend>(
     access: &Access,
     consistency: Consistency,
     deadline: Instant,
-) -> Result<(OldView<SnapshotStream>, OwnedSemaphorePermit), Failure> {
+) -> Result<(OldView<SnapshotStream>, Place), Failure> {
     access.back_up()?;
-    let turn = executor.copies().try_acquire_owned().map_err(|_| {
+    let turn = executor.copies.take(access.name(), deadline).await.ok_or_else(|| {
         let message = format!("{COPIES_MAX} clients copy the store of this node already");
         Failure::new(Code::Busy, message, "try again later, or ask another node")
     })?;

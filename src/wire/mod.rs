@@ -25,6 +25,7 @@ pub mod log;
 mod mirrors;
 pub mod peer;
 pub mod rpc;
+pub(crate) mod rpc_size;
 pub mod show;
 pub mod words;
 

@@ -31,6 +31,9 @@ const LEASE_KEYS_MAX: usize = 8;
 /// Contenders of one lock that are read to find their order.
 const CONTENDERS_MAX: usize = 4096;
 
+/// Keys that are read for all locks together. Their names may nest, so that each reads the same.
+const CONTENDERS_IN_ALL_MAX: usize = 16 * CONTENDERS_MAX;
+
 fn overdue() -> RequestError {
     RequestError::NoQuorum("the node did not answer in time".to_owned())
 }
@@ -118,18 +121,24 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
             });
         }
     }
-    let all = names.iter().flat_map(|name| contenders(store, access, name));
+    let mut read = 0;
+    let all = names.iter().map_while(|name| {
+        (read < CONTENDERS_IN_ALL_MAX).then(|| contenders(store, access, name, &mut read))
+    });
+    let all = all.flatten();
     let mut contenders: Vec<Contender> = all.take(ROWS_MAX + 1).collect();
     let lease_count = store.leases().count;
-    let more = contenders.len().max(leases.len()) > ROWS_MAX || left == 0;
+    let more =
+        contenders.len().max(leases.len()) > ROWS_MAX || left == 0 || read >= CONTENDERS_IN_ALL_MAX;
     contenders.truncate(ROWS_MAX);
     leases.truncate(ROWS_MAX);
     Locks { contenders, leases, lease_count, more }
 }
 
-/// In the order in which they get the lock.
-fn contenders(store: &StoreView, access: &Access, name: &[u8]) -> Vec<Contender> {
+/// In the order in which they get the lock. Adds the keys that it reads to `read`.
+fn contenders(store: &StoreView, access: &Access, name: &[u8], read: &mut usize) -> Vec<Contender> {
     let mut keys = store.list(&lock_prefix(name), None, CONTENDERS_MAX);
+    *read += keys.len();
     keys.sort_by_key(|(_, stored)| stored.create_revision);
     let readable = keys.iter().enumerate().filter(|(_, (key, _))| access.may_read(key));
     let contenders = readable.filter_map(|(place, (key, stored))| {

@@ -11,6 +11,7 @@ mod samples;
 use super::access::Access;
 use super::backend::Backend;
 use super::execute::Executor;
+use super::load::places::Places;
 use super::{complain, send};
 use crate::top::report::{Event, Report};
 use crate::top::{self, Input, Screen, Source};
@@ -22,13 +23,13 @@ use crate::wire::words::top::{Tab, TopQuery};
 use bytes::Bytes;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use samples::Samples;
 
 /// Views that a node draws at once. Each draws a frame in every second.
-const VIEWS_MAX: u32 = 64;
+const VIEWS_MAX: usize = 64;
 
 /// How long a stopping node gives its views to restore their terminals.
 const CLOSE_LIMIT: Duration = Duration::from_millis(100);
@@ -39,7 +40,7 @@ const LIST_LIMIT: Duration = Duration::from_secs(1);
 /// The open views of a node.
 #[derive(Debug)]
 pub(super) struct Views {
-    places: Semaphore,
+    places: Places,
     /// Held during the one search for locks.
     scan: Arc<Mutex<()>>,
     stopping: CancellationToken,
@@ -48,7 +49,7 @@ pub(super) struct Views {
 impl Default for Views {
     fn default() -> Views {
         Views {
-            places: Semaphore::new(VIEWS_MAX as usize),
+            places: Places::new(VIEWS_MAX),
             scan: Arc::default(),
             stopping: CancellationToken::new(),
         }
@@ -58,7 +59,7 @@ impl Default for Views {
 impl Views {
     /// Ends them, and waits while their last bytes leave.
     pub(super) async fn close(&self) {
-        let are_open = self.places.available_permits() < VIEWS_MAX as usize;
+        let are_open = !self.places.is_unused();
         self.stopping.cancel();
         if are_open {
             tokio::time::sleep(CLOSE_LIMIT).await;
@@ -69,6 +70,11 @@ impl Views {
 fn stopping() -> Failure {
     let hint = "connect to another node; paxos-ctl top changes nodes by itself";
     Failure::new(Code::NoQuorum, "this node is stopping", hint)
+}
+
+fn displaced() -> Failure {
+    let message = "you have more than half of this node's views, and another user wants one";
+    Failure::new(Code::Busy, message, "close some, or connect to another node")
 }
 
 /// This node, as one client may see it.
@@ -124,6 +130,8 @@ struct Remote<'a> {
     stdin: Stdin,
     output: &'a Output,
     stopping: &'a CancellationToken,
+    /// Another user needs this view's place.
+    lost: &'a CancellationToken,
 }
 
 impl Screen for Remote<'_> {
@@ -136,13 +144,19 @@ impl Screen for Remote<'_> {
             biased;
             () = self.output.gone() => Input::End(Ok(Code::Interrupted.exit())),
             () = self.stopping.cancelled() => Input::End(Err(stopping())),
+            () = self.lost.cancelled() => Input::End(Err(displaced())),
             Ok(()) = self.pty.size.changed() => Input::Resized,
             keys = self.stdin.next() => keys.map_or(Input::End(Ok(0)), Input::Keys),
         }
     }
 
     async fn write(&mut self, bytes: Bytes) -> bool {
-        send(self.output, bytes).await.is_ok()
+        // A view that lost its place still restores its terminal, if its client reads.
+        tokio::select! {
+            biased;
+            sent = send(self.output, bytes) => sent.is_ok(),
+            () = self.lost.cancelled() => false,
+        }
     }
 
     async fn draw<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
@@ -157,7 +171,7 @@ const BACKGROUND_LIMIT: Duration = Duration::from_secs(60);
 /// if that thread cannot be started, or has not done the work in time.
 async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     static QUEUE: LazyLock<mpsc::Sender<Box<dyn FnOnce() + Send>>> = LazyLock::new(|| {
-        let (queue, mut waiting) = mpsc::channel::<Box<dyn FnOnce() + Send>>(VIEWS_MAX as usize);
+        let (queue, mut waiting) = mpsc::channel::<Box<dyn FnOnce() + Send>>(VIEWS_MAX);
         let _else_the_queue_closes =
             std::thread::Builder::new().name("top".into()).spawn(move || {
                 // On Linux a thread has a priority of its own; see setpriority(2).
@@ -190,14 +204,16 @@ pub(super) async fn serve<B: Backend>(
         let _gone = send(output, top::json(&node, query).await?.into()).await;
         return Ok(0);
     }
-    let _place = views.places.try_acquire().map_err(|_| {
+    let place = views.places.take(access.name(), Instant::now() + LIST_LIMIT).await;
+    let place = place.ok_or_else(|| {
         let message = format!("{VIEWS_MAX} views are open at this node");
         Failure::new(Code::Busy, message, "close one, or connect to another node")
     })?;
     let query = TopQuery { no_color: query.no_color || output.wants_no_color(), ..query.clone() };
     if let Some(pty) = pty.clone().filter(|pty| top::can_show(&pty.term)) {
         stdin.set_raw();
-        let mut screen = Remote { pty, stdin, output, stopping: &views.stopping };
+        let mut screen =
+            Remote { pty, stdin, output, stopping: &views.stopping, lost: &place.lost };
         return top::show(&node, query, &mut screen).await;
     }
     let _gone = send(output, top::one_frame(&node, query).await?.into()).await;

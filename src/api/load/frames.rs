@@ -1,0 +1,57 @@
+//! The frames of a program before they are decoded: their memory, and which way they take.
+
+use super::size::INLINE_REQUEST_BYTES_MAX;
+use crate::store::request::Effect;
+use crate::transport::holdings::{Held, Holder};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
+use crate::wire::rpc::{self, Framed};
+use crate::wire::rpc_size;
+use bytes::Bytes;
+
+/// A renewal's frame is shorter.
+const RENEWAL_BYTES_MAX: usize = 64;
+
+/// Cuts the input into the bodies of requests.
+pub(in crate::api) struct Reader {
+    decoder: FrameDecoder,
+    /// The memory of the frame that is not complete yet.
+    held: Held,
+}
+
+impl Reader {
+    pub(in crate::api) fn new(holder: &Holder) -> Reader {
+        Reader { decoder: FrameDecoder::new(), held: holder.hold(0) }
+    }
+
+    pub(in crate::api) fn next(&mut self, input: &mut &[u8]) -> Result<Option<Bytes>, Failure> {
+        let before = input.len();
+        let Some(Frame { kind, body }) = self.decoder.next(input).map_err(|it| corrupt(&it))?
+        else {
+            self.held.set(self.held.bytes() + before);
+            return Ok(None);
+        };
+        self.held.set(0);
+        if kind != FrameKind::Request {
+            return Err(corrupt(&format!("a client sent a frame of kind {kind:?}")));
+        }
+        Ok(Some(body))
+    }
+}
+
+/// Whether it is decoded on another thread.
+pub(in crate::api) fn is_large(body: &[u8]) -> bool {
+    body.len() > INLINE_REQUEST_BYTES_MAX && rpc_size::may_have_parts(body)
+}
+
+pub(in crate::api) fn is_renewal(body: &Bytes) -> bool {
+    let renews = |framed: Framed| matches!(framed.asked.request.facts().effect, Effect::Renew(_));
+    body.len() <= RENEWAL_BYTES_MAX
+        && rpc_size::may_have_parts(body)
+        && rpc::decode_framed(body).is_ok_and(renews)
+}
+
+pub(in crate::api) fn corrupt(reason: &dyn std::fmt::Display) -> Failure {
+    let message = format!("the stream of requests cannot be read any further: {reason}");
+    Failure::new(Code::Corrupt, message, "use a client of the same version as the node")
+}

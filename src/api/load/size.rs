@@ -1,0 +1,88 @@
+//! About how much memory a request or an answer takes, which is also a measure of its work.
+
+use crate::store::request::{Request, Response};
+use crate::store::txn::OpResult;
+use crate::wire::show::answer::{Answer, Page};
+use crate::wire::show::shown::Shown;
+
+/// Memory of one part of a request, or one key of an answer, beside its bytes.
+pub(in crate::api) const ITEM_BYTES: usize = 192;
+
+/// A longer request is parsed on another thread; this takes up to a millisecond.
+pub(in crate::api) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// An answer that takes more waits for memory, and is encoded on another thread.
+pub(in crate::api) const INLINE_ANSWER_BYTES_MAX: usize = 256 << 10;
+
+/// What a report about the node counts as, such as its status.
+const REPORT_BYTES: usize = 16 << 10;
+
+/// The memory that an answer keeps until it is encoded.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::api) struct Size {
+    /// Keys and values. They are the store's own memory unless they are replaced meanwhile.
+    pub(in crate::api) shared: usize,
+    /// The rest.
+    pub(in crate::api) own: usize,
+}
+
+impl Size {
+    pub(in crate::api) fn total(self) -> usize {
+        self.shared + self.own
+    }
+
+    pub(in crate::api) fn is_large(self) -> bool {
+        self.total() > INLINE_ANSWER_BYTES_MAX
+    }
+
+    pub(in crate::api) fn of(response: &Response) -> Size {
+        let items = match response {
+            Response::Listed(page) => page.items.len(),
+            Response::Txn(result) => result.results.as_deref().map_or(0, items_of),
+            Response::Events(page) => page.events.len(),
+            Response::Lease(lease) => lease.keys.len(),
+            Response::Leases { leases, .. } => leases.len(),
+            _ => 0,
+        };
+        Size { shared: response.bytes(), own: items * ITEM_BYTES }
+    }
+
+    pub(in crate::api) fn of_shown(shown: &Shown) -> Size {
+        let own = |own| Size { shared: 0, own };
+        match shown {
+            Shown::Answer(Answer::Written { .. }) | Shown::Short(..) => Size::default(),
+            Shown::Answer(Answer::Value { record, .. }) => {
+                Size { shared: record.value.as_ref().map_or(0, |value| value.len()), own: 0 }
+            }
+            Shown::Answer(Answer::Listed(Page { items, .. })) => {
+                let keys = items.iter().map(|item| item.key.len());
+                let values = items.iter().flat_map(|item| &item.value).map(|value| value.len());
+                Size { shared: keys.chain(values).sum(), own: items.len() * ITEM_BYTES }
+            }
+            Shown::Answer(Answer::Text { text, .. }) => own(text.len()),
+            Shown::Answer(Answer::Lines(lines)) => own(lines.iter().map(String::len).sum()),
+            Shown::Answer(Answer::Events(events)) => own(events.len() * ITEM_BYTES),
+            Shown::Answer(_) | Shown::Status(..) => own(REPORT_BYTES),
+            Shown::Response(both) => Size::of(&both.1),
+        }
+    }
+}
+
+fn items_of(results: &[OpResult]) -> usize {
+    let of = |result: &OpResult| match result {
+        OpResult::Put { .. } => 0,
+        OpResult::Delete { previous, .. } => previous.len(),
+        OpResult::Get(found) => found.items.len(),
+        OpResult::Txn { results, .. } => items_of(results),
+    };
+    results.len() + results.iter().map(of).sum::<usize>()
+}
+
+/// Memory of a decoded transaction beside its keys and values; 0 for other requests.
+pub(in crate::api) fn of_parts(request: &Request) -> usize {
+    let mut parts = 0;
+    if matches!(request, Request::Txn { .. }) {
+        request.parts(&mut |_| parts += 1);
+    }
+    parts * ITEM_BYTES
+}

@@ -1,0 +1,272 @@
+//! Channels under load, at a node that answers only when a test tells it to.
+
+use crate::api::Api;
+use crate::api::backend::{Backend, Reads};
+use crate::node::observe::recorder::Recalled;
+use crate::node::observe::status::NodeStatus;
+use crate::node::observe::trace::Traced;
+use crate::node::runtime::handle::{SnapshotStream, Stored};
+use crate::node::state::event::{Answered, Reply, RequestError};
+use crate::paxos::ballot::NodeId;
+use crate::paxos::members::change::MemberChange;
+use crate::store::KeyValue;
+use crate::store::command::{Operation, Outcome};
+use crate::store::range::LeaseId;
+use crate::store::request::{At, Consistency, Request, Response, Scan};
+use crate::store::txn::{Op, Txn};
+use crate::telemetry::metrics::Metrics;
+use crate::transport::RPC_SUBSYSTEM;
+use crate::transport::pki::identity::Principal;
+use crate::transport::pki::keyring::SignedBundle;
+use crate::transport::server::Sessions;
+use crate::transport::server::session::{Attachment, ExecRequest, ExecSession, OutputEvent};
+use crate::wire::failure::Failure;
+use crate::wire::frame::FrameDecoder;
+use crate::wire::peer::member_call::MembersChanged;
+use crate::wire::peer::store_call::Found;
+use crate::wire::rpc;
+use crate::wire::show::answer::Record;
+use bytes::Bytes;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+const VALUE_BYTES: usize = 512 << 10;
+
+type Read = Box<dyn FnOnce(Stored) + Send>;
+
+#[derive(Clone, Default)]
+struct Node {
+    /// All requests but those of one key, in the order in which they came.
+    requests: Arc<Mutex<Vec<(Request, Reply<Answered>)>>>,
+    reads: Arc<Mutex<Vec<Read>>>,
+}
+
+/// Endless keys of four bytes.
+struct ShortKeys;
+
+impl Reads for ShortKeys {
+    async fn get(&self, _: &Bytes) -> Result<Option<Record>, RequestError> {
+        Ok(None)
+    }
+
+    async fn list(
+        &self,
+        _: &Bytes,
+        _: Option<&Bytes>,
+        limit: usize,
+        _: bool,
+    ) -> Result<Found, RequestError> {
+        let records = vec![Record::new("abcd".into(), stored(Bytes::new())); limit];
+        Ok(Found { revision: 1, records, ended: false })
+    }
+}
+
+fn stored(value: Bytes) -> KeyValue {
+    KeyValue { value, create_revision: 100_000, mod_revision: 100_000, version: 1 }
+}
+
+impl Backend for Node {
+    type View = ShortKeys;
+
+    fn start_request(
+        &self,
+        _: &Arc<str>,
+        request: (Request, Option<String>),
+        _: Instant,
+        reply: Reply<Answered>,
+    ) {
+        self.requests.lock().unwrap().push((request.0, reply));
+    }
+
+    fn start_read(
+        &self,
+        _: Bytes,
+        _: Consistency,
+        _: Instant,
+        reply: impl FnOnce(Stored) + Send + 'static,
+    ) {
+        self.reads.lock().unwrap().push(Box::new(reply));
+    }
+
+    async fn view(&self, _: Consistency, _: Instant) -> Result<ShortKeys, RequestError> {
+        Ok(ShortKeys)
+    }
+
+    async fn write(
+        &self,
+        _: &str,
+        _: Operation,
+        _: Option<String>,
+        _: Instant,
+    ) -> Result<Outcome, RequestError> {
+        unreachable!()
+    }
+
+    async fn take_snapshot(
+        &self,
+        _: Consistency,
+        _: Instant,
+    ) -> Result<Option<SnapshotStream>, RequestError> {
+        unreachable!()
+    }
+
+    fn status(&self) -> Arc<NodeStatus> {
+        unreachable!()
+    }
+
+    async fn transfer(&self, _: Option<NodeId>, _: Instant) -> Result<NodeId, RequestError> {
+        unreachable!()
+    }
+
+    async fn change_members(
+        &self,
+        _: MemberChange,
+        _: Instant,
+    ) -> Result<Result<MembersChanged, Failure>, RequestError> {
+        unreachable!()
+    }
+
+    async fn recall(&self, _: u64) -> Result<Recalled, RequestError> {
+        unreachable!()
+    }
+
+    async fn trace(&self, _: u64, _: Instant) -> Result<Traced, RequestError> {
+        unreachable!()
+    }
+
+    fn metrics(&self) -> String {
+        unreachable!()
+    }
+
+    fn bundle(&self) -> Option<Arc<SignedBundle>> {
+        None
+    }
+}
+
+impl Node {
+    async fn open(&self, command: &str) -> Attachment {
+        let metrics = Arc::new(Metrics::new("local", "node1"));
+        let (source, request) = (([127, 0, 0, 1], 0).into(), ExecRequest::Exec(command.into()));
+        let (session, far) = ExecSession::detached(Principal::Local, source, request);
+        Api::new(self.clone(), metrics, "/nonexistent/paxos.log".into()).start(session);
+        settle().await;
+        far
+    }
+
+    /// Gives each read that waits a value of its own, as if the key were replaced after each.
+    fn answer_reads(&self) -> Vec<Weak<[u8]>> {
+        let reads = std::mem::take(&mut *self.reads.lock().unwrap());
+        let answer = |reply: Read| {
+            let value: Arc<[u8]> = vec![b'v'; VALUE_BYTES].into();
+            reply(Ok(Some(stored(Bytes::from_owner(Arc::clone(&value))))));
+            Arc::downgrade(&value)
+        };
+        reads.into_iter().map(answer).collect()
+    }
+
+    /// All output, while reads are answered.
+    async fn output(&self, far: &mut Attachment) -> Vec<u8> {
+        let mut out = Vec::new();
+        far.end();
+        loop {
+            self.answer_reads();
+            match tokio::time::timeout(Duration::from_millis(1), far.next()).await {
+                Ok(Some(OutputEvent::Stdout(bytes))) => out.extend_from_slice(&bytes),
+                Ok(other) => break assert_eq!(other, Some(OutputEvent::Exit(0))),
+                Err(_nothing_yet) => {}
+            }
+        }
+        out
+    }
+}
+
+/// Lets the tasks of this thread run until they wait.
+async fn settle() {
+    for _ in 0..200 {
+        tokio::task::yield_now().await;
+    }
+}
+
+fn frames(requests: impl IntoIterator<Item = Request>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (id, request) in (0..).zip(requests) {
+        rpc::put_request(id, Duration::from_secs(3600), &request.into(), &mut out);
+    }
+    out
+}
+
+fn answers(mut bytes: &[u8]) -> Vec<Response> {
+    let mut decoder = FrameDecoder::new();
+    let frames = std::iter::from_fn(|| decoder.next(&mut bytes).unwrap());
+    frames.map(|frame| rpc::decode_response(&frame.body).unwrap().1.unwrap()).collect()
+}
+
+fn put(value: &[u8]) -> Request {
+    Request::txn(Txn::of(vec![Op::put("k", value)]))
+}
+
+#[tokio::test]
+async fn a_renewal_passes_the_requests_that_wait_in_a_full_channel() {
+    let node = Node::default();
+    let far = node.open(RPC_SUBSYSTEM).await;
+    let renewal = Request::RenewLease(LeaseId(i64::MAX));
+    far.push(&frames((0..2000).map(|_| put(b"")).chain([renewal.clone()]))).await;
+    settle().await;
+    let requests = node.requests.lock().unwrap();
+    assert_eq!((requests.len(), &requests.last().unwrap().0), (1025, &renewal));
+}
+
+#[tokio::test]
+async fn a_large_frame_is_not_decoded_where_it_arrives_and_keeps_its_place() {
+    let node = Node::default();
+    let far = node.open(RPC_SUBSYSTEM).await;
+    let sent = [put(&vec![0; 100_000]), put(b"small")];
+    far.push(&frames(sent.clone())).await;
+    assert!(node.requests.lock().unwrap().is_empty());
+    while node.requests.lock().unwrap().len() < 2 {
+        tokio::task::yield_now().await;
+    }
+    assert!(node.requests.lock().unwrap().iter().map(|(request, _)| request).eq(&sent));
+}
+
+/// Sends 100 reads, and takes their answers only after all have come. Returns the output.
+async fn read_late(command: &str, input: &[u8]) -> Vec<u8> {
+    let node = Node::default();
+    let mut far = node.open(command).await;
+    far.push(input).await;
+    settle().await;
+    let values = node.answer_reads();
+    settle().await;
+    let kept = values.iter().filter(|value| value.strong_count() > 0).count();
+    assert_eq!(values.len(), 100);
+    assert!(kept * VALUE_BYTES <= 9 << 20, "{kept} values are kept");
+    node.output(&mut far).await
+}
+
+#[tokio::test]
+async fn unread_answers_to_frames_keep_few_values_and_all_arrive() {
+    let consistency = Consistency::Linearizable;
+    let get = Request::Get { key: "k".into(), consistency, at: At::Newest };
+    let out = read_late(RPC_SUBSYSTEM, &frames(vec![get; 100])).await;
+    assert!(answers(&out).iter().map(Response::bytes).eq([VALUE_BYTES; 100]));
+}
+
+#[tokio::test]
+async fn unread_answers_of_a_batch_keep_few_values_and_all_arrive_in_order() {
+    let out = read_late("paxos batch --window 100", "get k\n".repeat(100).as_bytes()).await;
+    let lines: Vec<&str> = std::str::from_utf8(&out).unwrap().lines().collect();
+    assert_eq!(lines.len(), 100);
+    for (number, line) in (1..).zip(lines) {
+        assert!(line.starts_with(&format!("{{\"id\":{number},")) && line.len() > VALUE_BYTES);
+    }
+}
+
+#[tokio::test]
+async fn a_page_of_short_keys_fits_into_a_frame() {
+    let node = Node::default();
+    let mut far = node.open(RPC_SUBSYSTEM).await;
+    far.push(&frames([Request::List(Scan::default())])).await;
+    let answers = answers(&node.output(&mut far).await);
+    let [Response::Listed(page)] = &answers[..] else { panic!("no list") };
+    assert_eq!((page.items.len(), page.more), (128 * 1024, true));
+}

@@ -1,0 +1,138 @@
+//! Refuses a frame with more parts than any legal request has, before they are built. A frame can
+//! hold millions of them, which would take thirty times its size.
+
+use super::failure::{Code, Failure};
+use super::rpc::ANY_REQUEST;
+use super::{NESTING_MAX, rpc};
+use crate::store::request::TXN_BYTES_MAX;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use std::fmt;
+
+/// Each part of a request counts at least 16 bytes towards its limit.
+const PARTS_MAX: usize = TXN_BYTES_MAX / 16;
+
+/// Lists and maps of a request. A read in a transaction has most: six.
+const CONTAINERS_MAX: usize = 6 * PARTS_MAX;
+
+/// Goes through MessagePack and keeps nothing.
+#[derive(Default)]
+struct Counter {
+    containers: usize,
+    /// The first number, which is the request's id.
+    id: Option<u64>,
+}
+
+impl Counter {
+    fn add<E: Error>(&mut self, containers: usize) -> Result<(), E> {
+        self.containers += containers;
+        if self.containers > CONTAINERS_MAX { Err(E::custom("too many parts")) } else { Ok(()) }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Counter {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+        from.deserialize_any(self)
+    }
+}
+
+macro_rules! ignore {
+    ($($visit:ident($($kind:ty)?)),*) => {$(
+        fn $visit<E>(self $(, _: $kind)?) -> Result<(), E> {
+            Ok(())
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for &mut Counter {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a part of a request")
+    }
+
+    ignore!(visit_unit(), visit_bool(bool), visit_i64(i64), visit_str(&str), visit_bytes(&[u8]));
+
+    fn visit_u64<E>(self, number: u64) -> Result<(), E> {
+        self.id.get_or_insert(number);
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        let (before, length) = (self.containers, list.size_hint().unwrap_or(0));
+        self.add(1)?;
+        while list.next_element_seed(&mut *self)?.is_some() {}
+        // A long list of numbers is a value; one of anything else has too many parts.
+        let is_too_long = length > PARTS_MAX && self.containers > before + 1;
+        self.add(if is_too_long { CONTAINERS_MAX } else { 0 })
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        self.add(1)?;
+        while map.next_key_seed(&mut *self)?.is_some() {
+            map.next_value_seed(&mut *self)?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a request's body has the layout that may hold many parts. Others are not copied.
+pub(crate) fn may_have_parts(body: &[u8]) -> bool {
+    body.get(1) == Some(&ANY_REQUEST)
+}
+
+/// The id of a request that has too many parts, and its refusal.
+///
+/// # Errors
+/// If the body is no MessagePack that a request could be.
+pub(crate) fn refusal(body: &[u8]) -> Result<Option<(u64, Failure)>, super::DecodeError> {
+    let mut reader = rmp_serde::Deserializer::from_read_ref(body.get(2..).unwrap_or_default());
+    reader.set_max_depth(NESTING_MAX);
+    let mut counter = Counter::default();
+    match ((&mut counter).deserialize(&mut reader), counter.id) {
+        (Ok(()), _) => Ok(None),
+        (Err(_), Some(id)) if counter.containers > CONTAINERS_MAX => {
+            let message = format!("the request has more than {PARTS_MAX} parts");
+            Ok(Some((id, Failure::new(Code::TooLarge, message, "split it into several"))))
+        }
+        (Err(error), _) => {
+            Err(super::DecodeError::Malformed { what: rpc::REQUEST, why: error.to_string() })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::range::{KeyRange, RangeRead};
+    use crate::store::request::Request;
+    use crate::store::txn::{Op, Txn};
+    use crate::wire::client_request::ClientRequest;
+    use std::time::Duration;
+
+    fn body(asked: &ClientRequest) -> Vec<u8> {
+        let mut out = Vec::new();
+        rpc::encode_framed(7, Duration::ZERO, asked, &mut out);
+        out
+    }
+
+    fn nested(count: usize, inner: &[Op]) -> Vec<Op> {
+        vec![Op::Txn(Txn::of(inner.to_vec())); count]
+    }
+
+    #[test]
+    fn the_largest_legal_transaction_passes_and_one_with_far_more_parts_does_not() {
+        let none = KeyRange::Between("".into(), "".into());
+        let reads = nested(49, &nested(40, &vec![Op::Get(RangeRead::new(none)); 39]));
+        let otherwise = reads[..14].to_vec();
+        let legal: ClientRequest = Request::txn(Txn { otherwise, ..Txn::of(reads) }).into();
+        assert!(legal.check().is_ok() && legal.request.bytes() > TXN_BYTES_MAX - 50_000);
+        assert_eq!(refusal(&body(&legal)), Ok(None));
+        for operations in [nested(400, &nested(400, &[])), vec![Op::delete("k"); PARTS_MAX + 1]] {
+            let refused = refusal(&body(&Request::txn(Txn::of(operations)).into()));
+            let (id, failure) = refused.unwrap().unwrap();
+            assert_eq!((id, failure.code), (7, Code::TooLarge));
+        }
+    }
+}

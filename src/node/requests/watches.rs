@@ -448,7 +448,7 @@ mod tests {
     use crate::paxos::ballot::ClusterTime;
     use crate::store::command::{Command, Condition, Operation, SessionId};
     use crate::store::machine::Contents;
-    use crate::store::proposal::{Action, Proposal};
+    use crate::store::operation;
     use crate::store::range::KeyRange;
     use crate::store::request::Request;
     use crate::store::txn::{Op, Txn};
@@ -561,21 +561,21 @@ mod tests {
 
         fn apply(&mut self, contents: &Contents) {
             let Rig { store, watches, .. } = &mut self.rig;
-            store.apply_contents(store.applied().next(), ClusterTime(0), contents, |_, _| ());
+            store.apply_slot(store.applied().next(), ClusterTime(0), contents);
             watches.follow(store);
         }
 
         fn write(&mut self, request: Request) {
             let sequence = self.rig.store.applied().next().0;
-            let command = Command {
+            let command = operation::Command {
                 session: SessionId(1),
                 sequence,
                 acknowledged_below: sequence,
                 principal: String::new(),
                 request_id: None,
-                operation: Operation::CloseSession,
+                user: None,
+                operation: operation::Operation::Request(request),
             };
-            let command = Proposal { action: Action::Request(request), ..command.into() };
             self.apply(&Contents { command: Some(command), ..Contents::default() });
         }
 

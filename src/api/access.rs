@@ -1,20 +1,29 @@
 //! The client's identity, and what it may do. Checked before anything is proposed, read or shown.
 
-use crate::store::leases::LeaseInfo;
-use crate::store::range::{KeyRange, LeaseId};
+use crate::node::state::caller::Caller;
+use crate::store::range::KeyRange;
 use crate::store::request::{Part, Request};
 use crate::transport::pki::identity::Principal;
 use crate::transport::pki::rights::Rights;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::escape::printable;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A client and its rights.
+/// A client and its rights. When the last clone is dropped, the client counts as gone.
 #[derive(Debug, Clone)]
 pub struct Access {
     name: Arc<str>,
     grant: Grant,
+    presence: Arc<Presence>,
+}
+
+#[derive(Debug)]
+struct Presence(Caller);
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        self.0.leave();
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -30,15 +39,18 @@ enum Grant {
 impl Access {
     /// The rights of the client at the other end.
     pub fn of(principal: &Principal) -> Access {
-        match principal {
-            Principal::Local => Access { name: "local".into(), grant: Grant::Everything },
-            Principal::Node { id } => {
-                Access { name: format!("node:{}", id.0).into(), grant: Grant::Nothing }
-            }
-            Principal::Person { name, rights, .. } => {
-                Access { name: name.as_str().into(), grant: Grant::Rights(rights.clone()) }
-            }
-        }
+        let (name, grant) = match principal {
+            Principal::Local => ("local".to_owned(), Grant::Everything),
+            Principal::Node { id } => (format!("node:{}", id.0), Grant::Nothing),
+            Principal::Person { name, rights, .. } => (name.clone(), Grant::Rights(rights.clone())),
+        };
+        let writable = match &grant {
+            Grant::Everything => None,
+            Grant::Rights(rights) => rights.writable(),
+            Grant::Nothing => Some(Vec::new()),
+        };
+        let caller = Caller::new(&name, writable.as_deref());
+        Access { name: Arc::clone(caller.user()), grant, presence: Arc::new(Presence(caller)) }
     }
 
     /// The name under which changes are proposed; sessions and request ids belong to it.
@@ -46,12 +58,12 @@ impl Access {
         &self.name
     }
 
-    pub(super) fn shared_name(&self) -> &Arc<str> {
-        &self.name
+    pub(super) fn caller(&self) -> &Caller {
+        &self.presence.0
     }
 
-    /// Refuses a request unless the client has the right to all that it may touch. That to the
-    /// keys of a lease is checked later, by [`Access::use_lease`].
+    /// Refuses a request unless the client has the right to all that it may touch. The right to
+    /// a lease depends on its keys, so the store judges that.
     pub(super) fn allow(&self, request: &Request) -> Result<(), Failure> {
         if self.may(Rights::admin) {
             return Ok(());
@@ -109,35 +121,9 @@ impl Access {
         Err(self.refuse(format!("{} may not {what}", self.name), hint))
     }
 
-    /// Whether the client's right to the request, or to its answer, depends on the keys of a lease.
-    pub(super) fn depends_on_leases(&self, request: &Request) -> bool {
-        request.facts().cluster_version > 1
-            && (matches!(request, Request::ShowLease { keys: true, .. })
-                || !self.leases_to_check(request).is_empty())
-    }
-
-    /// The leases that the request renews, revokes or attaches keys to, unless the client may write
-    /// every key anyway.
-    pub(super) fn leases_to_check(&self, request: &Request) -> BTreeSet<LeaseId> {
-        let mut leases = BTreeSet::new();
-        if !self.may(|rights| rights.may_write_all(KeyRange::Prefix(b""))) {
-            request.parts(&mut |part| {
-                if let Part::UsesLease(id) = part {
-                    leases.insert(id);
-                }
-            });
-        }
-        leases
-    }
-
-    /// Refuses a lease with keys that the client may not write, without naming them.
-    pub(super) fn use_lease(&self, lease: &LeaseInfo) -> Result<(), Failure> {
-        if !lease.more_keys && lease.keys.iter().all(|key| self.may(|r| r.may_write(key))) {
-            return Ok(());
-        }
-        let why = if lease.more_keys { "too many keys to check" } else { "keys of others" };
-        let message = format!("{} may not use the lease {}: it has {why}", self.name, lease.id);
-        Err(self.refuse(message, "use a certificate that may write all of its keys".to_owned()))
+    /// Whether keys that the client may not read must be taken out of the answer.
+    pub(super) fn filters_answer(&self, request: &Request) -> bool {
+        matches!(request, Request::ShowLease { keys: true, .. })
     }
 
     fn denied_range(&self, right: &str, keys: KeyRange<&[u8]>) -> Failure {

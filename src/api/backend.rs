@@ -8,7 +8,8 @@ use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, ViewOrigin};
 use crate::node::state::applied::StoreView;
-use crate::node::state::event::{Answered, Reply, RequestError};
+use crate::node::state::caller::Caller;
+use crate::node::state::event::{Answered, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
@@ -17,6 +18,7 @@ use crate::store::command::{Operation, Outcome};
 use crate::store::request::Request;
 use crate::store::{operation, outcome};
 use crate::transport::pki::keyring::SignedBundle;
+use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
@@ -51,29 +53,30 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Begins a client's write, and calls `reply` once. A node needs no task for it.
     fn start_write(
         &self,
-        principal: &Arc<str>,
+        caller: &Caller,
         request: Request,
         request_id: Option<String>,
         deadline: Instant,
-        reply: Reply<outcome::Outcome>,
+        reply: impl FnOnce(Result<outcome::Outcome, RequestError>) + Send + 'static,
     ) {
         let Some(operation) = Operation::of(operation::Operation::Request(request.clone())) else {
             return reply(Err(RequestError::newer_than_adapter()));
         };
-        let (node, principal) = (self.clone(), Arc::clone(principal));
+        let (node, principal) = (self.clone(), Arc::clone(caller.user()));
         tokio::spawn(async move {
             let outcome = node.write(&principal, operation, request_id, deadline).await;
             reply(outcome.map(|outcome| outcome.read(Some(&request))));
         });
     }
 
-    /// Begins any other request, with its request id, and calls `reply` once.
+    /// Begins any other request, and calls `reply` once.
     fn start_request(
         &self,
-        _principal: &Arc<str>,
-        _request: (Request, Option<String>),
+        _caller: &Caller,
+        _request: Request,
+        _request_id: Option<String>,
         _deadline: Instant,
-        reply: Reply<Answered>,
+        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
     ) {
         reply(Err(RequestError::newer_than_adapter()));
     }
@@ -81,6 +84,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Begins to read one key, and calls `reply` once. A node needs no task for it.
     fn start_read(
         &self,
+        _caller: &Caller,
         key: Bytes,
         consistency: Consistency,
         deadline: Instant,
@@ -173,33 +177,47 @@ impl Backend for NodeHandle {
 
     fn start_write(
         &self,
-        principal: &Arc<str>,
+        caller: &Caller,
         request: Request,
         request_id: Option<String>,
         deadline: Instant,
-        reply: Reply<outcome::Outcome>,
+        reply: impl FnOnce(Result<outcome::Outcome, RequestError>) + Send + 'static,
     ) {
-        NodeHandle::start_write(self, principal, request, request_id, deadline, reply);
+        NodeHandle::start_write(
+            self,
+            caller,
+            ClientRequest { request, request_id },
+            deadline,
+            reply,
+        );
     }
 
     fn start_request(
         &self,
-        principal: &Arc<str>,
-        request: (Request, Option<String>),
+        caller: &Caller,
+        request: Request,
+        request_id: Option<String>,
         deadline: Instant,
-        reply: Reply<Answered>,
+        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
     ) {
-        NodeHandle::start_request(self, principal, request, deadline, reply);
+        NodeHandle::start_request(
+            self,
+            caller,
+            ClientRequest { request, request_id },
+            deadline,
+            reply,
+        );
     }
 
     fn start_read(
         &self,
+        caller: &Caller,
         key: Bytes,
         consistency: Consistency,
         deadline: Instant,
         reply: impl FnOnce(Stored) + Send + 'static,
     ) {
-        NodeHandle::start_read(self, key, consistency, deadline, reply);
+        NodeHandle::start_read(self, caller, key, consistency, deadline, reply);
     }
 
     fn write(

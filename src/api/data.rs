@@ -8,9 +8,9 @@ use super::list;
 use super::refusals::{Subject, refused};
 use crate::node::state::event::RequestError;
 use crate::store::outcome::Outcome;
-use crate::store::request::{Effect, Request, Response};
+use crate::store::request::{Effect, Response};
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::failure::Failure;
 use crate::wire::show::answer::not_found;
 use crate::wire::words::data;
 use std::time::Instant;
@@ -32,7 +32,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) -> Option<Box<ClientRequest>> {
-        if asked.request.facts().scan().is_some() || access.depends_on_leases(&asked.request) {
+        if asked.request.facts().scan().is_some() || access.filters_answer(&asked.request) {
             return Some(Box::new(asked));
         }
         self.hand_on(access, asked, deadline, done);
@@ -46,11 +46,11 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) {
-        let (node, client, subject) = (self.backend(), access.shared_name(), Subject::of(&request));
+        let (node, client, subject) = (self.backend(), access.caller(), Subject::of(&request));
         let facts = request.facts();
         match facts.effect {
             Effect::Write { respond: Some(respond) } => {
-                let reply = Box::new(move |outcome| {
+                let reply = move |outcome| {
                     done(match outcome {
                         Ok(Outcome::Written { revision } | Outcome::Deleted { revision }) => {
                             Ok(respond(revision))
@@ -58,11 +58,11 @@ impl<B: Backend> Executor<B> {
                         Ok(outcome) => Err(refused(outcome, &subject)),
                         Err(error) => Err(failure(error, "write")),
                     });
-                });
+                };
                 node.start_write(client, request, request_id, deadline, reply);
             }
             Effect::Read(consistency) => {
-                node.start_read(facts.key.clone(), consistency, deadline, move |stored| {
+                node.start_read(client, facts.key.clone(), consistency, deadline, move |stored| {
                     done(match stored {
                         Ok(Some(stored)) => Ok(Response::Value(stored)),
                         Ok(None) => Err(not_found(&subject.key)),
@@ -77,15 +77,15 @@ impl<B: Backend> Executor<B> {
             | Effect::Renew(_) => {
                 let is_query = matches!(facts.effect, Effect::Query(_));
                 let what = if is_query && subject.is_about_keys() { "read" } else { "write" };
-                let reply = Box::new(move |answered| {
+                let reply = move |answered| {
                     done(match answered {
                         Ok(Ok(Response::Missing)) => Err(not_found(&subject.key)),
                         Ok(Ok(response)) => Ok(response),
                         Ok(Err(outcome)) => Err(refused(outcome, &subject)),
                         Err(error) => Err(failure(error, what)),
                     });
-                });
-                node.start_request(client, (request, request_id), deadline, reply);
+                };
+                node.start_request(client, request, request_id, deadline, reply);
             }
         }
     }
@@ -100,16 +100,6 @@ impl<B: Backend> Executor<B> {
         if let Some(scan) = asked.request.facts().scan() {
             let listing = list::open(self, access, scan.clone(), deadline).await?;
             return listing.collect().await.map(Response::Listed);
-        }
-        for id in access.leases_to_check(&asked.request) {
-            let shown = Request::ShowLease { id, keys: true };
-            match self.wait_for(access, shown.into(), deadline).await {
-                Ok(Response::Lease(lease)) => access.use_lease(&lease)?,
-                // The branch that names it may not be taken.
-                Err(failure) if failure.code == Code::NotFound => {}
-                Err(failure) => return Err(failure),
-                Ok(_) => return Err(crate::wire::rpc::mismatch()),
-            }
         }
         let mut response = self.wait_for(access, asked, deadline).await?;
         if let Response::Lease(lease) = &mut response {
@@ -139,7 +129,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<Response, Failure> {
         self.admit(access, &asked)?;
-        if asked.request.facts().scan().is_some() || access.depends_on_leases(&asked.request) {
+        if asked.request.facts().scan().is_some() || access.filters_answer(&asked.request) {
             return Box::pin(self.finish(access, asked, deadline)).await;
         }
         self.wait_for(access, asked, deadline).await

@@ -1,9 +1,10 @@
 //! What a client is told when the store refuses its request.
 
 use crate::store::command::VALUE_BYTES_MAX;
+use crate::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
 use crate::store::history::HISTORY_VERSION;
 use crate::store::outcome::Outcome;
-use crate::store::outcome::Refusal;
+use crate::store::outcome::{Budget, Refusal};
 use crate::store::range::LeaseId;
 use crate::store::request::{Kind, Part, Request};
 use crate::wire::failure::{Code, Failure, NO_LEASE, NewCode};
@@ -76,6 +77,16 @@ impl Subject {
                 Failure::new(Code::NotFound, message, "give both")
             }
             Refusal::NoSession => session_over(),
+            Refusal::OverBudget(budget) => over_budget(budget),
+            Refusal::ForeignLease(id) => Failure::new(
+                Code::Denied,
+                format!(
+                    "this user may not use the lease {id}: it has keys of others, or has none and \
+                     was granted to another user"
+                ),
+                "use a lease of your own (paxos lease grant 30s), or a certificate that may write \
+                 all that its holder may",
+            ),
             Refusal::Version(version) if self.has_large_value && self.kind != Kind::Txn => {
                 let message = format!(
                     "the value has more than {VALUE_BYTES_MAX} bytes, the limit of cluster version \
@@ -95,6 +106,30 @@ impl Subject {
 }
 
 const RAISE: &str = "raise the version: paxos-ctl upgrade INVENTORY --raise";
+
+fn over_budget(budget: Budget) -> Failure {
+    let (what, hint) = match budget {
+        Budget::ComparedRows => (
+            format!(
+                "compares more than {COMPARED_ROWS_MAX} keys, each counted once for every compare \
+                 that covers it"
+            ),
+            "use fewer compares of ranges, or narrower ones",
+        ),
+        Budget::ComparedBytes => (
+            format!(
+                "compares more than {COMPARED_BYTES_MAX} bytes: each value in a compare counts \
+                 once for every key in its range"
+            ),
+            "compare revisions instead of values, or use narrower ranges",
+        ),
+        Budget::KeptBytes => (
+            format!("puts keys again whose values have more than {KEPT_BYTES_MAX} bytes"),
+            "split it into several",
+        ),
+    };
+    Failure::new(Code::TooLarge, format!("the transaction {what}; nothing was written"), hint)
+}
 
 fn session_over() -> Failure {
     let message = "the session under which the write was made is over; nothing was written";

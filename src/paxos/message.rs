@@ -29,6 +29,11 @@ pub trait Value: Clone + Eq + Hash + Debug {
         None
     }
 
+    /// Whether it goes ahead of the commands that wait at the leader. Each node has only a few.
+    fn is_urgent(&self) -> bool {
+        false
+    }
+
     /// Takes from the command for how many ticks its client still waits, if it says so. That is no
     /// part of what is proposed.
     fn take_ticks_left(&mut self) -> Option<u64> {

@@ -335,5 +335,19 @@ mod switch {
         OneHolderTooMany = "one-holder-too-many",
         /// A holder believes in its lease for longer than its time.
         HolderTrustsTooLong = "holder-trusts-too-long",
+        /// A transaction may compare and keep any number of keys.
+        BudgetIgnored = "budget-ignored",
+        /// The thread that serves peers applies a slot of any size.
+        LargeSlotBlocks = "large-slot-blocks",
+        /// A leader stamps entries while it applies a large slot, so leases run on.
+        StampsDuringPause = "stamps-during-pause",
+        /// The window of writes counts bytes, and not work.
+        WindowIgnoresWork = "window-ignores-work",
+        /// A store lets its history grow beyond the limit in the log.
+        HistoryUnbounded = "history-unbounded",
+        /// Any client may use a lease without keys.
+        EmptyLeaseIsAnybodys = "empty-lease-is-anybodys",
+        /// A renewal of a lease with many keys is refused.
+        LargeLeaseNotRenewed = "large-lease-not-renewed",
     }
 }

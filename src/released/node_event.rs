@@ -7,6 +7,7 @@ use crate::disk::{Log, ReadBack};
 use crate::node::driver::Driver;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::inbox::Inbox;
+use crate::node::state::caller::Caller;
 use crate::node::state::event as new;
 use crate::node::state::settings::Timeouts;
 use crate::node::state::world::{Peers, World};
@@ -109,9 +110,9 @@ impl From<Event> for new::Event {
     fn from(event: Event) -> Self {
         match event {
             Event::Write(Write { principal, operation, request_id, deadline, reply }) => {
-                let (principal, operation) = (principal.into(), operation.into());
+                let (caller, operation) = (Caller::named(&principal), operation.into());
                 let reply: Reply<_> = Box::new(move |outcome| reply(outcome.map(Outcome::from)));
-                Self::Write(new::Write { principal, operation, request_id, deadline, reply })
+                Self::Write(new::Write { caller, operation, request_id, deadline, reply })
             }
             Event::Peer(first, second) => Self::Peer(first, second),
             Event::RollbackCheck(first, second) => Self::RollbackCheck(first, second),
@@ -152,7 +153,7 @@ impl Event {
                 let reply: Reply<_> = Box::new(move |taken| reply(taken.map(view)));
                 Self::TakeSnapshot(TakeSnapshot { reply })
             }
-            new::Event::Ask(_) | new::Event::HistoryLimit(_) => {
+            new::Event::Ask(_) | new::Event::HistoryLimit(_) | new::Event::Resume => {
                 event.refuse(RequestError::newer_than_adapter);
                 return None;
             }
@@ -189,7 +190,7 @@ impl Event {
 
 impl Write {
     fn of(write: new::Write) -> Option<Write> {
-        let new::Write { principal, operation, request_id, deadline, reply } = write;
+        let new::Write { caller, operation, request_id, deadline, reply } = write;
         let request = operation.request().cloned();
         let Some(operation) = Operation::of(operation) else {
             reply(Err(RequestError::newer_than_adapter()));
@@ -197,7 +198,7 @@ impl Write {
         };
         let read = move |outcome: Outcome| outcome.read(request.as_ref());
         let reply: Reply<_> = Box::new(move |outcome| reply(outcome.map(read)));
-        Some(Write { principal: principal.to_string(), operation, request_id, deadline, reply })
+        Some(Write { principal: caller.user().to_string(), operation, request_id, deadline, reply })
     }
 }
 

@@ -229,7 +229,7 @@ impl From<Command> for operation::Command {
             sequence: command.sequence,
             acknowledged_below: command.acknowledged_below,
             principal: command.principal,
-            user: None,
+            requester: None,
             request_id: command.request_id,
             operation: command.operation.into(),
         }

@@ -5,14 +5,17 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use super::engine::{ReadEngine, Space};
-use super::history::{HISTORY_VERSION, KeyChange};
-use super::leases;
-use super::leases::LeaseInfo;
+use super::cost::{BUDGET_VERSION, Meter, check_budgets, work_of_row};
+use super::engine::ReadEngine;
+use super::history::{HISTORY_VERSION, KeyChange, check_revision};
+use super::leases::scope::Requester;
+use super::leases::{self, LeaseInfo, holders};
 use super::outcome::{Refusal, TxnOutcome};
-use super::past::{NO_BOUNDS, Past};
+use super::past::Past;
 use super::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead};
 use super::request::{At, Page, Part, Record, Request, Response, Scan};
+use super::sessions;
+use super::txn::compares::Path;
 use super::txn::{Op, OpResult, Txn, TxnResult};
 use super::view::{KeyValue, View};
 
@@ -26,76 +29,107 @@ const LEASES_LISTED_MAX: usize = 100_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
     pub(crate) request: Request,
-    /// Its outcome, if it is a write that was applied.
-    pub(crate) applied: Option<TxnOutcome>,
+    pub(crate) purpose: Purpose,
+    pub(crate) requester: Requester,
+}
+
+/// What is wanted of the request in a question.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Its response: it is a read, a watch or a renewal.
+    Respond,
+    /// Its results: it is a write that was applied.
+    Results(TxnOutcome),
+    /// Whether it may go through the log. The id is the one that the store would keep.
+    Check { request_id: Option<String> },
+}
+
+/// What a store says to a question.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Answer {
+    /// The response.
+    Response(Response),
+    /// Why there is none.
+    Refused(Refusal),
+    /// The request that was checked may go through the log.
+    Passed {
+        /// The store's.
+        cluster_version: u16,
+    },
+}
+
+impl From<Result<Response, Refusal>> for Answer {
+    fn from(result: Result<Response, Refusal>) -> Answer {
+        result.map_or_else(Answer::Refused, Answer::Response)
+    }
 }
 
 impl Question {
-    /// The revision that the store must have reached before it answers.
-    pub(crate) fn revision_needed(&self) -> u64 {
-        let mut needed = self.applied.map_or(0, |outcome| outcome.revision);
+    fn applied(&self) -> Option<TxnOutcome> {
+        if let Purpose::Results(outcome) = self.purpose { Some(outcome) } else { None }
+    }
+
+    /// The lowest and the highest revision that it names, if it names any.
+    pub(crate) fn revisions(&self) -> Option<(u64, u64)> {
+        let mut both = self.applied().map(|outcome| (outcome.revision, outcome.revision));
         self.request.parts(&mut |part| {
-            if let Part::Revision(revision) = part {
-                needed = needed.max(revision);
+            if let Part::Revision(named) = part {
+                let (lowest, highest) = both.unwrap_or((named, named));
+                both = Some((lowest.min(named), highest.max(named)));
             }
         });
-        needed
+        both
     }
 }
 
 impl<S: ReadEngine> View<S> {
-    /// About how many keys and changes the answer looks at.
-    pub(crate) fn effort(&self, question: &Question) -> u64 {
-        if let Request::ShowLease { id, keys } = question.request {
-            return if keys { leases::key_count(self.rows(), id) } else { 0 };
-        }
-        let mut oldest = question.applied.map(|outcome| outcome.revision);
-        let (mut ranges, mut keys) = (0, 0);
-        question.request.parts(&mut |part| match part {
-            Part::Revision(revision) => oldest = Some(oldest.map_or(revision, |o| o.min(revision))),
-            Part::Reads(KeyRange::Key(_)) => ranges += 1,
-            Part::Reads(range) => {
-                let [start, end] = [Some(range.start().to_vec()), range.end()];
-                let before = |key: Vec<u8>| self.rows().count_before(Space::Keys, &key);
-                ranges += 1;
-                keys += end.map_or(self.count(), before).saturating_sub(start.map_or(0, before));
+    /// None if the meter stopped the work.
+    pub(crate) fn answer(&self, question: &Question, meter: &Meter<'_>) -> Option<Answer> {
+        let answer = match &question.purpose {
+            _ if !meter.allows(1 + question.request.part_count()) => return None,
+            _ if self.cluster_version() < HISTORY_VERSION => {
+                Answer::Refused(Refusal::Version(self.cluster_version()))
             }
-            Part::ReadsLeases => keys += self.leases().count,
-            Part::Writes(_)
-            | Part::Adds(..)
-            | Part::Compares(_)
-            | Part::After(_)
-            | Part::Grants(_)
-            | Part::UsesLease(_)
-            | Part::Compacts
-            | Part::Imports => {}
-        });
-        let history = self.history();
-        let later = oldest.map_or(0, |oldest| history.len() - history.index_of(oldest));
-        keys + later as u64 * ranges.max(1)
+            Purpose::Check { request_id } => {
+                let passed = |()| Answer::Passed { cluster_version: self.cluster_version() };
+                self.check(question, request_id.as_deref()).map_or_else(Answer::Refused, passed)
+            }
+            Purpose::Respond | Purpose::Results(_) => self.respond(question, meter).into(),
+        };
+        (!meter.has_stopped()).then_some(answer)
     }
 
-    /// Answers a read, or a write that was applied.
-    pub(crate) fn answer(&self, question: &Question) -> Result<Response, Refusal> {
-        if self.cluster_version() < HISTORY_VERSION {
-            return Err(Refusal::Version(self.cluster_version()));
+    /// Below cluster version 5, refuses what a store would refuse from then on. A repetition gets
+    /// its first outcome instead.
+    fn check(&self, question: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
+        let is_repetition = request_id.is_some_and(|id| sessions::was_used(self.rows(), id));
+        if self.cluster_version() >= BUDGET_VERSION || is_repetition {
+            return Ok(());
         }
-        let outcome = question.applied;
+        holders::check_leases(self.rows(), &question.request, &question.requester)?;
+        let Request::Txn { txn, .. } = &question.request else { return Ok(()) };
+        check_budgets(txn, self.rows())
+    }
+
+    fn respond(&self, question: &Question, meter: &Meter<'_>) -> Result<Response, Refusal> {
+        let outcome = question.applied();
         match &question.request {
             Request::Get { key, at, .. } => {
                 let read = RangeRead::new(KeyRange::Key(key.clone()));
-                let (_, mut found) = self.read_at(read, *at)?;
+                let (_, mut found) = self.read_at(read, *at, meter)?;
                 let value = |item| Response::Value(KeyValue::from(Record::of(item, true)));
                 Ok(found.items.pop().map_or(Response::Missing, value))
             }
-            Request::List(scan) => self.list_page(scan),
-            Request::Txn { txn, .. } => self.txn(txn, outcome).map(Response::Txn),
+            Request::List(scan) => self.list_page(scan, meter),
+            Request::Txn { txn, .. } => self.txn(txn, outcome, meter).map(Response::Txn),
             Request::DeleteRange(_) => Ok(self.deleted(outcome)),
             Request::ShowLease { id, keys } => {
                 let mut info =
                     leases::info(self.rows(), *id, self.time()).ok_or(Refusal::NoLease)?;
                 let mut room = ANSWER_BYTES_MAX;
-                for key in leases::keys(self.rows(), *id).take_while(|_| *keys) {
+                let all = keys.then(|| leases::keys(self.rows(), *id)).into_iter().flatten();
+                for key in all.take_while(|key| meter.allows(work_of_row(key.len()))) {
                     info.more_keys = room == 0;
                     if info.more_keys {
                         break;
@@ -106,7 +140,9 @@ impl<S: ReadEngine> View<S> {
                 Ok(Response::Lease(info))
             }
             Request::ListLeases => {
-                let all = leases::all(self.rows()).take(LEASES_LISTED_MAX);
+                let all = leases::all(self.rows())
+                    .take(LEASES_LISTED_MAX)
+                    .take_while(|_| meter.allows(1));
                 let all = all.filter_map(|id| self.lease(id));
                 Ok(Response::Leases { leases: all.collect(), count: self.leases().count })
             }
@@ -139,27 +175,29 @@ impl<S: ReadEngine> View<S> {
     /// The next keys under a prefix, as many as fit into an answer, at any cluster version.
     pub(crate) fn page(&self, prefix: &[u8], after: Option<bytes::Bytes>) -> Items {
         let (read, mut room) = (RangeRead::new(KeyRange::prefix(prefix)), ANSWER_BYTES_MAX);
-        Past::at(self, self.revision()).read(&RangeRead { after, ..read }, &mut room)
+        Past::at(self, self.revision(), &Meter::endless())
+            .read(&RangeRead { after, ..read }, &mut room)
     }
 
     fn check_revision(&self, revision: u64) -> Result<(), Refusal> {
         check_revision(revision, self.history().oldest(), self.revision())
     }
 
-    fn read_at(&self, read: RangeRead, at: At) -> Result<(u64, Items), Refusal> {
+    fn read_at(&self, read: RangeRead, at: At, meter: &Meter<'_>) -> Result<(u64, Items), Refusal> {
         let revision = match at {
             At::Newest | At::AtLeast(_) => self.revision(),
             At::Revision(revision) => revision,
         };
         self.check_revision(revision)?;
         let mut room = ANSWER_BYTES_MAX;
-        Ok((revision, Past::at(self, revision).read(&read, &mut room)))
+        Ok((revision, Past::at(self, revision, meter).read(&read, &mut room)))
     }
 
-    fn list_page(&self, scan: &Scan) -> Result<Response, Refusal> {
+    fn list_page(&self, scan: &Scan, meter: &Meter<'_>) -> Result<Response, Refusal> {
         let (after, limit, detail) = (scan.after.clone(), scan.limit, scan.detail);
         let all = RangeRead::new(KeyRange::Prefix(scan.prefix.clone()));
-        let (revision, found) = self.read_at(RangeRead { after, limit, detail, ..all }, scan.at)?;
+        let (revision, found) =
+            self.read_at(RangeRead { after, limit, detail, ..all }, scan.at, meter)?;
         if detail == Detail::Count {
             return Ok(Response::Counted { count: found.count, revision });
         }
@@ -179,32 +217,29 @@ impl<S: ReadEngine> View<S> {
         Response::Deleted { count, revision }
     }
 
-    fn txn(&self, txn: &Txn, outcome: Option<TxnOutcome>) -> Result<TxnResult, Refusal> {
+    fn txn(
+        &self,
+        txn: &Txn,
+        outcome: Option<TxnOutcome>,
+        meter: &Meter<'_>,
+    ) -> Result<TxnResult, Refusal> {
         let Some(TxnOutcome { revision, succeeded, wrote }) = outcome else {
-            let (succeeded, results) = Replay::new(self, self.revision(), false).run(txn)?;
+            check_budgets(txn, self.rows())?;
+            let (succeeded, results) = Replay::new(self, self.revision(), false, meter).run(txn)?;
             return Ok(TxnResult { succeeded, revision: self.revision(), results: Some(results) });
         };
         let before = revision.saturating_sub(wrote.into());
         let is_kept = before + 1 >= self.history().first() && revision <= self.revision();
-        let replayed = is_kept.then(|| Replay::new(self, before, wrote).run(txn).ok()).flatten();
+        let replayed =
+            is_kept.then(|| Replay::new(self, before, wrote, meter).run(txn).ok()).flatten();
         Ok(TxnResult { succeeded, revision, results: replayed.map(|(_, results)| results) })
-    }
-}
-
-/// Whether a store with these bounds can be read at the revision.
-pub(super) fn check_revision(revision: u64, oldest: u64, newest: u64) -> Result<(), Refusal> {
-    if revision < oldest {
-        Err(Refusal::Compacted { oldest })
-    } else if revision > newest {
-        Err(Refusal::Future { newest })
-    } else {
-        Ok(())
     }
 }
 
 /// Goes through a transaction again, without changing anything.
 struct Replay<'a, S> {
     view: &'a View<S>,
+    meter: &'a Meter<'a>,
     before: Past<'a, S>,
     now: Past<'a, S>,
     room: usize,
@@ -213,17 +248,21 @@ struct Replay<'a, S> {
 }
 
 impl<'a, S: ReadEngine> Replay<'a, S> {
-    fn new(view: &'a View<S>, revision: u64, wrote: bool) -> Replay<'a, S> {
-        let [before, now] = [revision; 2].map(|revision| Past::at(view, revision));
-        Replay { view, before, now, room: ANSWER_BYTES_MAX, wrote }
+    fn new(view: &'a View<S>, revision: u64, wrote: bool, meter: &'a Meter<'a>) -> Replay<'a, S> {
+        let [before, now] = [revision; 2].map(|revision| Past::at(view, revision, meter));
+        Replay { view, meter, before, now, room: ANSWER_BYTES_MAX, wrote }
     }
 
     fn run(&mut self, txn: &Txn) -> Result<(bool, Vec<OpResult>), Refusal> {
-        let succeeded = txn.compares.iter().all(|compare| {
-            compare.holds_of(self.before.items(&RangeRead::new(compare.keys.clone()), NO_BOUNDS))
-        });
-        let results = txn.branch(succeeded).iter().map(|operation| self.result(operation));
-        Ok((succeeded, results.collect::<Result<_, _>>()?))
+        let ranges = txn.all_compares().into_iter().map(|compare| &compare.keys);
+        let path = txn.judge(&self.before.within(ranges), self.meter);
+        Ok((path.succeeded, self.results(txn, &path)?))
+    }
+
+    fn results(&mut self, txn: &Txn, path: &Path) -> Result<Vec<OpResult>, Refusal> {
+        let (operations, paths) = (txn.branch(path.succeeded).iter(), &mut path.nested.iter());
+        let meter = self.meter;
+        operations.take_while(|_| meter.allows(1)).map(|it| self.result(it, paths)).collect()
     }
 
     /// The row that a change replaced, if there is room for it.
@@ -233,7 +272,11 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
         Some(item)
     }
 
-    fn result(&mut self, operation: &Op) -> Result<OpResult, Refusal> {
+    fn result<'p>(
+        &mut self,
+        operation: &Op,
+        paths: &mut impl Iterator<Item = &'p Path>,
+    ) -> Result<OpResult, Refusal> {
         Ok(match operation {
             Op::Put { key, previous, .. } => {
                 let change = self.now.step(|change| *change.key == **key).filter(|_| *previous);
@@ -254,12 +297,12 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
                 None => self.now.read(read, &mut self.room),
                 Some(revision) => {
                     self.view.check_revision(revision)?;
-                    Past::at(self.view, revision).read(read, &mut self.room)
+                    Past::at(self.view, revision, self.meter).read(read, &mut self.room)
                 }
             }),
             Op::Txn(nested) => {
-                let (succeeded, results) = self.run(nested)?;
-                OpResult::Txn { succeeded, results }
+                let path = paths.next().expect("each nested transaction has a path");
+                OpResult::Txn { succeeded: path.succeeded, results: self.results(nested, path)? }
             }
         })
     }

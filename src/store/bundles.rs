@@ -39,7 +39,7 @@ pub fn place_to_drop(mut kept: impl Iterator<Item = Bytes>) -> usize {
 }
 
 /// Bundles that are in no row, the oldest first, each with the slot that published it.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct EarlyBundles(VecDeque<(Slot, Bytes)>);
 
 impl EarlyBundles {

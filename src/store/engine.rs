@@ -112,6 +112,18 @@ pub trait ReadEngine {
     fn count_before(&self, space: Space, key: &[u8]) -> u64 {
         self.range(space, Bound::Unbounded).take_while(|(row, _)| **row < *key).count() as u64
     }
+
+    /// How many rows there are from `start` up to `end`, or to the last one.
+    fn count_between(&self, space: Space, start: &[u8], end: Option<&[u8]>) -> u64 {
+        let keys = self.keys(space, Bound::Included(start));
+        keys.take_while(|key| end.is_none_or(|end| **key < *end)).count() as u64
+    }
+
+    /// Shows `visit` the rows from `from` on, in order, until it answers false. Cheaper than
+    /// [`ReadEngine::range`], for nothing keeps a row that `visit` does not.
+    fn scan(&self, space: Space, from: Bound<&[u8]>, mut visit: impl FnMut(&[u8], &Row) -> bool) {
+        self.range(space, from).all(|(key, row)| visit(&key, &Row::from(&*row)));
+    }
 }
 
 /// Holds the store's data.

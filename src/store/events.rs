@@ -1,7 +1,7 @@
 //! What a watch asks for and gets: the changes of some keys, from a place in the history on.
 
 use super::engine::Row;
-use super::history::{History, KeyChange};
+use super::history::{CHUNKS_FREED_MAX, History, KeyChange};
 use super::outcome::Refusal;
 use super::range::{Item, KeyRange};
 use super::rows::decode_item;
@@ -223,7 +223,7 @@ impl History {
     /// Frees some changes of a clone that is not read any more. False if none is left.
     pub(crate) fn free_some(&mut self) -> bool {
         self.compact(u64::MAX - 1, u64::MAX - 1);
-        self.free();
+        self.free(CHUNKS_FREED_MAX);
         self.has_garbage()
     }
 }

@@ -5,6 +5,7 @@
 //! begins with the first change under cluster version 4. See `docs/decisions/0023-history.md`.
 
 use super::engine::{ReadEngine, Row, Space};
+use super::outcome::Refusal;
 use super::rows::has_layout;
 use crate::paxos::ballot::ClusterTime;
 use bytes::BufMut;
@@ -22,7 +23,25 @@ const CHUNK_CHANGES: usize = 128;
 const CHANGE_OVERHEAD: u64 = 128;
 
 /// Pieces that one step frees: less than a millisecond of work.
-const CHUNKS_FREED_MAX: usize = 32;
+pub(super) const CHUNKS_FREED_MAX: usize = 32;
+
+/// After so much new history, twice as much of the compacted one is freed. So it never piles up,
+/// not even while a node replays its log and has no ticks.
+const FREED_AFTER_BYTES: u64 = 64 << 10;
+
+/// A compaction for memory frees one part in so many of the limit.
+pub(crate) const FREED_PART: u64 = 8;
+
+/// Whether a store with these bounds can be read at the revision.
+pub(super) fn check_revision(revision: u64, oldest: u64, newest: u64) -> Result<(), Refusal> {
+    if revision < oldest {
+        Err(Refusal::Compacted { oldest })
+    } else if revision > newest {
+        Err(Refusal::Future { newest })
+    } else {
+        Ok(())
+    }
+}
 
 /// One change of one key.
 #[derive(Debug, Clone, Default)]
@@ -56,6 +75,8 @@ pub(crate) struct History {
     /// Changes in `chunks`.
     length: usize,
     bytes_taken_in: u64,
+    /// Memory of the changes that were added since compacted ones were freed for them.
+    unpaid: u64,
     /// The oldest revision that can be read.
     oldest: u64,
     /// The first revision whose changes are kept: `oldest`, or the next.
@@ -71,6 +92,7 @@ impl History {
             freed: 0,
             length: 0,
             bytes_taken_in: 0,
+            unpaid: 0,
             oldest: revision,
             first: revision.saturating_add(1),
         }
@@ -134,8 +156,6 @@ impl History {
 
     pub(super) fn push(&mut self, mut change: KeyChange) {
         if self.length.is_multiple_of(CHUNK_CHANGES) {
-            // A node that replays its log has no ticks.
-            self.free_chunks(2);
             Arc::make_mut(&mut self.chunks).push_back(Arc::new(Vec::with_capacity(CHUNK_CHANGES)));
         }
         let last = Arc::make_mut(&mut self.chunks).back_mut().expect("one was added");
@@ -145,8 +165,15 @@ impl History {
         }
         let taken_in = self.bytes_taken_in;
         self.bytes_taken_in += change.bytes();
+        self.unpaid += change.bytes() + CHANGE_OVERHEAD;
         self.length += 1;
         last.push((taken_in, change));
+        if self.unpaid >= FREED_AFTER_BYTES {
+            let goal = self.garbage().saturating_sub(2 * std::mem::take(&mut self.unpaid));
+            while self.garbage() > goal {
+                self.free(1);
+            }
+        }
     }
 
     /// Drops the changes before revision `first`, in a store at `revision`. Their memory is freed
@@ -157,14 +184,57 @@ impl History {
         self.compacted += self.index_of(self.first + u64::from(planted!(CompactsTooMuch)));
     }
 
+    /// The first revision to keep, if the changes take more than so much memory.
+    pub(crate) fn first_within(&self, bytes_max: u64) -> Option<u64> {
+        if self.memory_from(0) <= bytes_max {
+            return None;
+        }
+        let newest = self.index_of(self.get(self.len() - 1)?.revision);
+        let fits = self.memory_from(newest) <= bytes_max;
+        let goal = bytes_max - bytes_max / FREED_PART;
+        let over = self.partition(|index, _| self.memory_from(index) > goal);
+        // The newest revision stays if it fits at all.
+        let last_dropped = self.get(over.checked_sub(1)?)?.revision;
+        Some(last_dropped + u64::from(over <= newest || !fits))
+    }
+
+    /// A copy that keeps little alive of the changes before revision `first`, in a store at
+    /// `revision`.
+    pub(super) fn since(&self, first: u64, revision: u64) -> History {
+        let mut rest = self.clone();
+        rest.compact(first, revision);
+        let whole = rest.compacted / CHUNK_CHANGES;
+        if whole > 0 {
+            rest.chunks = Arc::new(self.chunks.range(whole..).cloned().collect());
+            rest.dropped_chunks(whole);
+        }
+        rest.free(0);
+        rest
+    }
+
+    /// Memory that compacted changes still hold.
+    pub(crate) fn garbage(&self) -> u64 {
+        let taken_in_before = |at: usize| {
+            let counted =
+                self.chunks.get(at / CHUNK_CHANGES).and_then(|it| it.get(at % CHUNK_CHANGES));
+            counted.map_or(self.bytes_taken_in, |(before, _)| *before)
+        };
+        let bytes = taken_in_before(self.compacted) - taken_in_before(self.freed);
+        bytes + (self.compacted - self.freed) as u64 * CHANGE_OVERHEAD
+    }
+
     /// Whether compacted changes still hold memory.
     pub(crate) fn has_garbage(&self) -> bool {
         self.freed < self.compacted
     }
 
-    /// Frees some of them.
-    pub(super) fn free(&mut self) {
-        self.free_chunks(CHUNKS_FREED_MAX);
+    /// Frees some of them: so many whole pieces, and the rest if that is less than one.
+    pub(super) fn free(&mut self, chunks_max: usize) {
+        let whole = (self.compacted / CHUNK_CHANGES).min(chunks_max);
+        if whole > 0 {
+            Arc::make_mut(&mut self.chunks).drain(..whole);
+            self.dropped_chunks(whole);
+        }
         if self.has_garbage() && self.compacted < CHUNK_CHANGES {
             let chunk = Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[0]);
             chunk[self.freed..self.compacted].fill(Counted::default());
@@ -172,14 +242,10 @@ impl History {
         }
     }
 
-    fn free_chunks(&mut self, most: usize) {
-        let whole = (self.compacted / CHUNK_CHANGES).min(most);
-        if whole > 0 {
-            Arc::make_mut(&mut self.chunks).drain(..whole);
-            self.compacted -= whole * CHUNK_CHANGES;
-            self.length -= whole * CHUNK_CHANGES;
-            self.freed = 0;
-        }
+    fn dropped_chunks(&mut self, count: usize) {
+        self.compacted -= count * CHUNK_CHANGES;
+        self.length -= count * CHUNK_CHANGES;
+        self.freed = 0;
     }
 
     /// Appends row `index` of a snapshot: the bounds, and then one for each change. False if there
@@ -278,6 +344,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn compacted_changes_are_freed_as_new_ones_come_without_any_tick() {
+        const LIMIT: u64 = 4 << 20;
+        let [small, large]: [Row; 2] = [30, 1 << 20].map(|bytes| vec![0; bytes].into());
+        let mut history = History::after(0);
+        for revision in 1..=30_200 {
+            if let Some(first) = history.first_within(LIMIT) {
+                history.compact(first, revision - 1);
+            }
+            let before = Some(Arc::clone(if revision <= 30_000 { &small } else { &large }));
+            history.push(KeyChange { revision, before, ..KeyChange::default() });
+            let held = Arc::strong_count(&small) as u64 * 158
+                + ((Arc::strong_count(&large) as u64 - 1) << 20);
+            assert!(held <= LIMIT + (2 << 20), "{held} bytes at revision {revision}");
+        }
+    }
+
+    #[test]
     fn a_compaction_holds_at_once_and_memory_follows() {
         let row: Row = Arc::from(&[0; 30][..]);
         let mut history = History::after(0);
@@ -292,7 +375,7 @@ mod tests {
         assert_eq!((view.len(), view.index_of(5_000)), (10_000, 4_999));
         drop(view);
         while history.has_garbage() {
-            history.free();
+            history.free(CHUNKS_FREED_MAX);
         }
         assert_eq!(Arc::strong_count(&row), 11);
         history.compact(10_001, 10_000);

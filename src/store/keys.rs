@@ -2,16 +2,19 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use super::answer::check_revision;
 use super::command::Condition;
+use super::cost::{BUDGET_VERSION, Meter, check_budgets};
 use super::digest::Digest;
 use super::engine::{Engine, ReadEngine, Space};
+use super::history::check_revision;
 use super::import::Imported;
+use super::leases::holders::check_leases;
 use super::outcome::Outcome;
 use super::outcome::{Refusal, TxnOutcome};
-use super::range::{Item, KeyRange, LeaseId};
+use super::range::{Item, LeaseId};
 use super::request::{Part, Request};
-use super::rows::{Revisions, decode_item, encode_key_value, split_key_value};
+use super::rows::{Revisions, encode_key_value, split_key_value};
+use super::txn::compares::Path;
 use super::txn::{Attach, Op, Txn};
 use super::writer::Writer;
 use bytes::Bytes;
@@ -66,6 +69,32 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
 
 impl<E: Engine> Writer<'_, E> {
     pub(super) fn write(&mut self, request: &Request) -> Outcome {
+        let outcome = self.admit(request).map_or_else(Outcome::from, |()| self.execute(request));
+        self.end_emptied_leases();
+        outcome
+    }
+
+    /// Ends the leases that a transaction names and that are due. From cluster version 5 on, then
+    /// refuses a request beyond a budget or the rights of its client.
+    fn admit(&mut self, request: &Request) -> Result<(), Refusal> {
+        let restricted = self.requester.filter(|client| client.scope.is_some());
+        if matches!(request, Request::Txn { .. }) || restricted.is_some() {
+            request.parts(&mut |part| {
+                if let Part::UsesLease(id) = part {
+                    self.lives(id);
+                }
+            });
+            self.read_work += request.part_count();
+        }
+        if self.meta.cluster_version < BUDGET_VERSION {
+            return Ok(());
+        }
+        restricted.map_or(Ok(()), |client| check_leases(self, request, client))?;
+        let Request::Txn { txn, .. } = request else { return Ok(()) };
+        check_budgets(txn, self)
+    }
+
+    fn execute(&mut self, request: &Request) -> Outcome {
         let written = |revision| Outcome::Written { revision };
         let outcome = match request {
             Request::Put { key, value, condition, lease } => {
@@ -75,16 +104,10 @@ impl<E: Engine> Writer<'_, E> {
             Request::DeleteRange(keys) => self
                 .txn(&Txn::of(vec![Op::Delete { keys: keys.clone(), previous: false }]))
                 .map(Outcome::Txn),
-            Request::Txn { txn, .. } => {
-                request.parts(&mut |part| {
-                    if let Part::UsesLease(id) = part {
-                        self.lives(id);
-                    }
-                });
-                self.txn(txn).map(Outcome::Txn)
-            }
+            Request::Txn { txn, .. } => self.txn(txn).map(Outcome::Txn),
             Request::GrantLease { id, ttl_seconds } => {
-                self.grant(*id, *ttl_seconds).map(Outcome::Granted)
+                let granted = self.grant(*id, *ttl_seconds);
+                granted.inspect(|id| self.record_holder(*id, false)).map(Outcome::Granted)
             }
             Request::RevokeLease(id) => self.revoke(*id).map(written),
             Request::Compact(revision) => {
@@ -155,7 +178,9 @@ impl<E: Engine> Writer<'_, E> {
         let mut lease = match attach {
             Attach::None | Attach::Keep => None,
             Attach::Lease(id) => Some(id),
-            Attach::Ttl(seconds) => self.grant(None, seconds).ok(),
+            Attach::Ttl(seconds) => {
+                self.grant(None, seconds).ok().inspect(|id| self.record_holder(*id, true))
+            }
         };
         let rows = self.write_key(key, |row| {
             let current = row.map(|row| split_key_value(row).0);
@@ -204,8 +229,10 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Judges all compares, checks the operations on the path that is taken, and then writes.
     fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
-        let mut path = Vec::new();
-        let succeeded = self.choose(txn, &mut path);
+        let (meter, mut path) = (Meter::endless(), Vec::new());
+        let taken = txn.judge(self, &meter);
+        self.read_work += meter.work();
+        add_operations(txn, &taken, &mut path);
         path.iter().try_for_each(|operation| self.check_operation(operation))?;
         let revision = self.meta.revision + 1;
         for operation in path.into_iter().take(if planted!(TxnTorn) { 1 } else { usize::MAX }) {
@@ -218,32 +245,16 @@ impl<E: Engine> Writer<'_, E> {
                     self.store_row(key, value.unwrap_or_default(), *lease);
                 }
                 Op::Delete { keys, .. } => {
-                    for (key, row) in self.rows(Space::Keys, keys) {
-                        self.meta.revision = revision;
-                        self.remove_row(&key, split_key_value(&row).0.lease);
-                    }
+                    self.drain(Space::Keys, keys, |writer, key, row| {
+                        writer.meta.revision = revision;
+                        writer.remove_row(key, split_key_value(row).0.lease);
+                    });
                 }
                 Op::Get(_) | Op::Txn(_) => {}
             }
         }
         let wrote = self.meta.revision == revision;
-        Ok(TxnOutcome { revision: self.meta.revision, succeeded, wrote })
-    }
-
-    /// Adds the operations of the branch that is taken, with those of nested transactions.
-    fn choose<'t>(&self, txn: &'t Txn, path: &mut Vec<&'t Op>) -> bool {
-        let items = |keys: &KeyRange| {
-            self.rows(Space::Keys, keys).into_iter().map(|(key, row)| decode_item(key, row))
-        };
-        let mut compares = txn.compares.iter().skip(planted!(FirstCompareIgnored).into());
-        let succeeded = compares.all(|compare| compare.holds_of(items(&compare.keys)));
-        for operation in txn.branch(succeeded) {
-            match operation {
-                Op::Txn(nested) => _ = self.choose(nested, path),
-                Op::Put { .. } | Op::Delete { .. } | Op::Get(_) => path.push(operation),
-            }
-        }
-        succeeded
+        Ok(TxnOutcome { revision: self.meta.revision, succeeded: taken.succeeded, wrote })
     }
 
     fn check_operation(&mut self, operation: &Op) -> Result<(), Refusal> {
@@ -256,6 +267,20 @@ impl<E: Engine> Writer<'_, E> {
                 check_revision(revision, self.oldest, self.meta.revision)
             }),
             Op::Put { .. } | Op::Delete { .. } | Op::Txn(_) => Ok(()),
+        }
+    }
+}
+
+/// Adds the operations of the branch that is taken, with those of nested transactions.
+fn add_operations<'t>(txn: &'t Txn, taken: &Path, operations: &mut Vec<&'t Op>) {
+    let mut paths = taken.nested.iter();
+    for operation in txn.branch(taken.succeeded) {
+        match operation {
+            Op::Txn(nested) => {
+                let path = paths.next().expect("each nested transaction has a path");
+                add_operations(nested, path, operations);
+            }
+            Op::Put { .. } | Op::Delete { .. } | Op::Get(_) => operations.push(operation),
         }
     }
 }

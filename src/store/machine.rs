@@ -2,25 +2,30 @@
 
 use super::bundles::{BUNDLES_VERSION, EarlyBundles, published};
 use super::command::SessionId;
+use super::cost::LARGE_WORK;
 use super::engine::{Batch, Change, Engine, Space};
 use super::events::Event;
-use super::history::{HISTORY_VERSION, History, HistoryLoader, KeyChange};
+use super::history::{CHUNKS_FREED_MAX, HISTORY_VERSION, History, HistoryLoader, KeyChange};
+use super::leases::holders::{self, Use};
+use super::leases::scope::Requester;
 use super::leases::{self, LeaseInfo, LeaseTotals, Renewal};
 use super::operation::{Command, Operation};
 use super::order::{Order, Verdict};
 use super::outcome::Outcome;
 use super::outcome::code::OutcomeCode;
 use super::range::LeaseId;
+use super::request::Request;
 use super::rows::{
-    BUNDLE_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta, Session,
-    decode_bundle, decode_leadership, decode_number, decode_outcome, encode_leadership, has_layout,
-    nonce_key, number_key, pair, request_key, session_key,
+    BUNDLE_KEY, HISTORY_LIMIT_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta,
+    Session, decode_bundle, decode_leadership, decode_number, decode_outcome, decode_pair,
+    encode_leadership, has_layout, nonce_key, number_key, pair, request_key, session_key,
+    split_key_value,
 };
-use super::sessions::{ClientSequence, TIMED_IDS_VERSION, is_old_id};
-use super::upkeep::Upkeep;
+use super::sessions::{self, ClientSequence, TIMED_IDS_VERSION, is_old_id};
+use super::upkeep::{HistoryLimit, Upkeep};
 use super::view::View;
 use super::writer::{ChangedKey, HistoryEdits, Writer};
-use crate::paxos::ballot::{ClusterTime, Slot};
+use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
 use crate::paxos::proposer::mark::Mark;
 use bytes::Bytes;
 use std::ops::Bound;
@@ -39,6 +44,9 @@ const OF_ONE_CLUSTER: [Space; 7] = [
 
 /// Room for changed keys that is kept from slot to slot: a transaction's worth.
 const CHANGED_KEYS_KEPT: usize = 128;
+
+/// The shortest row of an outcome: session, sequence, kind and number.
+const OUTCOME_ROW_BYTES_MIN: u64 = 25;
 
 /// What a slot holds for the store.
 #[derive(Debug, Default)]
@@ -60,6 +68,9 @@ pub struct Store<E> {
     early_bundles: EarlyBundles,
     /// Empty between slots.
     changed_keys: Vec<ChangedKey>,
+    history_limit: Option<HistoryLimit>,
+    /// Of the slots that this value has applied; not replicated.
+    work: u64,
 }
 
 impl<E: Engine> Store<E> {
@@ -78,7 +89,18 @@ impl<E: Engine> Store<E> {
         let order = Order::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
         let (leases, history) = (LeaseTotals::of(&engine), History::after(meta.revision));
         let (early_bundles, changed_keys) = Default::default();
-        Store { engine, meta, leases, history, order, early_bundles, changed_keys }
+        let history_limit = history_limit(&engine);
+        Store {
+            engine,
+            meta,
+            leases,
+            history,
+            order,
+            early_bundles,
+            changed_keys,
+            history_limit,
+            work: 0,
+        }
     }
 
     /// Goes on from rows that a snapshot held, each of which [`has_layout`].
@@ -122,6 +144,7 @@ impl<E: Engine> Store<E> {
         meta.cluster_version = meta.cluster_version.max(cluster_version);
         change(Space::Meta, BUNDLE_KEY, None);
         change(Space::Meta, LEADERSHIP_KEY, None);
+        change(Space::Meta, HISTORY_LIMIT_KEY, None);
         change(Space::Meta, IDS_TIMED_KEY, Some(number_key(meta.time.0)));
         change(Space::Meta, META_KEY, Some(Bytes::copy_from_slice(&meta.encode())));
         engine.commit(Batch { applied: meta.applied, changes });
@@ -221,7 +244,7 @@ impl<E: Engine> Store<E> {
 
     /// Frees some of the memory of compacted history.
     pub(crate) fn free_history(&mut self) {
-        self.history.free();
+        self.history.free(CHUNKS_FREED_MAX);
     }
 
     pub(crate) fn leases(&self) -> LeaseTotals {
@@ -231,6 +254,90 @@ impl<E: Engine> Store<E> {
     /// What is known of a lease, but for its keys.
     pub fn lease(&self, id: LeaseId) -> Option<LeaseInfo> {
         leases::info(&self.engine, id, self.meta.time)
+    }
+
+    /// Whether the lease exists, and the client may renew it.
+    pub(crate) fn may_renew(&self, id: LeaseId, client: &Requester) -> Option<bool> {
+        leases::lease(&self.engine, id)
+            .map(|_| holders::may_use(&self.engine, id, client, Use::Renew))
+    }
+
+    /// The limit to which each slot compacts the history, once an entry has named one.
+    pub(crate) fn history_limit(&self) -> Option<HistoryLimit> {
+        self.history_limit
+    }
+
+    /// Whether the next slot begins with a compaction.
+    pub(crate) fn is_history_over_limit(&self) -> bool {
+        self.history_limit.is_some_and(|limit| self.history.memory_from(0) > limit.bytes)
+    }
+
+    /// Memory that the history takes, with what is compacted and not freed yet.
+    pub fn history_memory(&self) -> u64 {
+        self.history.memory_from(0) + self.history.garbage()
+    }
+
+    /// The work of all slots that were applied since it was loaded: see [`super::cost`].
+    pub fn work(&self) -> u64 {
+        self.work
+    }
+
+    /// About the work of a write, if it were applied now.
+    pub(crate) fn work_of(&self, request: &Request) -> u64 {
+        request.work(Some(&self.engine))
+    }
+
+    /// Whether the next slot may take more than [`LARGE_WORK`]. Finding out takes less.
+    pub(crate) fn is_large(&self, stamp: ClusterTime, contents: &Contents) -> bool {
+        let now = stamp.max(self.meta.time);
+        let command = contents.command.as_ref();
+        let mut work =
+            command.and_then(|it| it.operation.request()).map_or(0, |it| self.work_of(it));
+        if let Some(scope) = command.and_then(|it| it.requester.as_ref()?.scope.as_ref()) {
+            work = work.saturating_mul(scope.spans().len() as u64);
+        }
+        if self.has_lease_due(now) {
+            work += leases::work_due(&self.engine, self.leases.time(now));
+        }
+        if self.engine.peek_first(Space::Expiries, decode_pair).is_some_and(|(at, _)| at <= now.0) {
+            work += self.meta.sessions + self.outcomes().0;
+        }
+        if matches!(contents.upkeep, Some(Upkeep::RevisionJump(_))) {
+            work += self.leases.count;
+        }
+        work > LARGE_WORK
+    }
+
+    /// At most how many outcomes the sessions keep, and the memory that they take in bytes.
+    pub(crate) fn outcomes(&self) -> (u64, u64) {
+        let bytes = self.engine.bytes_of(Space::Outcomes);
+        let count = bytes / OUTCOME_ROW_BYTES_MIN;
+        (count, bytes + count * E::ROW_OVERHEAD)
+    }
+
+    /// Whether a write with this id was applied, as far as the store remembers.
+    pub(crate) fn was_used(&self, scoped_id: &str) -> bool {
+        sessions::was_used(&self.engine, scoped_id)
+    }
+
+    /// Whether the key exists and ends with a lease.
+    pub(crate) fn has_lease(&self, key: &[u8]) -> bool {
+        self.engine.peek(Space::Keys, key, |row| split_key_value(row).0.lease.is_some())
+            == Some(true)
+    }
+
+    /// A copy that shares all memory with this store, to apply a slot while this one is read.
+    pub(crate) fn fork(&self) -> Store<E>
+    where
+        E: Clone,
+    {
+        Store {
+            engine: self.engine.clone(),
+            history: self.history.clone(),
+            early_bundles: self.early_bundles.clone(),
+            changed_keys: Vec::new(),
+            ..*self
+        }
     }
 
     /// Whether a slot with this stamp would end a lease.
@@ -308,9 +415,15 @@ impl<E: Engine> Store<E> {
     ) -> Option<Outcome> {
         let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
+        // Not at the end of the slot before: watches and answers need its changes.
+        let limit = self.history_limit.filter(|_| !planted!(HistoryUnbounded));
+        if let Some(first) = limit.and_then(|limit| self.history.first_within(limit.bytes)) {
+            self.history.compact(first, self.meta.revision);
+        }
         let sums = (self.meta, self.leases, self.history.oldest());
         let mut writer =
             Writer::new(&mut self.engine, sums, &mut self.early_bundles, &mut self.changed_keys);
+        writer.requester = command.and_then(|command| command.requester.as_ref());
         let before = self.order.latest();
         let counts = self.order.judge(mark, upkeep) == Verdict::Counts;
         if counts {
@@ -337,11 +450,15 @@ impl<E: Engine> Store<E> {
             writer.renew(&renewal.leases);
         }
         let outcome = command.filter(|_| counts).map(|command| writer.run(slot, command));
+        self.work += 1 + writer.work();
         let (sums, edits) = writer.finish();
+        if let Some(Upkeep::HistoryLimit(_)) = upkeep {
+            self.history_limit = history_limit(&self.engine);
+        }
         let has_history = self.meta.cluster_version >= HISTORY_VERSION;
         (self.meta, self.leases) = sums;
         if has_history {
-            self.add_to_history(&edits, command.and_then(|command| command.user.as_ref()));
+            self.add_to_history(&edits, command.and_then(|it| Some(&it.requester.as_ref()?.user)));
         } else {
             self.changed_keys.clear();
             self.history.compact(u64::MAX, self.meta.revision);
@@ -365,6 +482,11 @@ impl<E: Engine> Store<E> {
             history.compact(edits.keep_from, meta.revision);
         }
     }
+}
+
+fn history_limit(engine: &impl Engine) -> Option<HistoryLimit> {
+    let (node, bytes) = engine.peek(Space::Meta, &HISTORY_LIMIT_KEY, decode_pair)?;
+    Some(HistoryLimit { node: NodeId(node), bytes })
 }
 
 impl<E: Engine> Writer<'_, E> {

@@ -10,11 +10,13 @@
 //! lies beside it.
 //!
 //! A [`request`] is executed by `keys`, `txn` and [`leases`], or answered from a view by `answer`.
-//! [`events`] are what watches get, and [`locks`] are made of transactions.
+//! [`cost`] counts that work, and bounds it. [`events`] are what watches get, and [`locks`] are
+//! made of transactions.
 
 pub mod answer;
 pub mod bundles;
 pub mod command;
+pub mod cost;
 mod digest;
 pub mod engine;
 pub mod events;

@@ -3,9 +3,9 @@
 use super::command::{
     LimitError, PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX, SessionId, VALUE_BYTES_MAX,
 };
+use super::leases::scope::Requester;
 use super::request::{Facts, Request, limit};
 use bytes::Bytes;
-use std::sync::Arc;
 
 /// One request as the log carries it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,8 +18,9 @@ pub(crate) struct Command {
     pub(crate) acknowledged_below: u64,
     /// The owner of the session: usually the node that took the request.
     pub(crate) principal: String,
-    /// The client that asked. The log carries it from cluster version 4 on.
-    pub(crate) user: Option<Arc<str>>,
+    /// The client that asked. The log carries its name from cluster version 4 on, and from version
+    /// 5 on its scope if the request is about leases.
+    pub(crate) requester: Option<Requester>,
     /// Outlives the session, so that a retry at any node finds the first outcome.
     pub(crate) request_id: Option<String>,
     pub(crate) operation: Operation,
@@ -80,7 +81,11 @@ impl Command {
     /// Checks every length. The decoder calls this, and the store relies on it.
     pub(crate) fn check_limits(&self, value_bytes_max: usize) -> Result<(), LimitError> {
         limit("principal's name", self.principal.len(), PRINCIPAL_BYTES_MAX)?;
-        limit("user's name", self.user.as_deref().map_or(0, str::len), PRINCIPAL_BYTES_MAX)?;
+        limit(
+            "user's name",
+            self.requester.as_ref().map_or(0, |it| it.user.len()),
+            PRINCIPAL_BYTES_MAX,
+        )?;
         limit("request id", self.request_id.as_deref().map_or(0, str::len), SCOPED_ID_BYTES_MAX)?;
         self.operation.check_limits(value_bytes_max)
     }

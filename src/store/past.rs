@@ -4,19 +4,28 @@
 //! first change since then has the row that it replaced. So a read costs one look at each later
 //! change, and needs no index by key.
 
-use super::engine::{ReadEngine, Space};
+use super::cost::{Meter, work_of_row};
+use super::engine::{ReadEngine, Row, Space};
 use super::history::KeyChange;
-use super::range::{ANY_REVISION, Detail, Item, Items, RangeRead, SortBy};
-use super::rows::{decode_item, split_key_value};
+use super::leases::scope::Scope;
+use super::range::{Detail, Item, Items, KeyRange, RangeRead, SortBy};
+use super::rows::split_key_value;
+use super::txn::compares::Keys;
 use super::view::View;
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+/// A [`Selection`] is cut down after so many more keys than it kept the last time, or so many bytes
+/// of their names.
+const SPARE_ITEMS: usize = 64;
+const SPARE_KEY_BYTES: usize = 4 << 20;
+
 /// The keys at a revision, and with the first changes of the next one.
 pub(super) struct Past<'a, S> {
     view: &'a View<S>,
+    meter: &'a Meter<'a>,
     revision: u64,
     /// The first change that has not happened yet.
     index: usize,
@@ -26,15 +35,18 @@ pub(super) struct Past<'a, S> {
 
 impl<'a, S: ReadEngine> Past<'a, S> {
     /// The history must have all changes after `revision`.
-    pub(super) fn at(view: &'a View<S>, revision: u64) -> Past<'a, S> {
+    pub(super) fn at(view: &'a View<S>, revision: u64, meter: &'a Meter<'a>) -> Past<'a, S> {
         let index = view.history().index_of(revision.saturating_add(1));
-        Past { view, revision, index, changed: BTreeSet::new() }
+        Past { view, meter, revision, index, changed: BTreeSet::new() }
     }
 
     /// Lets the next change of the next revision happen, if it fits.
     pub(super) fn step(&mut self, fits: impl Fn(&KeyChange) -> bool) -> Option<&'a KeyChange> {
         let next = self.view.history().get(self.index);
         let change = next.filter(|change| change.revision == self.revision + 1 && fits(change))?;
+        if !self.meter.allows(1) {
+            return None;
+        }
         self.index += 1;
         if change.after.is_some() {
             self.changed.insert(&change.key);
@@ -54,38 +66,44 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         if read.detail == Detail::Count {
             return Items { items: Vec::new(), count, more: false };
         }
-        let limit = read.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-        let is_in_order = read.sort_by == SortBy::Key && !read.descending;
-        let is_plain = is_in_order && (read.created, read.changed) == (ANY_REVISION, ANY_REVISION);
-        let mut items = self.items(read, if is_plain { (limit, *room) } else { NO_BOUNDS });
-        let is_within = |(least, most): (u64, u64), revision| (least..=most).contains(&revision);
-        items.retain(|item| {
-            is_within(read.created, item.create_revision) && is_within(read.changed, item.revision)
+        let mut selection = Selection::new(read, *room);
+        let mut end = None;
+        self.view.rows().scan(Space::Keys, start(read), |key, row| {
+            let goes_on = read.keys.contains(key) && self.meter.allows(selection.work_of(key, row));
+            if goes_on && self.has(key, row) {
+                selection.offer(key, row);
+            }
+            end = selection.is_complete().then(|| key.to_vec());
+            goes_on && end.is_none()
         });
-        if !is_in_order {
-            sort(&mut items, read);
-        }
-        let found = if is_plain { count } else { items.len() as u64 };
-        let mut taken = 0;
-        for item in items.iter_mut().take(limit) {
-            if read.detail == Detail::Keys {
-                item.value = Bytes::new();
+        for change in self.later(read).filter(|_| !planted!(PastShowsOnlyUnchanged)) {
+            let is_before_end = end.as_ref().is_none_or(|end| *change.key < **end);
+            if let Some(row) = self.replaced(change).filter(|_| is_before_end)
+                && self.meter.allows(selection.work_of(&change.key, row))
+            {
+                selection.offer(&change.key, row);
             }
-            if *room == 0 {
-                break;
-            }
-            *room = room.saturating_sub(item.bytes());
-            taken += 1;
         }
-        items.truncate(taken);
-        Items { items, count, more: (taken as u64) < found }
+        let (items, more) = selection.finish(room);
+        Items { items, count, more }
     }
 
-    /// The changes that have not happened yet, of the keys that are read.
+    /// The row that the key of a later change has now, if this change is the one that replaces it.
+    fn replaced(&self, change: &'a KeyChange) -> Option<&'a Row> {
+        change.before.as_ref().filter(|row| self.has(&change.key, row))
+    }
+
+    /// The changes that have not happened yet.
+    fn changes_to_come(&self) -> impl Iterator<Item = &'a KeyChange> {
+        let changes = self.view.history().from(self.index);
+        changes.take_while(|change| self.meter.allows(work_of_row(change.key.len())))
+    }
+
+    /// Those of the keys that are read.
     fn later(&self, read: &RangeRead) -> impl Iterator<Item = &'a KeyChange> {
         let is_after = |key: &[u8]| read.after.as_ref().is_none_or(|after| *key > **after);
-        let changes = self.view.history().from(self.index);
-        changes.filter(move |change| read.keys.contains(&change.key) && is_after(&change.key))
+        let is_read = move |key: &[u8]| read.keys.contains(key) && is_after(key);
+        self.changes_to_come().filter(move |change| is_read(&change.key))
     }
 
     fn count(&self, read: &RangeRead) -> u64 {
@@ -97,37 +115,133 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         (now + deleted).saturating_sub(created)
     }
 
-    /// The first keys in order: all up to a number and a size, and perhaps more.
-    pub(super) fn items(&self, read: &RangeRead, (limit, room): (usize, usize)) -> Vec<Item> {
-        let rows = self.view.rows().range(Space::Keys, start(read));
-        let rows = rows.take_while(|(key, _)| read.keys.contains(key));
-        let (mut items, mut bytes, mut end) = (Vec::new(), 0_usize, None);
-        for (key, row) in rows.filter(|(key, row)| self.has(key, row)) {
-            if items.len() >= limit || bytes >= room {
-                end = Some(key);
-                break;
-            }
-            let item = decode_item(key, row);
-            let left_out = if read.detail == Detail::Keys { item.value.len() } else { 0 };
-            bytes += item.bytes() - left_out;
-            items.push(item);
+    /// The keys in these ranges, for compares. The history is read once for all of them.
+    pub(super) fn within<'r>(
+        &self,
+        ranges: impl ExactSizeIterator<Item = &'r KeyRange>,
+    ) -> PastKeys<'_, S> {
+        let mut replaced = Vec::new();
+        if ranges.len() > 0 && self.index < self.view.history().len() {
+            let scope = Scope::of(ranges);
+            let changes = self.changes_to_come().filter(|change| scope.contains(&change.key));
+            replaced.extend(changes.filter_map(|it| Some((&*it.key, &**self.replaced(it)?))));
+            replaced.sort_unstable_by_key(|(key, _)| *key);
         }
-        let unchanged = items.len();
-        for change in self.later(read).filter(|_| !planted!(PastShowsOnlyUnchanged)) {
-            let is_before_end = end.as_ref().is_none_or(|end| *change.key < **end);
-            let row = change.before.as_ref();
-            let row = row.filter(|row| is_before_end && self.has(&change.key, row));
-            items.extend(row.map(|row| Item::of_shared(&change.key, row)));
-        }
-        if items.len() > unchanged {
-            items.sort_by(|one, other| one.key.cmp(&other.key));
-        }
-        items
+        PastKeys { past: self, replaced }
     }
 }
 
-/// For [`Past::items`]: all of them.
-pub(super) const NO_BOUNDS: (usize, usize) = (usize::MAX, usize::MAX);
+/// Some keys of a [`Past`], in order.
+pub(super) struct PastKeys<'a, S> {
+    past: &'a Past<'a, S>,
+    /// The rows that later changes replaced, by their keys.
+    replaced: Vec<(&'a [u8], &'a [u8])>,
+}
+
+impl<S: ReadEngine> Keys for PastKeys<'_, S> {
+    fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        if let Ok(at) = self.replaced.binary_search_by_key(&key, |(key, _)| key) {
+            return Some(look(self.replaced[at].1));
+        }
+        let look = |row: &[u8]| self.past.has(key, row).then(|| look(row));
+        self.past.view.rows().peek(Space::Keys, key, look).flatten()
+    }
+
+    fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {
+        let first = self.replaced.partition_point(|(key, _)| *key < start);
+        let (mut replaced, mut goes_on) = (self.replaced[first..].iter().peekable(), true);
+        self.past.view.rows().scan(Space::Keys, Bound::Included(start), |key, row| {
+            while let Some((earlier, row)) = replaced.next_if(|(it, _)| goes_on && *it <= key) {
+                goes_on = visit(earlier, Some(row));
+            }
+            goes_on = goes_on && visit(key, Some(&**row).filter(|row| self.past.has(key, row)));
+            goes_on
+        });
+        replaced.all(|(key, row)| goes_on && visit(key, Some(row)));
+    }
+}
+
+/// The first keys of a read, in its order. It holds little more than fits into the answer, however
+/// many keys it is offered.
+struct Selection<'a> {
+    read: &'a RangeRead,
+    limit: usize,
+    room: usize,
+    items: Vec<Item>,
+    /// What the items take in an answer.
+    bytes: usize,
+    /// How many were kept at the last cut, and the bytes of the keys that came since.
+    kept: usize,
+    new_key_bytes: usize,
+    /// Whether more keys were offered than fit.
+    more: bool,
+}
+
+impl<'a> Selection<'a> {
+    fn new(read: &'a RangeRead, room: usize) -> Selection<'a> {
+        let limit = read.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        let items = Vec::new();
+        Selection { read, limit, room, items, bytes: 0, kept: 0, new_key_bytes: 0, more: false }
+    }
+
+    fn work_of(&self, key: &[u8], row: &[u8]) -> u64 {
+        work_of_row(key.len() + if self.read.sort_by == SortBy::Value { row.len() } else { 0 })
+    }
+
+    fn bytes_of(&self, item: &Item) -> usize {
+        item.bytes() - if self.read.detail == Detail::Keys { item.value.len() } else { 0 }
+    }
+
+    /// Whether no key after those offered so far can be in the answer.
+    fn is_complete(&self) -> bool {
+        self.more && self.read.sort_by == SortBy::Key && !self.read.descending
+    }
+
+    fn offer(&mut self, key: &[u8], row: &Row) {
+        let is_within = |(least, most): (u64, u64), revision| (least..=most).contains(&revision);
+        let (numbers, _) = split_key_value(row);
+        if !is_within(self.read.created, numbers.create_revision)
+            || !is_within(self.read.changed, numbers.mod_revision)
+        {
+            return;
+        }
+        let is_full = self.items.len() >= self.limit || self.bytes >= self.room;
+        let item = Item::of_shared(key, row);
+        self.bytes += self.bytes_of(&item);
+        self.new_key_bytes += key.len();
+        self.items.push(item);
+        let is_large = self.items.len() >= 2 * self.kept + SPARE_ITEMS
+            || self.new_key_bytes >= SPARE_KEY_BYTES;
+        if is_full && (is_large || self.kept == 0) {
+            self.cut();
+        }
+    }
+
+    /// Sorts the items, and drops those that do not fit.
+    fn cut(&mut self) {
+        let read = self.read;
+        self.items
+            .sort_by(|one, other| order_in(read, one, other).then_with(|| one.key.cmp(&other.key)));
+        (self.kept, self.bytes, self.new_key_bytes) = (0, 0, 0);
+        while self.kept < self.items.len().min(self.limit) && self.bytes < self.room {
+            self.bytes += self.bytes_of(&self.items[self.kept]);
+            self.kept += 1;
+        }
+        self.more |= self.kept < self.items.len();
+        self.items.truncate(self.kept);
+    }
+
+    /// The items, and whether there are more. Takes their bytes from `room`.
+    fn finish(mut self, room: &mut usize) -> (Vec<Item>, bool) {
+        self.cut();
+        *room = room.saturating_sub(self.bytes);
+        if self.read.detail == Detail::Keys {
+            self.items.iter_mut().for_each(|item| item.value = Bytes::new());
+        }
+        self.items.shrink_to_fit();
+        (self.items, self.more)
+    }
+}
 
 fn start(read: &RangeRead) -> Bound<&[u8]> {
     match &read.after {
@@ -148,10 +262,11 @@ fn count_now(view: &View<impl ReadEngine>, read: &RangeRead) -> u64 {
 
 /// Sorts keys that are in order as the read asks.
 pub(crate) fn sort(items: &mut [Item], read: &RangeRead) {
-    items.sort_by(|one, other| match read.descending {
-        false => order(read.sort_by, one, other),
-        true => order(read.sort_by, other, one),
-    });
+    items.sort_by(|one, other| order_in(read, one, other));
+}
+
+fn order_in(read: &RangeRead, one: &Item, other: &Item) -> Ordering {
+    if read.descending { order(read.sort_by, other, one) } else { order(read.sort_by, one, other) }
 }
 
 fn order(by: SortBy, one: &Item, other: &Item) -> Ordering {

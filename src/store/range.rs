@@ -100,6 +100,11 @@ impl<B: AsRef<[u8]>> KeyRange<B> {
     }
 }
 
+/// Whether the key comes before the end of a range. None stands for no end.
+pub(super) fn is_before(key: &[u8], end: Option<&[u8]>) -> bool {
+    end.is_none_or(|end| key < end)
+}
+
 /// A key with all that is stored about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -289,6 +289,13 @@ impl Request {
         }
     }
 
+    /// Whether it makes a lease, renews or revokes one, or attaches a key to one.
+    pub(crate) fn is_about_leases(&self) -> bool {
+        let mut is_about = false;
+        self.parts(&mut |part| is_about |= matches!(part, Part::Grants(_) | Part::UsesLease(_)));
+        is_about
+    }
+
     /// The response to a transaction, unless its results must be computed from the history.
     pub(crate) fn response_to(&self, outcome: TxnOutcome) -> Option<Response> {
         let TxnOutcome { revision, succeeded, .. } = outcome;

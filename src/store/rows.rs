@@ -33,7 +33,10 @@ pub(super) const IDS_TIMED_KEY: Bytes = Bytes::from_static(b"ids timed");
 /// The key of the latest leader that an entry named, in the meta space; from cluster version 4 on.
 pub(super) const LEADERSHIP_KEY: Bytes = Bytes::from_static(b"leadership");
 
-/// Bytes of that row: configuration, proposal number, incarnation.
+/// The key of the history's limit and of its node, in the meta space; from cluster version 5 on.
+pub(super) const HISTORY_LIMIT_KEY: Bytes = Bytes::from_static(b"history limit");
+
+/// Bytes of the row of the latest leader: configuration, proposal number, incarnation.
 const LEADERSHIP_BYTES: usize = 3 * 8;
 
 /// Bytes of the meta row: the version, seven numbers, the cluster version.
@@ -126,6 +129,7 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
             value.len() == META_BYTES && value.first() == Some(&ROWS_VERSION)
         }
         Space::Meta if *key == LEADERSHIP_KEY => value.len() == LEADERSHIP_BYTES,
+        Space::Meta if *key == HISTORY_LIMIT_KEY => value.len() == 2 * 8,
         Space::Meta => leases::has_layout(key, value).unwrap_or(value.len() >= 8),
         Space::Keys => {
             let has_lease = || decode_number(&value[16..]) & HAS_LEASE != 0;

@@ -119,10 +119,28 @@ impl ClientSequence {
     }
 
     /// The numbers in an id as a command carries it, if they count at this cluster version.
-    pub(super) fn of(scoped_id: &str, cluster_version: u16) -> Option<ClientSequence> {
+    pub(crate) fn of(scoped_id: &str, cluster_version: u16) -> Option<ClientSequence> {
         let (_, id) = scoped_id.split_once('\n').filter(|_| cluster_version >= HISTORY_VERSION)?;
         ClientSequence::parse(id)
     }
+}
+
+/// Whether a write with this id was applied, as far as the store remembers. From cluster version 4
+/// on.
+pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
+    let in_session = || {
+        let ClientSequence { nonce, sequence, .. } =
+            ClientSequence::of(scoped_id, HISTORY_VERSION)?;
+        let session =
+            rows.peek(Space::Nonces, &nonce_key(nonce, client_of(scoped_id)), decode_number)?;
+        rows.peek(Space::Outcomes, &pair(session, sequence), |_| ())
+    };
+    rows.peek(Space::Requests, request_key(scoped_id), |_| ()).or_else(in_session).is_some()
+}
+
+/// The principal of a client's own session. With the line feed, it is the name of no node.
+fn client_of(scoped_id: &str) -> &str {
+    &scoped_id[..=scoped_id.find('\n').unwrap_or_default()]
 }
 
 /// Whether a request id was kept for as long as promised, by its key in [`Space::RequestAges`].
@@ -240,8 +258,7 @@ impl<E: Engine> Writer<'_, E> {
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
         let ClientSequence { nonce, sequence, acknowledged_below } = numbers;
-        // With the line feed, it is the name of no node.
-        let client = &request_id[..=request_id.find('\n').unwrap_or_default()];
+        let client = client_of(request_id);
         if sequence == 0 {
             return self.once_by_request_id(slot, request_id, &command.operation, |writer| {
                 if writer.meta.sessions < CLIENT_SESSIONS_MAX {

@@ -1,10 +1,13 @@
 //! Commands of the cluster itself, from cluster version 4 on. They have no session and no outcome,
 //! and applying one twice does no harm.
 
-use super::engine::Engine;
+use super::cost::BUDGET_VERSION;
+use super::engine::{Engine, Space};
+use super::rows::{HISTORY_LIMIT_KEY, pair};
 use super::writer::Writer;
+use crate::paxos::ballot::NodeId;
 
-/// See the module's documentation.
+/// A command of the cluster itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Upkeep {
@@ -18,6 +21,16 @@ pub enum Upkeep {
     Compact(u64),
     /// More leases are due than the slots so far could end.
     EndLeases,
+    /// From cluster version 5 on: each slot first compacts the history to this limit.
+    HistoryLimit(HistoryLimit),
+}
+
+/// The smallest limit that the settings of any node with a store give the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct HistoryLimit {
+    /// Whose settings they are; it alone may raise the limit while it keeps a store.
+    pub(crate) node: NodeId,
+    pub(crate) bytes: u64,
 }
 
 /// The first cluster version at which revisions jump.
@@ -28,6 +41,10 @@ impl<E: Engine> Writer<'_, E> {
         match upkeep {
             Upkeep::Version(_) | Upkeep::EndLeases => {}
             Upkeep::Compact(keep_from) => self.compact(keep_from),
+            Upkeep::HistoryLimit(_) if self.meta.cluster_version < BUDGET_VERSION => {}
+            Upkeep::HistoryLimit(HistoryLimit { node, bytes }) => {
+                self.put(Space::Meta, &HISTORY_LIMIT_KEY, &pair(node.0, bytes));
+            }
             Upkeep::DropRequestIds => self.drop_old_request_ids(),
             Upkeep::RevisionJump(_) if planted!(RevisionsRepeat) => {}
             // A recovery without a store does not know the version; older programs skip this.

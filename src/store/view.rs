@@ -47,6 +47,18 @@ impl<S: ReadEngine> View<S> {
         View::new(self.snapshot.clone(), self.meta, History::after(self.meta.revision))
     }
 
+    /// The same keys, with only the history that a read at this revision or a later one needs.
+    pub(crate) fn since(&self, revision: u64) -> View<S>
+    where
+        S: Clone,
+    {
+        View::new(
+            self.snapshot.clone(),
+            self.meta,
+            self.history.since(revision, self.meta.revision),
+        )
+    }
+
     pub(crate) fn leases(&self) -> LeaseTotals {
         LeaseTotals::of(&self.snapshot)
     }

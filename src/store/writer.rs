@@ -4,16 +4,22 @@
 //! other the changes are collected in a draft, and committed as one batch.
 
 use super::bundles::EarlyBundles;
+use super::cost::BYTES_PER_UNIT;
 use super::digest::Digest;
 use super::engine::{Batch, Change, Engine, ReadEngine, Row, Space};
+use super::leases::scope::Requester;
 use super::leases::{LeaseTotals, TOTALS_KEY};
-use super::range::KeyRange;
+use super::range::{KeyRange, LeaseId, is_before};
 use super::rows::{META_KEY, Meta};
+use super::txn::compares::Keys;
 use crate::paxos::ballot::Slot;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+
+/// Rows that are read at a time from a range which is being deleted.
+const DRAINED_ROWS: usize = 256;
 
 /// A key, the row that it had, and the row that it has now.
 pub(super) type ChangedKey = (Arc<[u8]>, [Option<Row>; 2]);
@@ -25,6 +31,13 @@ pub(super) struct Writer<'a, E> {
     draft: Vec<BTreeMap<Bytes, Option<Bytes>>>,
     digest: Digest,
     changed_rows: usize,
+    changed_bytes: usize,
+    /// Work beside that of the changes.
+    pub read_work: u64,
+    /// The client of the slot's command.
+    pub requester: Option<&'a Requester>,
+    /// The leases that the command has taken keys from.
+    pub left_leases: BTreeSet<LeaseId>,
     changed_keys: &'a mut Vec<ChangedKey>,
     /// The sums as they will be.
     pub meta: Meta,
@@ -63,6 +76,10 @@ impl<'a, E: Engine> Writer<'a, E> {
             },
             digest: Digest(meta.digest),
             changed_rows: 0,
+            changed_bytes: 0,
+            read_work: 0,
+            requester: None,
+            left_leases: BTreeSet::new(),
             changed_keys,
             meta,
             leases,
@@ -79,13 +96,36 @@ impl<'a, E: Engine> Writer<'a, E> {
         self.digest.words([slot.0, self.meta.time.0]);
     }
 
-    /// The rows in a range, in order.
-    pub(super) fn rows(&self, space: Space, keys: &KeyRange) -> Vec<(Bytes, Bytes)> {
-        if let KeyRange::Key(key) = keys {
-            return self.get(space, key).map(|row| (key.clone(), row)).into_iter().collect();
+    /// Calls `remove` for each row in a range, in order. It must delete the row.
+    pub(super) fn drain(
+        &mut self,
+        space: Space,
+        keys: &KeyRange,
+        mut remove: impl FnMut(&mut Self, &[u8], &[u8]),
+    ) {
+        loop {
+            let mut rows = Vec::new();
+            self.scan(space, Bound::Included(keys.start()), |key, row| {
+                let is_within = keys.contains(key);
+                rows.extend(is_within.then(|| (key.to_vec(), Row::clone(row))));
+                is_within && rows.len() < DRAINED_ROWS
+            });
+            self.read_work += 1;
+            rows.iter().for_each(|(key, row)| remove(self, key, row));
+            if rows.len() < DRAINED_ROWS {
+                return;
+            }
         }
-        let rows = self.range(space, Bound::Included(keys.start()));
-        rows.take_while(|(key, _)| keys.contains(key)).collect()
+    }
+
+    /// The client of the slot's command; a nameless one that may write all if the entry names none.
+    pub(super) fn requester(&self) -> Requester {
+        self.requester.cloned().unwrap_or_default()
+    }
+
+    /// The work of the slot so far.
+    pub(super) fn work(&self) -> u64 {
+        self.changed_rows as u64 + self.changed_bytes as u64 / BYTES_PER_UNIT + self.read_work
     }
 
     pub(super) fn changed_rows(&self) -> usize {
@@ -114,6 +154,7 @@ impl<'a, E: Engine> Writer<'a, E> {
 
     fn count_change(&mut self, space: Space, key: &[u8], value: Option<&[u8]>) {
         self.changed_rows += 1;
+        self.changed_bytes += key.len() + value.map_or(0, <[u8]>::len);
         self.digest.change(space, key, value);
     }
 
@@ -187,6 +228,16 @@ impl<'a, E: Engine> Writer<'a, E> {
     }
 }
 
+impl<E: Engine> Keys for Writer<'_, E> {
+    fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.peek(Space::Keys, key, look)
+    }
+
+    fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {
+        self.scan(Space::Keys, Bound::Included(start), |key, row| visit(key, Some(row)));
+    }
+}
+
 impl<E: Engine> ReadEngine for Writer<'_, E> {
     fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
         self.drafted(space, key).map_or_else(|| self.engine.get(space, key), Clone::clone)
@@ -211,6 +262,25 @@ impl<E: Engine> ReadEngine for Writer<'_, E> {
             return self.engine.peek_from(space, from, look);
         }
         self.keys(space, Bound::Included(from)).next().map(|key| look(&key))
+    }
+
+    fn count_before(&self, space: Space, key: &[u8]) -> u64 {
+        self.count_between(space, &[], Some(key))
+    }
+
+    fn count_between(&self, space: Space, start: &[u8], end: Option<&[u8]>) -> u64 {
+        if E::WRITES_IN_PLACE {
+            return self.engine.count_between(space, start, end);
+        }
+        self.keys(space, Bound::Included(start)).take_while(|key| is_before(key, end)).count()
+            as u64
+    }
+
+    fn scan(&self, space: Space, from: Bound<&[u8]>, mut visit: impl FnMut(&[u8], &Row) -> bool) {
+        if E::WRITES_IN_PLACE {
+            return self.engine.scan(space, from, visit);
+        }
+        self.range(space, from).all(|(key, row)| visit(&key, &Row::from(&*row)));
     }
 
     fn shared(&self, space: Space, key: &[u8]) -> Option<Row> {

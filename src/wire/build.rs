@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 /// The first line. Its form is fixed: released controllers refuse a longer one. A test compares the
 /// cluster versions with [`CLUSTER_VERSIONS`].
 static MARK: &str =
-    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-4;");
+    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-5;");
 
 /// The second line: a word for each [`Capability`]. Readers ignore words that they do not know.
 static CAPABILITIES: &str =
@@ -42,8 +42,8 @@ const MARK_BYTES_MAX: usize = 128;
 /// programs that do, and the cluster version was raised.
 ///
 /// Version 2: request ids are kept by time (see [`crate::store::sessions`]). Version 3:
-/// [`SNAPSHOTS_VERSION`]. Version 4: see `docs/formats.md`.
-pub const CLUSTER_VERSIONS: (u16, u16) = (1, COORDINATION_VERSION);
+/// [`SNAPSHOTS_VERSION`]. Versions 4 and 5: see `docs/formats.md`.
+pub const CLUSTER_VERSIONS: (u16, u16) = (1, crate::store::cost::BUDGET_VERSION);
 
 /// The first cluster version at which nodes take snapshots, logs end, and members change.
 pub const SNAPSHOTS_VERSION: u16 = 3;

@@ -174,7 +174,7 @@ impl StoredNode {
     pub(crate) fn ask(&mut self, request: Request) -> Response {
         let ((answer, reply), deadline) = (mailbox(), self.driver.now() + TICK * TICKS_MAX);
         self.driver.take_in(paxos_ssh::node::state::event::Event::Ask(Asked {
-            principal: "operator".into(),
+            caller: paxos_ssh::node::state::caller::Caller::new("operator", None),
             request,
             request_id: None,
             deadline,

@@ -22,6 +22,7 @@ use queues::Queues;
 use std::ops::Bound;
 use std::sync::Arc;
 use tree::{Made, Tree, Value};
+use tree_keys::TreeKey;
 
 /// All data of a store. A snapshot has the same type.
 #[derive(Debug, Clone, Default)]
@@ -156,6 +157,23 @@ impl ReadEngine for MemoryEngine {
     fn count_before(&self, space: Space, key: &[u8]) -> u64 {
         let queued = self.queued(space, Bound::Unbounded).take_while(|(row, _)| *row < key);
         (self.space(space).count_before(key) + queued.count()) as u64
+    }
+
+    fn count_between(&self, space: Space, start: &[u8], end: Option<&[u8]>) -> u64 {
+        let all = || self.space(space).len() + self.queued(space, Bound::Unbounded).count();
+        let before_end = end.map_or_else(|| all() as u64, |end| self.count_before(space, end));
+        before_end.saturating_sub(self.count_before(space, start))
+    }
+
+    fn scan(&self, space: Space, from: Bound<&[u8]>, mut visit: impl FnMut(&[u8], &Row) -> bool) {
+        let mut whole = Vec::new();
+        self.space(space).range(from).all(|(TreeKey(prefix, suffix), row)| {
+            whole.clear();
+            whole.extend_from_slice(prefix);
+            whole.extend_from_slice(suffix);
+            visit(&whole, row)
+        });
+        self.queued(space, from).all(|(key, row)| visit(key, &Row::from(row)));
     }
 }
 

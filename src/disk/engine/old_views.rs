@@ -92,9 +92,14 @@ impl<T: Send + 'static> OldView<T> {
         OldView(held)
     }
 
+    /// A reader that uses the view for long must look at this, and stop.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.has_ended.load(Ordering::Relaxed)
+    }
+
     /// Uses the view, unless it has ended.
     pub(crate) fn with<R>(&self, action: impl FnOnce(&mut T) -> R) -> Option<R> {
-        if self.0.has_ended.load(Ordering::Relaxed) {
+        if self.has_ended() {
             return None;
         }
         lock(&self.0.view).as_mut().map(action)

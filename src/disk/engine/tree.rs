@@ -242,6 +242,10 @@ impl TreeNode {
 }
 
 impl Tree {
+    pub(super) fn len(&self) -> usize {
+        self.0.rows()
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Value> {
         let mut node = &*self.0;
         while !node.is_leaf() {

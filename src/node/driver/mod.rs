@@ -7,7 +7,9 @@
 //! applied here.
 
 mod questions;
+mod slots;
 mod stores;
+mod writes;
 
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::SnapshotEvent;
@@ -33,17 +35,18 @@ use crate::node::requests::upstream::Upstream;
 use crate::node::snapshots::NodeSnapshots;
 pub use crate::node::start::parts::Parts;
 use crate::node::state::acceptor_log::AcceptorLog;
-use crate::node::state::applied::{Foundation, PREFETCHED_MAX};
-pub use crate::node::state::applied::{Judge, RebuildError, StoreView};
-use crate::node::state::event::{Event, RequestError, Write};
+use crate::node::state::applied::Foundation;
+pub use crate::node::state::applied::{Judge, StoreView};
+use crate::node::state::event::{Event, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::own_votes::witnesses;
+pub use crate::node::state::rebuild_error::RebuildError;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::{Note, Token};
-use crate::paxos::message::{Entry, Message, Statement};
+use crate::paxos::message::{Message, Statement};
 use crate::paxos::record::LogPosition;
 use crate::paxos::replica::Replica;
 use crate::paxos::rollback::{HighestPledge, Memory};
@@ -84,8 +87,8 @@ pub struct Driver<L, P, W> {
     lag: Lag,
     questions: Questions,
     history_limit: u64,
-    /// A store has shown that the cluster is at version 4. A client gets no entries that would.
-    knows_new_version: bool,
+    /// The work of the last turn.
+    turn_work: u64,
 }
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
@@ -131,7 +134,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             lag: Lag::default(),
             questions: Questions::default(),
             history_limit: HISTORY_BYTES_DEFAULT,
-            knows_new_version: false,
+            turn_work: 0,
             snapshots,
         })
     }
@@ -206,6 +209,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.members.depth(),
             self.questions.watches.depth(),
             self.questions.renewals.depth(),
+            self.questions.reads.depth(),
+            self.node.applied.backlog.depth(),
         ]);
         depths
     }
@@ -310,6 +315,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::StoreLimit(limit) => self.admission.set_limit(limit, node),
             Event::HistoryLimit(bytes) => self.set_history_limit(bytes),
             Event::Autopilot(settings) => self.autopilot.set(settings),
+            Event::Resume => {}
             Event::Tick => self.tick(now),
         }
     }
@@ -337,10 +343,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Ends a batch of events: sends what gathered, answers what became known.
+    /// Ends a batch of events, and with it a turn: sends what gathered, answers what became known.
     pub fn finish(&mut self) {
         self.build_store();
         self.handout.follow_leadership(&mut self.node, &mut self.network.outlook);
+        self.serve_reads();
         self.follow_replies();
         self.hand_out_and_serve();
         // Each request has a few steps, so this ends.
@@ -352,9 +359,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.upstream.call(&self.node, &self.handout, &mut self.network);
         self.transfers.answer(&self.node);
         self.log.learned(self.applied(), self.node.effects.end(), self.now());
+        self.end_turn();
     }
 
     fn hand_out_and_serve(&mut self) {
+        self.follow_history();
         self.handout.hand_out_held(&mut self.node);
         self.handout.hand_out_new_reads(&mut self.node);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;
@@ -378,7 +387,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn on_peer(&mut self, from: NodeId, mut message: Message<Bytes>, now: Duration) {
         self.network.outlook.heard(from, &message, now);
-        if self.log.is_full() && fills_the_log(&message) {
+        if (self.log.is_full() || self.node.applied.backlog.is_full()) && fills_the_log(&message) {
             return;
         }
         if let Message::Statement(Statement::Forward { commands, .. }) = &mut message {
@@ -409,30 +418,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// A client of this node writes.
-    fn on_write(&mut self, write: Write, now: Duration) {
-        let version = self.node.applied.cluster_version();
-        let is_newer = write.operation.facts().is_some_and(|facts| facts.cluster_version > version);
-        if is_newer && !self.knows_new_version {
-            // Older nodes would skip it, and their stores would differ.
-            self.questions.check_version(write);
-        } else if self.snapshots.stops_writes() {
-            (write.reply)(Err(RequestError::stores_differ()));
-        } else if self.log.is_full() {
-            (write.reply)(Err(RequestError::Busy(
-                "the log of this node has more to write than its disk can keep up with; nothing \
-                 was applied: try again shortly"
-                    .to_owned(),
-            )));
-        } else {
-            let (waiting, outlook) = (&self.handout.requests, &self.network.outlook);
-            match self.admission.check(&write, waiting, &self.node, outlook) {
-                Ok(()) => self.handout.write(write, now, &mut self.node),
-                Err(error) => (write.reply)(Err(error)),
-            }
-        }
-    }
-
     /// Sends the pledges whose records are durable.
     fn release(&mut self) {
         while let Some(held) = self.log.next_due() {
@@ -456,12 +441,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Some((replica, _)) = self.node.protocol() else { return };
         self.network.retime(replica);
         let backlogged = self.network.backlogged();
-        let compaction = self.history_budget().and_then(|its| its.compaction(self.node.time()));
-        self.upkeep.tick(
-            self.admission.needs_memory_of_ids(&self.node),
-            compaction,
-            &mut self.node,
-        );
+        self.tick_upkeep();
         self.transfers.repeat(self.network.election_timeout(), &mut self.node);
         self.node.tick(backlogged.clone());
         self.execute();
@@ -476,7 +456,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         self.tick_questions(now);
         self.handout.expire(now, &why);
-        self.upstream.expire(now, &why);
+        self.upstream.expire(now, &why, &mut self.network);
         self.transfers.expire(now, &why);
         self.downstreams.forget_the_gone(now);
         self.traces.expire(now, &self.node);
@@ -507,16 +487,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             for read in self.node.effects.take_log_reads() {
                 self.log.read_for_peer(read);
             }
-            let mut chosen = self.node.effects.take_chosen();
-            if planted!(AppliedOutOfOrder) {
-                chosen.reverse();
-            }
+            self.take_chosen();
             let rejected = self.node.effects.take_rejected();
             let reads = self.node.effects.take_reads();
-            if chosen.is_empty() && rejected.is_empty() && reads.is_empty() {
+            if !self.apply_backlog() && rejected.is_empty() && reads.is_empty() {
                 return;
             }
-            self.apply_all(&chosen);
             if let Some(due) = self.node.applied.take_due_snapshot() {
                 self.snapshots.take(due, &self.node);
                 self.log.sync();
@@ -546,7 +522,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn on_read_back(&mut self, read: ReadBack) {
         if read.to == self.node.id() {
             let Some(rebuild) = self.snapshots.rebuild() else { return };
-            return rebuild.read_back(read, self.node.now());
+            return rebuild.read_back(read);
         }
         let ReadBack { to, first, entries, chosen, more } = read;
         let Some(replica) = self.node.replica() else { return };
@@ -554,40 +530,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let fetched = Statement::Fetched { first, entries, chosen, truncation_point, more };
         self.send(&[to], Message::Statement(fetched));
     }
-
-    /// Changes the store in place: readers have no view of it meanwhile.
-    fn apply_all(&mut self, chosen: &[(Slot, Arc<Entry<Bytes>>)]) {
-        let (Some((first, _)), Some((last, _))) = (chosen.first(), chosen.last()) else { return };
-        self.recorder.learned(self.node.wall(), *first, *last);
-        self.measures.chosen(*last, self.now());
-        self.node.applied.withdraw();
-        for group in chosen.chunks(PREFETCHED_MAX) {
-            self.node.applied.prefetch(group.iter().map(|(_, entry)| entry));
-            group.iter().for_each(|(slot, entry)| self.apply(*slot, entry));
-        }
-        self.node.applied.publish();
-    }
-
-    fn apply(&mut self, slot: Slot, entry: &Arc<Entry<Bytes>>) {
-        if let Some(rebuild) = self.snapshots.rebuild() {
-            rebuild.applied(slot, entry);
-        }
-        let executed = self.node.apply(slot, entry);
-        if let Some(store) = self.node.applied.store() {
-            self.questions.watches.follow(store);
-        }
-        if let Some(batch) = self.node.applied.renewed() {
-            self.questions.renewals.applied(batch, &self.node);
-        }
-        let Some((command, outcome)) = executed else { return };
-        let Some(outcome) = outcome else { return self.handout.void(&command) };
-        self.downstreams.applied(&command, outcome, self.node.applied.cluster_version());
-        self.handout.applied(&command, outcome, &mut self.node);
-    }
 }
 
-/// Whether a peer's message makes this node write values. A log that cannot keep up takes no more
-/// of them: they count as lost on the way, and come again.
+/// Whether a peer's message makes this node write values. A log or a store that cannot keep up
+/// takes no more of them: they count as lost on the way, and come again.
 fn fills_the_log(message: &Message<Bytes>) -> bool {
     use Statement::{Accept, Fetched, Forward};
     matches!(message, Message::Statement(Accept { .. } | Fetched { .. } | Forward { .. }))

@@ -1,13 +1,16 @@
-//! The driver's part in the requests of cluster version 4.
+//! The driver's part in reads, watches, renewals and the history.
 
 use super::Driver;
 use crate::disk::Log;
 use crate::node::requests::compaction::HistoryBudget;
-use crate::node::requests::questions::{Answer, Job, Next, refusal_as_outcome};
+use crate::node::requests::job::Job;
+use crate::node::requests::questions::{Next, needs_check};
+use crate::node::requests::upkeep::Needs;
 use crate::node::state::event::Asked;
 use crate::node::state::world::{Peers, World};
-use crate::store::answer::Question;
+use crate::store::cost::BUDGET_VERSION;
 use crate::store::history::HISTORY_VERSION;
+use crate::store::request::Request;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use std::time::Duration;
 
@@ -19,16 +22,29 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn on_ask(&mut self, asked: Asked, now: Duration) {
         if asked.request.facts().writes() {
-            return self.on_write(self.questions.submission(asked), now);
+            return self.on_write(self.questions.write_of(asked), now);
         }
-        let Asked { request, deadline, reply, .. } = asked;
-        let reply =
-            Box::new(move |answer: Result<Answer, _>| reply(answer.map(refusal_as_outcome)));
-        self.ask_store(Job { question: Question { request, applied: None }, deadline, reply });
+        let has_store = self.store().is_some();
+        let is_doubtful = !has_store
+            && self.node.applied.writable_version() < BUDGET_VERSION
+            && matches!(asked.request, Request::RenewLease(_))
+            && needs_check(&asked.request, &asked.caller);
+        if is_doubtful {
+            self.questions.check_renewal(Job::of(asked));
+        } else {
+            self.ask_store(Job::of(asked));
+        }
     }
 
     pub(super) fn ask_store(&mut self, job: Job) {
-        self.questions.ask(job, &self.node, (&mut self.handout.requests, &mut self.upstream));
+        self.questions.ask(job, &self.node, &mut self.handout.requests, &mut self.upstream);
+    }
+
+    /// Goes on with the reads that wait for their turn.
+    pub(super) fn serve_reads(&mut self) {
+        for job in self.questions.reads.serve(&self.node) {
+            self.ask_store(job);
+        }
     }
 
     /// Goes on with what replies left to do. Says whether there was anything.
@@ -39,24 +55,38 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             match next {
                 Next::Ask(job) => self.ask_store(job),
                 Next::Answer(job) => self.questions.answer(job, &self.node, &mut self.upstream),
-                Next::Write(write) => {
-                    self.knows_new_version = true;
-                    self.on_write(write, self.now());
-                }
+                Next::Version(version) => self.node.applied.learn_version(version),
+                Next::Write(write) => self.admit(write, self.now()),
             }
         }
         has_mail
     }
 
-    pub(super) fn history_budget(&self) -> Option<HistoryBudget<'_>> {
+    fn history_budget(&self) -> Option<HistoryBudget<'_>> {
         let memory = self.admission.store(&self.node);
         Some(HistoryBudget::new(self.store()?, self.history_limit, memory))
+    }
+
+    /// Holds costly writes back while only a compaction that is still to come can make room.
+    pub(super) fn follow_history(&mut self) {
+        let is_unbounded = self.store().is_some_and(|store| store.history_limit().is_none());
+        let is_over = is_unbounded && self.history_budget().is_some_and(|it| it.is_far_exceeded());
+        self.handout.requests.wait_for_history(is_over);
+    }
+
+    pub(super) fn tick_upkeep(&mut self) {
+        let budget = self.history_budget();
+        let is_pressing = budget.as_ref().is_some_and(HistoryBudget::is_far_exceeded);
+        let history = budget.and_then(|budget| budget.upkeep(&self.node));
+        let needs_memory_of_ids = self.admission.needs_memory_of_ids(&self.node);
+        self.upkeep.tick(Needs { history, is_pressing, needs_memory_of_ids }, &mut self.node);
     }
 
     pub(super) fn tick_questions(&mut self, now: Duration) {
         self.node.applied.free_history();
         let Driver { node, questions, .. } = self;
         questions.renewals.expire(now, || node.why_unanswered());
+        questions.reads.expire(now);
         if let Some((store, replica)) = node.applied.store().zip(node.replica()) {
             questions.watches.tick(store, replica.passes_on_to().is_some(), now);
         }

@@ -50,6 +50,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// A learner without a store goes on building one.
     pub(super) fn build_store(&mut self) {
         let Some(rebuild) = self.snapshots.rebuild() else { return };
+        rebuild.apply(&self.node);
         if let Some(read) = rebuild.next_read(&self.node) {
             self.log.read_for_peer(read);
         }

@@ -32,7 +32,7 @@
 //! and outlasts other copies of the write, so the client is told `busy`.
 
 use super::id_budget::IdBudget;
-use super::waiting::{Requests, scoped_id};
+use super::waiting::Requests;
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::event::{RequestError, Write};
 use crate::node::state::network::Network;
@@ -43,7 +43,8 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
 use crate::settings::StoreLimit;
 use crate::store::Store;
-use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY};
+use crate::store::leases::scope::Requester;
+use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY, holders};
 use crate::store::operation::{Command, Operation};
 use crate::store::request::{Part, Request};
 use crate::wire::log::command::{decode_command, encode_command};
@@ -130,17 +131,22 @@ impl Shortage {
 }
 
 /// The most memory that a request adds to the store; without one, as if its keys were new.
-fn growth(request: &Request, store: Option<&Store<MemoryEngine>>) -> u64 {
-    let (mut bytes, mut attached) = (0, 0);
+fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngine>>) -> u64 {
+    let (mut bytes, mut last_key) = (0, None);
+    let attached = |key: Option<&[u8]>| {
+        let key = key.filter(|key| store.is_none_or(|store| !store.has_lease(key)));
+        key.map_or(0, |key| ATTACHED_MEMORY + key.len() as u64)
+    };
     request.parts(&mut |part| match part {
         Part::Adds(key, value) => {
             let whole = || Store::<MemoryEngine>::memory_of(key, value);
-            let more = store.map_or_else(whole, |store| store.growth(key, value));
-            bytes += more;
-            attached = if more > 0 { ATTACHED_MEMORY + key.len() as u64 } else { 0 };
+            bytes += store.map_or_else(whole, |store| store.growth(key, value));
+            last_key = Some(key);
         }
-        Part::UsesLease(_) => bytes += attached,
-        Part::Grants(_) => bytes += LEASE_MEMORY + attached,
+        Part::UsesLease(_) => bytes += attached(last_key.take()),
+        Part::Grants(_) => {
+            bytes += LEASE_MEMORY + holders::memory_of(client) + attached(last_key.take())
+        }
         _ => {}
     });
     bytes
@@ -228,41 +234,48 @@ impl Admission {
         }
     }
 
-    /// Whether a client's write may be proposed, while these others wait at this node.
+    /// Whether a client's write may be proposed, while these others wait at this node. Gives the
+    /// memory that it may add to the store.
     pub(crate) fn check(
         &self,
         write: &Write,
         waiting: &Requests,
         node: &Node<impl World>,
         outlook: &PeerTable,
-    ) -> Result<(), RequestError> {
-        let Some(request) = write.operation.request() else { return Ok(()) };
-        self.check_data(request, waiting.write_bytes(), node, outlook)?;
+    ) -> Result<u64, RequestError> {
+        let Some(request) = write.operation.request() else { return Ok(0) };
+        let growth =
+            self.check_data(request, write.caller.requester(), waiting.growth(), node, outlook)?;
         let store = node.applied.store().filter(|_| write.request_id.is_some());
         let Some((store, tightest)) = store.and_then(|s| Some((s, self.tightest(node, outlook)?)))
         else {
-            return Ok(());
+            return Ok(growth);
         };
         let budget = IdBudget::new(store, tightest.bytes_max);
         // A repetition adds no id, and is the only way to settle an unknown outcome.
-        let is_known = || scoped_id(write).is_some_and(|id| store.has_request_id(&id));
-        if budget.has_room(waiting.writes.len(), node.time()) || is_known() {
-            Ok(())
-        } else {
-            Err(budget.refusal())
+        let is_known = || write.scoped_id().is_some_and(|id| store.has_request_id(&id));
+        if !budget.has_room(waiting.writes.len(), node.time()) && !is_known() {
+            return Err(budget.refusal());
         }
+        if budget.has_too_many_outcomes()
+            && write.scoped_id().is_some_and(|id| budget.runs_ahead(&id))
+        {
+            return Err(IdBudget::too_far_ahead());
+        }
+        Ok(growth)
     }
 
     fn check_data(
         &self,
         request: &Request,
-        under_way: usize,
+        client: &Requester,
+        under_way: u64,
         node: &Node<impl World>,
         outlook: &PeerTable,
-    ) -> Result<(), RequestError> {
-        let whole = growth(request, None);
+    ) -> Result<u64, RequestError> {
+        let whole = growth(request, client, None);
         if whole == 0 {
-            return Ok(());
+            return Ok(0);
         }
         let refused = |shortage: Shortage| {
             let (what, next) = (shortage.what(node), shortage.next());
@@ -272,15 +285,15 @@ impl Admission {
         if let Some(disks) = self.nearly_full_disks(node, outlook) {
             return refused(Shortage::Disks(disks));
         }
-        let Some(tightest) = self.tightest(node, outlook) else { return Ok(()) };
-        let (free, under_way) = (tightest.free(), under_way as u64);
+        let Some(tightest) = self.tightest(node, outlook) else { return Ok(whole) };
+        let free = tightest.free();
         if whole + under_way <= free {
             // Nearly always, and without a look into the store.
-            return Ok(());
+            return Ok(whole);
         }
         let store = node.applied.store();
-        match growth(request, store) {
-            0 => Ok(()),
+        match growth(request, client, store) {
+            0 => Ok(0),
             growth if growth > free => match store.map(|s| IdBudget::new(s, tightest.bytes_max)) {
                 Some(ids) if ids.is_in_the_way_of(growth) => Err(ids.refusal()),
                 _ => refused(Shortage::Memory(tightest)),
@@ -291,7 +304,7 @@ impl Admission {
                 mebibytes(free),
                 mebibytes(under_way)
             ))),
-            _ => Ok(()),
+            growth => Ok(growth),
         }
     }
 
@@ -309,21 +322,26 @@ impl Admission {
         };
         let excess = tightest.bytes.saturating_sub(tightest.bytes_max);
         let has_too_much = excess > tightest.bytes_max / EXCESS_PART;
-        let has_too_many_ids = IdBudget::new(store, tightest.bytes_max).is_exceeded(node.time());
-        if !has_too_much && !has_too_many_ids {
+        let budget = IdBudget::new(store, tightest.bytes_max);
+        let (has_too_many_ids, has_too_many_outcomes) =
+            (budget.is_exceeded(node.time()), budget.has_far_too_many_outcomes());
+        if !has_too_much && !has_too_many_ids && !has_too_many_outcomes {
             return;
         }
         commands.retain_mut(|command| {
             let Ok(proposal) = decode_command(command) else { return true };
             let Some(request) = proposal.operation.request() else { return true };
-            let is_new = |id: &String| !store.has_request_id(id);
-            if has_too_many_ids && proposal.request_id.as_ref().is_some_and(is_new) {
-                let (user, request_id, operation) = (None, None, Operation::RefuseId);
+            let has_no_room = |id: &String| {
+                (has_too_many_ids && !store.has_request_id(id))
+                    || (has_too_many_outcomes && budget.runs_ahead(id))
+            };
+            if proposal.request_id.as_ref().is_some_and(has_no_room) {
+                let (requester, request_id, operation) = (None, None, Operation::RefuseId);
                 *command =
-                    encode_command(&Command { user, request_id, operation, ..proposal }, None);
+                    encode_command(&Command { requester, request_id, operation, ..proposal }, None);
                 return node.applied.has_marks();
             }
-            !(has_too_much && growth(request, Some(store)) > 0)
+            !(has_too_much && growth(request, &Requester::default(), Some(store)) > 0)
         });
     }
 

@@ -1,10 +1,17 @@
 //! When a node with a store asks for the compaction of its history: what is older than
 //! [`HISTORY_KEPT`], and sooner where the history takes more memory than it may.
+//!
+//! A compaction takes a round through the log, in which a burst of writes can add much. So from
+//! cluster version 5 on the log also names a limit, which every slot enforces by itself.
 
 use crate::disk::engine::MemoryEngine;
+use crate::node::state::node::Node;
+use crate::node::state::world::World;
 use crate::paxos::ballot::ClusterTime;
 use crate::store::Store;
-use crate::store::upkeep::Upkeep;
+use crate::store::cost::BUDGET_VERSION;
+use crate::store::history::FREED_PART;
+use crate::store::upkeep::{HistoryLimit, Upkeep};
 use std::time::Duration;
 
 /// Longer than Kubernetes waits before it compacts by itself.
@@ -19,8 +26,8 @@ const SHORT_BELOW: Duration = Duration::from_secs(5 * 60);
 /// The history takes no more than one part in so many of the store's limit.
 const STORE_PART: u64 = 4;
 
-/// A compaction for memory frees one part in so many of the history's limit.
-const FREED_PART: u64 = 8;
+/// Until the log names a limit, costly writes wait while the history is so far beyond its own.
+const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
 /// The default of `history_bytes_max`.
 pub(crate) const HISTORY_BYTES_DEFAULT: u64 = 256 << 20;
@@ -29,6 +36,8 @@ pub(crate) const HISTORY_BYTES_DEFAULT: u64 = 256 << 20;
 pub(crate) struct HistoryBudget<'a> {
     store: &'a Store<MemoryEngine>,
     pub(crate) bytes_max: u64,
+    /// The same as far as it follows from the settings alone.
+    fixed_bytes_max: u64,
 }
 
 impl<'a> HistoryBudget<'a> {
@@ -38,8 +47,10 @@ impl<'a> HistoryBudget<'a> {
         setting: u64,
         memory: Option<(u64, u64)>,
     ) -> HistoryBudget<'a> {
-        let room = |(bytes, limit): (u64, u64)| limit.saturating_sub(bytes).min(limit / STORE_PART);
-        HistoryBudget { store, bytes_max: setting.min(memory.map_or(u64::MAX, room)) }
+        let (bytes, limit) = memory.unwrap_or((0, u64::MAX));
+        let fixed_bytes_max = setting.min(limit / STORE_PART);
+        let bytes_max = fixed_bytes_max.min(limit.saturating_sub(bytes));
+        HistoryBudget { store, bytes_max, fixed_bytes_max }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -58,24 +69,35 @@ impl<'a> HistoryBudget<'a> {
         is_full && self.age(now) < SHORT_BELOW
     }
 
-    /// The compaction that is due.
-    pub(crate) fn compaction(&self, now: ClusterTime) -> Option<Upkeep> {
+    pub(crate) fn is_far_exceeded(&self) -> bool {
+        self.bytes() > self.bytes_max.saturating_add(EXCESS_BYTES_MAX)
+    }
+
+    /// The entry that is due.
+    pub(crate) fn upkeep(&self, node: &Node<impl World>) -> Option<Upkeep> {
+        let limit = self.limit_to_name(node).map(Upkeep::HistoryLimit);
+        limit.or_else(|| self.first_to_keep(node.time()).map(Upkeep::Compact))
+    }
+
+    /// This node's limit, if it is lower than that of the log, or that one's node has changed or
+    /// left it.
+    fn limit_to_name(&self, node: &Node<impl World>) -> Option<HistoryLimit> {
+        let own = HistoryLimit { node: node.id(), bytes: self.fixed_bytes_max };
+        let newest = node.newest().filter(|newest| newest.keeps_store(own.node))?;
+        let is_due = self.store.history_limit().is_none_or(|named| {
+            let is_stale = named.node == own.node || !newest.keeps_store(named.node);
+            own.bytes < named.bytes || (is_stale && named != own)
+        });
+        (is_due && self.store.cluster_version() >= BUDGET_VERSION).then_some(own)
+    }
+
+    fn first_to_keep(&self, now: ClusterTime) -> Option<u64> {
         let history = self.store.history();
-        let first_kept = if self.bytes() > self.bytes_max {
-            let newest = history.index_of(history.get(history.len() - 1)?.revision);
-            let fits = history.memory_from(newest) <= self.bytes_max;
-            let goal = self.bytes_max - self.bytes_max / FREED_PART;
-            let over = history.partition(|index, _| history.memory_from(index) > goal);
-            // The newest revision stays if it fits at all.
-            let last_dropped = history.get(over.checked_sub(1)?)?.revision;
-            last_dropped + u64::from(over <= newest || !fits)
-        } else if self.age(now) > HISTORY_KEPT + AGE_STEP {
-            let old = now.0 - HISTORY_KEPT.as_nanos() as u64;
+        history.first_within(self.bytes_max).or_else(|| {
+            let old = (self.age(now) > HISTORY_KEPT + AGE_STEP)
+                .then(|| now.0 - HISTORY_KEPT.as_nanos() as u64)?;
             let first_young = history.partition(|_, change| change.time.0 < old);
-            history.get(first_young.checked_sub(1)?)?.revision + 1
-        } else {
-            return None;
-        };
-        Some(Upkeep::Compact(first_kept))
+            Some(history.get(first_young.checked_sub(1)?)?.revision + 1)
+        })
     }
 }

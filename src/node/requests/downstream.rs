@@ -5,11 +5,12 @@
 //! node that is gone costs nothing. Everything is bounded: one downstream node a member, and for
 //! each so many views kept for lists that are read page by page.
 
-use super::questions::Job;
+use super::job::Job;
 use super::waiting::Requests;
 use crate::disk::engine::MemoryEngine;
 use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 use crate::node::state::applied::StoreView;
+use crate::node::state::caller::Caller;
 use crate::node::state::event::{Read, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -110,6 +111,8 @@ pub(crate) struct Downstreams {
     /// Look-ups that wait for their round. They are asked for again meanwhile, and each waits once
     /// among the reads of this node, of which there are only so many.
     awaited: BTreeSet<(NodeId, u64)>,
+    /// The clients of the questions that are being answered.
+    askers: BTreeMap<(NodeId, u64), Caller>,
     /// Until when it is remembered that the downstream node wants no more of this.
     left: BTreeMap<(NodeId, u64), Duration>,
     /// Filled in by the replies of reads, which know nothing of this node.
@@ -162,6 +165,9 @@ impl Downstreams {
     }
 
     fn leave(&mut self, from: NodeId, token: u64, now: Duration) {
+        if let Some(asker) = self.askers.get(&(from, token)) {
+            return asker.leave();
+        }
         self.views.remove(&(from, token));
         if self.left.len() < LEFT_MAX {
             self.left.insert((from, token), now + LEFT_REMEMBERED);
@@ -178,9 +184,12 @@ impl Downstreams {
         node: &Node<impl World>,
     ) -> Option<Job> {
         let is_served = node.is_member(from) && node.applied.store().is_some();
-        if !is_served || !self.awaited.insert((from, token)) {
+        if !is_served || self.askers.contains_key(&(from, token)) {
             return None;
         }
+        // No connection of this node's own clients has so high a number.
+        let caller = Caller::on(!from.0, question.requester.clone());
+        self.askers.insert((from, token), caller.clone());
         let answers = Arc::clone(&self.answers);
         let reply = Box::new(move |answer| {
             let answer = match answer {
@@ -189,7 +198,7 @@ impl Downstreams {
             };
             answers.lock().unwrap_or_else(PoisonError::into_inner).push((from, token, answer));
         });
-        Some(Job { question, deadline: node.now() + patience.min(TIMEOUT_MAX), reply })
+        Some(Job { question, caller, deadline: node.now() + patience.min(TIMEOUT_MAX), reply })
     }
 
     /// A node without a store asks; the answer goes back to it.
@@ -303,7 +312,7 @@ impl Downstreams {
         }
         let answers = std::mem::take(&mut *self.answers.lock().unwrap_or_else(|e| e.into_inner()));
         for (to, token, answer) in answers {
-            self.awaited.remove(&(to, token));
+            self.askers.remove(&(to, token));
             network.send(&[to], PeerMessage::Answer(answer));
         }
         for (id, downstream) in self.nodes.iter_mut().filter(|(_, node)| node.is_due) {

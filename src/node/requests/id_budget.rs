@@ -9,12 +9,16 @@
 //!
 //! Below cluster version 4 the youngest ids stay for good, and only writes make the others go. So
 //! there ids never count against data, and a new one is admitted whenever it replaces an old one.
+//!
+//! A client's own session needs no ids, but keeps each outcome until the client acknowledges it.
+//! While outcomes take too much memory, only writes close behind the acknowledged ones are
+//! admitted.
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::event::RequestError;
 use crate::paxos::ballot::ClusterTime;
 use crate::store::Store;
-use crate::store::sessions::REQUEST_IDS_MAX;
+use crate::store::sessions::{ClientSequence, REQUEST_IDS_MAX};
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::show::report::mebibytes;
 
@@ -31,7 +35,13 @@ const EXCESS_PART: u64 = 16;
 /// What one id is expected to take: two rows, each with a UUID and the name of a client.
 const ID_BYTES: u64 = 400;
 
-/// See the module's documentation.
+/// Outcomes may take an eighth of the limit, and at least this: a few sessions with full windows.
+const OUTCOMES_BYTES_MIN: u64 = 8 << 20;
+
+/// So many outcomes each session may always keep: 10 MB for all the sessions that there can be.
+const OUTCOMES_ALWAYS_KEPT: u64 = 16;
+
+/// The request ids of a store, and its limit.
 pub(crate) struct IdBudget<'a> {
     store: &'a Store<MemoryEngine>,
     limit: u64,
@@ -84,6 +94,34 @@ impl<'a> IdBudget<'a> {
     /// Whether so much more data will fit once the ids have returned what they borrowed.
     pub(super) fn is_in_the_way_of(&self, growth: u64) -> bool {
         self.data + growth <= self.limit
+    }
+
+    fn outcomes_bytes_max(&self) -> u64 {
+        (self.limit / OWN_PART).max(OUTCOMES_BYTES_MIN)
+    }
+
+    pub(super) fn has_too_many_outcomes(&self) -> bool {
+        self.store.outcomes().1 > self.outcomes_bytes_max()
+    }
+
+    /// More than nodes with a store would have admitted.
+    pub(super) fn has_far_too_many_outcomes(&self) -> bool {
+        self.store.outcomes().1 > self.outcomes_bytes_max() + OUTCOMES_BYTES_MIN
+    }
+
+    /// Whether this is a new write of a client's session, far ahead of what that acknowledges.
+    pub(super) fn runs_ahead(&self, scoped_id: &str) -> bool {
+        let numbers = ClientSequence::of(scoped_id, self.store.cluster_version());
+        let ahead = numbers.map_or(0, |it| it.sequence.saturating_sub(it.acknowledged_below));
+        ahead > OUTCOMES_ALWAYS_KEPT && !self.store.was_used(scoped_id)
+    }
+
+    pub(super) fn too_far_ahead() -> RequestError {
+        RequestError::Busy(format!(
+            "the sessions of clients keep too many outcomes that were not acknowledged; nothing \
+             was written: have at most {OUTCOMES_ALWAYS_KEPT} writes under way, or raise \
+             store_bytes_max"
+        ))
     }
 
     pub(crate) fn refusal(&self) -> RequestError {

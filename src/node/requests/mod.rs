@@ -3,24 +3,29 @@
 //! `admission` and `id_budget` refuse writes for lack of space, and `removal` all requests on a
 //! removed node. `waiting` has the reads and writes without an answer, in a `table`. `submit`
 //! proposes writes under the node's `session`, as far as `write_window` allows. A node without a
-//! store asks one with a store: `upstream` and `downstream` are the two ends. `questions` has the
-//! reads of cluster version 4, with `watches` and `renewals`; `compaction` bounds their history.
+//! store asks one with a store: `upstream` and `downstream` are the two ends. `questions` has what
+//! is answered from a store: `reads`, `watches` and `renewals`; `compaction` bounds their history.
+//! Users share a node's places by `pools`, and its time by `turns`.
 
 pub(crate) mod admission;
 pub(crate) mod compaction;
 pub(crate) mod downstream;
 mod id_budget;
+pub(crate) mod job;
 pub(crate) mod leadership_transfer;
+pub(crate) mod pools;
 pub(crate) mod questions;
+pub(crate) mod reads;
 pub(crate) mod removal;
 mod renewals;
 mod session;
 pub(crate) mod submit;
 pub(crate) mod table;
+mod turns;
 pub(crate) mod upkeep;
 pub(crate) mod upstream;
 mod waiting;
 mod watch_index;
 mod watch_matcher;
 mod watches;
-mod write_window;
+pub(crate) mod write_window;

@@ -1,33 +1,34 @@
-//! Requests of cluster version 4 that are answered from a store: reads with history, the results of
-//! transactions, watches and renewals.
+//! Requests that are answered from a store: reads with history, the results of transactions,
+//! watches, renewals, and the checks of writes.
 //!
 //! This is the one way by which a node without a store passes them on, and it ends here too at the
 //! node that answers. A question may wait for a read round first; replies know nothing of the
 //! driver, so what comes after one is left in a mailbox.
+//!
+//! **Checks.** A write is shown to a store first if this node does not know that the cluster is at
+//! its version. Below cluster version 5 so is one that the store itself would judge from then on,
+//! by its budgets or the right to a lease.
 
+use super::job::{Job, answered};
+use super::reads::Reads;
 use super::renewals::Renewals;
 use super::upstream::Upstream;
 use super::waiting::Requests;
 use super::watches::Watches;
+use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, Asked, Read, Reply, RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::store::answer::Question;
+use crate::store::answer::{Answer, Purpose};
 use crate::store::history::HISTORY_VERSION;
-use crate::store::leases::LeaseInfo;
+use crate::store::leases::{LeaseInfo, holders};
 use crate::store::operation::Operation;
-use crate::store::outcome::Outcome;
-use crate::store::outcome::Refusal;
+use crate::store::outcome::{Outcome, Refusal};
+use crate::store::range::LeaseId;
 use crate::store::request::{Consistency, Effect, Request, Response};
-use crate::store::txn::Txn;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-
-/// An answer that looks at more keys and changes than this is made on another thread.
-const EFFORT_IN_DRIVER_MAX: u64 = 2048;
-
-/// Such answers under way. Each takes a thread, and keeps a view of the store.
-const OFFLOADED_MAX: usize = 32;
 
 /// How long a watch waits at another node: well below the time after which that node counts as
 /// stuck.
@@ -36,26 +37,14 @@ const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Tokens of look-ups count up from here, far from those of plain reads.
 const FIRST_TOKEN: u64 = 1 << 62;
 
-/// What a store says to a question.
-pub(crate) type Answer = Result<Response, Refusal>;
-
-pub(crate) fn refusal_as_outcome(answer: Answer) -> Answered {
-    answer.map_err(Outcome::from)
-}
-
-/// A question, and who waits for its answer.
-pub(crate) struct Job {
-    pub(crate) question: Question,
-    pub(crate) deadline: Duration,
-    pub(crate) reply: Reply<Answer>,
-}
-
 /// What follows a reply.
 pub(crate) enum Next {
     Ask(Job),
     /// The store is as new as anything that was acknowledged before the question came.
     Answer(Job),
-    /// The cluster is at a version that knows this write.
+    /// A store has shown that the cluster is at this version.
+    Version(u16),
+    /// The write has passed its check.
     Write(Write),
 }
 
@@ -68,14 +57,79 @@ impl Mailbox {
     }
 }
 
-/// See the module's documentation.
+/// Whether a store must check the request below cluster version 5.
+pub(crate) fn needs_check(request: &Request, caller: &Caller) -> bool {
+    matches!(request, Request::Txn { txn, .. } if txn.may_exceed_budgets())
+        || (caller.requester().scope.is_some() && request.is_about_leases())
+}
+
+/// A check on its way.
+struct Check {
+    mailbox: Mailbox,
+    caller: Caller,
+    deadline: Duration,
+    then: Reply<Result<(), Refusal>>,
+}
+
+impl Check {
+    /// Asks a store, and goes on with its answer.
+    fn ask(
+        self,
+        request: Request,
+        purpose: Purpose,
+        go_on: impl FnOnce(Check, Answer) + Send + 'static,
+    ) {
+        let (mailbox, caller, deadline) =
+            (self.mailbox.clone(), self.caller.clone(), self.deadline);
+        let reply = Box::new(move |answer| match answer {
+            Ok(answer) => go_on(self, answer),
+            Err(error) => (self.then)(Err(error)),
+        });
+        mailbox.push(Next::Ask(Job::new(request, purpose, caller, deadline, reply)));
+    }
+
+    fn begin(self, request: Request, request_id: Option<String>) {
+        let used = request.clone();
+        self.ask(request, Purpose::Check { request_id }, move |check, answer| match answer {
+            Answer::Passed { cluster_version } => {
+                check.mailbox.push(Next::Version(cluster_version));
+                (check.then)(Ok(Ok(())));
+            }
+            Answer::Refused(refusal) => (check.then)(Ok(Err(refusal))),
+            // The peer's program knows no checks.
+            Answer::Response(_) => {
+                check.mailbox.push(Next::Version(HISTORY_VERSION));
+                check.look_at_leases(holders::used_by(&used));
+            }
+        });
+    }
+
+    /// Judges the right to leases by their keys, as far as an answer holds them.
+    fn look_at_leases(self, mut leases: BTreeSet<LeaseId>) {
+        let Some((id, scope)) = leases.pop_first().zip(self.caller.requester().scope.clone())
+        else {
+            return (self.then)(Ok(Ok(())));
+        };
+        let is_foreign =
+            move |it: &LeaseInfo| it.more_keys || !it.keys.iter().all(|key| scope.contains(key));
+        self.ask(Request::ShowLease { id, keys: true }, Purpose::Respond, move |check, answer| {
+            match answer {
+                Answer::Response(Response::Lease(lease)) if is_foreign(&lease) => {
+                    (check.then)(Ok(Err(Refusal::ForeignLease(id))));
+                }
+                _ => check.look_at_leases(leases),
+            }
+        });
+    }
+}
+
+/// The questions at this node, by what they wait for.
 #[derive(Default)]
 pub(crate) struct Questions {
     pub(crate) watches: Watches,
     pub(crate) renewals: Renewals,
+    pub(crate) reads: Reads,
     mailbox: Mailbox,
-    /// Each answer on another thread holds a clone.
-    offloaded: Arc<()>,
     passed_on: u64,
 }
 
@@ -85,9 +139,10 @@ impl Questions {
     }
 
     /// A write whose outcome becomes a response, by way of a question where that takes the history.
-    pub(crate) fn submission(&self, asked: Asked) -> Write {
-        let Asked { principal, request, request_id, deadline, reply } = asked;
+    pub(crate) fn write_of(&self, asked: Asked) -> Write {
+        let Asked { caller, request, request_id, deadline, reply } = asked;
         let (operation, mailbox) = (Operation::Request(request.clone()), self.mailbox.clone());
+        let client = caller.clone();
         let settle = move |outcome| {
             let applied = match (outcome, &request) {
                 (Ok(Outcome::Txn(applied)), _) => applied,
@@ -99,34 +154,55 @@ impl Questions {
                 }
                 (other, _) => return reply(other.map(Err)),
             };
-            let response = request.response_to(applied);
-            if let Some(response) = response {
+            if let Some(response) = request.response_to(applied) {
                 return reply(Ok(Ok(response)));
             }
             let reply = Box::new(move |answer: Result<Answer, RequestError>| {
                 let why = |error| format!("the write's results could not be read ({error})");
                 reply(
                     answer
-                        .map(refusal_as_outcome)
+                        .and_then(answered)
                         .map_err(|error| RequestError::unknown_outcome(&why(error))),
                 );
             });
-            let question = Question { request, applied: Some(applied) };
-            mailbox.push(Next::Ask(Job { question, deadline, reply }));
+            mailbox.push(Next::Ask(Job::new(
+                request,
+                Purpose::Results(applied),
+                client,
+                deadline,
+                reply,
+            )));
         };
-        Write { principal, operation, request_id, deadline, reply: Box::new(settle) }
+        Write { caller, operation, request_id, deadline, reply: Box::new(settle) }
     }
 
-    /// Asks whether the cluster is at the version of this write: this node may not know yet.
-    pub(crate) fn check_version(&self, write: Write) {
-        let (mailbox, deadline) = (self.mailbox.clone(), write.deadline);
-        let reply = Box::new(move |answer: Result<Answer, RequestError>| match answer {
-            Ok(Ok(_)) => mailbox.push(Next::Write(write)),
-            Ok(Err(refused)) => (write.reply)(Ok(refused.into())),
+    /// Has a store check the write of a client, and lets it go on if it passes.
+    pub(crate) fn check(&self, write: Write) {
+        let Some(request) = write.operation.request().cloned() else {
+            return self.mailbox.push(Next::Write(write));
+        };
+        let (caller, deadline, request_id) =
+            (write.caller.clone(), write.deadline, write.scoped_id());
+        let mailbox = self.mailbox.clone();
+        let then = Box::new(move |verdict: Result<Result<(), Refusal>, _>| match verdict {
+            Ok(Ok(())) => mailbox.push(Next::Write(write)),
+            Ok(Err(refusal)) => (write.reply)(Ok(refusal.into())),
             Err(error) => (write.reply)(Err(error)),
         });
-        let question = Question { request: Request::txn(Txn::default()), applied: None };
-        self.mailbox.push(Next::Ask(Job { question, deadline, reply }));
+        Check { mailbox: self.mailbox.clone(), caller, deadline, then }.begin(request, request_id);
+    }
+
+    /// The same for a renewal that is passed on, for an older program would not judge it.
+    pub(crate) fn check_renewal(&self, job: Job) {
+        let (request, caller, deadline) =
+            (job.question.request.clone(), job.caller.clone(), job.deadline);
+        let mailbox = self.mailbox.clone();
+        let then = Box::new(move |verdict| match verdict {
+            Ok(Ok(())) => mailbox.push(Next::Ask(job)),
+            Ok(Err(refusal)) => (job.reply)(Ok(Answer::Refused(refusal))),
+            Err(error) => (job.reply)(Err(error)),
+        });
+        Check { mailbox: self.mailbox.clone(), caller, deadline, then }.begin(request, None);
     }
 
     /// Answers at once, after a read round, or from another node.
@@ -134,17 +210,20 @@ impl Questions {
         &mut self,
         job: Job,
         node: &Node<impl World>,
-        (requests, upstream): (&mut Requests, &mut Upstream),
+        requests: &mut Requests,
+        upstream: &mut Upstream,
     ) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let is_linearizable = match job.question.request.facts().effect {
+            _ if matches!(job.question.purpose, Purpose::Check { .. }) => Consistency::Linearizable,
             Effect::Read(consistency) | Effect::Query(consistency) => consistency,
             Effect::Stream(scan) => scan.consistency,
             Effect::Write { .. } | Effect::Watch(_) | Effect::Renew(_) => Consistency::Local,
         } == Consistency::Linearizable;
         // "Not yet" is said only by a store that is up to date.
-        let may_lag = store.revision() < job.question.revision_needed()
-            || store.cluster_version() < HISTORY_VERSION;
+        let may_lag =
+            job.question.revisions().is_some_and(|(_, highest)| store.revision() < highest)
+                || store.cluster_version() < HISTORY_VERSION;
         if !is_linearizable && !may_lag {
             return self.answer(job, node, upstream);
         }
@@ -159,51 +238,36 @@ impl Questions {
     /// Answers from the store as it is.
     pub(crate) fn answer(&mut self, job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
-        let Job { question, deadline, reply } = job;
-        match question.request.facts().effect {
-            _ if store.cluster_version() < HISTORY_VERSION => {
-                return reply(Ok(Err(Refusal::Version(store.cluster_version()))));
+        let version = store.cluster_version();
+        match (job.question.request.facts().effect, &job.question.purpose) {
+            _ if version < HISTORY_VERSION => {
+                (job.reply)(Ok(Answer::Refused(Refusal::Version(version))))
             }
-            Effect::Watch(poll) => {
-                let reply = Box::new(move |answer: Result<Answered, _>| {
-                    reply(answer.map(|answer| answer.map_err(refusal_of_watch)));
-                });
-                return self.watches.poll(poll, (deadline, reply), store, node.now());
+            (Effect::Watch(poll), Purpose::Respond) => {
+                let reply = job.reply;
+                let reply =
+                    Box::new(move |answer: Result<Answered, _>| reply(answer.map(answer_of_watch)));
+                self.watches.poll(poll, job.caller.user(), job.deadline, reply, store, node.now());
             }
-            Effect::Renew(id) if planted!(RenewalFromMemory) && store.lease(id).is_some() => {
-                return reply(Ok(store.lease(id).map(Response::Lease).ok_or(Refusal::NoLease)));
-            }
-            Effect::Renew(id) => return self.renewals.push(id, deadline, reply),
-            _ => {}
+            (Effect::Renew(id), Purpose::Respond) => self.renewals.push(id, job, store),
+            _ => self.reads.push(job, &store.view(), node),
         }
-        let view = store.view();
-        if view.effort(&question) <= EFFORT_IN_DRIVER_MAX {
-            return reply(Ok(view.answer(&question)));
-        }
-        if Arc::strong_count(&self.offloaded) > OFFLOADED_MAX {
-            let why = format!("this node works on {OFFLOADED_MAX} large reads; try again shortly");
-            return reply(Err(RequestError::Busy(why)));
-        }
-        let place = Arc::clone(&self.offloaded);
-        node.offload(Box::new(move || {
-            let answer = view.answer(&question);
-            drop((view, place));
-            reply(Ok(answer));
-        }));
     }
 
-    fn pass_on(&mut self, job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
-        let Job { mut question, deadline, reply } = job;
-        if let Request::Watch(poll) = &mut question.request {
-            let wait = PASSED_ON_WAIT_MAX.min(deadline.saturating_sub(node.now()) / 2);
+    fn pass_on(&mut self, mut job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
+        if let Request::Watch(poll) = &mut job.question.request {
+            let wait = PASSED_ON_WAIT_MAX.min(job.deadline.saturating_sub(node.now()) / 2);
             poll.wait_millis = poll.wait_millis.min(wait.as_millis() as u64);
         }
         self.passed_on += 1;
-        upstream.ask(FIRST_TOKEN + self.passed_on, question, deadline, reply);
+        upstream.ask(FIRST_TOKEN + self.passed_on, job);
     }
 }
 
-fn refusal_of_watch(outcome: Outcome) -> Refusal {
-    let Outcome::Refused(refusal) = outcome else { unreachable!("a watch writes nothing") };
-    refusal
+fn answer_of_watch(answered: Answered) -> Answer {
+    match answered {
+        Ok(response) => Answer::Response(response),
+        Err(Outcome::Refused(refusal)) => Answer::Refused(refusal),
+        Err(_) => unreachable!("a watch writes nothing"),
+    }
 }

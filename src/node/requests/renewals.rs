@@ -3,22 +3,33 @@
 //! A renewal is answered only by the entry that was made for it: the entry names this process and a
 //! batch, and no lease joins a batch that was sent. An older entry would tell a holder that its
 //! lease lasts longer than it does. Renewals pass the window of writes, and no limit refuses them.
+//!
+//! A renewal that this node's store does not allow may be right all the same, for the store may
+//! lag. It goes along with a batch that does not name its lease, and is judged when that is
+//! applied.
 
+use super::job::Job;
+use super::pools::{RENEWALS_MAX, with_reserve};
+use crate::disk::engine::MemoryEngine;
+use crate::node::state::caller::Caller;
 use crate::node::state::event::{Reply, RequestError};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::depths::Depth;
+use crate::store::Store;
+use crate::store::answer::Answer;
 use crate::store::leases::Renewal;
 use crate::store::outcome::Refusal;
 use crate::store::range::LeaseId;
 use crate::store::request::Response;
 use crate::wire::log::marks::encode_renewal;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Renewals that may wait at one node: several seconds of 10,000 leases.
-const WAITING_MAX: usize = 64 * 1024;
+/// Renewals that may wait at one node. Its own clients are bounded long before, each by itself, and
+/// so are those of the nodes that pass theirs on.
+const WAITING_MAX: usize = 8 * with_reserve(RENEWALS_MAX);
 
 /// Leases in one entry: about two milliseconds of work for each store.
 const BATCH_LEASES_MAX: usize = 1024;
@@ -28,8 +39,10 @@ const BATCHES_MAX: usize = 4;
 
 struct Waiting {
     lease: LeaseId,
+    /// Its client, while the right to the lease is in doubt.
+    unjudged: Option<Caller>,
     deadline: Duration,
-    reply: Reply<Result<Response, Refusal>>,
+    reply: Reply<Answer>,
 }
 
 struct Batch {
@@ -38,7 +51,11 @@ struct Batch {
     tried: Option<Duration>,
 }
 
-/// See the module's documentation.
+fn answer(lease: LeaseId, store: &Store<MemoryEngine>) -> Answer {
+    store.lease(lease).map(Response::Lease).ok_or(Refusal::NoLease).into()
+}
+
+/// The renewals that wait at this node.
 #[derive(Default)]
 pub(crate) struct Renewals {
     /// Drawn with the first batch.
@@ -54,17 +71,23 @@ impl Renewals {
         Depth::new("renewals waiting", self.unsent.len(), WAITING_MAX)
     }
 
-    pub(crate) fn push(
-        &mut self,
-        lease: LeaseId,
-        deadline: Duration,
-        reply: Reply<Result<Response, Refusal>>,
-    ) {
+    pub(crate) fn push(&mut self, lease: LeaseId, job: Job, store: &Store<MemoryEngine>) {
+        let Job { caller, deadline, reply, .. } = job;
+        if planted!(RenewalFromMemory) && store.lease(lease).is_some() {
+            return reply(Ok(answer(lease, store)));
+        }
+        let client = caller.requester();
+        let is_allowed = client.scope.is_none() || store.may_renew(lease, client) == Some(true);
         if self.unsent.len() >= WAITING_MAX {
             let why = format!("{WAITING_MAX} renewals wait at this node already; use another");
             return reply(Err(RequestError::Busy(why)));
         }
-        self.unsent.push_back(Waiting { lease, deadline, reply });
+        self.unsent.push_back(Waiting {
+            lease,
+            unjudged: (!is_allowed).then_some(caller),
+            deadline,
+            reply,
+        });
     }
 
     /// At the end of a batch of events: proposes what is new, and again what may be lost.
@@ -88,7 +111,9 @@ impl Renewals {
         for (number, Batch { waiting, tried }) in &mut self.batches {
             if is_new_leader || tried.is_none_or(|tried| tried + retry <= now) {
                 *tried = Some(now);
-                let leases = waiting.iter().map(|one| one.lease).collect();
+                let allowed = waiting.iter().filter(|one| one.unjudged.is_none());
+                let leases =
+                    allowed.map(|one| one.lease).collect::<BTreeSet<_>>().into_iter().collect();
                 let deadline = waiting.iter().map(|one| one.deadline).max().unwrap_or(now);
                 let renewal = Renewal { batch: (incarnation, *number), leases };
                 node.propose(0, encode_renewal(&renewal, deadline.saturating_sub(now)));
@@ -103,8 +128,13 @@ impl Renewals {
         else {
             return;
         };
-        for Waiting { lease, reply, .. } in batch.waiting {
-            reply(Ok(store.lease(lease).map(Response::Lease).ok_or(Refusal::NoLease)));
+        for waiting in batch.waiting {
+            let lease = waiting.lease;
+            match waiting.unjudged.as_ref().and_then(|it| store.may_renew(lease, it.requester())) {
+                Some(true) => self.unsent.push_back(Waiting { unjudged: None, ..waiting }),
+                Some(false) => (waiting.reply)(Ok(Answer::Refused(Refusal::ForeignLease(lease)))),
+                None => (waiting.reply)(Ok(answer(lease, store))),
+            }
         }
     }
 

@@ -8,10 +8,10 @@
 use super::waiting::WRITES_WAITING_MAX;
 use crate::paxos::depths::Depth;
 use crate::store::command::SessionId;
+use crate::store::leases::scope::Requester;
 use crate::store::operation::{Command, Operation};
 use crate::store::sessions::SESSION_TTL;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A session is taken for doubtful when it is not known to have been there for so long: half of
@@ -72,7 +72,7 @@ impl NodeSession {
             acknowledged_below: 0,
             principal: self.principal.clone(),
             request_id: None,
-            user: None,
+            requester: None,
             operation: Operation::OpenSession { nonce },
         }
     }
@@ -150,7 +150,7 @@ impl NodeSession {
         &self,
         id: SessionId,
         sequence: u64,
-        user: Arc<str>,
+        requester: Requester,
         request_id: Option<String>,
         operation: Operation,
     ) -> Command {
@@ -160,7 +160,7 @@ impl NodeSession {
             acknowledged_below: self.waiting.first().copied().unwrap_or(self.next),
             principal: self.principal.clone(),
             request_id,
-            user: Some(user),
+            requester: Some(requester),
             operation,
         }
     }

@@ -3,6 +3,7 @@
 use super::removal;
 use super::session::NodeSession;
 use super::waiting::{Requests, overloaded};
+use super::write_window::Demand;
 use crate::node::state::applied::Applied;
 use crate::node::state::event::{Reply, RequestError, Write};
 use crate::node::state::node::Node;
@@ -12,15 +13,29 @@ use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::Rejection;
 use crate::store::command::SessionId;
+use crate::store::cost::BUDGET_VERSION;
+use crate::store::leases::scope::{Requester, Scope};
 use crate::store::operation::{Command, Operation};
 use crate::store::outcome::Outcome;
 use crate::store::outcome::code::OutcomeCode;
+use crate::store::request::Request;
 use crate::wire::log::command::encode_command;
 use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// See the module's documentation.
+/// The client of a write as its entry names it: with its scope only if the store needs that, and
+/// all nodes can read it.
+fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
+    let Requester { user, scope } = write.caller.requester();
+    let is_judged = |_: &&Scope| {
+        node.applied.writable_version() >= BUDGET_VERSION
+            && write.operation.request().is_some_and(Request::is_about_leases)
+    };
+    Requester { user: user.clone(), scope: scope.as_ref().filter(is_judged).cloned() }
+}
+
+/// The requests of this node's clients, and the session under which they go.
 pub(crate) struct Handout {
     pub(crate) requests: Requests,
     session: NodeSession,
@@ -143,12 +158,17 @@ impl Handout {
     }
 
     /// A client of this node writes.
-    pub(crate) fn write(&mut self, write: Write, now: Duration, node: &mut Node<impl World>) {
+    pub(crate) fn write(
+        &mut self,
+        write: Write,
+        demand: Demand,
+        now: Duration,
+        node: &mut Node<impl World>,
+    ) {
         if !self.is_leaderless() && self.requests.would_be_late(&write, now) {
             return (write.reply)(Err(overloaded()));
         }
-        let alpha = node.replica().map_or(1, |replica| replica.configurations().window());
-        if let Some(token) = self.requests.push_write(write, now, alpha) {
+        if let Some(token) = self.requests.push_write(write, demand, now) {
             self.hand_out_write(token, node);
         }
     }
@@ -196,14 +216,15 @@ impl Handout {
         waiting.tried = Some(now);
         waiting.first_tried.get_or_insert(now);
         waiting.handed_out += 1;
-        let request_id = waiting.scoped_id();
+        let request_id = waiting.write.scoped_id();
         // Older programs would take the time for a part of the command.
         let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
-        let (user, operation) = (waiting.write.principal.clone(), waiting.write.operation.clone());
+        let (requester, operation) =
+            (requester_in_log(&waiting.write, node), waiting.write.operation.clone());
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
         let sequence = numbered.unwrap_or_else(|| self.session.issue());
         self.requests.number(token, sequence);
-        let command = self.session.command(session, sequence, user, request_id, operation);
+        let command = self.session.command(session, sequence, requester, request_id, operation);
         node.propose(token, encode_command(&command, left));
     }
 

@@ -3,7 +3,7 @@
 //! * **Ticks** carry replicated time while clients write nothing. A node that restarts knows only
 //!   the last stamp of its log, so without them a rolling restart would lose all time since.
 //! * **The cluster version.** A node without a store cannot tell whether a request to raise it
-//!   succeeded. Stores report it until the log shows that the leader knows.
+//!   succeeded. Stores report it until the log shows it.
 //! * **Old request ids** are dropped when a node needs their memory.
 //! * **Leases** get a tick twice a second, and one as soon as a lease is due.
 //! * **The history** is compacted: see `compaction`.
@@ -27,7 +27,16 @@ const BLIND_TICK_EVERY: Duration = Duration::from_secs(1);
 /// so ids go faster than clients may add them.
 const PROPOSE_EVERY: Duration = Duration::from_millis(100);
 
-/// See the module's documentation.
+/// What the store of a node needs.
+pub(crate) struct Needs {
+    /// A compaction, or a new limit.
+    pub(crate) history: Option<Upkeep>,
+    /// Whether writes may be waiting for that.
+    pub(crate) is_pressing: bool,
+    pub(crate) needs_memory_of_ids: bool,
+}
+
+/// Proposes these entries when they are due.
 #[derive(Default)]
 pub(crate) struct UpkeepTimer {
     /// When a command was proposed last, and the last slot that was applied then.
@@ -36,12 +45,8 @@ pub(crate) struct UpkeepTimer {
 
 impl UpkeepTimer {
     /// A tick of the node's clock passed.
-    pub(crate) fn tick(
-        &mut self,
-        needs_memory_of_ids: bool,
-        compaction: Option<Upkeep>,
-        node: &mut Node<impl World>,
-    ) {
+    pub(crate) fn tick(&mut self, needs: Needs, node: &mut Node<impl World>) {
+        let Needs { history, is_pressing, needs_memory_of_ids } = needs;
         if !node.applied.has_marks() {
             return;
         }
@@ -53,12 +58,14 @@ impl UpkeepTimer {
             Some(store) => Some(TICK_EVERY).filter(|_| store.has_sessions()),
             None => Some(BLIND_TICK_EVERY),
         };
-        let upkeep = store.and_then(|store| match store.order().latest() {
-            None => Some(Upkeep::Version(store.cluster_version())),
-            Some(_) if compaction.is_some() => compaction,
+        let upkeep = store.and_then(|store| match history {
+            _ if !node.applied.is_version_reported() => {
+                Some(Upkeep::Version(store.cluster_version()))
+            }
+            Some(_) => history,
             // A leader without a store does not know.
-            Some(_) if store.has_lease_due(store.time()) => Some(Upkeep::EndLeases),
-            Some(_) => (needs_memory_of_ids && store.has_old_request_ids(store.time()))
+            None if store.has_lease_due(store.time()) => Some(Upkeep::EndLeases),
+            None => (needs_memory_of_ids && store.has_old_request_ids(store.time()))
                 .then_some(Upkeep::DropRequestIds),
         });
         let is_due = |every| node.stamped().is_none_or(|stamped| now >= stamped + every);
@@ -71,7 +78,8 @@ impl UpkeepTimer {
         // While no slot is chosen, copies would only pile up at the leader.
         let slot = node.applied.slot().0;
         let is_due = self.proposed.is_none_or(|(when, before)| {
-            now >= when + if slot > before { PROPOSE_EVERY } else { TICK_EVERY }
+            let pause = if is_pressing { Duration::ZERO } else { PROPOSE_EVERY };
+            now >= when + if slot > before { pause } else { TICK_EVERY }
         });
         if let Some(upkeep) = upkeep.filter(|_| is_due) {
             self.proposed = Some((now, slot));

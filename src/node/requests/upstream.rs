@@ -9,23 +9,27 @@
 //! The cost: a read takes one hop more, and a list that is read page by page ends with an error if
 //! its upstream goes away.
 
+use super::job::Job;
+use super::pools::{Place, Pool, RENEWALS_MAX, with_reserve};
 use super::removal;
 use super::submit::Handout;
 use super::table::{Table, Waits};
 use super::waiting::READS_WAITING_MAX;
+use crate::node::state::caller::Caller;
 use crate::node::state::event::{Lookup, Reply, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
-use crate::store::answer::Question;
+use crate::store::answer::{Answer, Question};
 use crate::store::outcome::Refusal;
-use crate::store::request::Response;
+use crate::store::request::Request;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often the upstream is asked while anything waits: as often as a leader sends heartbeats.
@@ -70,6 +74,18 @@ const KEEP_EVERY: Duration = Duration::from_secs(10);
 /// that its list is lost, for the view holds on to what the store has replaced since.
 const LIST_IDLE_MAX: Duration = Duration::from_secs(600);
 
+/// Watches of one user that are passed on. Each is asked for twice a second.
+const POLLS_MAX: usize = 16 * 1024;
+
+/// The places of these.
+struct Polls(Arc<Pool>);
+
+impl Default for Polls {
+    fn default() -> Polls {
+        Polls(Pool::new(POLLS_MAX))
+    }
+}
+
 /// A list of which some pages were read.
 struct Begun {
     /// When the last of them came.
@@ -81,7 +97,7 @@ struct Begun {
 /// What the upstream is asked, and where its answer goes.
 enum Wanted {
     Page { query: Query, linearizable: bool, reply: Reply<Found> },
-    Answer { question: Question, reply: Reply<Result<Response, Refusal>> },
+    Answer { question: Question, caller: Caller, reply: Reply<Answer>, _place: Option<Place> },
 }
 
 struct Waiting {
@@ -117,10 +133,11 @@ impl Waiting {
 
 impl Waits for Waiting {
     const NAME: &'static str = "look-ups waiting";
-    const WAITING_MAX: usize = READS_WAITING_MAX;
+    const WAITING_MAX: usize = READS_WAITING_MAX + with_reserve(POLLS_MAX) + 2 * RENEWALS_MAX;
 
     fn is_over(&self, now: Duration) -> bool {
         self.deadline <= now
+            || matches!(&self.wanted, Wanted::Answer { caller, .. } if caller.is_gone())
     }
 }
 
@@ -170,6 +187,7 @@ pub(crate) struct Upstream {
     unanswered: Vain,
     patience: Duration,
     lookups: Table<Waiting>,
+    polls: Polls,
     /// Lists whose views the upstream keeps.
     begun: BTreeMap<u64, Begun>,
     /// Since when writes have waited and the upstream has told no outcome.
@@ -233,22 +251,26 @@ impl Upstream {
     }
 
     /// The same for a question.
-    pub(crate) fn ask(
-        &mut self,
-        token: u64,
-        question: Question,
-        deadline: Duration,
-        reply: Reply<Result<Response, Refusal>>,
-    ) {
-        self.wait_for(token, Wanted::Answer { question, reply }, 0, deadline);
+    pub(crate) fn ask(&mut self, token: u64, job: Job) {
+        let Job { question, caller, deadline, reply } = job;
+        let poll = matches!(question.request, Request::Watch(_))
+            .then(|| self.polls.0.take(caller.user(), 1));
+        if let Some(None) = poll {
+            return reply(Err(RequestError::Busy(format!(
+                "this node keeps no store, and passes on {POLLS_MAX} watches already; watch at a \
+                 learner: `paxos members` lists them"
+            ))));
+        }
+        let wanted = Wanted::Answer { question, caller, reply, _place: poll.flatten() };
+        self.wait_for(token, wanted, 0, deadline);
     }
 
     fn wait_for(&mut self, token: u64, wanted: Wanted, page: u64, deadline: Duration) {
         let waiting = Waiting { wanted, page, deadline, tried: None, asked: None };
         if self.lookups.is_full() {
-            return waiting.fail(RequestError::Busy(format!(
-                "{READS_WAITING_MAX} reads wait at this node already; try again shortly"
-            )));
+            let why =
+                format!("{} reads wait at this node already; try again shortly", self.pending());
+            return waiting.fail(RequestError::Busy(why));
         }
         self.lookups.insert(token, waiting);
     }
@@ -411,13 +433,13 @@ impl Upstream {
             Some(Wanted::Page { reply, .. }) => reply(Ok(found)),
             // The upstream's program knows no questions.
             Some(Wanted::Answer { reply, .. }) => {
-                reply(Ok(Err(Refusal::Version(SNAPSHOTS_VERSION))));
+                reply(Ok(Answer::Refused(Refusal::Version(SNAPSHOTS_VERSION))));
             }
             None => {}
         }
     }
 
-    fn on_answered(&mut self, token: u64, answer: Result<Response, Refusal>, is_upstream: bool) {
+    fn on_answered(&mut self, token: u64, answer: Answer, is_upstream: bool) {
         let is_question = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Answer { .. });
         if self.lookups.get(&token).is_some_and(is_question)
             && let Some(Wanted::Answer { reply, .. }) =
@@ -448,8 +470,7 @@ impl Upstream {
         match answer {
             StoreAnswer::Outcomes { nonce, session, outcomes } => {
                 if is_upstream && let Some(took) = self.unanswered.ends(now) {
-                    let patience = took * ANSWERS_PER_PATIENCE;
-                    self.patience = patience.min(UPSTREAM_PATIENCE_MAX);
+                    self.patience = (took * ANSWERS_PER_PATIENCE).min(UPSTREAM_PATIENCE_MAX);
                 }
                 if node.applied.store().is_some() {
                     // Outcomes come from there alone. A node that learned of the end of its session
@@ -510,9 +531,13 @@ impl Upstream {
         }
     }
 
-    /// Refuses look-ups whose time is up.
-    pub(crate) fn expire(&mut self, now: Duration, why: &str) {
-        for waiting in self.lookups.take_overdue(now) {
+    /// Refuses look-ups whose time is up, and has the upstream stop working for clients that left.
+    pub(crate) fn expire(&mut self, now: Duration, why: &str, network: &mut Network<impl Peers>) {
+        for token in self.lookups.tokens(|waiting| waiting.is_over(now)) {
+            let Some(waiting) = self.lookups.remove(&token) else { continue };
+            if waiting.deadline > now {
+                self.leave_view(token, network);
+            }
             waiting.fail(RequestError::NoQuorum(format!(
                 "this node keeps no store, and no learner answered the read before its \
                      deadline ({why}); try again, or ask a learner: `paxos members` lists them"

@@ -8,26 +8,27 @@
 //! A request that was never handed out by its deadline was certainly not applied; one that was may
 //! have been. The two are told apart here and nowhere else.
 
+use super::pools::{self, with_reserve};
 use super::table::{Table, Waits};
-use super::write_window::{WriteWindow, cost};
+use super::turns::Turns;
+use super::write_window::{Demand, WriteWindow};
 use crate::node::state::event::{Read, RequestError, Write};
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::ConfirmedRead;
+use crate::store::cost::LARGE_WORK;
 use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Writes that may wait at one node. Half of a session's window, so that one slow request does not
-/// stop the others; at 1 ms a write this is four million requests a second's worth of latency
-/// hiding.
-pub const WRITES_WAITING_MAX: usize = 4096;
+/// Writes that may wait at one node, of all users together.
+pub(super) const WRITES_WAITING_MAX: usize = with_reserve(pools::WRITES_MAX);
 
-/// Bytes of writes that may wait at one node.
-pub const WRITES_WAITING_BYTES_MAX: usize = 64 << 20;
+/// Their bytes. Small ones have no part in the pool of bytes.
+const WRITES_WAITING_BYTES_MAX: usize = with_reserve(pools::BYTES_MAX) + (8 << 20);
 
-/// Reads that may wait at one node; each is a few dozen bytes.
-pub const READS_WAITING_MAX: usize = 16 * 1024;
+/// Reads that may wait at one node: those of its own clients, and as many of other nodes.
+pub(super) const READS_WAITING_MAX: usize = 2 * with_reserve(pools::READS_MAX);
 
 /// A write with a request id is proposed within this time after it arrived, or not at all, whatever
 /// its deadline: the store remembers the id long enough for this.
@@ -40,8 +41,7 @@ const RETRY_DOUBLINGS_MAX: u32 = 2;
 pub(crate) struct WaitingWrite {
     pub(crate) write: Write,
     arrived: Duration,
-    /// What it takes of the window.
-    cost: u64,
+    demand: Demand,
     /// Since when it is in the window, or a new leader has it; none while it is held.
     entered: Option<Duration>,
     /// Its number in the node's session, once one is open.
@@ -70,11 +70,6 @@ impl WaitingWrite {
     /// Whether half of its time is over.
     pub(crate) fn is_late(&self, now: Duration) -> bool {
         now.saturating_sub(self.arrived) > self.timeout() / 2
-    }
-
-    /// The id as the store keeps it.
-    pub(super) fn scoped_id(&self) -> Option<String> {
-        scoped_id(&self.write)
     }
 
     /// From when on it may not be proposed any more.
@@ -114,7 +109,13 @@ struct WaitingReads {
     index: Option<Slot>,
 }
 
-/// See the module's documentation.
+/// A write that waits for room in the window.
+struct Held {
+    token: u64,
+    demand: Demand,
+}
+
+/// The reads and writes that wait.
 #[derive(Default)]
 pub(crate) struct Requests {
     /// Tokens travel, and answers may come late: those to an earlier life of this process must fit
@@ -122,19 +123,15 @@ pub(crate) struct Requests {
     next_token: u64,
     pub(crate) writes: Table<WaitingWrite>,
     write_bytes: usize,
+    growth: u64,
     window: WriteWindow,
     /// The writes that wait for room in the window; tokens rise with time.
-    held: BTreeSet<u64>,
+    held: Turns<Held>,
     by_sequence: BTreeMap<u64, u64>,
     /// Arrived since the last question was asked.
     new_reads: Vec<Read>,
     read_groups: BTreeMap<u64, WaitingReads>,
     reads: usize,
-}
-
-/// The write's request id with the name of its client, so that two clients may use one id.
-pub(super) fn scoped_id(write: &Write) -> Option<String> {
-    write.request_id.as_ref().map(|id| format!("{}\n{id}", write.principal))
 }
 
 /// For a write that never left this node, or came back unproposed.
@@ -166,9 +163,9 @@ impl Requests {
         self.writes.len() + self.reads
     }
 
-    /// Bytes of the writes that wait.
-    pub(super) fn write_bytes(&self) -> usize {
-        self.write_bytes
+    /// Memory that the writes which wait may add to the store.
+    pub(super) fn growth(&self) -> u64 {
+        self.growth
     }
 
     /// How deep its queues are.
@@ -182,36 +179,47 @@ impl Requests {
 
     /// Whether a write that arrives now would be held until it is too late.
     pub(super) fn would_be_late(&self, write: &Write, now: Duration) -> bool {
-        let longest = self.held.first().and_then(|token| self.writes.get(token));
+        let longest =
+            self.held.first_of(&write.caller).and_then(|held| self.writes.get(&held.token));
         let waited = longest.map(|held| now.saturating_sub(held.arrived));
         is_limited(write)
             && waited.is_some_and(|waited| now + waited + self.window.needed() > write.deadline)
     }
 
+    /// Whether writes with work of their own are to wait for a compaction.
+    pub(crate) fn wait_for_history(&mut self, waits: bool) {
+        self.window.waits_for_history = waits;
+    }
+
     /// Takes a write in, or answers that there are too many. Gives its token if it may leave at
-    /// once. The leader may propose `alpha` slots at a time.
-    pub(super) fn push_write(&mut self, write: Write, now: Duration, alpha: u64) -> Option<u64> {
-        let bytes = write.operation.bytes();
-        if self.writes.is_full() || self.write_bytes + bytes > WRITES_WAITING_BYTES_MAX {
+    /// once.
+    pub(super) fn push_write(
+        &mut self,
+        write: Write,
+        demand: Demand,
+        now: Duration,
+    ) -> Option<u64> {
+        if self.writes.is_full() || self.write_bytes + demand.bytes > WRITES_WAITING_BYTES_MAX {
             (write.reply)(Err(RequestError::Busy(format!(
                 "{} writes wait at this node already; nothing was applied, try again shortly",
                 self.writes.len()
             ))));
             return None;
         }
-        self.write_bytes += bytes;
+        self.write_bytes += demand.bytes;
+        self.growth += demand.growth;
         let token = self.token();
-        let cost = cost(bytes, alpha);
-        let may_leave = (self.held.is_empty() && self.window.has_room()) || !is_limited(&write);
+        let may_leave =
+            (self.held.is_empty() && self.window.has_room_for(demand)) || !is_limited(&write);
         if may_leave {
-            self.window.enter(cost);
+            self.window.enter(demand);
         } else {
-            self.held.insert(token);
+            self.held.push(&write.caller, token, Held { token, demand });
         }
         let waiting = WaitingWrite {
             write,
             arrived: now,
-            cost,
+            demand,
             entered: may_leave.then_some(now),
             sequence: None,
             handed_out: 0,
@@ -225,12 +233,13 @@ impl Requests {
 
     /// The next held write that may leave now. Those with too little time left are refused.
     pub(super) fn next_held(&mut self, now: Duration) -> Option<u64> {
-        while self.window.has_room() {
-            let token = self.held.pop_first()?;
+        while self.window.has_room() && !self.held.is_empty() {
+            let Held { token, demand } =
+                self.held.pop_if(|held| self.window.has_room_for(held.demand))?;
             let waiting = self.writes.get_mut(&token).expect("a held write waits");
             if now + self.window.needed() <= waiting.write.deadline {
                 waiting.entered = Some(now);
-                self.window.enter(waiting.cost);
+                self.window.enter(demand);
                 return Some(token);
             }
             if let Some(late) = self.take_write(token) {
@@ -240,11 +249,18 @@ impl Requests {
         None
     }
 
-    /// Lets a write go that has its outcome or has run out of time; the caller answers it.
+    /// Lets a write go that has its outcome or has run out of time; the caller answers it. How long
+    /// a large one took says nothing about the next.
     pub(super) fn end_write(&mut self, token: u64, now: Duration) -> Option<WaitingWrite> {
         let waiting = self.writes.get(&token)?;
-        if let Some(entered) = waiting.entered.filter(|_| waiting.handed_out > 0) {
-            self.window.measure(waiting.cost, now.saturating_sub(entered), waiting.timeout());
+        if let Some(entered) =
+            waiting.entered.filter(|_| waiting.handed_out > 0 && waiting.demand.work <= LARGE_WORK)
+        {
+            self.window.measure(
+                waiting.demand.cost,
+                now.saturating_sub(entered),
+                waiting.timeout(),
+            );
         }
         self.take_write(token)
     }
@@ -330,10 +346,11 @@ impl Requests {
     /// Lets a write go; the caller answers it.
     pub(super) fn take_write(&mut self, token: u64) -> Option<WaitingWrite> {
         let waiting = self.writes.remove(&token)?;
-        self.write_bytes -= waiting.write.operation.bytes();
+        self.write_bytes -= waiting.demand.bytes;
+        self.growth -= waiting.demand.growth;
         match waiting.entered {
-            Some(_) => self.window.leave(waiting.cost),
-            None => _ = self.held.remove(&token),
+            Some(_) => self.window.leave(waiting.demand),
+            None => _ = self.held.remove(&waiting.write.caller, token),
         }
         if let Some(sequence) = waiting.sequence {
             self.by_sequence.remove(&sequence);

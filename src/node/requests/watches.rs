@@ -7,6 +7,7 @@
 //! Matching, answering and reading far behind each have a [`Budget`] for one turn of the driver.
 //! What is left waits for the next turn, in the order of its arrival.
 
+use super::pools::{self, Pool, WATCHES_MAX};
 use super::watch_index::Span;
 use super::watch_matcher::{Budget, Hit, Matcher, TURN_WORK, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
@@ -19,9 +20,6 @@ use crate::store::request::Response;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Watches at one node; each takes about half a kilobyte here, beside its keys.
-pub(crate) const WATCHES_MAX: usize = 100_000;
 
 /// Bytes of the first and last keys of all watches. With the longest keys they would take 800 MB.
 const KEY_BYTES_MAX: usize = 32 << 20;
@@ -92,6 +90,7 @@ enum Place {
 
 struct Cursor {
     span: Arc<Span>,
+    _places: [pools::Place; 2],
     previous: bool,
     /// Where the client is.
     given: Position,
@@ -109,9 +108,10 @@ struct Cursor {
 }
 
 impl Cursor {
-    fn new(span: Span, given: Position, now: Duration) -> Cursor {
+    fn new(span: Span, places: [pools::Place; 2], given: Position, now: Duration) -> Cursor {
         Cursor {
             span: Arc::new(span),
+            _places: places,
             previous: false,
             given,
             place: Place::Behind(given),
@@ -196,12 +196,23 @@ impl Cursor {
     }
 }
 
+/// The places of watches, and the memory of their keys.
+struct WatchPools {
+    count: Arc<Pool>,
+    key_bytes: Arc<Pool>,
+}
+
+impl Default for WatchPools {
+    fn default() -> WatchPools {
+        WatchPools { count: Pool::new(WATCHES_MAX), key_bytes: Pool::new(KEY_BYTES_MAX) }
+    }
+}
+
 /// All watches of a node.
 #[derive(Default)]
 pub(crate) struct Watches {
     cursors: BTreeMap<u64, Cursor>,
-    /// The memory of their keys.
-    key_bytes: usize,
+    pools: WatchPools,
     matcher: Matcher,
     /// Cursors with news, or whose time is up.
     ready: Queue,
@@ -225,7 +236,7 @@ impl Watches {
     }
 
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("watches", self.cursors.len(), WATCHES_MAX)
+        Depth::new("watches", self.cursors.len(), pools::with_reserve(WATCHES_MAX))
     }
 
     /// Whether [`Watches::serve`] has left work for the next turn.
@@ -237,13 +248,15 @@ impl Watches {
     pub(crate) fn poll(
         &mut self,
         poll: &Poll,
-        (deadline, reply): (Duration, Reply<Answered>),
+        user: &Arc<str>,
+        deadline: Duration,
+        reply: Reply<Answered>,
         store: &Store<MemoryEngine>,
         now: Duration,
     ) {
         self.follow(store);
         if self.cursors.get(&poll.watcher).is_none_or(|cursor| cursor.span.keys != poll.keys)
-            && let Err(error) = self.open(poll, now)
+            && let Err(error) = self.open(poll, user, now)
         {
             return reply(Err(error));
         }
@@ -262,29 +275,29 @@ impl Watches {
     }
 
     /// Makes the cursor for a poll, in the place of one with the same id and other keys.
-    fn open(&mut self, poll: &Poll, now: Duration) -> Result<(), RequestError> {
+    fn open(&mut self, poll: &Poll, user: &Arc<str>, now: Duration) -> Result<(), RequestError> {
         let (id, span) = (poll.watcher, Span::new(poll.watcher, &poll.keys));
         let replaced = self.cursors.get(&id);
-        if replaced.is_none() && self.cursors.len() >= WATCHES_MAX {
-            let why = format!("this node serves {WATCHES_MAX} watches already; use another");
-            return Err(RequestError::Busy(why));
-        }
-        if self.key_bytes + span.bytes() > KEY_BYTES_MAX {
-            return Err(RequestError::Busy(format!(
+        let count = self.pools.count.take(user, 1).ok_or_else(|| {
+            RequestError::Busy(format!(
+                "this node serves {WATCHES_MAX} watches already; use another"
+            ))
+        })?;
+        let bytes = self.pools.key_bytes.take(user, span.bytes()).ok_or_else(|| {
+            RequestError::Busy(format!(
                 "the keys of this node's watches take {KEY_BYTES_MAX} bytes already; \
                  watch a common prefix, or use another node"
-            )));
-        }
+            ))
+        })?;
         let is_queued = replaced.is_some_and(|cursor| cursor.is_queued);
         self.remove(id, now);
-        self.key_bytes += span.bytes();
-        self.cursors.insert(id, Cursor { is_queued, ..Cursor::new(span, poll.from, now) });
+        self.cursors
+            .insert(id, Cursor { is_queued, ..Cursor::new(span, [count, bytes], poll.from, now) });
         Ok(())
     }
 
     fn remove(&mut self, id: u64, now: Duration) {
         if let Some(mut cursor) = self.cursors.remove(&id) {
-            self.key_bytes -= cursor.span.bytes();
             cursor.rewind(cursor.given, &mut self.matcher);
             cursor.release(now);
         }
@@ -495,7 +508,7 @@ mod tests {
                 answers.lock().unwrap().push((watcher, page));
             });
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
-            self.watches.poll(&poll, (Duration::MAX, reply), &self.store, self.now);
+            self.watches.poll(&poll, &Arc::default(), Duration::MAX, reply, &self.store, self.now);
         }
 
         /// One millisecond. Returns the number of answers in it.
@@ -685,7 +698,7 @@ mod tests {
                 *refused.lock().unwrap() +=
                     usize::from(matches!(answer, Err(RequestError::Busy(_))));
             });
-            rig.watches.poll(&poll, (Duration::MAX, reply), &rig.store, rig.now);
+            rig.watches.poll(&poll, &Arc::default(), Duration::MAX, reply, &rig.store, rig.now);
         }
         assert_eq!((*refused.lock().unwrap(), buffer.is_unique()), (4200 - 4096, true));
     }

@@ -3,8 +3,17 @@
 //! A write that has left the node can only end with its outcome or as "unknown". So under overload
 //! writes wait here, where they can still be refused with `busy`, and the leader's queue stays
 //! short. The window grows while outcomes come early and shrinks while they come late.
+//!
+//! It also counts the work of applying the writes, so that a few short requests cannot keep the
+//! stores busy for long while the writes of others wait behind them in the log.
 
+use crate::disk::engine::MemoryEngine;
+use crate::node::state::backlog::TURN_WORK_MAX;
+use crate::node::state::node::Node;
+use crate::node::state::world::World;
 use crate::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
+use crate::store::operation::Operation;
+use crate::store::request::Request;
 use std::time::Duration;
 
 /// What the leader's pipeline holds: a smaller window would leave it idle.
@@ -24,23 +33,60 @@ const LATE_PART: u32 = 4;
 /// Late outcomes shrink the window towards one part in so many, between early and late.
 const AIM_PART: u32 = 5;
 
+/// Work that a node's writes may have on their way: what one turn applies. Plain writes count none.
+const WINDOW_WORK: u64 = TURN_WORK_MAX;
+
 /// What a write of so many bytes takes of the window, where the leader may propose `alpha` slots.
-pub(crate) fn cost(bytes: usize, alpha: u64) -> u64 {
+fn cost(bytes: usize, alpha: u64) -> u64 {
     bytes as u64 + WINDOW_BYTES_MIN / alpha.max(1)
 }
 
-/// See the module's documentation.
+/// What a write takes of a node while it waits there.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Demand {
+    pub(super) bytes: usize,
+    /// Of the window's size.
+    pub(super) cost: u64,
+    /// To apply it, beyond that of a plain write.
+    pub(super) work: u64,
+    /// Memory that it may add to the store.
+    pub(super) growth: u64,
+}
+
+impl Demand {
+    pub(crate) fn of(operation: &Operation, growth: u64, node: &Node<impl World>) -> Demand {
+        let alpha = node.replica().map_or(1, |replica| replica.configurations().window());
+        let work = |request: &Request| match node.applied.store() {
+            Some(store) => store.work_of(request),
+            None => request.work(None::<&MemoryEngine>),
+        };
+        let request = operation.request().filter(|_| !planted!(WindowIgnoresWork));
+        let bytes = operation.bytes();
+        Demand { bytes, cost: cost(bytes, alpha), work: request.map_or(0, work), growth }
+    }
+}
+
+/// The writes that have left the node, and how many may.
 #[derive(Debug)]
 pub(crate) struct WriteWindow {
     size: u64,
     used: u64,
+    work: u64,
+    /// The history must be compacted before more work is done.
+    pub(super) waits_for_history: bool,
     /// From leaving this node to the outcome, of the last write.
     latency: Duration,
 }
 
 impl Default for WriteWindow {
     fn default() -> WriteWindow {
-        WriteWindow { size: WINDOW_BYTES_MIN, used: 0, latency: Duration::ZERO }
+        WriteWindow {
+            size: WINDOW_BYTES_MIN,
+            used: 0,
+            work: 0,
+            waits_for_history: false,
+            latency: Duration::ZERO,
+        }
     }
 }
 
@@ -50,12 +96,20 @@ impl WriteWindow {
         self.used < self.size || planted!(OverloadQueued)
     }
 
-    pub(super) fn enter(&mut self, cost: u64) {
-        self.used += cost;
+    /// Whether this one may, whatever its work. Plain writes pass those that wait for this.
+    pub(super) fn has_room_for(&self, demand: Demand) -> bool {
+        self.has_room()
+            && (demand.work == 0 || (self.work < WINDOW_WORK && !self.waits_for_history))
     }
 
-    pub(crate) fn leave(&mut self, cost: u64) {
-        self.used -= cost;
+    pub(super) fn enter(&mut self, demand: Demand) {
+        self.used += demand.cost;
+        self.work += demand.work.min(WINDOW_WORK);
+    }
+
+    pub(super) fn leave(&mut self, demand: Demand) {
+        self.used -= demand.cost;
+        self.work -= demand.work.min(WINDOW_WORK);
     }
 
     /// A write that is still in the window ends after `took`, with or without its outcome.
@@ -86,6 +140,10 @@ impl WriteWindow {
 mod tests {
     use super::*;
 
+    fn plain(cost: u64) -> Demand {
+        Demand { bytes: 0, cost, work: 0, growth: 0 }
+    }
+
     /// Keeps the window full for a cluster that takes `rate` writes of 64 KiB a second, and gives
     /// the last latency.
     fn saturate(window: &mut WriteWindow, rate: u32, timeout: Duration) -> Duration {
@@ -94,15 +152,15 @@ mod tests {
         let mut left = std::collections::VecDeque::new();
         for _ in 0..20_000 {
             while window.has_room() {
-                window.enter(cost);
+                window.enter(plain(cost));
                 left.push_back(now);
             }
             now += Duration::from_secs(1) / rate;
             took = now - left.pop_front().unwrap();
             window.measure(cost, took, timeout);
-            window.leave(cost);
+            window.leave(plain(cost));
         }
-        left.iter().for_each(|_| window.leave(cost));
+        left.iter().for_each(|_| window.leave(plain(cost)));
         took
     }
 
@@ -122,9 +180,9 @@ mod tests {
     fn a_light_load_does_not_widen_it() {
         let mut window = WriteWindow::default();
         for _ in 0..100_000 {
-            window.enter(500);
+            window.enter(plain(500));
             window.measure(500, Duration::from_millis(1), TIMEOUT_COUNTED_MAX);
-            window.leave(500);
+            window.leave(plain(500));
         }
         assert_eq!(window.size, WINDOW_BYTES_MIN);
     }

@@ -20,8 +20,10 @@ pub use crate::disk::snapshots::backup::SnapshotStream;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::{HttpStatus, NodeStatus};
 use crate::node::observe::trace::Traced;
+use crate::node::requests::pools::{Places, Pools};
 use crate::node::requests::upstream::list_lost;
 use crate::node::state::applied::StoreView;
+use crate::node::state::caller::Caller;
 use crate::node::state::event::{
     Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot,
     Trace, Transfer, Write,
@@ -31,10 +33,11 @@ use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
-use crate::store::request::{Consistency, Request};
+use crate::store::request::Consistency;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::pki::keyring::{Keyring, SignedBundle};
+use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
@@ -55,6 +58,7 @@ pub struct NodeHandle {
     inbox: Arc<Inbox>,
     views: Arc<ArcSwapOption<StoreView>>,
     reads: Arc<KeyReads>,
+    pools: Arc<Pools>,
     status: Arc<ArcSwap<NodeStatus>>,
     metrics: Arc<Metrics>,
     watchdog: Watchdog,
@@ -83,6 +87,7 @@ impl NodeHandle {
             inbox,
             views,
             reads: Arc::new(reads),
+            pools: Arc::default(),
             status,
             metrics,
             watchdog,
@@ -148,7 +153,7 @@ impl NodeHandle {
     ) -> Result<Outcome, RequestError> {
         let (reply, answer) = channel();
         let write = Write {
-            principal: principal.into(),
+            caller: Caller::named(principal),
             operation,
             request_id,
             deadline: self.on_node_clock(deadline),
@@ -164,40 +169,60 @@ impl NodeHandle {
     /// Hands a write to the driver, which calls `reply` once it is applied on this node.
     pub(crate) fn start_write(
         &self,
-        principal: &Arc<str>,
-        request: Request,
-        request_id: Option<String>,
+        caller: &Caller,
+        ClientRequest { request, request_id }: ClientRequest,
         deadline: Instant,
-        reply: Reply<Outcome>,
+        reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     ) {
-        let (principal, operation) = (Arc::clone(principal), Operation::Request(request));
-        let deadline = self.on_node_clock(deadline);
-        let write = Write { principal, operation, request_id, deadline, reply };
-        self.inbox.push_request(Event::Write(write));
+        let Some(reply) = holding(self.pools.take(caller, &request), reply) else { return };
+        let (caller, operation) = (caller.clone(), Operation::Request(request));
+        let (deadline, reply) = (self.on_node_clock(deadline), Box::new(reply));
+        self.inbox.push_admitted(Event::Write(Write {
+            caller,
+            operation,
+            request_id,
+            deadline,
+            reply,
+        }));
     }
 
     /// Hands any request to the driver.
     pub(crate) fn start_request(
         &self,
-        principal: &Arc<str>,
-        (request, request_id): (Request, Option<String>),
+        caller: &Caller,
+        ClientRequest { request, request_id }: ClientRequest,
         deadline: Instant,
-        reply: Reply<Answered>,
+        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
     ) {
-        let (principal, deadline) = (Arc::clone(principal), self.on_node_clock(deadline));
-        let asked = Asked { principal, request, request_id, deadline, reply };
-        self.inbox.push_request(Event::Ask(asked));
+        let Some(reply) = holding(self.pools.take(caller, &request), reply) else { return };
+        let (caller, deadline, reply) =
+            (caller.clone(), self.on_node_clock(deadline), Box::new(reply));
+        self.inbox.push_admitted(Event::Ask(Asked {
+            caller,
+            request,
+            request_id,
+            deadline,
+            reply,
+        }));
     }
 
     /// Reads one key, and calls `reply` once, perhaps before it returns.
     pub(crate) fn start_read(
         &self,
+        caller: &Caller,
         key: Bytes,
         consistency: Consistency,
         deadline: Instant,
         reply: impl FnOnce(Stored) + Send + 'static,
     ) {
-        self.reads.read(key, consistency, self.on_node_clock(deadline), reply);
+        if consistency == Consistency::Local
+            && let Some(view) = &*self.views.load()
+        {
+            return reply(Ok(view.get(&key)));
+        }
+        if let Some(reply) = holding(self.pools.take_read(caller, &key), reply) {
+            self.reads.read(key, consistency, self.on_node_clock(deadline), reply);
+        }
     }
 
     /// The published view. The driver is asked for one that is withdrawn at this moment.
@@ -206,7 +231,7 @@ impl NodeHandle {
             return Ok(Some(view));
         }
         let (reply, answer) = channel();
-        self.inbox.push_request(Event::View(reply));
+        self.push(Event::View(reply))?;
         answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
     }
 
@@ -355,6 +380,24 @@ impl NodeHandle {
 
     fn push(&self, event: Event) -> Result<(), RequestError> {
         self.inbox.offer_request(event).map_err(|_| RequestError::inbox_full())
+    }
+}
+
+/// A reply that holds the places of its request until it is called. Without places, it is called at
+/// once.
+fn holding<T, F: FnOnce(Result<T, RequestError>)>(
+    places: Result<Places, RequestError>,
+    reply: F,
+) -> Option<impl FnOnce(Result<T, RequestError>) + use<T, F>> {
+    match places {
+        Ok(places) => Some(move |answer| {
+            drop(places);
+            reply(answer);
+        }),
+        Err(busy) => {
+            reply(Err(busy));
+            None
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! The one queue between connections, disk and clients on one side and the driver on the other.
 //!
 //! Four lanes, so that a flood in one starves no other: what the node's own disk and clock say,
-//! and that a list is over; what peers say; what clients want; and local reads that came while the
-//! store's view was withdrawn. Each is bounded. The
+//! and that a list is over; what peers say; what clients want; and renewals, with the local
+//! reads that came while the store's view was withdrawn. Each is bounded. The
 //! driver takes everything that waits at once, which is what makes batches: one wake-up, one lock,
 //! for as many events as gathered meanwhile.
 //!
@@ -10,7 +10,8 @@
 //! is handed back to be answered `busy`. Nothing that the disk or the clock says is ever dropped,
 //! and there is never more of it than the driver caused.
 
-use crate::node::state::event::{Event, RequestError};
+use crate::node::state::event::{Asked, Event, RequestError};
+use crate::store::request::Request;
 use crate::transport::client_threads::wake_after_turn;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,12 +26,18 @@ pub const CLIENT_EVENTS_MAX: usize = 8192;
 /// Requests of clients taken at once, so that peers and disk get their turn in between.
 const CLIENT_EVENTS_PER_BATCH: usize = 1024;
 
+/// The same for the compares and operations of their transactions.
+const CLIENT_PARTS_PER_BATCH: u64 = 16 * 1024;
+
 #[derive(Default)]
 struct Lanes {
     own: VecDeque<Event>,
     peers: VecDeque<Event>,
     clients: VecDeque<Event>,
-    views: VecDeque<Event>,
+    urgent: VecDeque<Event>,
+    /// Requests without a place in the pools, less one for each request that was taken since. So
+    /// they come no faster than the driver takes requests.
+    unplaced: usize,
     closed: bool,
     /// Of the driver's task, while it waits: only the first event of a batch wakes it.
     reader: Option<Waker>,
@@ -38,7 +45,8 @@ struct Lanes {
 
 impl Lanes {
     fn has_news(&self) -> bool {
-        self.closed || self.own.len() + self.peers.len() + self.clients.len() + self.views.len() > 0
+        self.closed
+            || self.own.len() + self.peers.len() + self.clients.len() + self.urgent.len() > 0
     }
 }
 
@@ -84,27 +92,32 @@ impl Inbox {
     /// From a client. Hands the event back if there is no room.
     pub(crate) fn offer_request<E: Into<Event>>(&self, event: E) -> Result<(), E> {
         let mut lanes = self.lock();
-        if lanes.clients.len() >= CLIENT_EVENTS_MAX || lanes.closed {
+        if lanes.unplaced >= CLIENT_EVENTS_MAX || lanes.closed {
             return Err(event);
         }
-        lanes.clients.push_back(event.into());
+        lanes.unplaced += 1;
+        match event.into() {
+            view @ Event::View(_) => lanes.urgent.push_back(view),
+            other => lanes.clients.push_back(other),
+        }
         wake(lanes);
         Ok(())
     }
 
-    /// A client's read or write. It is answered `busy` if there is no room.
-    pub(crate) fn push_request(&self, request: Event) {
+    /// A client's request that has a place in the node's pools, which bound their number.
+    pub(crate) fn push_admitted(&self, request: Event) {
         let mut lanes = self.lock();
-        let is_closed = lanes.closed;
-        let lane = match request {
-            Event::View(_) => &mut lanes.views,
-            _ => &mut lanes.clients,
-        };
-        if lane.len() >= CLIENT_EVENTS_MAX || is_closed {
+        if lanes.closed {
             drop(lanes);
             request.refuse(RequestError::inbox_full);
             return;
         }
+        let lane = match &request {
+            Event::View(_) | Event::Ask(Asked { request: Request::RenewLease(_), .. }) => {
+                &mut lanes.urgent
+            }
+            _ => &mut lanes.clients,
+        };
         lane.push_back(request);
         if !lanes.reader.as_ref().is_some_and(wake_after_turn) {
             wake(lanes);
@@ -139,10 +152,18 @@ impl Inbox {
     pub(crate) fn take_batch(&self, batch: &mut Vec<Event>) -> bool {
         let mut lanes = self.lock();
         batch.extend(lanes.own.drain(..));
-        batch.extend(lanes.views.drain(..));
+        let urgent = lanes.urgent.len().min(CLIENT_EVENTS_MAX);
+        batch.extend(lanes.urgent.drain(..urgent));
         batch.extend(lanes.peers.drain(..));
-        let clients = lanes.clients.len().min(CLIENT_EVENTS_PER_BATCH);
+        let mut parts = 0;
+        let fits = |event: &&Event| {
+            let before = parts;
+            parts += if let Event::Ask(asked) = event { asked.request.part_count() } else { 0 };
+            before < CLIENT_PARTS_PER_BATCH
+        };
+        let clients = lanes.clients.iter().take(CLIENT_EVENTS_PER_BATCH).take_while(fits).count();
         batch.extend(lanes.clients.drain(..clients));
+        lanes.unplaced = lanes.unplaced.saturating_sub(clients + urgent);
         !lanes.closed
     }
 }
@@ -173,7 +194,7 @@ mod tests {
     fn a_local_read_passes_a_flood_of_writes() {
         let inbox = Inbox::default();
         while inbox.offer_request(Event::Tick).is_ok() {}
-        inbox.push_request(Event::View(Box::new(|_| panic!("the read was refused"))));
+        inbox.push_admitted(Event::View(Box::new(|_| panic!("the read was refused"))));
         let mut batch = Vec::new();
         inbox.take_batch(&mut batch);
         assert!(matches!(batch[0], Event::View(_)));

@@ -1,8 +1,7 @@
 //! Reads one key for a client, without a task, a channel or a timer.
 //!
-//! A local read is answered on the caller's thread from the published view. A linearizable one is
-//! answered on the driver's thread, once a quorum has confirmed it. A node without a store passes
-//! both on.
+//! A linearizable read is answered on the driver's thread, once a quorum has confirmed it. So is a
+//! local one that found the view withdrawn. A node without a store passes both on.
 
 use super::inbox::Inbox;
 use crate::node::observe::status::NodeStatus;
@@ -47,7 +46,8 @@ impl KeyReads {
         self.tokens.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Calls `reply` once, perhaps before it returns. The deadline is on the node's clock.
+    /// Has the driver call `reply` once, which holds a place in the pools. The deadline is on the
+    /// node's clock.
     pub(super) fn read(
         self: &Arc<KeyReads>,
         key: Bytes,
@@ -56,9 +56,6 @@ impl KeyReads {
         reply: impl FnOnce(Stored) + Send + 'static,
     ) {
         let linearizable = consistency == Consistency::Linearizable;
-        if !linearizable && let Some(view) = &*self.views.load() {
-            return reply(Ok(view.get(&key)));
-        }
         if !self.has_store() {
             return self.pass_on(key, linearizable, deadline, Box::new(reply));
         }
@@ -70,7 +67,7 @@ impl KeyReads {
             (Ok(()), Some(view)) => reply(Ok(view.get(&key))),
             (Ok(()), None) => reads.pass_on(key, linearizable, deadline, Box::new(reply)),
         };
-        self.inbox.push_request(if linearizable {
+        self.inbox.push_admitted(if linearizable {
             Event::Read(Read { deadline, reply: Box::new(answer) })
         } else {
             Event::View(Box::new(move |view| answer(view.map(drop))))
@@ -88,6 +85,6 @@ impl KeyReads {
         let reply: Reply<Found> = Box::new(move |found| reply(found.map(stored)));
         let (token, query) = (self.token(), Query::Get { key });
         let lookup = Lookup { token, linearizable, page: 0, query, deadline, reply };
-        self.inbox.push_request(Event::Lookup(lookup));
+        self.inbox.push_admitted(Event::Lookup(lookup));
     }
 }

@@ -19,7 +19,7 @@ use crate::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
 use crate::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
 use crate::wire::peer::member_call::MemberMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
-use crate::wire::peer::store_call::StoreAnswer;
+use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -52,8 +52,13 @@ impl Arrivals {
 
     /// Whether the peer's program knows messages like this one.
     fn knows(&self, peer: NodeId, message: &PeerMessage) -> bool {
-        let is_new = matches!(message, PeerMessage::Members(MemberMessage::Space(_)));
-        !is_new || self.protocols().get(&peer).is_some_and(|spoken| *spoken >= GOSSIP_PROTOCOL)
+        let least = match message {
+            PeerMessage::Members(MemberMessage::Space(_)) => GOSSIP_PROTOCOL,
+            // Only the greeting tells which form of a question the peer needs.
+            PeerMessage::Call(StoreCall::Ask { .. }) => PROTOCOL_VERSIONS.0,
+            _ => return true,
+        };
+        self.protocols().get(&peer).is_some_and(|spoken| *spoken >= least)
     }
 
     /// What the peer is called, or its id.

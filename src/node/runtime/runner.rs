@@ -59,6 +59,7 @@ fn work(event: &Event) -> Work {
         | Event::StoreLimit(_)
         | Event::HistoryLimit(_)
         | Event::Autopilot(_)
+        | Event::Resume
         | Event::Tick => Work::News,
         Event::Peer(..)
         | Event::RollbackCheck(..)
@@ -110,8 +111,13 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         let mut next_tick = self.driver.now() + TICK;
         let (mut unpublished, mut is_idle) = (0, false);
         let mut timer = pin!(tokio::time::sleep(TICK));
+        let inbox = Arc::clone(&self.inbox);
+        self.driver.wake_by(Arc::new(move || inbox.push_news(Event::Resume)));
         loop {
             self.beat.busy(Work::Waiting);
+            if self.driver.has_work() {
+                self.inbox.push_news(Event::Resume);
+            }
             tokio::select! {
                 biased;
                 () = self.inbox.arrived() => {}

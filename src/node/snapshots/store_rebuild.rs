@@ -13,7 +13,7 @@
 use super::own::Newest;
 use crate::disk::ReadBack;
 use crate::disk::snapshots::Loaded;
-use crate::node::state::applied::{Applied, PREFETCHED_MAX, free_elsewhere};
+use crate::node::state::applied::{Applied, free_elsewhere};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::Slot;
@@ -77,9 +77,11 @@ impl StoreRebuild {
 
     /// The node applied the next slot.
     pub(crate) fn applied(&mut self, slot: Slot, entry: &Arc<Entry<Bytes>>) {
-        if let StoreRebuild::Replaying(replay) = self
-            && replay.recent.len() < RECENT_MAX
-        {
+        let StoreRebuild::Replaying(replay) = self else { return };
+        let backlog = &mut replay.applied.backlog;
+        if backlog.last() == Some(slot.previous()) && !backlog.is_full() {
+            backlog.push(slot, Arc::clone(entry));
+        } else if replay.recent.len() < RECENT_MAX {
             replay.recent.push((slot, Arc::clone(entry)));
         }
     }
@@ -88,7 +90,10 @@ impl StoreRebuild {
     pub(crate) fn next_read(&mut self, node: &Node<impl World>) -> Option<LogRead> {
         let StoreRebuild::Replaying(replay) = self else { return None };
         let (now, first, chosen) = (node.now(), replay.applied.slot().next(), node.applied.slot());
-        if first > chosen || replay.asked.is_some_and(|asked| now < asked + READ_AGAIN) {
+        if first > chosen
+            || !replay.applied.backlog.is_empty()
+            || replay.asked.is_some_and(|asked| now < asked + READ_AGAIN)
+        {
             return None;
         }
         if replay.unanswered == READS_MAX {
@@ -102,19 +107,27 @@ impl StoreRebuild {
     }
 
     /// The log was read. Answers may come late and twice.
-    pub(crate) fn read_back(&mut self, read: ReadBack, now: Duration) {
+    pub(crate) fn read_back(&mut self, read: ReadBack) {
         let StoreRebuild::Replaying(replay) = self else { return };
         let Replay { applied, recent, asked, unanswered, .. } = &mut **replay;
         let read = (read.first.0..).map(Slot).zip(read.entries);
-        let entries: Vec<_> = read.chain(recent.drain(..)).collect();
-        for group in entries.chunks(PREFETCHED_MAX) {
-            applied.prefetch(group.iter().map(|(_, entry)| entry));
-            for (slot, entry) in group {
-                if *slot == applied.slot().next() {
-                    applied.apply(*slot, entry, now);
-                    (*asked, *unanswered) = (None, 0);
-                }
+        for (slot, entry) in read.chain(recent.drain(..)) {
+            if slot == applied.backlog.last().unwrap_or(applied.slot()).next() {
+                applied.backlog.push(slot, entry);
+                (*asked, *unanswered) = (None, 0);
             }
         }
+    }
+
+    /// Applies what was read, as far as one turn may.
+    pub(crate) fn apply(&mut self, node: &Node<impl World>) {
+        let StoreRebuild::Replaying(replay) = self else { return };
+        replay.applied.backlog.next_turn();
+        replay.applied.apply_backlog(node.now(), |work| node.offload(work));
+    }
+
+    /// Whether the next turn has something to apply.
+    pub(crate) fn has_work(&self) -> bool {
+        matches!(self, StoreRebuild::Replaying(replay) if replay.applied.has_work())
     }
 }

@@ -8,15 +8,16 @@
 //! A node that only votes or proposes takes entries in to know their configurations and their time,
 //! and keeps no value of them in memory.
 
+use super::backlog::{Backlog, LargeSlot, Prepared, Task};
 use super::cluster_clock::ClusterClock;
+use super::rebuild_error::RebuildError;
 use super::world::World;
+use crate::disk::Log;
 use crate::disk::engine::MemoryEngine;
 pub(crate) use crate::disk::engine::old_views::free_elsewhere;
 use crate::disk::read_ahead::read_ahead;
 use crate::disk::snapshots::{Loaded, Snapshot};
-use crate::disk::{Log, LogError};
 use crate::node::snapshots::schedule::{Due, DueSnapshots};
-use crate::node::start::genesis::may_pass;
 use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::paxos::configuration::Genesis;
 use crate::paxos::message::{Entry, Payload};
@@ -30,7 +31,6 @@ use crate::store::outcome::Outcome;
 use crate::store::upkeep::Upkeep;
 use crate::transport::pki::succession::Published;
 use crate::wire::build::{Build, COORDINATION_VERSION};
-use crate::wire::failure::Code;
 use crate::wire::log::command::{decode_command, publishes_bundle, written_key};
 use crate::wire::log::marks::{decode_renewal, decode_upkeep, split_mark};
 use arc_swap::ArcSwapOption;
@@ -42,8 +42,13 @@ use tokio::sync::watch;
 /// What clients read: immutable, shared without locks.
 pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
 
-/// The command of a slot, where there is a store to execute it, and its outcome unless it is void.
-pub(crate) type Executed = Option<(Command, Option<Outcome>)>;
+/// A slot that was applied.
+pub(crate) struct Executed {
+    pub(crate) slot: Slot,
+    pub(crate) entry: Arc<Entry<Bytes>>,
+    /// Its command, where there is a store to execute it, and its outcome unless it is void.
+    pub(crate) command: Option<(Command, Option<Outcome>)>,
+}
 
 /// Bytes of log read at once while a store is rebuilt.
 const LOG_READ_BYTES: usize = 1 << 20;
@@ -53,77 +58,10 @@ const LOG_READ_BYTES: usize = 1 << 20;
 const READ_AHEAD_FROM_ENTRIES: u64 = 32_768;
 
 /// Entries whose rows are fetched together: about as many reads as a processor has under way.
-pub(crate) const PREFETCHED_MAX: usize = 32;
+const PREFETCHED_MAX: usize = 32;
 
 /// A store that takes less memory lies in the processor's caches.
 const PREFETCHED_FROM_BYTES: u64 = 8 << 20;
-
-/// The store cannot be rebuilt from the log.
-#[derive(Debug, thiserror::Error)]
-pub enum RebuildError {
-    /// What is in it is not what it should be.
-    #[error(
-        "cannot rebuild the store from the log: {0}; move log/ and store/ out of the data \
-         directory, and have this node begin anew: paxos-ctl deploy --replace NODE"
-    )]
-    Log(String),
-    /// The disk did not return it this time.
-    #[error("cannot read slots from {slot} on to rebuild the store: {source}")]
-    Unread {
-        /// The first slot that is missing.
-        slot: Slot,
-        /// What the disk said.
-        source: LogError,
-    },
-    /// The log no longer holds the first entries, and no snapshot takes their place.
-    #[error(
-        "the log begins at slot {}, and no snapshot of what came before can be used; copy one that \
-         ends with a slot from {before} to {chosen} from the directory store/ of another node, or \
-         move log/ and store/ out of the data directory, and have this node begin anew: paxos-ctl \
-         deploy --replace NODE",
-        .before.next()
-    )]
-    NoSnapshot {
-        /// The last slot that the log does not hold.
-        before: Slot,
-        /// The last one that it does.
-        chosen: Slot,
-    },
-    /// It is of a cluster that has gone on.
-    #[error(
-        "the cluster is at version {version}, and this program runs clusters of version {} to {}; \
-         start a newer program here (paxos-ctl deploy puts it back)",
-        .runs.0,
-        .runs.1
-    )]
-    Version {
-        /// The cluster's.
-        version: u16,
-        /// What this program runs.
-        runs: (u16, u16),
-    },
-}
-
-impl RebuildError {
-    fn unread(slot: Slot, source: LogError) -> RebuildError {
-        match &source {
-            LogError::Io { source: error, .. } if may_pass(error) => {
-                RebuildError::Unread { slot, source }
-            }
-            _ => RebuildError::Log(format!("slots from {slot}: {source}")),
-        }
-    }
-
-    /// How the node's process ends: after [`Code::Corrupt`] and [`Code::BadSettings`] it is not
-    /// started again without a person.
-    pub fn code(&self) -> Code {
-        match self {
-            RebuildError::Log(_) | RebuildError::NoSnapshot { .. } => Code::Corrupt,
-            RebuildError::Unread { .. } => Code::Internal,
-            RebuildError::Version { .. } => Code::BadSettings,
-        }
-    }
-}
 
 /// Judges the trust bundles that come by, in their order: what they claim as epoch, and their text.
 pub type Judge = Box<dyn FnMut(u64, &[u8]) -> Option<Published> + Send>;
@@ -137,8 +75,15 @@ pub(crate) struct Foundation {
     pub(crate) snapshot_after: u64,
 }
 
-/// See the module's documentation.
+/// What the slots so far amount to, and those that come next.
 pub(crate) struct Applied {
+    pub(crate) backlog: Backlog,
+    /// The first slot of the backlog, while another thread applies it.
+    large: Option<LargeSlot>,
+    /// The highest cluster version that an entry has reported since this process started.
+    reported_version: u16,
+    /// The highest one that a store has shown.
+    shown_version: u16,
     store: Option<Store<MemoryEngine>>,
     slot: Slot,
     /// The highest stamp that counts.
@@ -167,6 +112,10 @@ impl Applied {
     ) -> Applied {
         let Foundation { judge, loaded, snapshot_after } = foundation;
         let mut applied = Applied {
+            backlog: Backlog::default(),
+            large: None,
+            reported_version: 0,
+            shown_version: 0,
             store: with_store.then(|| Store::new(MemoryEngine::new())),
             slot: Slot(0),
             time: ClusterTime(0),
@@ -215,6 +164,8 @@ impl Applied {
     pub(crate) fn go_on_from(&mut self, Loaded { head, store, .. }: Loaded, now: Duration) {
         assert!(head.point.slot > self.slot, "a snapshot of slots that are applied");
         self.slot = head.point.slot;
+        self.backlog.clear();
+        self.large = None;
         if self.store.is_some() {
             let before = self.store.replace(store.expect("the snapshot of another store has rows"));
             if self.views.load().is_some() {
@@ -271,7 +222,7 @@ impl Applied {
             for group in entries.chunks(PREFETCHED_MAX) {
                 self.prefetch(group.iter().map(|(_, entry)| entry));
                 for (contents, entry) in group {
-                    self.take_in(self.slot.next(), entry, contents);
+                    self.take_in(self.slot.next(), entry, contents, None);
                     if let Some(version) = self.too_new() {
                         let runs = Build::own().cluster_versions;
                         return Err(RebuildError::Version { version, runs });
@@ -280,13 +231,14 @@ impl Applied {
             }
             Ok(())
         })?;
+        self.backlog.next_turn();
         self.clock = ClusterClock::new(self.time, world.steady());
         self.publish();
         Ok(())
     }
 
     /// These entries come next: has the processor fetch the rows that they write.
-    pub(crate) fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a Arc<Entry<Bytes>>>) {
+    fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a Arc<Entry<Bytes>>>) {
         let store = self.store.as_ref().filter(|store| store.memory() >= PREFETCHED_FROM_BYTES);
         let Some(store) = store else { return };
         let keys = entries.filter_map(|entry| match &entry.payload {
@@ -302,32 +254,62 @@ impl Applied {
         Some(self.cluster_version).filter(|version| *version > Build::own().cluster_versions.1)
     }
 
-    /// Takes in the next slot, which another leader stamped, when the node's steady clock shows
-    /// `now`. Answers as [`Applied::apply_own`].
-    pub(crate) fn apply(&mut self, slot: Slot, entry: &Entry<Bytes>, now: Duration) -> Executed {
-        let (verdict, executed) = self.apply_next(slot, entry);
-        if entry.stamp != ClusterTime(0) && verdict != Verdict::Void {
-            self.clock.set(self.time, now);
+    /// Whether a slot of the backlog could be applied now, or in the next turn.
+    pub(crate) fn has_work(&self) -> bool {
+        !self.backlog.is_empty() && self.large.as_ref().is_none_or(LargeSlot::is_done)
+    }
+
+    /// The next slot of the backlog, if it can be applied at once. A large one is handed to
+    /// `offload`, and comes out of a later call.
+    pub(crate) fn prepare(&mut self, offload: impl FnOnce(Task)) -> Option<Prepared> {
+        let entry = self.backlog.next()?;
+        if self.large.is_none() {
+            if self.slot.0.is_multiple_of(PREFETCHED_MAX as u64) {
+                self.prefetch(self.backlog.entries().take(PREFETCHED_MAX));
+            }
+            let contents = contents(entry, self.store.is_some());
+            let is_large = |store: &&Store<_>| store.is_large(entry.stamp, &contents);
+            let Some(store) =
+                self.store.as_ref().filter(is_large).filter(|_| !planted!(LargeSlotBlocks))
+            else {
+                return Some(Prepared { contents, applied: None });
+            };
+            let (large, work) = LargeSlot::new(store, entry.stamp, contents);
+            self.large = Some(large);
+            offload(work);
         }
-        executed
+        self.large.take_if(|large| large.is_done())?.take()
     }
 
-    /// Takes in the next slot, which this node stamped under its present ballot.
-    pub(super) fn apply_own(&mut self, slot: Slot, entry: &Entry<Bytes>) -> Executed {
-        self.apply_next(slot, entry).1
+    /// Applies as much of the backlog as this turn may. No slot was stamped by this node.
+    pub(crate) fn apply_backlog(&mut self, now: Duration, offload: impl Fn(Task)) {
+        while let Some(prepared) = self.prepare(&offload) {
+            self.apply(prepared, Some(now));
+        }
     }
 
+    /// Takes in the slot that was prepared. `now` is what the node's steady clock shows, unless
+    /// this node stamped the slot under its present ballot.
+    ///
     /// # Panics
     /// When the cluster is raised to a version that this program does not know: what comes next in
     /// the log would be read wrongly, and a process that is started anew says what to do.
-    fn apply_next(&mut self, slot: Slot, entry: &Entry<Bytes>) -> (Verdict, Executed) {
-        let contents = contents(entry, self.store.is_some());
-        let (verdict, outcome) = self.take_in(slot, entry, &contents);
+    pub(super) fn apply(&mut self, prepared: Prepared, now: Option<Duration>) -> Executed {
+        let Prepared { contents, applied } = prepared;
+        let (slot, entry) = self.backlog.pop().expect("a prepared slot is in the backlog");
+        let (verdict, outcome) = self.take_in(slot, &entry, &contents, applied);
         if let Some(version) = self.too_new() {
             panic!("the cluster was raised to version {version}, which this program does not know");
         }
+        if let Some(now) = now.filter(|_| entry.stamp != ClusterTime(0) && verdict != Verdict::Void)
+        {
+            self.clock.set(self.time, now);
+        }
         let command = contents.command.filter(|_| self.store.is_some());
-        (verdict, command.map(|command| (command, outcome)))
+        let parts =
+            command.as_ref().and_then(|it| it.operation.request()).map_or(0, |it| it.part_count());
+        self.backlog.count_work(parts);
+        Executed { slot, entry, command: command.map(|command| (command, outcome)) }
     }
 
     fn take_in(
@@ -335,6 +317,7 @@ impl Applied {
         slot: Slot,
         entry: &Entry<Bytes>,
         contents: &Contents,
+        applied: Option<Box<(Store<MemoryEngine>, Option<Outcome>)>>,
     ) -> (Verdict, Option<Outcome>) {
         assert_eq!(slot, self.slot.next(), "slots are applied in order and without gaps");
         self.slot = slot;
@@ -350,8 +333,22 @@ impl Applied {
             }
         }
         let before = self.store.as_ref().map_or(0, Store::cluster_version);
-        let store = self.store.as_mut();
-        let outcome = store.and_then(|store| store.apply_slot(slot, entry.stamp, contents));
+        let outcome = self.store.as_mut().and_then(|store| match applied {
+            Some(applied) => {
+                free_elsewhere(std::mem::replace(store, applied.0));
+                applied.1
+            }
+            None => {
+                let work = store.work();
+                let outcome = store.apply_slot(slot, entry.stamp, contents);
+                self.backlog.count_work(store.work() - work);
+                outcome
+            }
+        });
+        if let Some(Upkeep::Version(version)) = contents.upkeep {
+            self.reported_version = self.reported_version.max(version);
+        }
+
         if verdict == Verdict::Counts {
             self.time = self.time.max(entry.stamp);
         }
@@ -381,7 +378,9 @@ impl Applied {
 
     /// Frees some of the memory of compacted history.
     pub(crate) fn free_history(&mut self) {
-        if self.store.as_ref().is_some_and(|store| store.history().has_garbage()) {
+        if self.large.is_none()
+            && self.store.as_ref().is_some_and(|store| store.history().has_garbage())
+        {
             self.withdraw();
             self.store.iter_mut().for_each(Store::free_history);
             self.publish();
@@ -428,6 +427,23 @@ impl Applied {
         self.cluster_version
     }
 
+    /// A store has shown that the cluster is at this version. A client gets no entries that would.
+    pub(crate) fn learn_version(&mut self, version: u16) {
+        self.shown_version = self.shown_version.max(version);
+    }
+
+    /// The version whose writes all nodes can apply.
+    pub(crate) fn writable_version(&self) -> u16 {
+        self.cluster_version.max(self.shown_version)
+    }
+
+    /// Whether the log has told the nodes without a store of the cluster's version.
+    pub(crate) fn is_version_reported(&self) -> bool {
+        // A mark shows version 4.
+        let reported = self.reported_version.max(COORDINATION_VERSION);
+        self.order.latest().is_some() && self.cluster_version <= reported
+    }
+
     /// Whether this node knows that the cluster is at version 4 or later.
     pub(crate) fn has_marks(&self) -> bool {
         self.cluster_version >= COORDINATION_VERSION
@@ -446,6 +462,7 @@ impl Applied {
     /// From now on this node keeps no store.
     pub(crate) fn drop_store(&mut self) {
         let Some(store) = self.store.take() else { return };
+        self.large = None;
         if let Some(snapshots) = &mut self.snapshots {
             snapshots.go_on_without(&store);
         }
@@ -515,22 +532,11 @@ mod tests {
             sequence: 1,
             acknowledged_below: 0,
             principal: "operator".to_owned(),
-            user: None,
+            requester: None,
             request_id: None,
             operation,
         };
         Entry { payload: Payload::Command(encode_command(&command, None)), ..Entry::noop() }
-    }
-
-    #[test]
-    fn a_disk_that_does_not_answer_is_no_damaged_log() {
-        let code = |error: LogError| RebuildError::unread(Slot(3), error).code();
-        let io = |kind: std::io::ErrorKind| {
-            code(LogError::Io { action: "read", path: "log".into(), source: kind.into() })
-        };
-        assert_eq!(io(std::io::ErrorKind::TimedOut), Code::Internal);
-        assert_eq!(io(std::io::ErrorKind::NotFound), Code::Corrupt);
-        assert_eq!(code(LogError::Missing { slot: Slot(3) }), Code::Corrupt);
     }
 
     #[test]
@@ -546,8 +552,9 @@ mod tests {
             for (slot, epoch) in (1..).zip([4, u64::MAX, 5]) {
                 let signed = Bytes::from_static(b"signed");
                 let publish = entry(Operation::PublishBundle { epoch, signed });
-                applied.apply(Slot(2 * slot - 1), &publish, Duration::ZERO);
-                applied.apply(Slot(2 * slot), &entry(Operation::CloseSession), Duration::ZERO);
+                applied.backlog.push(Slot(2 * slot - 1), Arc::new(publish));
+                applied.backlog.push(Slot(2 * slot), Arc::new(entry(Operation::CloseSession)));
+                applied.apply_backlog(Duration::ZERO, |work| work());
             }
             assert!(applied.bundles().borrow().is_none(), "none was believed");
             let epochs: Vec<u64> = judged.try_iter().map(|(epoch, _)| epoch).collect();

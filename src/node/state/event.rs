@@ -1,6 +1,7 @@
 //! Everything that can happen to a node: a closed list, in one queue, handled one at a time.
 
 use super::applied::StoreView;
+use super::caller::Caller;
 use super::settings::Timeouts;
 use crate::disk::ReadBack;
 use crate::disk::snapshots::{Snapshot, SnapshotEvent};
@@ -104,8 +105,8 @@ impl std::error::Error for RequestError {}
 
 /// A write that a client of this node wants.
 pub struct Write {
-    /// The client's name; scopes the request id.
-    pub(crate) principal: Arc<str>,
+    /// Its user's name scopes the request id.
+    pub(crate) caller: Caller,
     pub(crate) operation: Operation,
     /// A name under which a retry by hand finds the first outcome.
     pub(crate) request_id: Option<String>,
@@ -114,13 +115,25 @@ pub struct Write {
     pub(crate) reply: Reply<Outcome>,
 }
 
+impl Write {
+    /// The first cluster version at which all nodes can apply it.
+    pub(crate) fn needs_version(&self) -> u16 {
+        self.operation.facts().map_or(1, |facts| facts.cluster_version)
+    }
+
+    /// Its request id with the name of its client, so that two clients may use one id.
+    pub(crate) fn scoped_id(&self) -> Option<String> {
+        self.request_id.as_ref().map(|id| format!("{}\n{id}", self.caller.user()))
+    }
+}
+
 /// The response to a request, or the outcome that refuses it.
 pub type Answered = Result<Response, Outcome>;
 
 /// Any request of a client of this node.
 pub struct Asked {
-    /// The client's name.
-    pub principal: Arc<str>,
+    /// The client.
+    pub caller: Caller,
     /// What is asked.
     pub request: Request,
     /// A name under which a retry by hand finds the first outcome.
@@ -268,6 +281,8 @@ pub enum Event {
     HistoryLimit(u64),
     /// The settings say this of the autopilot now.
     Autopilot(AutopilotSettings),
+    /// Work on another thread has ended.
+    Resume,
     /// One tick passed.
     Tick,
 }

@@ -4,12 +4,15 @@
 
 pub(crate) mod acceptor_log;
 pub(crate) mod applied;
+pub mod backlog;
+pub mod caller;
 mod cluster_clock;
 pub mod event;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod own_votes;
 pub(crate) mod peer_health;
+pub(crate) mod rebuild_error;
 pub mod settings;
 pub(crate) mod store_copies;
 pub mod timeouts;

@@ -1,23 +1,38 @@
 //! This node itself: its id, its clock, its part in the protocol, and what the chosen entries
 //! amount to here. All other parts of the driver look at it.
 
-use super::applied::{Applied, Executed, Foundation, RebuildError};
+use super::applied::{Applied, Executed, Foundation};
+use super::backlog::Task;
+use super::rebuild_error::RebuildError;
 use super::world::World;
 use crate::disk::Log;
 use crate::paxos::ballot::{ClusterTime, Incarnation, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::{Configuration, Member};
 use crate::paxos::effects::{Effects, Token};
-use crate::paxos::message::Entry;
 use crate::paxos::proposer::stamps::Stamps;
 use crate::paxos::record::Recovered;
 use crate::paxos::replica::{Replica, Start};
 use crate::paxos::timing::Timing;
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// See the module's documentation.
+/// Gives the driver a turn, from any thread.
+pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
+
+fn then_wake(work: Task, wake: &Wake) -> Task {
+    let wake = Arc::clone(wake);
+    Box::new(move || {
+        work();
+        wake();
+    })
+}
+
+/// The node itself.
 pub(crate) struct Node<W> {
+    /// Does nothing until a runner sets it: the next tick is a turn too.
+    pub(crate) wake: Wake,
     id: NodeId,
     world: W,
     /// None on a node that was never given a genesis.
@@ -61,7 +76,16 @@ impl<W: World> Node<W> {
             applied.rebuild(log, chosen, replica, &world)?;
         }
         let (effects, flushed) = (Effects::new(end), Duration::ZERO);
-        Ok(Node { id, world, replica, effects, applied, flushed, stamped: None })
+        Ok(Node {
+            wake: Arc::new(|| ()),
+            id,
+            world,
+            replica,
+            effects,
+            applied,
+            flushed,
+            stamped: None,
+        })
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -88,17 +112,21 @@ impl<W: World> Node<W> {
         self.stamped
     }
 
-    /// Takes in the next slot.
-    pub(crate) fn apply(&mut self, slot: Slot, entry: &Entry<Bytes>) -> Executed {
+    /// Takes in the next slot of the backlog, unless it has to wait.
+    pub(crate) fn apply_next(&mut self) -> Option<Executed> {
+        let Node { applied, world, wake, .. } = self;
+        let prepared = applied.prepare(|work| world.offload(then_wake(work, wake)))?;
+        let slot = self.applied.slot().next();
         let is_own = self.replica.as_ref().is_some_and(|replica| replica.has_stamped(slot));
         if !is_own || planted!(TimeStartsAgain) {
             self.stamped = None;
-            return self.applied.apply(slot, entry, self.world.steady());
+            return Some(self.applied.apply(prepared, Some(self.world.steady())));
         }
-        if entry.stamp != ClusterTime(0) {
+        let executed = self.applied.apply(prepared, None);
+        if executed.entry.stamp != ClusterTime(0) {
             self.stamped = Some(self.now());
         }
-        self.applied.apply_own(slot, entry)
+        Some(executed)
     }
 
     /// The time of day, for people.
@@ -110,9 +138,14 @@ impl<W: World> Node<W> {
         self.world.random()
     }
 
-    /// See [`World::offload`].
-    pub(crate) fn offload(&self, work: Box<dyn FnOnce() + Send>) {
-        self.world.offload(work);
+    /// See [`World::offload`]. The driver gets a turn when the work is done.
+    pub(crate) fn offload(&self, work: Task) {
+        self.world.offload(then_wake(work, &self.wake));
+    }
+
+    /// The same for [`World::offload_gently`].
+    pub(crate) fn offload_gently(&self, work: Task) {
+        self.world.offload_gently(then_wake(work, &self.wake));
     }
 
     pub(crate) fn replica(&self) -> Option<&Replica<Bytes>> {
@@ -221,7 +254,12 @@ impl<W: World> Node<W> {
     /// one a jump.
     fn read_clock(&mut self) {
         let (applied, has_marks) = (self.applied.slot(), self.applied.has_marks());
-        let stamps = Stamps { now: self.time(), applied, has_marks };
+        let stamps = Stamps {
+            now: self.time(),
+            applied,
+            has_marks,
+            is_paused: !self.applied.backlog.is_empty(),
+        };
         if let Some(replica) = &mut self.replica {
             replica.observe(stamps);
         }

@@ -33,6 +33,11 @@ pub trait World {
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }
+
+    /// The same for work that may last long, and must leave the processors to the node's threads.
+    fn offload_gently(&self, work: Box<dyn FnOnce() + Send>) {
+        self.offload(work);
+    }
 }
 
 /// The way to other nodes. It may drop, duplicate, delay and reorder, but not invent.

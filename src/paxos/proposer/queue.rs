@@ -16,6 +16,10 @@ const ENTRIES_MAX: usize = 16 * 1024;
 /// Bytes of commands that may wait, for the same reason.
 const BYTES_MAX: usize = 32 << 20;
 
+/// Places and bytes beyond these, for urgent commands.
+const URGENT_ENTRIES_MAX: usize = 256;
+const URGENT_BYTES_MAX: usize = 4 << 20;
+
 /// A command needs the time that the last batch took, and one part in so many more for the way
 /// back to its client.
 const RETURN_PART: u64 = 4;
@@ -71,7 +75,10 @@ impl<V: Value> CommandQueue<V> {
     pub(crate) fn push(&mut self, token: Option<Token>, mut command: V, out: &mut Outbox<'_, V>) {
         let ticks = command.take_ticks_left().map(|left| (self.now, self.now.saturating_add(left)));
         let weight = command.weight();
-        if self.waiting.len() >= ENTRIES_MAX || self.bytes + weight > BYTES_MAX {
+        let is_urgent = command.is_urgent();
+        let (places, bytes) =
+            if is_urgent { (URGENT_ENTRIES_MAX, URGENT_BYTES_MAX) } else { (0, 0) };
+        if self.waiting.len() >= ENTRIES_MAX + places || self.bytes + weight > BYTES_MAX + bytes {
             if let Some(token) = token {
                 out.reject(token, Rejection::QueueFull);
             }
@@ -82,7 +89,14 @@ impl<V: Value> CommandQueue<V> {
             return;
         }
         self.bytes += weight;
-        self.waiting.push_back(Waiting { token, command, ticks });
+        let waiting = Waiting { token, command, ticks };
+        if is_urgent {
+            let first_ordinary =
+                self.waiting.iter().take_while(|it| it.command.is_urgent()).count();
+            self.waiting.insert(first_ordinary, waiting);
+        } else {
+            self.waiting.push_back(waiting);
+        }
     }
 
     /// The next command that can still be chosen in time.
@@ -139,8 +153,8 @@ impl<V: Value> CommandQueue<V> {
 
     pub(crate) fn depths(&self) -> [Depth; 2] {
         [
-            Depth::new("commands waiting", self.waiting.len(), ENTRIES_MAX),
-            Depth::new("bytes of commands waiting", self.bytes, BYTES_MAX),
+            Depth::new("commands waiting", self.waiting.len(), ENTRIES_MAX + URGENT_ENTRIES_MAX),
+            Depth::new("bytes of commands waiting", self.bytes, BYTES_MAX + URGENT_BYTES_MAX),
         ]
     }
 }

@@ -1,7 +1,9 @@
 //! What a leader adds to the entries that it proposes first: replicated time, and its mark.
 //!
 //! A leader stamps nothing, and proposes no command, until its node has applied the leader's first
-//! no-op. Only then has the node's clock seen every stamp of earlier leaders.
+//! no-op. Only then has the node's clock seen every stamp of earlier leaders. Nor does it stamp
+//! while its node is busy with a large slot: no renewal could be answered, so that time must not
+//! count for leases.
 //!
 //! From cluster version 4 on, commands, ticks and the first no-op carry a [`Mark`]. Phase 1 treats
 //! them like any other value. The state machine uses the mark to skip what an earlier leader left
@@ -23,19 +25,22 @@ pub(crate) struct Stamps {
     pub(crate) applied: Slot,
     /// Whether the cluster version has marks.
     pub(crate) has_marks: bool,
+    /// Whether chosen slots wait to be applied.
+    pub(crate) is_paused: bool,
 }
 
 impl Default for Stamps {
     /// Without a driver there is no state machine to wait for.
     fn default() -> Stamps {
-        Stamps { now: ClusterTime(0), applied: Slot(u64::MAX), has_marks: false }
+        Stamps { now: ClusterTime(0), applied: Slot(u64::MAX), has_marks: false, is_paused: false }
     }
 }
 
 impl<V: Value> Leading<V> {
     /// Whether this leader may stamp entries, and so propose commands.
     pub(super) fn may_stamp(&self, stamps: Stamps) -> bool {
-        stamps.applied >= self.first_noop || planted!(StampsBeforeApplied)
+        let has_seen_all = stamps.applied >= self.first_noop || planted!(StampsBeforeApplied);
+        has_seen_all && (!stamps.is_paused || planted!(StampsDuringPause))
     }
 
     fn marked(&self, command: Option<&V>, applied: Slot, stamps: Stamps) -> Option<V> {

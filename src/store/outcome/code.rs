@@ -4,13 +4,11 @@
 //! lease then share the kind of a put, and refusals that of a trust bundle, so reading such a code
 //! takes the request that it belongs to.
 
-use super::{Outcome, Refusal, TxnOutcome};
+use super::{Budget, Outcome, Refusal, TxnOutcome};
 use crate::store::command::SessionId;
+use crate::store::cost::BUDGET_VERSION;
 use crate::store::range::LeaseId;
 use crate::store::request::Request;
-
-/// The first cluster version at which each outcome has a kind of its own.
-const OWN_KINDS_VERSION: u16 = 5;
 
 // Stored and sent: a number once given keeps its meaning.
 const SESSION_OPENED: u8 = 0;
@@ -51,7 +49,7 @@ impl OutcomeCode {
 
     /// The code that all programs of this cluster version read.
     pub(crate) fn of(outcome: Outcome, cluster_version: u16) -> OutcomeCode {
-        let has_own_kinds = cluster_version >= OWN_KINDS_VERSION;
+        let has_own_kinds = cluster_version >= BUDGET_VERSION;
         let own = |kind| if has_own_kinds { kind } else { WRITTEN };
         let (kind, number) = match outcome {
             Outcome::SessionOpened(id) => (SESSION_OPENED, id.0),
@@ -129,6 +127,10 @@ impl Refusal {
             Refusal::NoKey => (5, 0),
             Refusal::NoSession => (6, 0),
             Refusal::Version(version) => (7, version.into()),
+            Refusal::OverBudget(Budget::ComparedRows) => (8, 0),
+            Refusal::OverBudget(Budget::ComparedBytes) => (9, 0),
+            Refusal::OverBudget(Budget::KeptBytes) => (10, 0),
+            Refusal::ForeignLease(id) => (11, id.0.cast_unsigned()),
         }
     }
 
@@ -141,6 +143,10 @@ impl Refusal {
             5 => Refusal::NoKey,
             6 => Refusal::NoSession,
             7 => Refusal::Version(u16::try_from(number).ok()?),
+            8 => Refusal::OverBudget(Budget::ComparedRows),
+            9 => Refusal::OverBudget(Budget::ComparedBytes),
+            10 => Refusal::OverBudget(Budget::KeptBytes),
+            11 => Refusal::ForeignLease(LeaseId(number.cast_signed())),
             _ => return None,
         })
     }

@@ -77,6 +77,22 @@ pub enum Refusal {
     NoSession,
     /// The request needs a newer cluster version than this one.
     Version(u16),
+    /// The transaction would cost more than this budget allows.
+    OverBudget(Budget),
+    /// The lease has keys that the client may not write, or has none and is another user's.
+    ForeignLease(LeaseId),
+}
+
+/// A limit on what one transaction may cost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Budget {
+    /// The keys in the ranges of its compares.
+    ComparedRows,
+    /// The bytes of the values that its compares look at.
+    ComparedBytes,
+    /// The bytes of the values that its puts keep.
+    KeptBytes,
 }
 
 impl From<Refusal> for Outcome {

@@ -148,6 +148,20 @@ impl Rights {
         self.has(Access::Write, |grant| grant.covers(keys))
     }
 
+    /// The ranges of the keys that they may write; none if they may write all.
+    pub(crate) fn writable(&self) -> Option<Vec<KeyRange>> {
+        let mut ranges = Vec::new();
+        for grant in self.grants.iter().filter(|grant| grant.access == Access::Write) {
+            let prefix = grant.prefix.as_ref()?;
+            if grant.is_path && !prefix.ends_with('/') {
+                ranges.extend([KeyRange::key(prefix), KeyRange::prefix(format!("{prefix}/"))]);
+            } else {
+                ranges.push(KeyRange::prefix(prefix));
+            }
+        }
+        Some(ranges).filter(|_| !self.admin)
+    }
+
     /// The prefixes of its grants under which every key may be read.
     pub(crate) fn listable_prefixes(&self) -> Vec<String> {
         let prefixes = self.grants.iter().filter_map(|grant| grant.prefix.clone());
@@ -268,6 +282,20 @@ mod tests {
         assert!(!rights("read:traefik").may_read_all(between(b"traefik", b"traefil")));
         assert!(rights("read-prefix:traefik").may_read_all(between(b"traefik", b"traefil")));
         assert!(!rights("write").may_compact() && rights("compact").may_compact());
+    }
+
+    #[test]
+    fn the_writable_ranges_have_the_keys_that_may_be_written() {
+        let rights = rights("write:/a,write:/b/,write-prefix:/c,read:/d/");
+        let ranges = rights.writable().unwrap();
+        for key in ["/a", "/a/x", "/a0", "/ab", "/b", "/b/", "/b/x", "/c", "/cx", "/d/x", "/"] {
+            let is_within = ranges.iter().any(|range| range.contains(key.as_bytes()));
+            assert_eq!(is_within, rights.may_write(key.as_bytes()), "{key}");
+        }
+        assert_eq!(
+            ["admin", "write:/a,write"].map(|text| self::rights(text).writable()),
+            [None, None]
+        );
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use super::fields::Fields;
 use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
+use crate::store::leases::scope::{Requester, Scope, Span};
 use crate::store::operation::{Command, Operation};
 use crate::store::request::Request;
 use crate::store::txn::Attach;
@@ -34,6 +35,8 @@ const REFUSE_ID: u8 = 7;
 /// From cluster version 4 on: a put and a delete with the user as their last field.
 const PUT_BY: u8 = 8;
 const DELETE_BY: u8 = 9;
+/// From cluster version 5 on: any request, and the keys that its client may write.
+const SCOPED_REQUEST: u8 = 10;
 
 const ALWAYS: u8 = 0;
 const ABSENT: u8 = 1;
@@ -49,6 +52,21 @@ const OVERHEAD_BYTES: usize = 64;
 /// session, sequence, acknowledged below, principal, request id.
 #[derive(Serialize, Deserialize)]
 struct Envelope<'a>(u64, u64, u64, &'a str, Option<&'a str>);
+
+impl Envelope<'_> {
+    fn with(self, requester: Option<Requester>, operation: Operation) -> Command {
+        let Envelope(session, sequence, acknowledged_below, principal, request_id) = self;
+        Command {
+            session: SessionId(session),
+            sequence,
+            acknowledged_below,
+            principal: principal.to_owned(),
+            request_id: request_id.map(str::to_owned),
+            requester,
+            operation,
+        }
+    }
+}
 
 /// kind, value to compare (else empty), revision to compare (else 0).
 #[derive(Serialize, Deserialize)]
@@ -123,6 +141,15 @@ struct AnyRequest<'a>(
     #[serde(with = "RequestMirror")] Request,
 );
 
+/// envelope, user, request, the start and the end of each range of the scope.
+#[derive(Serialize, Deserialize)]
+struct ScopedRequest<'a>(
+    #[serde(borrow)] Envelope<'a>,
+    &'a str,
+    #[serde(with = "RequestMirror")] Request,
+    Vec<Span>,
+);
+
 /// The command on its way to the leader, with the time for which its client still waits. Only a
 /// cluster at version 4 or later may be told that time, and only it gets the user of a plain write.
 pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
@@ -146,8 +173,15 @@ pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes
             encode(COMMAND_VERSION, CLOSE_SESSION, &envelope, &mut out);
         }
         Operation::Request(request) => {
-            let user = command.user.as_deref().unwrap_or_default();
-            encode_request(envelope, request, (user, left.is_some()), &mut out);
+            let user = user_of(command);
+            match command.requester.as_ref().and_then(|client| client.scope.as_ref()) {
+                Some(scope) => {
+                    let fields =
+                        ScopedRequest(envelope, user, request.clone(), scope.spans().to_vec());
+                    encode(COMMAND_VERSION, SCOPED_REQUEST, &fields, &mut out);
+                }
+                None => encode_request(envelope, request, user, left.is_some(), &mut out),
+            }
         }
         Operation::RefuseId => encode(COMMAND_VERSION, REFUSE_ID, &(envelope,), &mut out),
         Operation::RaiseVersion { to } => {
@@ -162,10 +196,15 @@ pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes
     Bytes::from(out)
 }
 
+fn user_of(command: &Command) -> &str {
+    command.requester.as_ref().map_or("", |client| &client.user)
+}
+
 fn encode_request(
     envelope: Envelope<'_>,
     request: &Request,
-    (user, is_new_cluster): (&str, bool),
+    user: &str,
+    is_new_cluster: bool,
     out: &mut Vec<u8>,
 ) {
     // The released layouts keep the released limits.
@@ -243,7 +282,7 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
 /// # Errors
 /// When the bytes are no command of a known version, or break a limit.
 pub(crate) fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
-    let (mut user, lease) = (None, Attach::None);
+    let (mut requester, lease) = (None, Attach::None);
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;
     let (envelope, operation) = match kind {
         OPEN_SESSION => {
@@ -265,7 +304,7 @@ pub(crate) fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
         PUT_BY | DELETE_BY => {
             let WriteBy(envelope, key, value, condition, name) = WriteBy::read(fields)?;
             let (key, condition) = (share(input, key), condition.check(input)?);
-            user = Some(name.into());
+            requester = Some(Requester { user: name.into(), scope: None });
             let request = match kind {
                 PUT_BY => Request::Put { key, value: share(input, value), condition, lease },
                 _ => Request::Delete { key, condition },
@@ -284,22 +323,23 @@ pub(crate) fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
         ANY_REQUEST => {
             let AnyRequest(envelope, name, request) = decode(COMMAND, fields)?;
             check_write(&request)?;
-            user = Some(name.into());
+            requester = Some(Requester { user: name.into(), scope: None });
+            (envelope, Operation::Request(request))
+        }
+        SCOPED_REQUEST => {
+            let ScopedRequest(envelope, name, request, spans) = decode(COMMAND, fields)?;
+            check_write(&request)?;
+            requester = Some(Requester { user: name.into(), scope: Some(Scope::new(spans)) });
             (envelope, Operation::Request(request))
         }
         found => return Err(DecodeError::Kind { what: COMMAND, found }),
     };
-    let Envelope(session, sequence, acknowledged_below, principal, request_id) = envelope;
-    let command = Command {
-        session: SessionId(session),
-        sequence,
-        acknowledged_below,
-        principal: principal.to_owned(),
-        request_id: request_id.map(str::to_owned),
-        user,
-        operation,
+    let command = envelope.with(requester, operation);
+    let most = if matches!(kind, ANY_REQUEST | SCOPED_REQUEST) {
+        LARGE_VALUE_BYTES_MAX
+    } else {
+        VALUE_BYTES_MAX
     };
-    let most = if kind == ANY_REQUEST { LARGE_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
     command.check_limits(most).map_err(|error| DecodeError::invalid(COMMAND, error))?;
     Ok(command)
 }
@@ -316,7 +356,7 @@ fn check_write(request: &Request) -> Result<(), DecodeError> {
 
 fn encoded_bytes_about(command: &Command) -> usize {
     let names = command.principal.len() + command.request_id.as_ref().map_or(0, String::len);
-    OVERHEAD_BYTES + names + command.user.as_deref().map_or(0, str::len) + command.operation.bytes()
+    OVERHEAD_BYTES + names + user_of(command).len() + command.operation.bytes()
 }
 
 impl<'a> From<&'a Condition> for WireCondition<'a> {
@@ -356,7 +396,7 @@ mod tests {
         let with = |request: &[u8]| Bytes::from([head, request].concat());
         let delete = with(b"\xa6Delete\x92\xc4\x01k\xa6Always");
         let command = decode_command(&delete).unwrap();
-        assert_eq!((command.user.as_deref(), &command.principal[..]), (Some("alice"), "node"));
+        assert_eq!((user_of(&command), &command.principal[..]), ("alice", "node"));
         let request = Request::Delete { key: "k".into(), condition: Condition::Always };
         assert_eq!(command.operation, Operation::Request(request));
         assert_eq!(request_number(&delete), Some((8, 2)));
@@ -393,7 +433,7 @@ mod tests {
             sequence: 200,
             acknowledged_below: 3,
             principal: "p".to_owned(),
-            user: None,
+            requester: None,
             request_id: Some("r".to_owned()),
             operation,
         };

@@ -11,16 +11,17 @@
 //! | 5, compact | the first revision that is kept | | log |
 //! | 6, end leases | | | log |
 //! | 7, renewal | the node's incarnation, its batch, the leases | | log |
+//! | 8, history limit | the node, bytes | | log, from cluster version 5 on |
 //!
 //! A wrapper holds its command as it is, so unwrapping copies nothing.
 
 use super::fields::Fields;
-use crate::paxos::ballot::{Ballot, Incarnation, ProposalNumber, Slot};
+use crate::paxos::ballot::{Ballot, Incarnation, NodeId, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::proposer::mark::{Leadership, Mark};
 use crate::store::leases::Renewal;
 use crate::store::range::LeaseId;
-use crate::store::upkeep::Upkeep;
+use crate::store::upkeep::{HistoryLimit, Upkeep};
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
 use std::time::Duration;
@@ -37,6 +38,7 @@ const REVISION_JUMP: u8 = 4;
 const COMPACT: u8 = 5;
 const END_LEASES: u8 = 6;
 const RENEWAL: u8 = 7;
+const HISTORY_LIMIT: u8 = 8;
 
 /// No wrapper is longer: layout, kind, an array of four numbers.
 pub(super) const WRAPPER_BYTES_MAX: usize = 2 + 1 + 4 * 9;
@@ -103,6 +105,9 @@ pub fn encode_upkeep(upkeep: Upkeep) -> Bytes {
         Upkeep::DropRequestIds => encode(LAYOUT, DROP_REQUEST_IDS, &(), &mut out),
         Upkeep::RevisionJump(to) => encode(LAYOUT, REVISION_JUMP, &to, &mut out),
         Upkeep::Compact(keep_from) => encode(LAYOUT, COMPACT, &keep_from, &mut out),
+        Upkeep::HistoryLimit(HistoryLimit { node, bytes }) => {
+            encode(LAYOUT, HISTORY_LIMIT, &(node.0, bytes), &mut out)
+        }
         Upkeep::EndLeases => encode(LAYOUT, END_LEASES, &(), &mut out),
     }
     Bytes::from(out)
@@ -115,6 +120,11 @@ pub(crate) fn encode_renewal(renewal: &Renewal, left: Duration) -> Bytes {
     begin_timed(left, &mut out);
     encode(LAYOUT, RENEWAL, &(renewal.batch.0, renewal.batch.1, leases), &mut out);
     Bytes::from(out)
+}
+
+/// Whether the command is a renewal, without reading it.
+pub(crate) fn is_renewal(input: &[u8]) -> bool {
+    unwrapped(input).starts_with(&[LAYOUT, RENEWAL])
 }
 
 /// The renewal in a command, if it is one.
@@ -143,6 +153,8 @@ pub fn decode_upkeep(input: &[u8]) -> Result<Upkeep, DecodeError> {
         (REVISION_JUMP, fields) => decode(COMMAND, fields).map(Upkeep::RevisionJump),
         (COMPACT, fields) => decode(COMMAND, fields).map(Upkeep::Compact),
         (END_LEASES, fields) => decode(COMMAND, fields).map(|()| Upkeep::EndLeases),
+        (HISTORY_LIMIT, fields) => decode(COMMAND, fields)
+            .map(|(node, bytes)| Upkeep::HistoryLimit(HistoryLimit { node: NodeId(node), bytes })),
         (found, _) => Err(DecodeError::Kind { what: COMMAND, found }),
     }
 }
@@ -171,6 +183,9 @@ mod tests {
         assert_eq!(revision_jump(256)[..], *b"\x02\x04\xcd\x01\x00");
         assert_eq!(encode_upkeep(Upkeep::Compact(9))[..], *b"\x02\x05\x09");
         assert_eq!(encode_upkeep(Upkeep::EndLeases)[..], *b"\x02\x06\xc0");
+        let limit = Upkeep::HistoryLimit(HistoryLimit { node: NodeId(3), bytes: 9 });
+        assert_eq!(encode_upkeep(limit)[..], *b"\x02\x08\x92\x03\x09");
+        assert_eq!(decode_upkeep(&encode_upkeep(limit)), Ok(limit));
         let renewal = Renewal { batch: (1, 2), leases: vec![LeaseId(3), LeaseId(-1)] };
         let timed = encode_renewal(&renewal, Duration::from_micros(99));
         assert_eq!(timed[..], *b"\x02\x01\x63\x02\x07\x93\x01\x02\x92\x03\xff");

@@ -5,11 +5,10 @@
 //! Calls and answers may get lost or come twice.
 
 use super::store_question::{self, WireAnswer, WireQuestion};
-use crate::store::answer::Question;
+use crate::store::answer::{Answer, Question};
 use crate::store::command::SessionId;
 use crate::store::outcome::Refusal;
 use crate::store::outcome::code::OutcomeCode;
-use crate::store::request::Response;
 use crate::wire::frame::QUESTIONS_PROTOCOL;
 use crate::wire::show::answer::Record;
 use crate::wire::{DecodeError, decode, encode, split};
@@ -142,8 +141,8 @@ pub enum StoreAnswer {
     Answered {
         /// The call's token.
         token: u64,
-        /// The response, or why there is none.
-        answer: Result<Response, Refusal>,
+        /// The answer.
+        answer: Answer,
     },
     /// The read or the question failed.
     Unreadable {
@@ -309,6 +308,12 @@ pub(crate) fn encode_answer(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u
             });
             let fields = WireFound(*token, *page, found.revision, records.collect(), found.ended);
             encode(VERSION, FOUND, &fields, out);
+        }
+        StoreAnswer::Answered { token, answer: Answer::Refused(Refusal::OverBudget(_)) }
+            if protocol < QUESTIONS_PROTOCOL =>
+        {
+            let why = "the transaction compares too many keys or values; split it";
+            encode(VERSION, UNREADABLE, &(token, 0, true, why), out);
         }
         StoreAnswer::Answered { token, answer } if protocol < QUESTIONS_PROTOCOL => {
             let (token, found) = (*token, store_question::as_record(answer));

@@ -2,12 +2,15 @@
 //!
 //! Below protocol 3 they have no messages of their own. A question travels as a list of no keys
 //! whose prefix holds it, and the answer as the value of a record without a key. A program that
-//! knows no questions answers with no record.
+//! knows no questions answers with no record. That form names no user, and has no checks: an
+//! empty transaction takes their place, whose response shows that the cluster is at version 4.
 
 use super::store_call::{Found, Query};
-use crate::store::answer::Question;
+use crate::store::answer::{Answer, Purpose, Question};
+use crate::store::leases::scope::{Requester, Scope, Span};
 use crate::store::outcome::{Refusal, TxnOutcome};
 use crate::store::request::{Record, Request, Response};
+use crate::store::txn::Txn;
 use crate::wire::mirrors::{RequestMirror, ResponseMirror};
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -21,50 +24,78 @@ const ASKED: u8 = 0;
 const ANSWERED: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// request, and if it is a write that was applied: revision, succeeded, wrote.
+/// request, purpose, user, the start and the end of each range of its scope.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WireQuestion(#[serde(with = "RequestMirror")] Request, Option<(u64, bool, bool)>);
+pub(super) struct WireQuestion(
+    #[serde(with = "RequestMirror")] Request,
+    WirePurpose,
+    String,
+    Option<Vec<Span>>,
+);
+
+#[derive(Serialize, Deserialize)]
+enum WirePurpose {
+    Respond,
+    Results { revision: u64, succeeded: bool, wrote: bool },
+    Check { request_id: Option<String> },
+}
 
 impl From<&Question> for WireQuestion {
-    fn from(question: &Question) -> WireQuestion {
-        let applied = question.applied.map(|it| (it.revision, it.succeeded, it.wrote));
-        WireQuestion(question.request.clone(), applied)
+    fn from(Question { request, purpose, requester }: &Question) -> WireQuestion {
+        let purpose = match purpose.clone() {
+            Purpose::Respond => WirePurpose::Respond,
+            Purpose::Results(TxnOutcome { revision, succeeded, wrote }) => {
+                WirePurpose::Results { revision, succeeded, wrote }
+            }
+            Purpose::Check { request_id } => WirePurpose::Check { request_id },
+        };
+        let spans = requester.scope.as_ref().map(|scope| scope.spans().to_vec());
+        WireQuestion(request.clone(), purpose, requester.user.to_string(), spans)
     }
 }
 
 impl From<WireQuestion> for Question {
-    fn from(WireQuestion(request, applied): WireQuestion) -> Question {
-        let outcome = |(revision, succeeded, wrote)| TxnOutcome { revision, succeeded, wrote };
-        Question { request, applied: applied.map(outcome) }
+    fn from(WireQuestion(request, purpose, user, spans): WireQuestion) -> Question {
+        let purpose = match purpose {
+            WirePurpose::Respond => Purpose::Respond,
+            WirePurpose::Results { revision, succeeded, wrote } => {
+                Purpose::Results(TxnOutcome { revision, succeeded, wrote })
+            }
+            WirePurpose::Check { request_id } => Purpose::Check { request_id },
+        };
+        let requester = Requester { user: user.into(), scope: spans.map(Scope::new) };
+        Question { request, purpose, requester }
     }
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum WireAnswer {
     Response(#[serde(with = "ResponseMirror")] Response),
-    /// kind, number.
-    Refused(u8, u64),
+    Refused { kind: u8, number: u64 },
+    Passed { cluster_version: u16 },
 }
 
-impl From<&Result<Response, Refusal>> for WireAnswer {
-    fn from(answer: &Result<Response, Refusal>) -> WireAnswer {
-        match answer {
-            Ok(response) => WireAnswer::Response(response.clone()),
-            Err(refusal) => {
+impl From<&Answer> for WireAnswer {
+    fn from(answer: &Answer) -> WireAnswer {
+        match answer.clone() {
+            Answer::Response(response) => WireAnswer::Response(response),
+            Answer::Refused(refusal) => {
                 let (kind, number) = refusal.numbers();
-                WireAnswer::Refused(kind, number)
+                WireAnswer::Refused { kind, number }
             }
+            Answer::Passed { cluster_version } => WireAnswer::Passed { cluster_version },
         }
     }
 }
 
 impl WireAnswer {
-    pub(super) fn check(self) -> Result<Result<Response, Refusal>, DecodeError> {
+    pub(super) fn check(self) -> Result<Answer, DecodeError> {
         match self {
-            WireAnswer::Response(response) => Ok(Ok(response)),
-            WireAnswer::Refused(found, number) => Refusal::from_numbers(found, number)
-                .map(Err)
-                .ok_or(DecodeError::Kind { what: "refusal", found }),
+            WireAnswer::Response(response) => Ok(Answer::Response(response)),
+            WireAnswer::Refused { kind, number } => Refusal::from_numbers(kind, number)
+                .map(Answer::Refused)
+                .ok_or(DecodeError::Kind { what: "refusal", found: kind }),
+            WireAnswer::Passed { cluster_version } => Ok(Answer::Passed { cluster_version }),
         }
     }
 }
@@ -83,7 +114,11 @@ fn encoded(kind: u8, fields: &impl Serialize) -> Bytes {
 }
 
 pub(crate) fn as_list(question: &Question) -> Query {
-    let listed = Listed(question.request.clone(), question.applied.map(TxnOutcome::number));
+    let listed = match &question.purpose {
+        Purpose::Respond => Listed(question.request.clone(), None),
+        Purpose::Results(outcome) => Listed(question.request.clone(), Some(outcome.number())),
+        Purpose::Check { .. } => Listed(Request::txn(Txn::default()), None),
+    };
     Query::List { prefix: encoded(ASKED, &listed), after: None, limit: 0, keys_only: true }
 }
 
@@ -92,24 +127,30 @@ pub(super) fn in_list(query: &Query) -> Option<Question> {
     let Query::List { prefix, limit: 0, .. } = query else { return None };
     let (ASKED, fields) = split(QUESTION, VERSION, prefix).ok()? else { return None };
     let Listed(request, applied) = decode(QUESTION, fields).ok()?;
-    Some(Question { request, applied: applied.map(TxnOutcome::from_number) })
+    let results = |number| Purpose::Results(TxnOutcome::from_number(number));
+    let purpose = applied.map_or(Purpose::Respond, results);
+    Some(Question { request, purpose, requester: Requester::default() })
 }
 
-pub(crate) fn as_record(answer: &Result<Response, Refusal>) -> Found {
+pub(crate) fn as_record(answer: &Answer) -> Found {
     let value = Some(match answer {
-        Ok(response) => encoded(ANSWERED, &Recorded(response.clone())),
-        Err(refusal) => encoded(REFUSED, &refusal.packed()),
+        Answer::Response(response) => encoded(ANSWERED, &Recorded(response.clone())),
+        // No question of this form gets it.
+        Answer::Passed { .. } => return Found { ended: true, ..Found::default() },
+        Answer::Refused(refusal) => encoded(REFUSED, &refusal.packed()),
     });
     let record = Record { key: Bytes::new(), value, revision: 0, create_revision: 0, version: 0 };
     Found { revision: 0, records: vec![record], ended: true }
 }
 
 /// None for ordinary records.
-pub(super) fn in_record(found: &Found) -> Option<Result<Response, Refusal>> {
+pub(super) fn in_record(found: &Found) -> Option<Answer> {
     let [Record { key, value: Some(value), .. }] = &found.records[..] else { return None };
     match split(QUESTION, VERSION, value).ok().filter(|_| key.is_empty())? {
-        (ANSWERED, fields) => decode(QUESTION, fields).ok().map(|Recorded(response)| Ok(response)),
-        (REFUSED, fields) => Refusal::unpacked(decode(QUESTION, fields).ok()?).map(Err),
+        (ANSWERED, fields) => {
+            decode(QUESTION, fields).ok().map(|Recorded(response)| Answer::Response(response))
+        }
+        (REFUSED, fields) => Refusal::unpacked(decode(QUESTION, fields).ok()?).map(Answer::Refused),
         _ => None,
     }
 }

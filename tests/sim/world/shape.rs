@@ -120,7 +120,10 @@ pub struct Shape {
     pub cloned: Option<u64>,
 }
 
-/// The cluster version of three histories in four, and of schedules.
+/// The first cluster version with transactions, watches and leases.
+const COORDINATION: u16 = 4;
+
+/// The cluster version of two histories in three, and of schedules.
 pub const NEWEST: u16 = CLUSTER_VERSIONS.1;
 
 /// So many clusters have a small limit for their stores, which many of them reach.
@@ -257,7 +260,7 @@ impl Shape {
             clients: random.between(1, 6),
             coordination: Load::default(),
             segment_bytes: [8, 16, 64][random.below(3) as usize] * 1024,
-            version: [1, 2, 3].get(random.below(12) as usize).copied().unwrap_or(NEWEST),
+            version: [1, 2, 3, 4].get(random.below(12) as usize).copied().unwrap_or(NEWEST),
             changes: None,
             joining: 0,
             store_limit: None,
@@ -301,7 +304,7 @@ impl Shape {
         if may_change && random.per_mille(CHANGES_PER_MILLE) {
             shape.change_members(random);
         }
-        if shape.version == NEWEST {
+        if shape.version >= COORDINATION {
             shape.coordination = Load::draw(random);
         }
         shape

@@ -11,6 +11,7 @@ use crate::checks::{Machine, violated};
 use crate::random::Random;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
+use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::node::state::event::{Answered, Asked, Event};
 use paxos_ssh::store::outcome::{Outcome, Refusal};
 use paxos_ssh::store::request::{Request, Response};
@@ -219,9 +220,9 @@ impl World {
     ) -> Pending<Answered> {
         self.checks.validity.requested(&request);
         let ((pending, reply), deadline) = (Pending::new(), self.deadline(to));
-        let principal = format!("actor{client}").into();
+        let caller = Caller::new(&format!("actor{client}"), None);
         self.hand(to, |driver| {
-            driver.take_in(Event::Ask(Asked { principal, request, request_id, deadline, reply }))
+            driver.take_in(Event::Ask(Asked { caller, request, request_id, deadline, reply }))
         });
         pending
     }

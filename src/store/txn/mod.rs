@@ -3,10 +3,12 @@
 //! The model is etcd's. All compares, those of nested transactions too, are judged on the state
 //! before the transaction. Reads see its earlier writes. All writes share one revision.
 
-use super::range::{Item, Items, KeyRange, LeaseId, RangeRead};
+pub(super) mod compares;
+
+use super::range::{Item, Items, KeyRange, LeaseId, RangeRead, is_before};
 use bytes::Bytes;
-use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 /// Compares, or operations in one branch. A nested transaction has this many less the longest list
 /// of its parent, as in etcd.
@@ -179,35 +181,6 @@ impl Compare {
     pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Compare {
         Compare::of(key, Target::Value(Bytes::copy_from_slice(value.as_ref())))
     }
-
-    /// Whether it holds of the keys that its range has.
-    pub(super) fn holds_of(&self, items: impl IntoIterator<Item = Item>) -> bool {
-        let mut items = items.into_iter().peekable();
-        if items.peek().is_none() {
-            return self.holds(None);
-        }
-        items.all(|item| self.holds(Some(&item)))
-    }
-
-    fn holds(&self, item: Option<&Item>) -> bool {
-        let number = |field: fn(&Item) -> u64| item.map_or(0, field);
-        let order = match (&self.target, item) {
-            (Target::Revision(other), _) => number(|item| item.revision).cmp(other),
-            (Target::CreateRevision(other), _) => number(|item| item.create_revision).cmp(other),
-            (Target::Version(other), _) => number(|item| item.version).cmp(other),
-            (Target::Lease(other), _) => {
-                item.and_then(|item| item.lease).unwrap_or(LeaseId(0)).cmp(other)
-            }
-            (Target::Value(other), Some(item)) => item.value.cmp(other),
-            (Target::Value(_), None) => return false,
-        };
-        match self.relation {
-            Relation::Equal => order == Ordering::Equal,
-            Relation::NotEqual => order != Ordering::Equal,
-            Relation::Less => order == Ordering::Less,
-            Relation::Greater => order == Ordering::Greater,
-        }
-    }
 }
 
 impl Op {
@@ -237,27 +210,57 @@ impl Op {
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a Bytes>,
-    deletes: Vec<&'a KeyRange>,
+    /// Ranges that do not overlap, by their start. None stands for no end.
+    deletes: BTreeMap<&'a [u8], Option<Vec<u8>>>,
 }
 
 impl<'a> Writes<'a> {
-    fn put_within(&self, keys: &KeyRange) -> Option<&'a Bytes> {
-        self.puts.range::<Bytes, _>(keys.start()..).next().copied().filter(|key| keys.contains(key))
+    fn deletes(&self, key: &[u8]) -> bool {
+        let before =
+            self.deletes.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
+        before.is_some_and(|(_, end)| is_before(key, end.as_deref()))
     }
 
-    /// Adds the writes of the next operation.
+    fn put_within(&self, start: &[u8], end: Option<&[u8]>) -> Option<&'a Bytes> {
+        let first = self.puts.range::<Bytes, _>(&Bytes::copy_from_slice(start)..).next();
+        first.copied().filter(|key| is_before(key, end))
+    }
+
+    /// Adds the writes of the next operation, in time that depends on their number alone.
     fn add(&mut self, next: Writes<'a>) -> Result<(), TxnError> {
-        let twice = next.puts.iter().copied().find(|key| self.puts.contains(key));
-        let twice = twice
-            .or_else(|| next.deletes.iter().find_map(|keys| self.put_within(keys)))
-            .or_else(|| self.deletes.iter().find_map(|keys| next.put_within(keys)));
+        let mut puts = next.puts.iter().copied();
+        let twice = puts.find(|key| self.puts.contains(key) || self.deletes(key)).or_else(|| {
+            let mut deletes = next.deletes.iter().filter(|_| !self.puts.is_empty());
+            deletes.find_map(|(start, end)| self.put_within(start, end.as_deref()))
+        });
         self.join(next);
         twice.map_or(Ok(()), |key| Err(TxnError::ChangedTwice(key.clone())))
     }
 
-    fn join(&mut self, other: Writes<'a>) {
+    fn join(&mut self, mut other: Writes<'a>) {
+        if other.puts.len() + other.deletes.len() > self.puts.len() + self.deletes.len() {
+            std::mem::swap(self, &mut other);
+        }
         self.puts.extend(other.puts);
-        self.deletes.extend(other.deletes);
+        other.deletes.into_iter().for_each(|(start, end)| self.delete(start, end));
+    }
+
+    /// Adds a range, and merges it with those that it overlaps.
+    fn delete(&mut self, mut start: &'a [u8], mut end: Option<Vec<u8>>) {
+        if !is_before(start, end.as_deref()) {
+            return;
+        }
+        let before = self.deletes.range(..=start).next_back();
+        if let Some((earlier, _)) = before.filter(|(_, end)| is_before(start, end.as_deref())) {
+            start = earlier;
+        }
+        while let Some(next) = self.deletes.range(start..).next().map(|(next, _)| *next)
+            && is_before(next, end.as_deref())
+        {
+            let other = self.deletes.remove(next).flatten();
+            end = end.zip(other).map(|(one, other)| one.max(other));
+        }
+        self.deletes.insert(start, end);
     }
 }
 
@@ -294,8 +297,12 @@ impl Txn {
             let mut writes = Writes::default();
             for operation in branch {
                 writes.add(match operation {
-                    Op::Put { key, .. } => Writes { puts: [key].into(), deletes: Vec::new() },
-                    Op::Delete { keys, .. } => Writes { puts: [].into(), deletes: vec![keys] },
+                    Op::Put { key, .. } => Writes { puts: [key].into(), ..Writes::default() },
+                    Op::Delete { keys, .. } => {
+                        let mut one = Writes::default();
+                        one.delete(keys.start(), keys.end());
+                        one
+                    }
                     Op::Get(_) => Writes::default(),
                     Op::Txn(nested) => nested.writes(room, depth)?,
                 })?;
@@ -329,6 +336,40 @@ mod tests {
         }
         for operations in [vec![delete(), delete()], vec![nested(vec![put()], vec![delete()])]] {
             assert_eq!(Txn::of(operations).check(), Ok(()));
+        }
+    }
+
+    /// The log's decoder uses the check, so it must never change its verdict.
+    #[test]
+    fn merged_ranges_give_the_verdict_of_each_pair() {
+        let keys = ["a", "b", "b/", "b/x", "c", "d"];
+        let mut ranges: Vec<KeyRange> = Vec::new();
+        for start in keys {
+            ranges.extend([
+                KeyRange::key(start),
+                KeyRange::prefix(start),
+                KeyRange::From(start.into()),
+            ]);
+            ranges.extend(keys.map(|end| KeyRange::Between(start.into(), end.into())));
+        }
+        let delete = |keys: &KeyRange| Op::Delete { keys: keys.clone(), previous: false };
+        for (one, other) in
+            ranges.iter().flat_map(|one| ranges.iter().map(move |other| (one, other)))
+        {
+            for key in keys {
+                let is_deleted = one.contains(key.as_bytes()) || other.contains(key.as_bytes());
+                let both = nested(vec![delete(one)], vec![delete(other)]);
+                for operations in [
+                    vec![delete(one), delete(other), Op::put(key, "")],
+                    vec![Op::put(key, ""), both],
+                ] {
+                    assert_eq!(
+                        Txn::of(operations).check().is_err(),
+                        is_deleted,
+                        "{one:?} {other:?}"
+                    );
+                }
+            }
         }
     }
 

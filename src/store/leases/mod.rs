@@ -10,9 +10,14 @@
 //! 1 | due u64 | id      nothing             in the order in which leases end
 //! 2 | id                seconds u64 | due u64
 //! 3 | id | key          nothing             the keys of each lease
+//! 4 | id                see `holders`       from cluster version 5 on
 //! "leases"              count | next id | skipped time | how many ran out
 //! ```
 
+pub(crate) mod holders;
+pub(crate) mod scope;
+
+use super::cost::{BUDGET_VERSION, LARGE_WORK};
 use super::engine::{Engine, ReadEngine, Space};
 use super::outcome::Refusal;
 use super::range::{KeyRange, LeaseId};
@@ -39,6 +44,7 @@ const ROWS_ENDED_MAX: usize = 2048;
 const DUE: u8 = 1;
 const LEASE: u8 = 2;
 const ATTACHED: u8 = 3;
+const HOLDER: u8 = 4;
 
 pub(super) const TOTALS_KEY: Bytes = Bytes::from_static(b"leases");
 
@@ -115,6 +121,7 @@ pub(super) fn has_layout(key: &[u8], value: &[u8]) -> Option<bool> {
         Some(&DUE) => Some(key.len() == 17 && value.is_empty()),
         Some(&LEASE) => Some(key.len() == 9 && value.len() == 16),
         Some(&ATTACHED) => Some(key.len() > 9 && value.is_empty()),
+        Some(&HOLDER) => Some(key.len() == 9 && holders::has_layout(value)),
         _ => (*key == TOTALS_KEY).then_some(value.len() == 32),
     }
 }
@@ -180,7 +187,18 @@ pub(super) fn keys(engine: &impl ReadEngine, id: LeaseId) -> impl Iterator<Item 
 pub(super) fn key_count(engine: &impl ReadEngine, id: LeaseId) -> u64 {
     let start = row_key(ATTACHED, id, &[]);
     let end = KeyRange::Prefix(&start).end().expect("its first byte can be raised");
-    engine.count_before(Space::Meta, &end) - engine.count_before(Space::Meta, &start)
+    engine.count_between(Space::Meta, &start, Some(&end))
+}
+
+/// The work of ending all leases that are due at this lease time, counted up to [`LARGE_WORK`].
+pub(super) fn work_due(engine: &impl ReadEngine, now: u64) -> u64 {
+    let mut work = 0;
+    engine.scan(Space::Meta, Bound::Unbounded, |key, _| {
+        let Some((_, id)) = decode_due(key).filter(|(due, _)| *due <= now) else { return false };
+        work += 1 + key_count(engine, id);
+        work <= LARGE_WORK
+    });
+    work
 }
 
 impl<E: Engine> Writer<'_, E> {
@@ -233,15 +251,18 @@ impl<E: Engine> Writer<'_, E> {
     /// Its keys go in one revision.
     fn end_lease(&mut self, id: LeaseId, due: u64) {
         let prefix = row_key(ATTACHED, id, &[]);
-        let attached = self.rows(Space::Meta, &KeyRange::Prefix(prefix.clone()));
-        self.meta.revision += u64::from(!attached.is_empty());
-        for (row, _) in attached {
-            let key = row.slice(prefix.len()..);
-            self.delete(Space::Meta, &row);
-            if self.peek(Space::Keys, &key, |_| ()).is_some() {
-                self.meta.keys -= 1;
-                self.delete(Space::Keys, &key);
+        let revision = self.meta.revision + 1;
+        self.drain(Space::Meta, &KeyRange::Prefix(prefix.clone()), |writer, row, _| {
+            let key = &row[prefix.len()..];
+            writer.meta.revision = revision;
+            writer.delete(Space::Meta, row);
+            if writer.peek(Space::Keys, key, |_| ()).is_some() {
+                writer.meta.keys -= 1;
+                writer.delete(Space::Keys, key);
             }
+        });
+        if holders::is_recorded(self, id) {
+            self.delete(Space::Meta, &row_key(HOLDER, id, &[]));
         }
         self.delete(Space::Meta, &row_key(LEASE, id, &[]));
         self.delete(Space::Meta, &due_key(due, id));
@@ -271,6 +292,26 @@ impl<E: Engine> Writer<'_, E> {
         self.start_lease(id, seconds.max(TTL_SECONDS_MIN));
         self.leases.count += 1;
         Ok(id)
+    }
+
+    /// Records the command's client as the holder of a new lease, from cluster version 5 on.
+    pub(super) fn record_holder(&mut self, id: LeaseId, ends_when_empty: bool) {
+        if self.meta.cluster_version >= BUDGET_VERSION {
+            let row = holders::encode(&self.requester(), self.meta.time, ends_when_empty);
+            self.put(Space::Meta, &row_key(HOLDER, id, &[]), &row);
+        }
+    }
+
+    /// After a command: ends the leases that a put made for its key, and that have no key left.
+    pub(super) fn end_emptied_leases(&mut self) {
+        while let Some(id) = self.left_leases.pop_first() {
+            if holders::ends_when_empty(self, id)
+                && key_count(self, id) == 0
+                && let Some((_, due)) = self.lease(id)
+            {
+                self.end_lease(id, due);
+            }
+        }
     }
 
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<u64, Refusal> {
@@ -311,6 +352,9 @@ impl<E: Engine> Writer<'_, E> {
         }
         if let Some(id) = from.filter(|_| !planted!(KeyStaysAttached)) {
             self.delete(Space::Meta, &row_key(ATTACHED, id, key));
+            if self.meta.cluster_version >= BUDGET_VERSION {
+                self.left_leases.insert(id);
+            }
         }
         if let Some(id) = to {
             self.put(Space::Meta, &row_key(ATTACHED, id, key), &[]);

@@ -1,0 +1,80 @@
+//! The driver's part in applying chosen slots, turn by turn.
+
+use super::Driver;
+use crate::disk::Log;
+use crate::node::state::applied::Executed;
+use crate::node::state::node::Wake;
+use crate::node::state::world::{Peers, World};
+use crate::store::Store;
+
+impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
+    /// `wake` is called from other threads when they have done work for the driver.
+    pub(crate) fn wake_by(&mut self, wake: Wake) {
+        self.node.wake = wake;
+    }
+
+    /// Whether the next turn should begin although no event has come.
+    pub fn has_work(&mut self) -> bool {
+        self.node.applied.has_work()
+            || self.questions.reads.has_work()
+            || self.questions.watches.has_work()
+            || self.snapshots.rebuild().is_some_and(|rebuild| rebuild.has_work())
+    }
+
+    /// The work of the slots and the reads of the last turn, as far as this thread did it.
+    pub fn turn_work(&self) -> u64 {
+        self.turn_work
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.turn_work = self.node.applied.backlog.next_turn() + self.questions.reads.next_turn();
+    }
+
+    /// Adds what the protocol has chosen to the backlog.
+    pub(super) fn take_chosen(&mut self) {
+        let mut chosen = self.node.effects.take_chosen();
+        if planted!(AppliedOutOfOrder) {
+            chosen.reverse();
+        }
+        let (Some((first, _)), Some((last, _))) = (chosen.first(), chosen.last()) else { return };
+        self.recorder.learned(self.node.wall(), *first, *last);
+        self.measures.chosen(*last, self.now());
+        chosen.into_iter().for_each(|(slot, entry)| self.node.applied.backlog.push(slot, entry));
+    }
+
+    /// Changes the store in place: readers have no view of it meanwhile. Answers whether a slot was
+    /// applied.
+    pub(super) fn apply_backlog(&mut self) -> bool {
+        let applied = &self.node.applied;
+        if applied.backlog.next().is_none() || !applied.has_work() {
+            return false;
+        }
+        let before = applied.slot();
+        applied.withdraw();
+        while let Some(executed) = self.node.apply_next() {
+            self.follow_slot(executed);
+            // The next slot compacts: the results of this one are read first.
+            if self.store().is_some_and(Store::is_history_over_limit) {
+                self.node.applied.backlog.end_turn_early();
+            }
+        }
+        self.node.applied.publish();
+        self.applied() > before
+    }
+
+    fn follow_slot(&mut self, Executed { slot, entry, command }: Executed) {
+        if let Some(rebuild) = self.snapshots.rebuild() {
+            rebuild.applied(slot, &entry);
+        }
+        if let Some(store) = self.node.applied.store() {
+            self.questions.watches.follow(store);
+        }
+        if let Some(batch) = self.node.applied.renewed() {
+            self.questions.renewals.applied(batch, &self.node);
+        }
+        let Some((command, outcome)) = command else { return };
+        let Some(outcome) = outcome else { return self.handout.void(&command) };
+        self.downstreams.applied(&command, outcome, self.node.applied.cluster_version());
+        self.handout.applied(&command, outcome, &mut self.node);
+    }
+}

@@ -1,0 +1,50 @@
+//! A question to a store, and the client that waits for its answer.
+
+use crate::node::state::caller::Caller;
+use crate::node::state::event::{Answered, Asked, Reply, RequestError};
+use crate::store::answer::{Answer, Purpose, Question};
+use crate::store::request::Request;
+use std::time::Duration;
+
+pub(crate) struct Job {
+    pub(crate) question: Question,
+    pub(crate) caller: Caller,
+    /// On the node's clock.
+    pub(crate) deadline: Duration,
+    pub(crate) reply: Reply<Answer>,
+}
+
+impl Job {
+    pub(super) fn new(
+        request: Request,
+        purpose: Purpose,
+        caller: Caller,
+        deadline: Duration,
+        reply: Reply<Answer>,
+    ) -> Job {
+        let question = Question { request, purpose, requester: caller.requester().clone() };
+        Job { question, caller, deadline, reply }
+    }
+
+    /// For a read, a watch or a renewal.
+    pub(crate) fn of(Asked { caller, request, deadline, reply, .. }: Asked) -> Job {
+        let reply = Box::new(move |answer: Result<_, _>| reply(answer.and_then(answered)));
+        Job::new(request, Purpose::Respond, caller, deadline, reply)
+    }
+
+    /// Whether no client waits for it any more.
+    pub(super) fn is_over(&self, now: Duration) -> bool {
+        self.deadline <= now || self.caller.is_gone()
+    }
+}
+
+/// What a client gets of the answer to a question that is no check.
+pub(super) fn answered(answer: Answer) -> Result<Answered, RequestError> {
+    match answer {
+        Answer::Response(response) => Ok(Ok(response)),
+        Answer::Refused(refusal) => Ok(Err(refusal.into())),
+        Answer::Passed { .. } => {
+            Err(RequestError::Internal("a peer answered another question".to_owned()))
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Places for the requests that a node holds, shared so that no user can take them all.
+//!
+//! Three quarters of a limit are open to all, and cost one atomic counter. Beyond them lies a
+//! reserve of half the limit, of which a user may take as much as it leaves free. So one user alone
+//! gets exactly the limit, and others always find room after it.
+
+use crate::node::state::caller::Caller;
+use crate::node::state::event::RequestError;
+use crate::store::request::{Effect, Request};
+use crate::wire::show::report::mebibytes;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Writes of one user that may wait at a node. With those of others they stay below a session's
+/// window, so that one slow request does not stop the rest.
+pub(crate) const WRITES_MAX: usize = 4096;
+
+/// Reads that may wait; each takes a few hundred bytes.
+pub(crate) const READS_MAX: usize = 16 * 1024;
+
+/// Watches at a node, and so their polls. Each takes about half a kilobyte beside its keys.
+pub(crate) const WATCHES_MAX: usize = 100_000;
+
+/// Renewals that may wait: several seconds of 10,000 leases.
+pub(crate) const RENEWALS_MAX: usize = 64 * 1024;
+
+/// Renewals of one connection that need no place in the pool, so none can keep them out.
+const OWN_RENEWALS_MAX: usize = 4;
+
+/// Memory of the requests that may wait, in bytes.
+pub(crate) const BYTES_MAX: usize = 64 << 20;
+
+/// A request of fewer bytes is bounded by its count alone.
+const COUNTED_FROM_BYTES: usize = 1024;
+
+/// Memory of a decoded compare or operation.
+const PART_MEMORY: usize = 200;
+
+/// What all users together may hold of a pool with this limit.
+pub(crate) const fn with_reserve(limit: usize) -> usize {
+    limit + limit / 4
+}
+
+/// Places of one kind.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    limit: usize,
+    common: AtomicUsize,
+    reserve: Mutex<Reserve>,
+}
+
+#[derive(Debug, Default)]
+struct Reserve {
+    used: usize,
+    users: BTreeMap<Arc<str>, usize>,
+}
+
+/// Some places of a pool, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pool: Arc<Pool>,
+    amount: usize,
+    /// Whose they are, if they lie in the reserve.
+    user: Option<Arc<str>>,
+}
+
+impl Pool {
+    pub(crate) fn new(limit: usize) -> Arc<Pool> {
+        Arc::new(Pool { limit, common: AtomicUsize::new(0), reserve: Mutex::default() })
+    }
+
+    fn reserve(&self) -> MutexGuard<'_, Reserve> {
+        self.reserve.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn take(self: &Arc<Pool>, user: &Arc<str>, amount: usize) -> Option<Place> {
+        let place = |user| Some(Place { pool: Arc::clone(self), amount, user });
+        if self.common.fetch_add(amount, Relaxed) + amount <= self.limit - self.limit / 4 {
+            return place(None);
+        }
+        self.common.fetch_sub(amount, Relaxed);
+        let reserve = &mut *self.reserve();
+        let own = reserve.users.get(user).copied().unwrap_or(0) + amount;
+        if own + reserve.used + amount > self.limit / 2 {
+            return None;
+        }
+        reserve.used += amount;
+        reserve.users.insert(Arc::clone(user), own);
+        place(Some(Arc::clone(user)))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let Some(user) = &self.user else {
+            self.pool.common.fetch_sub(self.amount, Relaxed);
+            return;
+        };
+        let reserve = &mut *self.pool.reserve();
+        reserve.used -= self.amount;
+        match reserve.users.get_mut(user) {
+            Some(own) if *own > self.amount => *own -= self.amount,
+            _ => drop(reserve.users.remove(user)),
+        }
+    }
+}
+
+/// One of the places for renewals that each connection has for itself.
+struct OwnRenewal(Caller);
+
+impl OwnRenewal {
+    fn take(caller: &Caller) -> Option<OwnRenewal> {
+        let taken = caller.renewals().fetch_add(1, Relaxed);
+        Some(OwnRenewal(caller.clone())).filter(|_| taken < OWN_RENEWALS_MAX)
+    }
+}
+
+impl Drop for OwnRenewal {
+    fn drop(&mut self) {
+        self.0.renewals().fetch_sub(1, Relaxed);
+    }
+}
+
+/// All that one request holds until it is answered.
+#[derive(Default)]
+pub(crate) struct Places {
+    _count: Option<Place>,
+    _bytes: Option<Place>,
+    _own: Option<OwnRenewal>,
+}
+
+/// The pools of a node.
+pub(crate) struct Pools {
+    writes: Arc<Pool>,
+    reads: Arc<Pool>,
+    polls: Arc<Pool>,
+    renewals: Arc<Pool>,
+    bytes: Arc<Pool>,
+}
+
+impl Default for Pools {
+    fn default() -> Pools {
+        let [writes, reads, polls, renewals, bytes] =
+            [WRITES_MAX, READS_MAX, WATCHES_MAX, RENEWALS_MAX, BYTES_MAX].map(Pool::new);
+        Pools { writes, reads, polls, renewals, bytes }
+    }
+}
+
+impl Pools {
+    /// Places for a request, or `busy`.
+    pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Places, RequestError> {
+        let (pool, what) = match request.facts().effect {
+            Effect::Write { .. } => (&self.writes, "writes"),
+            Effect::Read(_) | Effect::Stream(_) | Effect::Query(_) => (&self.reads, "reads"),
+            Effect::Watch(_) => (&self.polls, "watches"),
+            Effect::Renew(_) => match OwnRenewal::take(caller) {
+                Some(own) => return Ok(Places { _own: Some(own), ..Places::default() }),
+                None => (&self.renewals, "renewals"),
+            },
+        };
+        let memory = request.bytes() + request.part_count() as usize * PART_MEMORY;
+        self.take_of(pool, what, caller, memory)
+    }
+
+    /// The same for the read of one key.
+    pub(crate) fn take_read(&self, caller: &Caller, key: &[u8]) -> Result<Places, RequestError> {
+        self.take_of(&self.reads, "reads", caller, key.len())
+    }
+
+    fn take_of(
+        &self,
+        pool: &Arc<Pool>,
+        what: &str,
+        caller: &Caller,
+        memory: usize,
+    ) -> Result<Places, RequestError> {
+        let busy = |held: String| {
+            RequestError::Busy(format!(
+                "{held} wait at this node already; nothing was applied, try again shortly"
+            ))
+        };
+        let count =
+            pool.take(caller.user(), 1).ok_or_else(|| busy(format!("{} {what}", pool.limit)))?;
+        let too_many_bytes = || busy(format!("{} of requests", mebibytes(BYTES_MAX as u64)));
+        let bytes = (memory >= COUNTED_FROM_BYTES)
+            .then(|| self.bytes.take(caller.user(), memory).ok_or_else(too_many_bytes));
+        Ok(Places { _count: Some(count), _bytes: bytes.transpose()?, _own: None })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::range::LeaseId;
+
+    #[test]
+    fn one_user_gets_the_limit_and_leaves_room_for_others() {
+        let pool = Pool::new(400);
+        let all_for = |user: &str| -> Vec<Place> {
+            std::iter::from_fn(|| pool.take(&user.into(), 1)).collect()
+        };
+        let held = ["hog", "second", "third"].map(all_for);
+        assert_eq!(held.each_ref().map(Vec::len), [400, 50, 25]);
+        drop(held);
+        assert_eq!(all_for("second").len(), 400);
+        assert!(pool.reserve().users.is_empty());
+    }
+
+    #[test]
+    fn a_connection_renews_although_its_user_has_filled_every_pool() {
+        let pools = Pools::default();
+        let [flood, holder] = [(); 2].map(|()| Caller::new("app", None));
+        let renewal = Request::RenewLease(LeaseId(1));
+        let held = [&renewal, &Request::Begin, &Request::ListLeases].map(|request| {
+            std::iter::from_fn(|| pools.take(&flood, request).ok()).collect::<Vec<_>>()
+        });
+        assert_eq!(
+            held.each_ref().map(Vec::len),
+            [RENEWALS_MAX + OWN_RENEWALS_MAX, WRITES_MAX, READS_MAX]
+        );
+        assert!((0..100).all(|_| pools.take(&holder, &renewal).is_ok()));
+    }
+}

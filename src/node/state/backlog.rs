@@ -1,0 +1,186 @@
+//! Chosen slots on their way into the store.
+//!
+//! The node's thread applies only so much work in one turn, and then serves its peers again. A slot
+//! that is large by itself is applied on another thread, to a copy of the store that shares its
+//! memory. The node goes on with the store as it was, and takes the copy when it is done. So no
+//! reader sees a part of a slot, and heartbeats and votes never wait for one.
+
+use crate::disk::engine::MemoryEngine;
+use crate::paxos::ballot::{ClusterTime, Slot};
+use crate::paxos::depths::Depth;
+use crate::paxos::message::Entry;
+use crate::store::Store;
+use crate::store::cost::BYTES_PER_UNIT;
+use crate::store::machine::Contents;
+use crate::store::outcome::Outcome;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Work after which a turn applies no further slot: about twenty milliseconds.
+pub const TURN_WORK_MAX: u64 = 16 * 1024;
+
+/// With so many bytes of entries waiting, a node takes no more values from its peers.
+const BYTES_MAX: usize = 32 << 20;
+
+/// Entries that it holds already may be chosen after that: its votes, and what its peers send in
+/// one turn.
+const BYTES_BOUND: usize = 32 * BYTES_MAX;
+
+/// Work for another thread.
+pub(crate) type Task = Box<dyn FnOnce() + Send>;
+
+/// The entries, in the order of their slots.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    entries: VecDeque<(Slot, Arc<Entry<Bytes>>)>,
+    bytes: usize,
+    /// Done in this turn.
+    work: u64,
+    has_turn_ended: bool,
+}
+
+impl Backlog {
+    pub(crate) fn push(&mut self, slot: Slot, entry: Arc<Entry<Bytes>>) {
+        self.bytes += entry.weight();
+        self.entries.push_back((slot, entry));
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
+    }
+
+    pub(crate) fn depth(&self) -> Depth {
+        Depth::new("bytes of chosen slots waiting", self.bytes, BYTES_BOUND)
+    }
+
+    pub(crate) fn last(&self) -> Option<Slot> {
+        self.entries.back().map(|(slot, _)| *slot)
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Arc<Entry<Bytes>>> {
+        self.entries.iter().map(|(_, entry)| entry)
+    }
+
+    /// The next entry, unless this turn has done enough.
+    pub(crate) fn next(&self) -> Option<&Arc<Entry<Bytes>>> {
+        let has_time =
+            (self.work < TURN_WORK_MAX && !self.has_turn_ended) || planted!(LargeSlotBlocks);
+        self.entries.front().filter(|_| has_time).map(|(_, entry)| entry)
+    }
+
+    /// Takes the next entry, and counts the work of decoding it.
+    pub(crate) fn pop(&mut self) -> Option<(Slot, Arc<Entry<Bytes>>)> {
+        let (slot, entry) = self.entries.pop_front()?;
+        self.bytes -= entry.weight();
+        self.work += 1 + entry.weight() as u64 / BYTES_PER_UNIT;
+        Some((slot, entry))
+    }
+
+    pub(crate) fn count_work(&mut self, work: u64) {
+        self.work = self.work.saturating_add(work);
+    }
+
+    pub(crate) fn end_turn_early(&mut self) {
+        self.has_turn_ended = true;
+    }
+
+    /// Gives the work of the turn that has ended.
+    pub(crate) fn next_turn(&mut self) -> u64 {
+        self.has_turn_ended = false;
+        std::mem::take(&mut self.work)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.entries.clear();
+        self.bytes = 0;
+    }
+}
+
+/// The next slot, decoded, and perhaps applied already to a copy of the store.
+pub(crate) struct Prepared {
+    pub(super) contents: Contents,
+    pub(super) applied: Option<Box<(Store<MemoryEngine>, Option<Outcome>)>>,
+}
+
+/// A slot that another thread applies.
+pub(super) struct LargeSlot(Arc<Mutex<Option<Prepared>>>);
+
+impl LargeSlot {
+    /// The slot, and the work that ends it.
+    pub(super) fn new(
+        store: &Store<MemoryEngine>,
+        stamp: ClusterTime,
+        contents: Contents,
+    ) -> (LargeSlot, Task) {
+        let (done, mut copy) = (Arc::default(), store.fork());
+        let large = LargeSlot(Arc::clone(&done));
+        let work = move || {
+            let outcome = copy.apply_slot(copy.applied().next(), stamp, &contents);
+            let prepared = Prepared { contents, applied: Some(Box::new((copy, outcome))) };
+            *done.lock().unwrap_or_else(PoisonError::into_inner) = Some(prepared);
+        };
+        (large, Box::new(work))
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    pub(super) fn take(self) -> Option<Prepared> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::command::SessionId;
+    use crate::store::operation::{Command, Operation};
+    use crate::store::range::KeyRange;
+    use crate::store::request::Request;
+    use crate::store::txn::{Compare, Op, Relation, Target, Txn};
+
+    fn apply(store: &mut Store<MemoryEngine>, operation: Operation) -> Option<Outcome> {
+        let slot = store.applied().next();
+        let command = Command {
+            session: SessionId(slot.0.min(2) - 1),
+            sequence: slot.0,
+            acknowledged_below: slot.0,
+            principal: String::new(),
+            requester: None,
+            request_id: None,
+            operation,
+        };
+        let contents = Contents { command: Some(command), ..Contents::default() };
+        store.apply_slot(slot, ClusterTime(0), &contents)
+    }
+
+    #[test]
+    fn an_entry_of_version_4_beyond_the_budget_keeps_its_outcome_and_takes_one_pass() {
+        let write = |operations| Operation::Request(Request::txn(Txn::of(operations)));
+        let (keys, relation) = (KeyRange::prefix("app/"), Relation::Greater);
+        let compares = vec![Compare { keys, relation, target: Target::Version(0) }; 42];
+        let inner = Op::Txn(Txn { compares, ..Txn::default() });
+        let mut outer = vec![Op::Txn(Txn::of(vec![inner; 42])); 41];
+        outer.push(Op::put("done", ""));
+        for (version, is_applied) in [(4, true), (5, false)] {
+            let mut store = Store::new(MemoryEngine::new()).begin_anew(version);
+            apply(&mut store, Operation::OpenSession { nonce: 1 });
+            for txn in 0..30 {
+                let puts = (0..100).map(|at| Op::put(format!("app/{txn}/{at}"), ""));
+                apply(&mut store, write(puts.collect()));
+            }
+            let before = store.work();
+            let outcome = apply(&mut store, write(outer.clone()));
+            assert_eq!(matches!(outcome, Some(Outcome::Txn(_))), is_applied, "{outcome:?}");
+            assert_eq!(store.view().get(b"done").is_some(), is_applied);
+            let work = store.work() - before;
+            assert!(work < 2 * 75_000 + 3_000, "{work} for 72,324 compares of 3,000 keys");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! A client as the driver knows it: its user, its connection, and whether it is still there.
+
+use crate::store::leases::scope::{Requester, Scope};
+use crate::store::range::KeyRange;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+/// Only the order of two numbers matters, so a simulation repeats itself beside others.
+static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
+
+/// One connection of one user. Clones are the same caller.
+#[derive(Debug, Clone)]
+pub struct Caller(Arc<State>);
+
+#[derive(Debug)]
+struct State {
+    requester: Requester,
+    connection: u64,
+    is_gone: AtomicBool,
+    renewals: AtomicUsize,
+}
+
+impl Caller {
+    /// A new connection of a user who may write these keys, or all.
+    pub fn new(user: &str, writable: Option<&[KeyRange]>) -> Caller {
+        let requester = Requester { user: user.into(), scope: writable.map(Scope::of) };
+        Caller::on(CONNECTIONS.fetch_add(1, Ordering::Relaxed), requester)
+    }
+
+    /// A user who may write all keys. All such callers of one name count as one connection.
+    pub(crate) fn named(user: &str) -> Caller {
+        Caller::on(0, Requester { user: user.into(), scope: None })
+    }
+
+    pub(crate) fn on(connection: u64, requester: Requester) -> Caller {
+        let (is_gone, renewals) = Default::default();
+        Caller(Arc::new(State { requester, connection, is_gone, renewals }))
+    }
+
+    pub(crate) fn requester(&self) -> &Requester {
+        &self.0.requester
+    }
+
+    pub(crate) fn user(&self) -> &Arc<str> {
+        &self.0.requester.user
+    }
+
+    pub(crate) fn connection(&self) -> u64 {
+        self.0.connection
+    }
+
+    /// The client has closed its connection: its reads end.
+    pub fn leave(&self) {
+        self.0.is_gone.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        self.0.is_gone.load(Ordering::Relaxed)
+    }
+
+    /// How many renewals of this connection wait in the places that are its own.
+    pub(crate) fn renewals(&self) -> &AtomicUsize {
+        &self.0.renewals
+    }
+}

@@ -1,0 +1,89 @@
+//! Why a node cannot rebuild its store when it starts.
+
+use crate::disk::LogError;
+use crate::node::start::genesis::may_pass;
+use crate::paxos::ballot::Slot;
+use crate::wire::failure::Code;
+
+/// The store cannot be rebuilt from the log.
+#[derive(Debug, thiserror::Error)]
+pub enum RebuildError {
+    /// What is in it is not what it should be.
+    #[error(
+        "cannot rebuild the store from the log: {0}; move log/ and store/ out of the data \
+         directory, and have this node begin anew: paxos-ctl deploy --replace NODE"
+    )]
+    Log(String),
+    /// The disk did not return it this time.
+    #[error("cannot read slots from {slot} on to rebuild the store: {source}")]
+    Unread {
+        /// The first slot that is missing.
+        slot: Slot,
+        /// What the disk said.
+        source: LogError,
+    },
+    /// The log no longer holds the first entries, and no snapshot takes their place.
+    #[error(
+        "the log begins at slot {}, and no snapshot of what came before can be used; copy one that \
+         ends with a slot from {before} to {chosen} from the directory store/ of another node, or \
+         move log/ and store/ out of the data directory, and have this node begin anew: paxos-ctl \
+         deploy --replace NODE",
+        .before.next()
+    )]
+    NoSnapshot {
+        /// The last slot that the log does not hold.
+        before: Slot,
+        /// The last one that it does.
+        chosen: Slot,
+    },
+    /// It is of a cluster that has gone on.
+    #[error(
+        "the cluster is at version {version}, and this program runs clusters of version {} to {}; \
+         start a newer program here (paxos-ctl deploy puts it back)",
+        .runs.0,
+        .runs.1
+    )]
+    Version {
+        /// The cluster's.
+        version: u16,
+        /// What this program runs.
+        runs: (u16, u16),
+    },
+}
+
+impl RebuildError {
+    pub(super) fn unread(slot: Slot, source: LogError) -> RebuildError {
+        match &source {
+            LogError::Io { source: error, .. } if may_pass(error) => {
+                RebuildError::Unread { slot, source }
+            }
+            _ => RebuildError::Log(format!("slots from {slot}: {source}")),
+        }
+    }
+
+    /// How the node's process ends: after [`Code::Corrupt`] and [`Code::BadSettings`] it is not
+    /// started again without a person.
+    pub fn code(&self) -> Code {
+        match self {
+            RebuildError::Log(_) | RebuildError::NoSnapshot { .. } => Code::Corrupt,
+            RebuildError::Unread { .. } => Code::Internal,
+            RebuildError::Version { .. } => Code::BadSettings,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_does_not_answer_is_no_damaged_log() {
+        let code = |error: LogError| RebuildError::unread(Slot(3), error).code();
+        let io = |kind: std::io::ErrorKind| {
+            code(LogError::Io { action: "read", path: "log".into(), source: kind.into() })
+        };
+        assert_eq!(io(std::io::ErrorKind::TimedOut), Code::Internal);
+        assert_eq!(io(std::io::ErrorKind::NotFound), Code::Corrupt);
+        assert_eq!(code(LogError::Missing { slot: Slot(3) }), Code::Corrupt);
+    }
+}

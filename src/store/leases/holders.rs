@@ -1,0 +1,156 @@
+//! Who was granted a lease, and who may use it.
+//!
+//! A client may renew a lease, attach keys to it and revoke it if it may write all its keys. That
+//! is judged by counts, so it costs the same for any lease. From cluster version 5 on a lease also
+//! records its holder:
+//!
+//! * The holder may always renew it and attach keys.
+//! * While it has no keys, it is open only to the holder and to clients that may write all that the
+//!   holder may.
+//!
+//! ```text
+//! 4 | id    ends when empty u8 | replicated time u64 | user | start | end | start | end | …
+//! ```
+//! Names and keys follow their length, a u32. An empty end stands for none.
+
+use super::scope::{Requester, Scope};
+use super::{ATTACHED, HOLDER, key_count, lease, row_key};
+use crate::paxos::ballot::ClusterTime;
+use crate::store::cost::LARGE_WORK;
+use crate::store::engine::{ReadEngine, Space};
+use crate::store::outcome::Refusal;
+use crate::store::range::LeaseId;
+use crate::store::request::{Part, Request};
+use bytes::BufMut;
+use std::collections::BTreeSet;
+
+/// Memory that a holder's row takes beside the name and the ranges in it.
+const ROW_MEMORY: u64 = 170;
+
+/// A holder's row.
+struct Holder<'a> {
+    /// `put --ttl` made the lease for one key.
+    ends_when_empty: bool,
+    user: &'a [u8],
+    /// The ranges that the holder may write, still encoded.
+    spans: &'a [u8],
+}
+
+fn take<'a>(row: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = u32::from_be_bytes(row.split_off(..4)?.try_into().ok()?);
+    row.split_off(..usize::try_from(length).ok()?)
+}
+
+impl<'a> Holder<'a> {
+    fn decode(mut row: &'a [u8]) -> Option<Holder<'a>> {
+        let ends_when_empty = row.split_off(..1 + 8)?[0] == 1;
+        Some(Holder { ends_when_empty, user: take(&mut row)?, spans: row })
+    }
+
+    /// Whether the scope has all keys that the holder may write.
+    fn is_within(&self, scope: &Scope) -> bool {
+        let mut rest = self.spans;
+        let mut spans = std::iter::from_fn(|| Some((take(&mut rest)?, take(&mut rest)?)));
+        spans.all(|(start, end)| scope.covers(start, Some(end).filter(|end| !end.is_empty())))
+    }
+}
+
+pub(super) fn has_layout(row: &[u8]) -> bool {
+    Holder::decode(row).is_some()
+}
+
+pub(super) fn encode(holder: &Requester, now: ClusterTime, ends_when_empty: bool) -> Vec<u8> {
+    let mut row = vec![u8::from(ends_when_empty)];
+    row.put_u64(now.0);
+    let everything = [Default::default()];
+    let spans = holder.scope.as_ref().map_or(&everything[..], Scope::spans).iter();
+    let bounds = spans.flat_map(|(start, end)| [&**start, end.as_deref().unwrap_or_default()]);
+    for bytes in [holder.user.as_bytes()].into_iter().chain(bounds) {
+        row.put_u32(u32::try_from(bytes.len()).expect("an entry is far shorter than 4 GiB"));
+        row.put_slice(bytes);
+    }
+    row
+}
+
+/// Memory that the holder's row of a lease takes.
+pub(crate) fn memory_of(holder: &Requester) -> u64 {
+    let spans = holder.scope.iter().flat_map(Scope::spans);
+    let bytes = spans.map(|(start, end)| 8 + start.len() + end.as_ref().map_or(0, |end| end.len()));
+    ROW_MEMORY + (holder.user.len() + bytes.sum::<usize>()) as u64
+}
+
+/// What `look` makes of a lease's holder; none if it records none.
+fn look_at<T>(
+    rows: &impl ReadEngine,
+    id: LeaseId,
+    look: impl FnOnce(Holder<'_>) -> T,
+) -> Option<T> {
+    rows.peek(Space::Meta, &row_key(HOLDER, id, &[]), |row| Holder::decode(row).map(look))?
+}
+
+pub(super) fn is_recorded(rows: &impl ReadEngine, id: LeaseId) -> bool {
+    look_at(rows, id, |_| ()).is_some()
+}
+
+pub(super) fn ends_when_empty(rows: &impl ReadEngine, id: LeaseId) -> bool {
+    look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
+}
+
+/// What a client wants of a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Use {
+    /// Or attach a key to it.
+    Renew,
+    Revoke,
+}
+
+/// Whether the client has the right to a lease that exists.
+pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, to: Use) -> bool {
+    let Some(scope) = &client.scope else { return true };
+    if planted!(LargeLeaseNotRenewed) && to == Use::Renew && key_count(rows, id) > LARGE_WORK {
+        return false;
+    }
+    let is_holder = look_at(rows, id, |holder| holder.user == client.user.as_bytes()) == Some(true);
+    if is_holder && to == Use::Renew {
+        return true;
+    }
+    let keys = key_count(rows, id);
+    if keys == 0 {
+        let is_open = look_at(rows, id, |holder| holder.is_within(scope)) != Some(false);
+        return is_holder || is_open || planted!(EmptyLeaseIsAnybodys);
+    }
+    let before = |key: &[u8]| rows.count_before(Space::Meta, &row_key(ATTACHED, id, key));
+    let within = scope.spans().iter().map(|(start, end)| {
+        end.as_deref().map_or_else(|| before(&[]) + keys, before) - before(start)
+    });
+    within.sum::<u64>() == keys
+}
+
+/// The leases that a request renews, revokes or attaches keys to, in any of its branches.
+pub(crate) fn used_by(request: &Request) -> BTreeSet<LeaseId> {
+    let mut leases = BTreeSet::new();
+    request.parts(&mut |part| {
+        if let Part::UsesLease(id) = part {
+            leases.insert(id);
+        }
+    });
+    leases
+}
+
+/// Refuses a request that uses a lease without the right to it. One that does not exist passes: the
+/// branch that names it may not be taken.
+pub(in crate::store) fn check_leases(
+    rows: &impl ReadEngine,
+    request: &Request,
+    client: &Requester,
+) -> Result<(), Refusal> {
+    if client.scope.is_none() {
+        return Ok(());
+    }
+    let to = if matches!(request, Request::RevokeLease(_)) { Use::Revoke } else { Use::Renew };
+    let is_foreign = |id: &LeaseId| lease(rows, *id).is_some() && !may_use(rows, *id, client, to);
+    used_by(request)
+        .into_iter()
+        .find(is_foreign)
+        .map_or(Ok(()), |id| Err(Refusal::ForeignLease(id)))
+}

@@ -1,0 +1,88 @@
+//! Sets of keys, such as those that a client may write.
+
+use crate::store::range::{KeyRange, is_before};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The first key of a range, and the first one after it unless it has no end.
+pub(crate) type Span = (Bytes, Option<Bytes>);
+
+/// Ranges of keys, in order. None is empty, and no two overlap or touch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Scope(Arc<[Span]>);
+
+impl Scope {
+    pub(crate) fn new(mut spans: Vec<Span>) -> Scope {
+        spans.retain(|(start, end)| is_before(start, end.as_deref()));
+        spans.sort();
+        spans.dedup_by(|(start, end), (_, earlier_end)| {
+            let touches = earlier_end.as_ref().is_none_or(|earlier_end| *start <= *earlier_end);
+            if touches {
+                *earlier_end =
+                    earlier_end.take().zip(end.take()).map(|(one, other)| one.max(other));
+            }
+            touches
+        });
+        Scope(spans.into())
+    }
+
+    pub(crate) fn of<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Scope {
+        let span = |keys: &KeyRange| (keys.start().clone(), keys.end().map(Bytes::from));
+        Scope::new(ranges.into_iter().map(span).collect())
+    }
+
+    pub(crate) fn spans(&self) -> &[Span] {
+        &self.0
+    }
+
+    /// The last span that begins at this key or before it.
+    fn span_at(&self, key: &[u8]) -> Option<&Span> {
+        self.0[..self.0.partition_point(|(start, _)| **start <= *key)].last()
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        self.span_at(key).is_some_and(|(_, end)| is_before(key, end.as_deref()))
+    }
+
+    /// Whether it has every key from `start` up to `end`.
+    pub(super) fn covers(&self, start: &[u8], end: Option<&[u8]>) -> bool {
+        self.span_at(start).is_some_and(|(_, own_end)| match own_end {
+            Some(own_end) => end.is_some_and(|end| *end <= **own_end),
+            None => true,
+        })
+    }
+}
+
+/// The client of a request, as far as the store needs to know it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Requester {
+    pub(crate) user: Arc<str>,
+    /// The keys that it may write; none if it may write all.
+    pub(crate) scope: Option<Scope>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_that_overlap_or_touch_are_merged() {
+        let between =
+            |start: &'static str, end: &'static str| KeyRange::Between(start.into(), end.into());
+        let ranges = [
+            KeyRange::prefix("a/x"),
+            between("z", "y"),
+            KeyRange::prefix("a/"),
+            between("a0", "b"),
+            KeyRange::key("c"),
+        ];
+        let scope = Scope::of(&ranges);
+        let spans = [("a/".into(), Some("b".into())), ("c".into(), Some("c\0".into()))];
+        assert_eq!(scope.spans(), spans);
+        assert!(scope.contains(b"a1") && scope.contains(b"c") && !scope.contains(b"b"));
+        assert!(scope.covers(b"a/", Some(b"b")) && !scope.covers(b"a/", Some(b"c")));
+        assert!(
+            !scope.covers(b"a/", None) && Scope::of(&[KeyRange::prefix("")]).covers(b"a", None)
+        );
+    }
+}

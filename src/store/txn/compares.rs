@@ -1,0 +1,328 @@
+//! Judges all compares of a transaction, nested ones too, in one pass over the keys.
+//!
+//! A transaction may hold tens of thousands of compares whose ranges overlap. The pass keeps those
+//! that cover the present key sorted by their targets, so a key costs a few searches however many
+//! they are, and a compare that fails leaves the pass.
+
+use super::{Compare, Op, Relation, Target, Txn};
+use crate::store::cost::{Meter, work_of_row};
+use crate::store::range::KeyRange;
+use crate::store::rows::split_key_value;
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+/// The keys that compares are judged on.
+pub(in crate::store) trait Keys {
+    /// What `look` makes of the row of one key.
+    fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T>;
+
+    /// Shows `visit` the keys from `start` on with their rows, in order, until it answers false.
+    /// Keys that do not exist in this state may be shown without a row.
+    fn rows_from(&self, start: &[u8], visit: impl FnMut(&[u8], Option<&[u8]>) -> bool);
+}
+
+/// The way that a transaction takes.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::store) struct Path {
+    pub(in crate::store) succeeded: bool,
+    /// One for each transaction in the branch that is taken.
+    pub(in crate::store) nested: Vec<Path>,
+}
+
+impl Txn {
+    /// All its compares: its own, then those in `then`, then those in `otherwise`.
+    pub(in crate::store) fn all_compares(&self) -> Vec<&Compare> {
+        fn collect<'a>(txn: &'a Txn, all: &mut Vec<&'a Compare>) {
+            all.extend(&txn.compares);
+            nested(&txn.then).chain(nested(&txn.otherwise)).for_each(|txn| collect(txn, all));
+        }
+        let mut all = Vec::new();
+        collect(self, &mut all);
+        all
+    }
+
+    pub(in crate::store) fn judge(&self, keys: &impl Keys, meter: &Meter<'_>) -> Path {
+        self.path(&mut verdicts(&self.all_compares(), keys, meter).into_iter())
+    }
+
+    fn path(&self, verdicts: &mut impl Iterator<Item = bool>) -> Path {
+        let own = verdicts.take(self.compares.len()).skip(planted!(FirstCompareIgnored).into());
+        let succeeded = own.filter(|holds| !holds).count() == 0;
+        let [then, otherwise] = [&self.then, &self.otherwise]
+            .map(|branch| nested(branch).map(|txn| txn.path(verdicts)).collect());
+        Path { succeeded, nested: if succeeded { then } else { otherwise } }
+    }
+}
+
+fn nested(branch: &[Op]) -> impl Iterator<Item = &Txn> {
+    branch
+        .iter()
+        .filter_map(|operation| if let Op::Txn(txn) = operation { Some(txn) } else { None })
+}
+
+/// A target, or the same field of a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Measure<'a> {
+    Number(i128),
+    Bytes(&'a [u8]),
+}
+
+impl Target {
+    fn measure(&self) -> Measure<'_> {
+        match self {
+            Target::Revision(number) | Target::CreateRevision(number) | Target::Version(number) => {
+                Measure::Number((*number).into())
+            }
+            Target::Lease(id) => Measure::Number(id.0.into()),
+            Target::Value(value) => Measure::Bytes(value),
+        }
+    }
+
+    /// The field of a row that it is compared with.
+    fn field_of<'r>(&self, row: &'r [u8]) -> Measure<'r> {
+        let (numbers, value) = split_key_value(row);
+        Measure::Number(match self {
+            Target::Revision(_) => numbers.mod_revision.into(),
+            Target::CreateRevision(_) => numbers.create_revision.into(),
+            Target::Version(_) => numbers.version.into(),
+            Target::Lease(_) => numbers.lease.map_or(0, |id| id.0).into(),
+            Target::Value(_) => return Measure::Bytes(value),
+        })
+    }
+}
+
+impl Compare {
+    fn holds_of(&self, field: Measure<'_>) -> bool {
+        let order = field.cmp(&self.target.measure());
+        match self.relation {
+            Relation::Equal => order == Ordering::Equal,
+            Relation::NotEqual => order != Ordering::Equal,
+            Relation::Less => order == Ordering::Less,
+            Relation::Greater => order == Ordering::Greater,
+        }
+    }
+
+    fn holds_of_no_key(&self) -> bool {
+        !matches!(self.target, Target::Value(_)) && self.holds_of(Measure::Number(0))
+    }
+
+    /// Compares of one group look at the same field, by the same relation.
+    fn group(&self) -> (u8, u8) {
+        let field = match self.target {
+            Target::Revision(_) => 0,
+            Target::CreateRevision(_) => 1,
+            Target::Version(_) => 2,
+            Target::Lease(_) => 3,
+            Target::Value(_) => 4,
+        };
+        (field, self.relation as u8)
+    }
+}
+
+/// Whether each compare holds.
+fn verdicts(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bool> {
+    let mut pass = Pass {
+        compares,
+        verdicts: compares.iter().map(|compare| compare.holds_of_no_key()).collect(),
+        ahead: Vec::new(),
+        open: BTreeMap::new(),
+        ends: BinaryHeap::new(),
+        value_bytes: 0,
+    };
+    if !meter.allows(compares.len() as u64) {
+        return pass.verdicts;
+    }
+    for (at, compare) in compares.iter().enumerate() {
+        let KeyRange::Key(key) = &compare.keys else {
+            pass.ahead.push(at);
+            continue;
+        };
+        if let Some(holds) = keys.row(key, |row| compare.holds_of(compare.target.field_of(row))) {
+            pass.verdicts[at] = holds;
+        }
+    }
+    pass.ahead.sort_by_key(|at| Reverse(compares[*at].keys.start()));
+    while let Some(first) = pass.ahead.last().map(|at| compares[*at].keys.start()) {
+        let mut is_at_end = true;
+        keys.rows_from(first, |key, row| {
+            let compared = row.map_or(0, <[u8]>::len).min(pass.value_bytes);
+            is_at_end = !meter.allows(work_of_row(key.len() + compared));
+            let goes_on = !is_at_end && pass.visit(key, row);
+            is_at_end |= goes_on;
+            goes_on
+        });
+        if is_at_end {
+            break;
+        }
+    }
+    pass.verdicts
+}
+
+/// The compares of ranges, by their places in `compares`, while the keys go by.
+struct Pass<'a> {
+    compares: &'a [&'a Compare],
+    verdicts: Vec<bool>,
+    /// Those that have not met a key yet, the first one last.
+    ahead: Vec<usize>,
+    /// Those that cover the present key and have held so far, by group and target. No set is empty.
+    open: BTreeMap<(u8, u8), BTreeSet<(Measure<'a>, usize)>>,
+    /// The ends of those that were opened.
+    ends: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
+    /// The longest value that a compare had so far.
+    value_bytes: usize,
+}
+
+impl Pass<'_> {
+    /// Takes in the next key. Answers whether the one after it may matter; if not, every compare
+    /// that is left begins after this key.
+    fn visit(&mut self, key: &[u8], row: Option<&[u8]>) -> bool {
+        while let Some(Reverse((_, at))) = self.ends.peek().filter(|it| *it.0.0 <= *key) {
+            self.close(*at);
+            self.ends.pop();
+        }
+        let compares = self.compares;
+        let has_begun = |at: &usize| **compares[*at].keys.start() <= *key;
+        let Some(row) = row else {
+            while self
+                .ahead
+                .pop_if(|at| has_begun(at) && !compares[*at].keys.contains(key))
+                .is_some()
+            {}
+            return !self.open.is_empty() || self.ahead.last().is_some_and(has_begun);
+        };
+        while let Some(at) = self.ahead.pop_if(|at| has_begun(at)) {
+            if compares[at].keys.contains(key) {
+                self.begin(at);
+            }
+        }
+        while let Some(at) = self.open.values().find_map(|group| self.failing(group, row)) {
+            self.verdicts[at] = false;
+            self.close(at);
+        }
+        !self.open.is_empty()
+    }
+
+    fn begin(&mut self, at: usize) {
+        let compare = self.compares[at];
+        if let Target::Value(value) = &compare.target {
+            self.value_bytes = self.value_bytes.max(value.len());
+        }
+        self.verdicts[at] = true;
+        self.open.entry(compare.group()).or_default().insert((compare.target.measure(), at));
+        self.ends.extend(compare.keys.end().map(|end| Reverse((end, at))));
+    }
+
+    fn close(&mut self, at: usize) {
+        let compare = self.compares[at];
+        let Some(group) = self.open.get_mut(&compare.group()) else { return };
+        group.remove(&(compare.target.measure(), at));
+        if group.is_empty() {
+            self.open.remove(&compare.group());
+        }
+    }
+
+    /// A compare of the group that does not hold of this row. If there is one, it is that with the
+    /// lowest target, with the highest, or with the row's own value.
+    fn failing(&self, group: &BTreeSet<(Measure<'_>, usize)>, row: &[u8]) -> Option<usize> {
+        let any = self.compares[group.first()?.1];
+        let field = any.target.field_of(row);
+        let suspects = match any.relation {
+            Relation::NotEqual => [group.range((field, 0)..).next(), None],
+            Relation::Equal => [group.first(), group.last()],
+            Relation::Less => [group.first(), None],
+            Relation::Greater => [group.last(), None],
+        };
+        let mut suspects = suspects.into_iter().flatten().map(|(_, at)| *at);
+        suspects.find(|at| !self.compares[*at].holds_of(field))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::range::LeaseId;
+    use crate::store::rows::{Revisions, encode_key_value};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+    use std::sync::Arc;
+
+    /// Keys without a row exist only in a later state.
+    struct Model(BTreeMap<Vec<u8>, Option<Arc<[u8]>>>);
+
+    impl Keys for Model {
+        fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+            self.0.get(key)?.as_deref().map(look)
+        }
+
+        fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {
+            self.0.range(start.to_vec()..).all(|(key, row)| visit(key, row.as_deref()));
+        }
+    }
+
+    fn word(random: &mut StdRng) -> Vec<u8> {
+        (0..random.random_range(0..4)).map(|_| [0, 1, 255][random.random_range(0..3)]).collect()
+    }
+
+    fn row(number: u64, value: &[u8]) -> Arc<[u8]> {
+        let lease = (number != 1).then_some(LeaseId(number.cast_signed() - 1));
+        let numbers = Revisions { create_revision: 1, mod_revision: number, version: 2, lease };
+        encode_key_value(numbers, value)
+    }
+
+    fn any_compare(random: &mut StdRng) -> Compare {
+        let [start, end, value] = [(); 3].map(|()| bytes::Bytes::from(word(random)));
+        let keys = match random.random_range(0..4) {
+            0 => KeyRange::Key(start),
+            1 => KeyRange::Prefix(start),
+            2 => KeyRange::From(start),
+            _ => KeyRange::Between(start, end),
+        };
+        let number = random.random_range(0..4);
+        let target = match random.random_range(0..5) {
+            0 => Target::Revision(number),
+            1 => Target::CreateRevision(number),
+            2 => Target::Version(number),
+            3 => Target::Lease(LeaseId(number.cast_signed() - 2)),
+            _ => Target::Value(value),
+        };
+        let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
+        Compare { keys, relation: relations[random.random_range(0..4)], target }
+    }
+
+    #[test]
+    fn one_pass_gives_the_verdict_of_each_compare_by_itself() {
+        for seed in 0..2_000 {
+            let random = &mut StdRng::seed_from_u64(seed);
+            let rows = (0..random.random_range(0..20)).map(|_| {
+                let row = row(random.random_range(0..3), &word(random));
+                (word(random), random.random_bool(0.7).then_some(row))
+            });
+            let model = Model(rows.collect());
+            let all: Vec<Compare> =
+                (0..random.random_range(1..30)).map(|_| any_compare(random)).collect();
+            let alone = |compare: &Compare| {
+                let rows = model.0.iter().filter(|(key, _)| compare.keys.contains(key));
+                let rows = rows.filter_map(|(_, row)| row.as_deref());
+                let each = rows.map(|row| compare.holds_of(compare.target.field_of(row)));
+                each.reduce(|all, next| all && next).unwrap_or(compare.holds_of_no_key())
+            };
+            let together = verdicts(&all.iter().collect::<Vec<_>>(), &model, &Meter::endless());
+            assert_eq!(together, all.iter().map(alone).collect::<Vec<_>>(), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn work_is_keys_plus_compares_and_not_their_product() {
+        let model = Model(
+            (0..3_000_u32).map(|at| (at.to_be_bytes().to_vec(), Some(row(2, b"v")))).collect(),
+        );
+        let differs = |number| Compare {
+            keys: KeyRange::prefix(""),
+            relation: Relation::NotEqual,
+            target: Target::Revision(number),
+        };
+        let (all, meter): (Vec<_>, _) = ((0..5_000).map(differs).collect(), Meter::endless());
+        let found = verdicts(&all.iter().collect::<Vec<_>>(), &model, &meter);
+        assert_eq!(found.iter().position(|holds| !holds), Some(2));
+        assert_eq!((found.iter().filter(|holds| **holds).count(), meter.work()), (4_999, 8_000));
+    }
+}

@@ -1,0 +1,331 @@
+//! What requests may cost a node, counted in work and memory. The node is the only acceptor of its
+//! cluster, and the test runs the work of its other threads.
+
+mod leases;
+mod memory;
+mod reads;
+mod shapes;
+mod slots;
+
+use bytes::Bytes;
+use paxos_ssh::disk::Log;
+use paxos_ssh::disk::engine::MemoryEngine;
+use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
+use paxos_ssh::disk::snapshots::NoSnapshots;
+use paxos_ssh::node::driver::{Driver, Parts};
+use paxos_ssh::node::event::{Event as Released, Write};
+use paxos_ssh::node::state::caller::Caller;
+use paxos_ssh::node::state::event::{Answered, Asked, Event, RequestError};
+use paxos_ssh::node::state::settings::TimeoutBounds;
+use paxos_ssh::node::state::world::{Peers, TICK, World};
+use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
+use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
+use paxos_ssh::paxos::message::{Message, Payload, Statement};
+use paxos_ssh::paxos::quorum::QuorumSystem;
+use paxos_ssh::paxos::record::Record;
+use paxos_ssh::settings::StoreLimit;
+use paxos_ssh::store::Store;
+use paxos_ssh::store::command::Operation;
+use paxos_ssh::store::outcome::{Outcome, Refusal};
+use paxos_ssh::store::range::{KeyRange, LeaseId};
+use paxos_ssh::store::request::{Request, Response};
+use paxos_ssh::store::txn::{Attach, Compare, Op, Relation, Target, Txn};
+use paxos_ssh::telemetry::metrics::ConsensusMetrics;
+use paxos_ssh::wire::peer::body::PeerMessage;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const ME: NodeId = NodeId(1);
+
+/// It keeps a store and does not vote.
+const PEER: NodeId = NodeId(2);
+
+/// Far longer than an election or a write takes.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+type Task = Box<dyn FnOnce() + Send>;
+
+#[derive(Default)]
+struct Outside {
+    now: Duration,
+    last_random: u64,
+    /// Work for other threads.
+    tasks: VecDeque<Task>,
+    heartbeats: usize,
+    /// All commands that were proposed.
+    commands: Vec<Bytes>,
+}
+
+#[derive(Clone, Default)]
+struct Machine(Arc<Mutex<Outside>>);
+
+impl World for Machine {
+    fn now(&self) -> Duration {
+        self.0.lock().unwrap().now
+    }
+
+    fn random(&mut self) -> u64 {
+        let mut outside = self.0.lock().unwrap();
+        outside.last_random += 1;
+        outside.last_random
+    }
+
+    fn offload(&self, work: Task) {
+        self.0.lock().unwrap().tasks.push_back(work);
+    }
+}
+
+impl Peers for Machine {
+    fn send(&mut self, _: &[NodeId], message: PeerMessage) {
+        let mut outside = self.0.lock().unwrap();
+        match message {
+            PeerMessage::Paxos(Message::Statement(Statement::Heartbeat { .. })) => {
+                outside.heartbeats += 1
+            }
+            PeerMessage::Paxos(Message::Statement(Statement::Accept { entries, .. })) => {
+                for entry in entries {
+                    if let Payload::Command(command) = &entry.payload {
+                        outside.commands.push(command.clone());
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A request that was handed to the node.
+#[derive(Clone, Default)]
+struct Pending(Arc<Mutex<Option<Result<Answered, RequestError>>>>);
+
+impl Pending {
+    fn is_answered(&self) -> bool {
+        self.0.lock().unwrap().is_some()
+    }
+
+    fn take(&self) -> Result<Answered, RequestError> {
+        self.0.lock().unwrap().take().expect("the request is answered")
+    }
+}
+
+struct Node {
+    driver: Driver<MemoryLog, Machine, Machine>,
+    disk: MemoryDisk,
+    machine: Machine,
+    /// While false, the work of other threads does not end.
+    threads_run: bool,
+    /// The most work of one turn, and the most memory of store and history after one.
+    turn_work_max: u64,
+    memory_max: u64,
+}
+
+fn driver_over(disk: &MemoryDisk, machine: &Machine) -> Driver<MemoryLog, Machine, Machine> {
+    let (log, recovered) = disk.open().unwrap();
+    let parts = Parts {
+        id: ME,
+        cluster: "test".to_owned(),
+        log,
+        recovered,
+        peers: machine.clone(),
+        world: machine.clone(),
+        bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(1) },
+        metrics: ConsensusMetrics::default(),
+        judge: Box::new(|_, _| None),
+        snapshots: Box::new(NoSnapshots),
+        loaded: None,
+        snapshot_after: u64::MAX,
+    };
+    Driver::new(parts).unwrap()
+}
+
+impl Node {
+    /// The leader of a cluster at this version.
+    fn at(version: u16) -> Node {
+        let member = |id: NodeId| {
+            let proposer = (id == ME).then(|| ProposerId::new(1).unwrap());
+            let roles =
+                Roles { proposer, acceptor: proposer.map(|_| VoterGeneration(1)), learner: true };
+            (id, Member { name: format!("n{}", id.0), address: String::new(), roles })
+        };
+        let (members, quorums) =
+            ([ME, PEER].map(member).into(), QuorumSystem::majority(1).unwrap());
+        let configuration = Configuration::new(ConfigurationNumber(1), members, quorums).unwrap();
+        let genesis = Genesis { cluster: ClusterId(1), configuration, window: 4096 };
+        let (disk, machine) = (MemoryDisk::new(), Machine::default());
+        let generation = Some(VoterGeneration(1));
+        disk.open().unwrap().0.append(vec![Record::Genesis { genesis, generation }]);
+        disk.sync();
+        let driver = driver_over(&disk, &machine);
+        let mut node =
+            Node { driver, disk, machine, threads_run: true, turn_work_max: 0, memory_max: 0 };
+        (2..=version).for_each(|to| node.raise(to));
+        node
+    }
+
+    fn raise(&mut self, to: u16) {
+        self.driver.handle(Released::Write(Write {
+            principal: "operator".to_owned(),
+            operation: Operation::RaiseVersion { to },
+            request_id: None,
+            deadline: self.driver.now() + PATIENCE,
+            reply: Box::new(drop),
+        }));
+        self.pass_until(|node| node.store().cluster_version() == to);
+    }
+
+    fn limit(&mut self, bytes: u64) {
+        self.driver.take_in(Event::StoreLimit(StoreLimit { bytes, is_default: false }));
+        self.pass(Duration::from_millis(300));
+    }
+
+    fn store(&self) -> &Store<MemoryEngine> {
+        self.driver.store().unwrap()
+    }
+
+    fn keys(&self) -> u64 {
+        self.store().view().count()
+    }
+
+    fn turn(&mut self, event: Event) {
+        self.driver.take_in(event);
+        self.driver.finish();
+        self.turn_work_max = self.turn_work_max.max(self.driver.turn_work());
+        self.memory_max =
+            self.memory_max.max(self.store().memory() + self.store().history_memory());
+    }
+
+    fn next_task(&self) -> Option<Task> {
+        self.machine.0.lock().unwrap().tasks.pop_front()
+    }
+
+    fn tasks(&self) -> usize {
+        self.machine.0.lock().unwrap().tasks.len()
+    }
+
+    /// One tick passes, in which all becomes durable.
+    fn tick(&mut self) {
+        self.machine.0.lock().unwrap().now += TICK;
+        self.turn(Event::Tick);
+        let durable = self.disk.sync();
+        self.turn(Event::Persisted(durable, Duration::ZERO));
+        while let Some(task) = self.threads_run.then(|| self.next_task()).flatten() {
+            task();
+            self.turn(Event::Resume);
+        }
+    }
+
+    #[track_caller]
+    fn pass_until(&mut self, done: impl Fn(&Node) -> bool) {
+        let end = self.driver.now() + 2 * PATIENCE;
+        while !done(self) {
+            assert!(self.driver.now() < end, "it does not happen");
+            self.tick();
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        let end = self.driver.now() + time;
+        self.pass_until(|node| node.driver.now() >= end);
+    }
+
+    /// Hands a request in, without ending the turn.
+    fn hand_in(
+        &mut self,
+        caller: &Caller,
+        request: Request,
+        id: Option<&str>,
+        timeout: Duration,
+    ) -> Pending {
+        let pending = Pending::default();
+        let answer = pending.clone();
+        self.driver.take_in(Event::Ask(Asked {
+            caller: caller.clone(),
+            request,
+            request_id: id.map(str::to_owned),
+            deadline: self.driver.now() + timeout,
+            reply: Box::new(move |answered| *answer.0.lock().unwrap() = Some(answered)),
+        }));
+        pending
+    }
+
+    fn begin(&mut self, caller: &Caller, request: Request) -> Pending {
+        self.hand_in(caller, request, None, PATIENCE)
+    }
+
+    #[track_caller]
+    fn wait_for(&mut self, pending: &Pending) -> Result<Response, Refusal> {
+        self.pass_until(|_| pending.is_answered());
+        match pending.take() {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(Outcome::Refused(refusal))) => Err(refusal),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[track_caller]
+    fn ask(&mut self, caller: &Caller, request: Request) -> Result<Response, Refusal> {
+        let pending = self.begin(caller, request);
+        self.wait_for(&pending)
+    }
+
+    fn grant(&mut self, caller: &Caller, ttl_seconds: u64) -> LeaseId {
+        match self.ask(caller, Request::GrantLease { id: None, ttl_seconds }) {
+            Ok(Response::Lease(lease)) => lease.id,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn put(&mut self, caller: &Caller, key: &str, lease: Attach) -> Result<(), Refusal> {
+        self.ask(caller, Request::txn(Txn::of(vec![Op::put_with(key, "v", lease)]))).map(drop)
+    }
+
+    /// Writes so many keys under a prefix.
+    fn fill(&mut self, prefix: &str, count: usize, value: &[u8], lease: Attach) {
+        let put = |at| Op::put_with(format!("{prefix}{at:06}"), value, lease);
+        let each = ((1 << 20) / (prefix.len() + value.len() + 64)).clamp(1, 2_048);
+        for first in (0..count).step_by(each) {
+            let puts = (first..count.min(first + each)).map(put).collect();
+            self.ask(&admin(), Request::txn(nested(puts))).unwrap();
+        }
+    }
+}
+
+fn admin() -> Caller {
+    Caller::new("admin", None)
+}
+
+/// A user who may write under its name and a slash.
+fn user(name: &str) -> Caller {
+    Caller::new(name, Some(&[KeyRange::prefix(format!("{name}/"))]))
+}
+
+/// A transaction with these operations, nested as deep as their number needs.
+fn nested(mut operations: Vec<Op>) -> Txn {
+    const WIDTH: usize = 42;
+    while operations.len() > WIDTH {
+        operations = operations.chunks(WIDTH).map(|some| Op::Txn(Txn::of(some.to_vec()))).collect();
+    }
+    Txn::of(operations)
+}
+
+/// Holds of every key under the prefix.
+fn all_exist(prefix: &str) -> Compare {
+    Compare {
+        keys: KeyRange::prefix(prefix),
+        relation: Relation::Greater,
+        target: Target::Version(0),
+    }
+}
+
+/// A transaction with these compares, in nested ones, that puts a key.
+fn comparing(compares: &[Compare], key: &str) -> Request {
+    let inner = |some: &[Compare]| Op::Txn(Txn { compares: some.to_vec(), ..Txn::default() });
+    let operations = compares.chunks(42).map(inner).chain([Op::put(key, "")]);
+    Request::txn(nested(operations.collect()))
+}
+
+/// Puts a key again with the value that it has.
+fn keep(key: String) -> Op {
+    Op::Put { key: key.into(), value: None, lease: Attach::None, previous: false }
+}

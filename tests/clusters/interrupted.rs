@@ -24,8 +24,8 @@ const STEPS_MAX: usize = 40;
 
 /// What a build says of itself, here and in the second version.
 const MARKS: [&str; 2] = [
-    concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-4;"),
-    "version=0.9.9 cluster-versions=1-5;",
+    concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-5;"),
+    "version=0.9.9 cluster-versions=1-6;",
 ];
 
 fn write_inventory(cluster: &Cluster) {

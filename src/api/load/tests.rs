@@ -6,6 +6,7 @@ use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{SnapshotStream, Stored};
+use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, Reply, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
@@ -70,16 +71,18 @@ impl Backend for Node {
 
     fn start_request(
         &self,
-        _: &Arc<str>,
-        request: (Request, Option<String>),
+        _: &Caller,
+        request: Request,
+        _: Option<String>,
         _: Instant,
-        reply: Reply<Answered>,
+        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
     ) {
-        self.requests.lock().unwrap().push((request.0, reply));
+        self.requests.lock().unwrap().push((request, Box::new(reply)));
     }
 
     fn start_read(
         &self,
+        _: &Caller,
         _: Bytes,
         _: Consistency,
         _: Instant,

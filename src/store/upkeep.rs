@@ -30,7 +30,8 @@ pub enum Upkeep {
 pub struct HistoryLimit {
     /// Whose settings they are; it alone may raise the limit while it keeps a store.
     pub(crate) node: NodeId,
-    pub(crate) bytes: u64,
+    /// The memory that the history may take.
+    pub bytes: u64,
 }
 
 /// The first cluster version at which revisions jump.

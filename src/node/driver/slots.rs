@@ -3,6 +3,7 @@
 use super::Driver;
 use crate::disk::Log;
 use crate::node::state::applied::Executed;
+use crate::node::state::backlog::Pacing;
 use crate::node::state::node::Wake;
 use crate::node::state::world::{Peers, World};
 use crate::store::Store;
@@ -11,6 +12,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// `wake` is called from other threads when they have done work for the driver.
     pub(crate) fn wake_by(&mut self, wake: Wake) {
         self.node.wake = wake;
+    }
+
+    /// For tests with small stores: a turn ends after so much work on slots, and as much on reads.
+    /// Each slot whose number is a multiple of `large_every` counts as large.
+    #[doc(hidden)]
+    pub fn set_pacing(&mut self, turn_work_max: u64, large_every: Option<u64>) {
+        self.node.applied.backlog.pacing = Pacing { turn_work_max, large_every };
+        self.questions.reads.turn_work_max = Some(turn_work_max);
     }
 
     /// Whether the next turn should begin although no event has come.

@@ -63,6 +63,8 @@ pub(crate) struct Reads {
     last_number: u64,
     /// Done in this turn.
     work: u64,
+    /// Tests set one in place of [`TURN_WORK_MAX`].
+    pub(crate) turn_work_max: Option<u64>,
 }
 
 impl Reads {
@@ -72,6 +74,10 @@ impl Reads {
 
     fn waiting(&self) -> usize {
         self.untried.len() + self.large.len()
+    }
+
+    fn has_time(&self) -> bool {
+        self.work < self.turn_work_max.unwrap_or(TURN_WORK_MAX)
     }
 
     pub(crate) fn has_work(&self) -> bool {
@@ -88,7 +94,7 @@ impl Reads {
         if self.waiting() >= READS_WAITING_MAX {
             let why = format!("{READS_WAITING_MAX} reads wait at this node; try again shortly");
             (job.reply)(Err(RequestError::Busy(why)));
-        } else if self.work < TURN_WORK_MAX {
+        } else if self.has_time() {
             self.try_small(job, view);
             self.start_large(view, node);
         } else {
@@ -125,7 +131,7 @@ impl Reads {
                 .flat_map(|it| it.extract(|_| true))
                 .collect();
         };
-        while self.work < TURN_WORK_MAX
+        while self.has_time()
             && let Some(job) = self.untried.pop_if(|_| true)
         {
             self.try_small(job, &view);

@@ -123,7 +123,7 @@ impl StoreRebuild {
     pub(crate) fn apply(&mut self, node: &Node<impl World>) {
         let StoreRebuild::Replaying(replay) = self else { return };
         replay.applied.backlog.next_turn();
-        replay.applied.apply_backlog(node.now(), |work| node.offload(work));
+        replay.applied.apply_backlog(node.now(), |apply| node.offload_slot(apply));
     }
 
     /// Whether the next turn has something to apply.

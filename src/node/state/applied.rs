@@ -8,10 +8,10 @@
 //! A node that only votes or proposes takes entries in to know their configurations and their time,
 //! and keeps no value of them in memory.
 
-use super::backlog::{Backlog, LargeSlot, Prepared, Task};
+use super::backlog::{Backlog, LargeSlot, Prepared};
 use super::cluster_clock::ClusterClock;
 use super::rebuild_error::RebuildError;
-use super::world::World;
+use super::world::{SlotTask, World};
 use crate::disk::Log;
 use crate::disk::engine::MemoryEngine;
 pub(crate) use crate::disk::engine::old_views::free_elsewhere;
@@ -142,6 +142,7 @@ impl Applied {
         let foundation =
             Foundation { judge: Box::new(|_, _| None), loaded: None, snapshot_after: 0 };
         let mut anew = Applied::new(true, None, foundation);
+        anew.backlog.pacing = self.backlog.pacing;
         anew.snapshots = self.snapshots.as_ref().map(DueSnapshots::anew);
         if let Some(loaded) = loaded {
             anew.go_on_from(loaded, Duration::ZERO);
@@ -261,14 +262,18 @@ impl Applied {
 
     /// The next slot of the backlog, if it can be applied at once. A large one is handed to
     /// `offload`, and comes out of a later call.
-    pub(crate) fn prepare(&mut self, offload: impl FnOnce(Task)) -> Option<Prepared> {
+    pub(crate) fn prepare(&mut self, offload: impl FnOnce(SlotTask)) -> Option<Prepared> {
         let entry = self.backlog.next()?;
         if self.large.is_none() {
             if self.slot.0.is_multiple_of(PREFETCHED_MAX as u64) {
                 self.prefetch(self.backlog.entries().take(PREFETCHED_MAX));
             }
             let contents = contents(entry, self.store.is_some());
-            let is_large = |store: &&Store<_>| store.is_large(entry.stamp, &contents);
+            let every = self.backlog.pacing.large_every;
+            let is_large = |store: &&Store<_>| {
+                every.is_some_and(|every| self.slot.next().0.is_multiple_of(every))
+                    || store.is_large(entry.stamp, &contents)
+            };
             let Some(store) =
                 self.store.as_ref().filter(is_large).filter(|_| !planted!(LargeSlotBlocks))
             else {
@@ -282,7 +287,7 @@ impl Applied {
     }
 
     /// Applies as much of the backlog as this turn may. No slot was stamped by this node.
-    pub(crate) fn apply_backlog(&mut self, now: Duration, offload: impl Fn(Task)) {
+    pub(crate) fn apply_backlog(&mut self, now: Duration, offload: impl Fn(SlotTask)) {
         while let Some(prepared) = self.prepare(&offload) {
             self.apply(prepared, Some(now));
         }
@@ -554,7 +559,7 @@ mod tests {
                 let publish = entry(Operation::PublishBundle { epoch, signed });
                 applied.backlog.push(Slot(2 * slot - 1), Arc::new(publish));
                 applied.backlog.push(Slot(2 * slot), Arc::new(entry(Operation::CloseSession)));
-                applied.apply_backlog(Duration::ZERO, |work| work());
+                applied.apply_backlog(Duration::ZERO, |apply| (apply().deliver)());
             }
             assert!(applied.bundles().borrow().is_none(), "none was believed");
             let epochs: Vec<u64> = judged.try_iter().map(|(epoch, _)| epoch).collect();

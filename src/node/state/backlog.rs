@@ -5,6 +5,7 @@
 //! memory. The node goes on with the store as it was, and takes the copy when it is done. So no
 //! reader sees a part of a slot, and heartbeats and votes never wait for one.
 
+use super::world::{AppliedSlot, SlotTask};
 use crate::disk::engine::MemoryEngine;
 use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::paxos::depths::Depth;
@@ -30,9 +31,24 @@ const BYTES_BOUND: usize = 32 * BYTES_MAX;
 /// Work for another thread.
 pub(crate) type Task = Box<dyn FnOnce() + Send>;
 
+/// How the work on slots is divided. Only tests change it, so that small stores suffice.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Pacing {
+    pub(crate) turn_work_max: u64,
+    /// Each slot whose number is a multiple of this counts as large.
+    pub(crate) large_every: Option<u64>,
+}
+
+impl Default for Pacing {
+    fn default() -> Pacing {
+        Pacing { turn_work_max: TURN_WORK_MAX, large_every: None }
+    }
+}
+
 /// The entries, in the order of their slots.
 #[derive(Default)]
 pub(crate) struct Backlog {
+    pub(crate) pacing: Pacing,
     entries: VecDeque<(Slot, Arc<Entry<Bytes>>)>,
     bytes: usize,
     /// Done in this turn.
@@ -68,8 +84,8 @@ impl Backlog {
 
     /// The next entry, unless this turn has done enough.
     pub(crate) fn next(&self) -> Option<&Arc<Entry<Bytes>>> {
-        let has_time =
-            (self.work < TURN_WORK_MAX && !self.has_turn_ended) || planted!(LargeSlotBlocks);
+        let has_time = (self.work < self.pacing.turn_work_max && !self.has_turn_ended)
+            || planted!(LargeSlotBlocks);
         self.entries.front().filter(|_| has_time).map(|(_, entry)| entry)
     }
 
@@ -116,13 +132,17 @@ impl LargeSlot {
         store: &Store<MemoryEngine>,
         stamp: ClusterTime,
         contents: Contents,
-    ) -> (LargeSlot, Task) {
+    ) -> (LargeSlot, SlotTask) {
         let (done, mut copy) = (Arc::default(), store.fork());
         let large = LargeSlot(Arc::clone(&done));
         let work = move || {
+            let before = copy.work();
             let outcome = copy.apply_slot(copy.applied().next(), stamp, &contents);
+            let work = copy.work() - before;
             let prepared = Prepared { contents, applied: Some(Box::new((copy, outcome))) };
-            *done.lock().unwrap_or_else(PoisonError::into_inner) = Some(prepared);
+            let deliver =
+                move || *done.lock().unwrap_or_else(PoisonError::into_inner) = Some(prepared);
+            AppliedSlot { work, deliver: Box::new(deliver) }
         };
         (large, Box::new(work))
     }

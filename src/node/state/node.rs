@@ -4,7 +4,7 @@
 use super::applied::{Applied, Executed, Foundation};
 use super::backlog::Task;
 use super::rebuild_error::RebuildError;
-use super::world::World;
+use super::world::{AppliedSlot, SlotTask, World};
 use crate::disk::Log;
 use crate::paxos::ballot::{ClusterTime, Incarnation, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::{Configuration, Member};
@@ -26,6 +26,14 @@ fn then_wake(work: Task, wake: &Wake) -> Task {
     Box::new(move || {
         work();
         wake();
+    })
+}
+
+fn slot_then_wake(apply: SlotTask, wake: &Wake) -> SlotTask {
+    let wake = Arc::clone(wake);
+    Box::new(move || {
+        let AppliedSlot { work, deliver } = apply();
+        AppliedSlot { work, deliver: then_wake(deliver, &wake) }
     })
 }
 
@@ -115,7 +123,7 @@ impl<W: World> Node<W> {
     /// Takes in the next slot of the backlog, unless it has to wait.
     pub(crate) fn apply_next(&mut self) -> Option<Executed> {
         let Node { applied, world, wake, .. } = self;
-        let prepared = applied.prepare(|work| world.offload(then_wake(work, wake)))?;
+        let prepared = applied.prepare(|apply| world.offload_slot(slot_then_wake(apply, wake)))?;
         let slot = self.applied.slot().next();
         let is_own = self.replica.as_ref().is_some_and(|replica| replica.has_stamped(slot));
         if !is_own || planted!(TimeStartsAgain) {
@@ -138,9 +146,9 @@ impl<W: World> Node<W> {
         self.world.random()
     }
 
-    /// See [`World::offload`]. The driver gets a turn when the work is done.
-    pub(crate) fn offload(&self, work: Task) {
-        self.world.offload(then_wake(work, &self.wake));
+    /// See [`World::offload_slot`]. The driver gets a turn when the work is done.
+    pub(crate) fn offload_slot(&self, apply: SlotTask) {
+        self.world.offload_slot(slot_then_wake(apply, &self.wake));
     }
 
     /// The same for [`World::offload_gently`].

@@ -11,6 +11,17 @@ use std::time::Duration;
 /// at 100 wake-ups a second an idle node costs well under one percent of a core.
 pub const TICK: Duration = Duration::from_millis(10);
 
+/// A large slot that another thread has applied, and that the driver cannot see yet.
+pub struct AppliedSlot {
+    /// What that took: see [`crate::store::cost`].
+    pub work: u64,
+    /// Shows it to the driver.
+    pub deliver: Box<dyn FnOnce() + Send>,
+}
+
+/// Applies a large slot.
+pub type SlotTask = Box<dyn FnOnce() -> AppliedSlot + Send>;
+
 /// The only clock and the only randomness of a node.
 pub trait World {
     /// Monotonic time since this node started.
@@ -32,6 +43,11 @@ pub trait World {
     /// Does work that would hold the node's thread up on another one, where there are threads.
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {
         work();
+    }
+
+    /// The same for a large slot. A simulation lets the time of its work pass before it delivers.
+    fn offload_slot(&self, apply: SlotTask) {
+        self.offload(Box::new(move || (apply().deliver)()));
     }
 
     /// The same for work that may last long, and must leave the processors to the node's threads.

@@ -37,6 +37,13 @@ const BATCH_LEASES_MAX: usize = 1024;
 /// Batches under way. While so many are, the next one grows.
 const BATCHES_MAX: usize = 4;
 
+/// It waits no longer than this. During a large slot no batch ends, and a renewal that is not at
+/// the leader by the end of it would have to wait for the next large slot too.
+const BATCH_GROWS_FOR: Duration = Duration::from_millis(100);
+
+/// Batches under way with those that could wait no longer.
+const LATE_BATCHES_MAX: usize = 128;
+
 struct Waiting {
     lease: LeaseId,
     /// Its client, while the right to the lease is in doubt.
@@ -63,6 +70,7 @@ pub(crate) struct Renewals {
     unsent: VecDeque<Waiting>,
     batches: BTreeMap<u64, Batch>,
     last_batch: u64,
+    last_batch_made: Duration,
     leadership: Option<(NodeId, Ballot)>,
 }
 
@@ -90,6 +98,11 @@ impl Renewals {
         });
     }
 
+    fn has_room_for_batch(&self, now: Duration) -> bool {
+        let is_late = now >= self.last_batch_made + BATCH_GROWS_FOR;
+        self.batches.len() < if is_late { LATE_BATCHES_MAX } else { BATCHES_MAX }
+    }
+
     /// At the end of a batch of events: proposes what is new, and again what may be lost.
     pub(crate) fn propose(&mut self, retry: Duration, node: &mut Node<impl World>) {
         if self.unsent.is_empty() && self.batches.is_empty() {
@@ -101,9 +114,10 @@ impl Renewals {
             return;
         };
         let is_new_leader = self.leadership.replace(leadership) != Some(leadership);
-        while !self.unsent.is_empty() && self.batches.len() < BATCHES_MAX {
+        while !self.unsent.is_empty() && self.has_room_for_batch(node.now()) {
             let waiting = self.unsent.drain(..self.unsent.len().min(BATCH_LEASES_MAX)).collect();
             self.last_batch += 1;
+            self.last_batch_made = node.now();
             self.batches.insert(self.last_batch, Batch { waiting, tried: None });
         }
         let (incarnation, now) =

@@ -215,6 +215,10 @@ impl Questions {
     ) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let is_linearizable = match job.question.request.facts().effect {
+            // Judged as in `renewals`: a read round would last as long as a large slot.
+            Effect::Renew(id) if store.may_renew(id, job.caller.requester()) == Some(true) => {
+                Consistency::Local
+            }
             _ if matches!(job.question.purpose, Purpose::Check { .. }) => Consistency::Linearizable,
             Effect::Read(consistency) | Effect::Query(consistency) => consistency,
             Effect::Stream(scan) => scan.consistency,

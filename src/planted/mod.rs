@@ -349,5 +349,7 @@ mod switch {
         EmptyLeaseIsAnybodys = "empty-lease-is-anybodys",
         /// A renewal of a lease with many keys is refused.
         LargeLeaseNotRenewed = "large-lease-not-renewed",
+        /// A client's scope is written to the log below cluster version 5.
+        ScopeLoggedEarly = "scope-logged-early",
     }
 }

@@ -5,7 +5,7 @@ use crate::scenarios::elections::{bad_hub, full_votes, slow_disk};
 use crate::scenarios::links::{laggard, lossy_links, slow_links};
 use crate::scenarios::members::{addresses, changes, survivors, voters};
 use crate::scenarios::requests::{
-    lost_proposal, old_writes, overload, replicated_time, request_ids,
+    lost_proposal, old_writes, overload, replicated_time, request_ids, worst_client,
 };
 use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, stores};
 use crate::tape::Tape;
@@ -67,6 +67,18 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (overload::during_a_change, &[Bug::ChangeFilledWithCommands]),
     (overload::with_a_slow_follower, &[Bug::LagUnreported]),
     (store_limit::schedule, &[Bug::IdsWithoutBudget]),
+    (
+        worst_client::schedule,
+        &[
+            Bug::BudgetIgnored,
+            Bug::LargeSlotBlocks,
+            Bug::EmptyLeaseIsAnybodys,
+            Bug::LargeLeaseNotRenewed,
+            Bug::ScopeLoggedEarly,
+        ],
+    ),
+    (worst_client::long_slot, &[Bug::StampsDuringPause]),
+    (worst_client::burst, &[Bug::WindowIgnoresWork, Bug::HistoryUnbounded]),
     (log_reads::schedule, &[Bug::NodeThreadReads]),
     (bad_hub::schedule, &[Bug::TransfersInVain]),
     (lost_proposal::schedule, &[Bug::LostReadWaits]),

@@ -47,6 +47,9 @@ pub struct Stats {
     pub void: u64,
     /// Nodes that were slower than the clients after the repair, and were reported.
     pub left_lagging: u64,
+    /// The most work of one turn, and the most memory of one history.
+    pub turn_work_max: u64,
+    pub history_bytes_max: u64,
     /// Bytes of a log, in hundredths of what its store has.
     pub log_percent: Vec<u64>,
     pub campaigns_after_healing: Vec<u64>,
@@ -85,6 +88,8 @@ impl Stats {
         self.snapshots += other.snapshots;
         self.installed += other.installed;
         self.changes += other.changes;
+        self.turn_work_max = self.turn_work_max.max(other.turn_work_max);
+        self.history_bytes_max = self.history_bytes_max.max(other.history_bytes_max);
         self.log_percent.extend(&other.log_percent);
         for (kind, count) in &other.faults {
             *self.faults.entry(kind).or_default() += count;

@@ -29,7 +29,7 @@ use std::time::Duration;
 fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     let Requester { user, scope } = write.caller.requester();
     let is_judged = |_: &&Scope| {
-        node.applied.writable_version() >= BUDGET_VERSION
+        (node.applied.writable_version() >= BUDGET_VERSION || planted!(ScopeLoggedEarly))
             && write.operation.request().is_some_and(Request::is_about_leases)
     };
     Requester { user: user.clone(), scope: scope.as_ref().filter(is_judged).cloned() }

@@ -44,6 +44,8 @@
 //! * `coordination/`: transactions are strictly serialisable; watches are ordered, gapless and
 //!   atomic; leases end neither early nor late; locks have one holder.
 //!   Source: in each file.
+//! * `versions.rs`: no entry of cluster version 5 is chosen below that version.
+//!   Source: ours; older programs would skip it.
 //! * `elections.rs`: once the network is well, ballots are few.
 //!   Source: statistics; progress cannot be promised (Fischer, Lynch, Paterson 1985).
 //! * `queues.rs`: every queue keeps within its bound.
@@ -70,6 +72,7 @@ pub mod sessions;
 pub mod snapshots;
 pub mod time;
 pub mod validity;
+pub mod versions;
 
 use crate::world::shape::Shape;
 use bytes::Bytes;
@@ -118,6 +121,7 @@ pub struct Checks {
     pub snapshots: snapshots::Snapshots,
     pub members: members::Members,
     pub time: time::Time,
+    pub versions: versions::Versions,
 }
 
 impl Checks {
@@ -126,7 +130,7 @@ impl Checks {
         Checks {
             agreement: Default::default(),
             chosen: Default::default(),
-            coordination: Default::default(),
+            coordination: Rc::new(RefCell::new(coordination::Coordination::new(shape))),
             copies: Default::default(),
             validity: Default::default(),
             promises: Default::default(),
@@ -141,6 +145,7 @@ impl Checks {
             snapshots: snapshots::Snapshots::new(shape.snapshot_after),
             members: Default::default(),
             time: time::Time::new(shape.drift_per_mille),
+            versions: Default::default(),
         }
     }
 
@@ -207,6 +212,7 @@ impl Checks {
                         self.members.learned(slot, &what);
                         self.chosen.learned(machine, slot, entry);
                         self.validity.learned(slot, &what);
+                        self.versions.learned(slot, &what);
                         self.snapshots.learned(slot, &what);
                         self.coordination.borrow_mut().leases.learned(slot, &what);
                         self.time.learned(slot, entry, &what);

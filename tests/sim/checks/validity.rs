@@ -23,6 +23,8 @@ pub struct Validity {
     requested: HashSet<u64>,
     /// Slots that opened a session, as learned by any node.
     sessions: BTreeSet<Slot>,
+    /// The last slot that was checked. `agreement.rs` shows that other nodes learn the same.
+    checked: Slot,
 }
 
 impl Validity {
@@ -43,6 +45,10 @@ impl Validity {
 
     /// A node learned that the slot holds this.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+        if slot <= self.checked {
+            return;
+        }
+        self.checked = slot;
         let bytes = match &entry.payload {
             Payload::Command(bytes) => bytes,
             // Operators decide on the members; `members.rs` checks that.

@@ -19,6 +19,7 @@ pub mod requests;
 pub mod shape;
 pub mod snapshots;
 pub mod tap;
+mod threads;
 
 use crate::checks::{Checks, Machine, violated};
 use crate::random::Random;
@@ -110,6 +111,17 @@ pub enum Action {
     Finish {
         machine: Machine,
         life: u64,
+    },
+    /// The work of a process's turn is done.
+    TurnEnds {
+        machine: Machine,
+        life: u64,
+    },
+    /// So is that of another thread; `end` hands its result over.
+    ThreadEnds {
+        machine: Machine,
+        life: u64,
+        end: Box<dyn FnOnce() + Send>,
     },
     Restart(Machine),
     Resume(Machine),
@@ -438,6 +450,9 @@ impl World {
         self.asleep.remove(&machine);
         let node = self.nodes.get_mut(&machine).unwrap();
         let ran = node.driver.is_some();
+        if node.threads > 0 {
+            self.checks.coordination.borrow_mut().count("kills while other threads work", 1);
+        }
         if ran {
             node.kill();
         }
@@ -699,6 +714,8 @@ impl World {
                     self.finish(machine);
                 }
             }
+            Action::TurnEnds { machine, life } => self.end_turn(machine, life),
+            Action::ThreadEnds { machine, life, end } => self.end_thread(machine, life, end),
             Action::Restart(machine) => {
                 let is_there = self.nodes.contains_key(&machine) && !self.atlas.is_lost(machine);
                 if is_there && !self.is_up(machine) {
@@ -769,15 +786,17 @@ impl World {
         self.event(machine, Event::message(from, message));
     }
 
-    /// Hands an event to a process and carries on what comes of it. For a stopped one it waits.
+    /// Hands an event to a process and carries on what comes of it. For one that is stopped or
+    /// busy it waits.
     pub fn event(&mut self, machine: Machine, event: impl Into<Event>) {
         let event = event.into();
         if !self.is_up(machine) {
             return;
         }
-        if self.nodes[&machine].paused {
+        let node = &self.nodes[&machine];
+        if node.paused || node.is_busy {
             let asleep = self.asleep.entry(machine).or_default();
-            let is_own = matches!(event, Event::Persisted(..) | Event::Snapshot(_));
+            let is_own = matches!(event, Event::Persisted(..) | Event::Snapshot(_) | Event::Resume);
             if asleep.len() < ASLEEP_MAX || is_own {
                 asleep.push(event);
             }
@@ -823,6 +842,7 @@ impl World {
         let notes = driver.take_notes();
         self.observe(machine, notes);
         self.collect(machine);
+        self.spend_turn(machine);
     }
 
     /// Lets the checks see what a process did.
@@ -841,6 +861,8 @@ impl World {
         let Some(driver) = &self.nodes[&machine].driver else { return };
         if let Some(store) = driver.store() {
             self.checks.copies.applied(machine, store.applied(), store.cluster_version());
+            self.checks.versions.applied(machine, store.applied(), store.cluster_version());
+            self.stats.history_bytes_max = self.stats.history_bytes_max.max(store.history_memory());
             self.checks.digests.applied(machine, store.applied(), store.digest());
             self.checks.time.applied(machine, store.applied(), store.time());
             self.checks.coordination.borrow_mut().applied(store, self.now_micros);
@@ -935,6 +957,7 @@ impl World {
         let id = node.id;
         let sent = std::mem::take(&mut *node.outbox.lock().unwrap());
         self.write_soon(machine);
+        self.start_threads(machine);
         for (to, message) in sent {
             let encoded = encode_peer(&message, self.protocol());
             let decoded = decode_peer(&encoded);
@@ -952,9 +975,9 @@ impl World {
         }
     }
 
-    /// Clusters that stay below the newest version speak as older programs do.
+    /// Clusters that stay below version 4 speak as older programs do.
     fn protocol(&self) -> u16 {
-        if self.shape.version < shape::NEWEST { GOSSIP_PROTOCOL } else { PROTOCOL_VERSIONS.1 }
+        if self.shape.version < shape::COORDINATION { GOSSIP_PROTOCOL } else { PROTOCOL_VERSIONS.1 }
     }
 
     fn transmit(&mut self, link: Link, parcel: &Parcel<'_>) {

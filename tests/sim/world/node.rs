@@ -12,7 +12,7 @@ use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots};
 use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
 use paxos_ssh::node::state::settings::TimeoutBounds;
-use paxos_ssh::node::state::world::{Peers, World};
+use paxos_ssh::node::state::world::{Peers, SlotTask, World};
 use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
 use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
@@ -29,7 +29,7 @@ use std::time::Duration;
 use crate::random::Random;
 use crate::scenarios::members::addresses::is_right;
 use crate::world::disk::SimDisk;
-use crate::world::shape::Shape;
+use crate::world::shape::{Shape, Speed};
 use crate::world::tap::{Appended, Tap, Waited};
 
 pub type SimDriver = Driver<Tap<DiskLog>, SimPeers, SimClock>;
@@ -74,11 +74,18 @@ impl Clocks {
     }
 }
 
+/// Work that a driver has given to another thread.
+pub enum Offloaded {
+    Slot(SlotTask),
+    Read(Box<dyn FnOnce() + Send>),
+}
+
 /// The machine's clock, counted from the node's start.
 pub struct SimClock {
     clocks: Arc<Clocks>,
     started_micros: u64,
     random: Random,
+    offloaded: Arc<Mutex<Vec<Offloaded>>>,
 }
 
 impl World for SimClock {
@@ -93,6 +100,14 @@ impl World for SimClock {
 
     fn random(&mut self) -> u64 {
         self.random.next()
+    }
+
+    fn offload_slot(&self, apply: SlotTask) {
+        self.offloaded.lock().unwrap().push(Offloaded::Slot(apply));
+    }
+
+    fn offload_gently(&self, work: Box<dyn FnOnce() + Send>) {
+        self.offloaded.lock().unwrap().push(Offloaded::Read(work));
     }
 }
 
@@ -142,6 +157,7 @@ pub struct SimNode {
     snapshot_after: u64,
     part_bytes: usize,
     large_stores: bool,
+    speed: Speed,
     /// As the configuration names it.
     pub generation: Option<VoterGeneration>,
     pub driver: Option<SimDriver>,
@@ -163,6 +179,11 @@ pub struct SimNode {
     pub waited: Waited,
     /// Whether the end of a batch of events is on the clock.
     pub gathers: bool,
+    /// Whether the work of its last turn still takes time.
+    pub is_busy: bool,
+    /// Work for other threads that the world has not begun, and how many threads have not ended.
+    pub offloaded: Arc<Mutex<Vec<Offloaded>>>,
+    pub threads: u64,
     /// When the last step was taken, in micros of true time.
     pub wrote_at: u64,
     pub outbox: Outbox,
@@ -200,6 +221,7 @@ impl SimNode {
             snapshot_after: shape.snapshot_after,
             part_bytes: shape.part_bytes,
             large_stores: shape.large_stores,
+            speed: shape.speed,
             generation,
             driver: None,
             writer: None,
@@ -211,6 +233,9 @@ impl SimNode {
             snapshotting: false,
             waited: Waited::default(),
             gathers: false,
+            is_busy: false,
+            offloaded: Arc::default(),
+            threads: 0,
             wrote_at: 0,
             outbox: Outbox::default(),
             clocks: Arc::default(),
@@ -273,6 +298,8 @@ impl SimNode {
         self.reading = false;
         self.snapshotting = false;
         self.gathers = false;
+        self.is_busy = false;
+        self.offloaded = Arc::default();
         self.outbox = Outbox::default();
         self.appended = Appended::default();
         let found = recovered.clone();
@@ -287,6 +314,7 @@ impl SimNode {
                 clocks: Arc::clone(&self.clocks),
                 started_micros: self.clocks.monotonic_micros.load(Ordering::Relaxed),
                 random: Random::new(random.next()),
+                offloaded: Arc::clone(&self.offloaded),
             },
             metrics: self.metrics.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(2) },
@@ -299,6 +327,10 @@ impl SimNode {
         if self.large_stores {
             driver.set_large_store(0);
         }
+        if let Some(turn_work_max) = self.speed.turn_work_max {
+            let every = self.speed.large_slot_every.map(|every| every + random.below(2));
+            driver.set_pacing(turn_work_max, every);
+        }
         self.writer = Some(writer);
         self.reader = Some(reader);
         self.snapshots = worker;
@@ -310,6 +342,7 @@ impl SimNode {
     /// Ends the process. What becomes of its disk, the caller says.
     pub fn kill(&mut self) {
         self.driver = None;
+        self.threads = 0;
         self.writer = None;
         self.removals.clear();
         self.reader = None;

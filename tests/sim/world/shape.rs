@@ -48,6 +48,8 @@ pub struct Load {
     pub transactors: u64,
     pub watchers: u64,
     pub lessees: u64,
+    /// They put keys with a TTL.
+    pub announcers: u64,
     /// For one lock, which so many may hold.
     pub contenders: u64,
     pub holders: u64,
@@ -59,9 +61,42 @@ impl Load {
     fn draw(random: &mut Random) -> Load {
         let mut some = |least, most| random.below(2) * random.between(least, most);
         let (transactors, watchers, lessees) = (some(1, 2), some(1, 2), some(1, 2));
+        let announcers = some(1, 1);
         let (contenders, holders) = (some(3, 4), random.between(1, 2));
         let history_limit = random.per_mille(500).then(|| draw_size((2 << 10, 64 << 10), random));
-        Load { transactors, watchers, lessees, contenders, holders, history_limit }
+        Load { transactors, watchers, lessees, announcers, contenders, holders, history_limit }
+    }
+}
+
+/// How long the work of nodes takes, and how they divide it.
+#[derive(Debug, Clone, Copy)]
+pub struct Speed {
+    /// Nanoseconds for a unit of work on the driver's thread, and on another one.
+    pub turn_nanos: u64,
+    pub offloaded_nanos: u64,
+    /// Work after which a turn ends; none for that of real nodes.
+    pub turn_work_max: Option<u64>,
+    /// One in about so many slots counts as large, not the same ones at all nodes.
+    pub large_slot_every: Option<u64>,
+}
+
+impl Speed {
+    pub const REAL: Speed = Speed { turn_nanos: 1_500, offloaded_nanos: 1_500, ..Speed::INSTANT };
+
+    const INSTANT: Speed =
+        Speed { turn_nanos: 0, offloaded_nanos: 0, turn_work_max: None, large_slot_every: None };
+
+    /// In half of all histories, chosen slots often wait: for the next turn, or for a large one.
+    fn draw(random: &mut Random) -> Speed {
+        if random.per_mille(500) {
+            return Speed::REAL;
+        }
+        Speed {
+            offloaded_nanos: [20_000, 200_000, 1_000_000][random.below(3) as usize],
+            turn_work_max: Some([1, 16, 256][random.below(3) as usize]),
+            large_slot_every: Some([8, 32, 128][random.below(3) as usize]),
+            ..Speed::REAL
+        }
     }
 }
 
@@ -87,6 +122,7 @@ pub struct Shape {
     pub drift_per_mille: u64,
     pub clients: u64,
     pub coordination: Load,
+    pub speed: Speed,
     /// The length of a log's files.
     pub segment_bytes: u64,
     /// The version to which operators raise the cluster, if there is time for that, and when they
@@ -121,7 +157,7 @@ pub struct Shape {
 }
 
 /// The first cluster version with transactions, watches and leases.
-const COORDINATION: u16 = 4;
+pub const COORDINATION: u16 = 4;
 
 /// The cluster version of two histories in three, and of schedules.
 pub const NEWEST: u16 = CLUSTER_VERSIONS.1;
@@ -259,6 +295,7 @@ impl Shape {
             drift_per_mille: [0, 0, 50, 400][random.below(4) as usize],
             clients: random.between(1, 6),
             coordination: Load::default(),
+            speed: Speed::INSTANT,
             segment_bytes: [8, 16, 64][random.below(3) as usize] * 1024,
             version: [1, 2, 3, 4].get(random.below(12) as usize).copied().unwrap_or(NEWEST),
             changes: None,
@@ -307,6 +344,7 @@ impl Shape {
         if shape.version >= COORDINATION {
             shape.coordination = Load::draw(random);
         }
+        shape.speed = Speed::draw(random);
         shape
     }
 
@@ -368,6 +406,7 @@ impl Shape {
             drift_per_mille: 0,
             clients: 0,
             coordination: Load::default(),
+            speed: Speed::INSTANT,
             segment_bytes: 64 * 1024,
             version: NEWEST,
             raised_after_millis: 0,

@@ -37,7 +37,7 @@ impl Transactions {
             violated("transactions", &format!("one stands at {revision}, and began after {floor}"));
         }
         let Some(results) = &result.results else {
-            if truth.compacted == 0 {
+            if truth.compacted == 0 && !truth.may_exceed_limit(0) {
                 violated("transactions", "results are left out, and nothing was compacted");
             }
             return;

@@ -8,3 +8,4 @@ pub mod old_writes;
 pub mod overload;
 pub mod replicated_time;
 pub mod request_ids;
+pub mod worst_client;

@@ -109,6 +109,43 @@ pub(super) async fn lease(desk: Rc<Desk>) {
     }
 }
 
+/// Puts a key with a TTL, and then takes it from its lease. From cluster version 5 on that ends the
+/// lease, unless another key joins it in the same transaction.
+pub(super) async fn announce(desk: Rc<Desk>) {
+    let [key, heir] = ["key", "heir"].map(|name| format!("x/a/{}/{name}", desk.id));
+    let put = Op::put_with(&key, "", Attach::Ttl(3));
+    loop {
+        desk.sleep(desk.below(200_000)).await;
+        let request = Request::txn(Txn::of(vec![put.clone()]));
+        let answer = desk.write(&request).await;
+        let Ok(Response::Txn(TxnResult { revision, .. })) = answer else {
+            unexpected(&request, &answer)
+        };
+        let id = desk.checks().truth.row_at(key.as_bytes(), revision).and_then(|row| row.lease);
+        let Some(id) = id else { violated("leases", &format!("{key} got no lease")) };
+        let joins = desk.per_mille(300);
+        let mut operations = vec![if desk.per_mille(500) { put.clone() } else { Op::delete(&key) }];
+        operations.extend(joins.then(|| Op::put_with(&heir, "", Attach::Lease(id))));
+        // The lease may have run out.
+        let is_applied = desk.write(&Request::txn(Txn::of(operations))).await.is_ok();
+        let exists = desk.insist(&Request::ShowLease { id, keys: false }, None).await.is_ok();
+
+        let checks = &mut *desk.checks();
+        let truth = &checks.truth;
+        let has_heir =
+            truth.row_at(heir.as_bytes(), truth.revision).is_some_and(|row| row.lease == Some(id));
+        if has_heir && !exists {
+            violated("leases", &format!("{id} has ended, and left the key that joined it"));
+        }
+        if is_applied && !joins && truth.budgets_after.is_some_and(|after| revision > after) {
+            if exists {
+                violated("leases", &format!("{id} was made by a put, and outlives its key"));
+            }
+            checks.count("leases that ended empty", 1);
+        }
+    }
+}
+
 /// Takes one lock again and again, as one of `holders`.
 pub(super) async fn contend(desk: Rc<Desk>, holders: u64) {
     loop {

@@ -4,13 +4,15 @@
 mod holders;
 mod transactions;
 mod watchers;
+pub mod worst;
 
-use crate::checks::coordination::Coordination;
 use crate::checks::coordination::leases::Sent;
+use crate::checks::coordination::{Coordination, ROOT};
 use crate::checks::{Machine, violated};
 use crate::random::Random;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
+use paxos_ssh::client::KeyRange;
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::node::state::event::{Answered, Asked, Event};
 use paxos_ssh::store::outcome::{Outcome, Refusal};
@@ -31,6 +33,9 @@ const MOVES_PER_MILLE: u64 = 100;
 /// What a client and the world share.
 pub struct Desk {
     id: u64,
+    caller: Caller,
+    /// Of its requests; none for that of all other clients.
+    timeout: Cell<Option<Duration>>,
     random: RefCell<Random>,
     checks: Rc<RefCell<Coordination>>,
     /// Real time, and the highest revision that any client was told.
@@ -148,19 +153,36 @@ impl World {
         for _ in 0..load.lessees {
             self.add_actor(false, holders::lease);
         }
+        for _ in 0..load.announcers {
+            self.add_actor(false, holders::announce);
+        }
         for _ in 0..load.contenders {
             self.add_actor(false, move |desk| holders::contend(desk, load.holders));
         }
     }
 
+    /// Half of them may write only their own keys, so that the right to a lease is judged.
     fn add_actor<F: Future<Output = ()> + 'static>(
         &mut self,
+        must_end: bool,
+        work: impl FnOnce(Rc<Desk>) -> F,
+    ) {
+        let (name, own) = (format!("actor{}", self.actors.all.len() + 1), [KeyRange::prefix(ROOT)]);
+        let caller = Caller::new(&name, self.random.per_mille(500).then_some(&own));
+        self.add_actor_of(caller, must_end, work);
+    }
+
+    fn add_actor_of<F: Future<Output = ()> + 'static>(
+        &mut self,
+        caller: Caller,
         must_end: bool,
         work: impl FnOnce(Rc<Desk>) -> F,
     ) {
         let at = self.actors.all.len();
         let desk = Rc::new(Desk {
             id: at as u64 + 1,
+            caller,
+            timeout: Cell::default(),
             random: RefCell::new(Random::new(self.random.next())),
             checks: Rc::clone(&self.checks.coordination),
             now: Cell::default(),
@@ -200,8 +222,10 @@ impl World {
             let is_apt = self.is_awake(machine) && (self.faulty || self.is_member(machine));
             actor.machine = is_apt.then_some(machine);
             if let Some((request, id)) = desk.request.borrow_mut().take_if(|_| is_apt) {
-                let patience = self.answers_within() + Duration::from_secs(1);
-                let pending = self.send_request(machine, desk.id, request, id);
+                let timeout = desk.timeout.get().unwrap_or_else(|| self.answers_within());
+                let patience = timeout + Duration::from_secs(1);
+                let (caller, deadline) = (desk.caller.clone(), self.in_time(machine, timeout));
+                let pending = self.send_request_of(caller, machine, request, id, deadline);
                 actor.waiting = Some((pending, now + patience.as_micros() as u64));
             }
         }
@@ -210,20 +234,23 @@ impl World {
         self.after(pause.max(desk.wakes_at.get().saturating_sub(now)), Action::Actor(at));
     }
 
-    /// Hands a request to a node that is awake.
-    pub fn send_request(
+    /// Sends a request of a client that may write all keys.
+    pub fn send_request(&mut self, to: Machine, request: Request) -> Pending<Answered> {
+        self.send_request_of(Caller::new("client", None), to, request, None, self.deadline(to))
+    }
+
+    /// The deadline is on the node's clock.
+    pub fn send_request_of(
         &mut self,
+        caller: Caller,
         to: Machine,
-        client: u64,
         request: Request,
         request_id: Option<String>,
+        deadline: Duration,
     ) -> Pending<Answered> {
         self.checks.validity.requested(&request);
-        let ((pending, reply), deadline) = (Pending::new(), self.deadline(to));
-        let caller = Caller::new(&format!("actor{client}"), None);
-        self.hand(to, |driver| {
-            driver.take_in(Event::Ask(Asked { caller, request, request_id, deadline, reply }))
-        });
+        let (pending, reply) = Pending::new();
+        self.event(to, Event::Ask(Asked { caller, request, request_id, deadline, reply }));
         pending
     }
 

@@ -1,0 +1,89 @@
+//! The time that a node's work takes. A turn blocks the node for as long as its work lasts. Work
+//! for other threads ends later, while the node goes on.
+
+use crate::checks::Machine;
+use crate::world::node::Offloaded;
+use crate::world::{Action, World};
+use paxos_ssh::node::state::event::Event;
+use paxos_ssh::node::state::world::AppliedSlot;
+
+/// A shorter turn blocks nothing: it is lost among the delays of messages.
+const BLOCKS_FROM_MICROS: u64 = 200;
+
+/// Until a thread runs.
+const START_MICROS: u64 = 20;
+
+/// During faults, so many threads in a thousand wait for a processor, for a time between these.
+const STARVED_PER_MILLE: u64 = 30;
+const STARVED_MICROS: (u64, u64) = (10_000, 1_500_000);
+
+impl World {
+    /// Puts the end of the work that a process has given to other threads on the clock.
+    pub(super) fn start_threads(&mut self, machine: Machine) {
+        let node = self.nodes.get_mut(&machine).unwrap();
+        let started = std::mem::take(&mut *node.offloaded.lock().unwrap());
+        for offloaded in started {
+            let node = self.nodes.get_mut(&machine).unwrap();
+            node.threads += 1;
+            let life = node.life;
+            let (kind, work, end) = match offloaded {
+                Offloaded::Slot(apply) => {
+                    let AppliedSlot { work, deliver } = apply();
+                    ("large slots", work, deliver)
+                }
+                // It runs at the end of its time, so that it can be stopped. It may read all keys.
+                Offloaded::Read(read) => {
+                    let store = node.driver.as_ref().and_then(|driver| driver.store());
+                    ("large reads", store.map_or(0, |store| store.view().count()), read)
+                }
+            };
+            self.checks.coordination.borrow_mut().count(kind, 1);
+            let mut micros = START_MICROS + work * self.shape.speed.offloaded_nanos / 1_000;
+            let has_faults = self.faulty && self.shape.fault_every_millis < u64::MAX;
+            if has_faults && self.random.per_mille(STARVED_PER_MILLE) {
+                micros += self.random.between(STARVED_MICROS.0, STARVED_MICROS.1);
+            }
+            self.after(micros, Action::ThreadEnds { machine, life, end });
+        }
+    }
+
+    pub(super) fn end_thread(&mut self, machine: Machine, life: u64, end: Box<dyn FnOnce()>) {
+        let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.life == life) else {
+            return;
+        };
+        node.threads -= 1;
+        end();
+        self.event(machine, Event::Resume);
+    }
+
+    /// After a turn: the process is busy with its work, and then has another turn if it wants one.
+    pub(super) fn spend_turn(&mut self, machine: Machine) {
+        let Some(node) = self.nodes.get_mut(&machine) else { return };
+        let Some(driver) = &mut node.driver else { return };
+        let work = driver.turn_work();
+        self.stats.turn_work_max = self.stats.turn_work_max.max(work);
+        let micros = work * self.shape.speed.turn_nanos / 1_000;
+        if (micros >= BLOCKS_FROM_MICROS || driver.has_work()) && !node.is_busy {
+            node.is_busy = true;
+            let life = node.life;
+            self.after(micros.max(START_MICROS), Action::TurnEnds { machine, life });
+        }
+    }
+
+    /// The process takes in what has come meanwhile, as one batch.
+    pub(super) fn end_turn(&mut self, machine: Machine, life: u64) {
+        let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.life == life) else {
+            return;
+        };
+        node.is_busy = false;
+        if node.paused {
+            return self.event(machine, Event::Resume);
+        }
+        node.gathers = true;
+        let events = self.asleep.remove(&machine).unwrap_or_default();
+        for event in events.into_iter().chain([Event::Resume]) {
+            self.event(machine, event);
+        }
+        self.act(Action::Finish { machine, life });
+    }
+}

@@ -71,6 +71,7 @@ pub const SCENARIOS: &[Scenario] = named![
     requests::worst_client::the_worst_client_costs_no_lease_and_no_leader,
     requests::worst_client::a_long_slot_counts_as_an_outage_for_leases,
     requests::worst_client::a_renewal_is_proposed_between_two_long_slots,
+    requests::worst_client::abandoned_writes_do_not_pile_up,
     requests::worst_client::a_burst_of_costly_writes_delays_others_little,
     storage::damaged_memory::damaged_memory_never_outvotes_a_sound_store,
     storage::log_reads::a_leader_whose_disk_hangs_goes_on_ticking,

@@ -144,7 +144,10 @@ fn history(seed: u64, tape: &Tape) -> Stats {
     let leases: Vec<_> = holders.iter().map(|(name, keys)| hold(&mut world, name, *keys)).collect();
 
     world.add_worst_client(leases.clone());
-    world.rest(LOAD);
+    world.run(world.now() + LOAD, |world| {
+        check_bounds(world);
+        false
+    });
     for ((name, _), id) in holders.iter().zip(leases) {
         ask(&mut world, name, Request::RenewLease(id));
     }
@@ -206,6 +209,34 @@ fn two_long_slots(seed: u64, tape: &Tape) {
 
 pub fn a_renewal_is_proposed_between_two_long_slots(runner: &Runner) {
     runner.for_each_seed(4, two_long_slots);
+}
+
+/// A client gives up on each costly write at once, and sends the next: five times as many as the
+/// stores can apply. A leader without a store does not notice that.
+fn impatience(seed: u64, tape: &Tape) {
+    const SLOT: Duration = Duration::from_millis(500);
+    let mut shape = shape(NEWEST, SLOT.as_nanos() as u64 / COMPARED_KEYS as u64);
+    if seed.is_multiple_of(2) {
+        shape.roles[0] = WITNESS;
+    }
+    let mut world = prepared(seed, shape, tape);
+    let at = NodeId(if seed % 4 < 2 { 2 } else { 4 });
+    let request = compare(0, Op::put("worst/done", ""));
+    for _ in 0..50 {
+        let deadline = world.in_time(at, SLOT / 6);
+        world.send_request_of(user(WORST), at, request.clone(), None, deadline);
+        world.rest(SLOT / 5);
+    }
+    let sent = world.now();
+    grant(&mut world, "small");
+    let waited = world.now() - sent;
+    if waited > 3 * SLOT {
+        violated("cost", &format!("a write waited for {waited:?} behind abandoned ones"));
+    }
+}
+
+pub fn abandoned_writes_do_not_pile_up(runner: &Runner) {
+    runner.for_each_seed(4, impatience);
 }
 
 /// Many costly writes reach a node at once, and then a plain one of another user.

@@ -94,7 +94,9 @@ async fn repeat(
     loop {
         match desk.try_once(&request, None).await {
             Some(answer) if is_right(&answer) => desk.checks().count(name, 1),
-            Some(answer) => violated("cost", &format!("one of the {name} got {:?}", answer.err())),
+            Some(answer) => {
+                violated("cost", &format!("one of the {name} got {:?}", answer.map(drop)))
+            }
             None => {}
         }
     }

@@ -57,6 +57,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 Next::Answer(job) => self.questions.answer(job, &self.node, &mut self.upstream),
                 Next::Version(version) => self.node.applied.learn_version(version),
                 Next::Write(write) => self.admit(write, self.now()),
+                Next::Cleared { is_answered } => self.handout.requests.end_clearing(is_answered),
             }
         }
         has_mail
@@ -84,6 +85,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn tick_questions(&mut self, now: Duration) {
         self.node.applied.free_history();
+        if self.handout.requests.begin_clearing() {
+            self.questions.clear_window(now);
+        }
         let Driver { node, questions, .. } = self;
         questions.renewals.expire(now, || node.why_unanswered());
         questions.reads.expire(now);

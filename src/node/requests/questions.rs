@@ -26,6 +26,7 @@ use crate::store::operation::Operation;
 use crate::store::outcome::{Outcome, Refusal};
 use crate::store::range::LeaseId;
 use crate::store::request::{Consistency, Effect, Request, Response};
+use crate::store::txn::Txn;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -37,6 +38,9 @@ const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Tokens of look-ups count up from here, far from those of plain reads.
 const FIRST_TOKEN: u64 = 1 << 62;
 
+/// After this a read that waits for a store to catch up is asked anew.
+const CLEARING_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// What follows a reply.
 pub(crate) enum Next {
     Ask(Job),
@@ -46,6 +50,10 @@ pub(crate) enum Next {
     Version(u16),
     /// The write has passed its check.
     Write(Write),
+    /// The read that clears abandoned work from the window has ended.
+    Cleared {
+        is_answered: bool,
+    },
 }
 
 #[derive(Clone, Default)]
@@ -203,6 +211,17 @@ impl Questions {
             Err(error) => (job.reply)(Err(error)),
         });
         Check { mailbox: self.mailbox.clone(), caller, deadline, then }.begin(request, None);
+    }
+
+    /// Waits until a store, here or at a peer, has applied all that is chosen.
+    pub(crate) fn clear_window(&self, now: Duration) {
+        let mailbox = self.mailbox.clone();
+        let reply = Box::new(move |answer: Result<Answer, RequestError>| {
+            mailbox.push(Next::Cleared { is_answered: answer.is_ok() });
+        });
+        let (request, caller) = (Request::txn(Txn::default()), Caller::named(""));
+        let job = Job::new(request, Purpose::Respond, caller, now + CLEARING_TIMEOUT, reply);
+        self.mailbox.push(Next::Ask(job));
     }
 
     /// Answers at once, after a read round, or from another node.

@@ -191,6 +191,17 @@ impl Requests {
         self.window.waits_for_history = waits;
     }
 
+    /// Whether held writes need a read to begin, whose answer shows that a store has applied the
+    /// writes that ran out of time.
+    pub(crate) fn begin_clearing(&mut self) -> bool {
+        !self.held.is_empty() && self.window.begin_clearing()
+    }
+
+    /// That read has ended.
+    pub(crate) fn end_clearing(&mut self, is_answered: bool) {
+        self.window.end_clearing(is_answered);
+    }
+
     /// Takes a write in, or answers that there are too many. Gives its token if it may leave at
     /// once.
     pub(super) fn push_write(
@@ -402,7 +413,11 @@ impl Requests {
     /// Writes whose time is up.
     pub(super) fn overdue_writes(&mut self, now: Duration) -> Vec<WaitingWrite> {
         let tokens = self.writes.tokens(|waiting| waiting.is_over(now));
-        tokens.into_iter().filter_map(|token| self.end_write(token, now)).collect()
+        let overdue: Vec<WaitingWrite> =
+            tokens.into_iter().filter_map(|token| self.end_write(token, now)).collect();
+        let on_their_way = overdue.iter().filter(|waiting| waiting.handed_out > 0);
+        on_their_way.for_each(|waiting| self.window.abandon(waiting.demand));
+        overdue
     }
 
     /// Lets all writes go; the caller answers them.

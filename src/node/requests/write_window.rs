@@ -72,6 +72,10 @@ pub(crate) struct WriteWindow {
     size: u64,
     used: u64,
     work: u64,
+    /// The work of writes that ran out of time on their way. Stores may still have it before them.
+    abandoned: u64,
+    /// The part of it that a read is to clear: once that is answered, a store has caught up.
+    clearing: Option<u64>,
     /// The history must be compacted before more work is done.
     pub(super) waits_for_history: bool,
     /// From leaving this node to the outcome, of the last write.
@@ -84,6 +88,8 @@ impl Default for WriteWindow {
             size: WINDOW_BYTES_MIN,
             used: 0,
             work: 0,
+            abandoned: 0,
+            clearing: None,
             waits_for_history: false,
             latency: Duration::ZERO,
         }
@@ -98,8 +104,8 @@ impl WriteWindow {
 
     /// Whether this one may, whatever its work. Plain writes pass those that wait for this.
     pub(super) fn has_room_for(&self, demand: Demand) -> bool {
-        self.has_room()
-            && (demand.work == 0 || (self.work < WINDOW_WORK && !self.waits_for_history))
+        let takes_work = self.work + self.abandoned < WINDOW_WORK && !self.waits_for_history;
+        self.has_room() && (demand.work == 0 || takes_work)
     }
 
     pub(super) fn enter(&mut self, demand: Demand) {
@@ -110,6 +116,26 @@ impl WriteWindow {
     pub(super) fn leave(&mut self, demand: Demand) {
         self.used -= demand.cost;
         self.work -= demand.work.min(WINDOW_WORK);
+    }
+
+    /// A write has left without its outcome. Its work counts on, or a client with a short timeout
+    /// could fill the log faster than stores apply it.
+    pub(super) fn abandon(&mut self, demand: Demand) {
+        self.abandoned += demand.work.min(WINDOW_WORK);
+    }
+
+    /// Whether a read should begin now that clears the abandoned work.
+    pub(super) fn begin_clearing(&mut self) -> bool {
+        let is_due = self.abandoned > 0 && self.clearing.is_none();
+        if is_due {
+            self.clearing = Some(self.abandoned);
+        }
+        is_due
+    }
+
+    /// That read has ended.
+    pub(super) fn end_clearing(&mut self, is_answered: bool) {
+        self.abandoned -= self.clearing.take().filter(|_| is_answered).unwrap_or(0);
     }
 
     /// A write that is still in the window ends after `took`, with or without its outcome.

@@ -223,7 +223,7 @@ fn impatience(seed: u64, tape: &Tape) {
     let at = NodeId(if seed % 4 < 2 { 2 } else { 4 });
     let request = compare(0, Op::put("worst/done", ""));
     for _ in 0..50 {
-        let deadline = world.in_time(at, SLOT / 6);
+        let deadline = world.in_time(at, SLOT / 10);
         world.send_request_of(user(WORST), at, request.clone(), None, deadline);
         world.rest(SLOT / 5);
     }

@@ -94,7 +94,7 @@ impl Speed {
         Speed {
             offloaded_nanos: [20_000, 200_000, 1_000_000][random.below(3) as usize],
             turn_work_max: Some([1, 16, 256][random.below(3) as usize]),
-            large_slot_every: Some([8, 32, 128][random.below(3) as usize]),
+            large_slot_every: Some([3, 8, 32][random.below(3) as usize]),
             ..Speed::REAL
         }
     }

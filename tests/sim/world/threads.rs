@@ -14,7 +14,7 @@ const BLOCKS_FROM_MICROS: u64 = 200;
 const START_MICROS: u64 = 20;
 
 /// During faults, so many threads in a thousand wait for a processor, for a time between these.
-const STARVED_PER_MILLE: u64 = 30;
+const STARVED_PER_MILLE: u64 = 60;
 const STARVED_MICROS: (u64, u64) = (10_000, 1_500_000);
 
 impl World {

@@ -586,7 +586,7 @@ mod tests {
                 acknowledged_below: sequence,
                 principal: String::new(),
                 request_id: None,
-                user: None,
+                requester: None,
                 operation: operation::Operation::Request(request),
             };
             self.apply(&Contents { command: Some(command), ..Contents::default() });

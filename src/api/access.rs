@@ -99,6 +99,7 @@ impl Access {
             }
             Part::ReadsLeases => self.needs(Rights::may_read_any, "look at leases", "read"),
             Part::Compacts => self.needs(Rights::may_compact, "compact the history", "compact"),
+            Part::PrunesLeases => self.administer("prune leases"),
             Part::Imports => self.administer("import keys with their revisions"),
             Part::Reads(_)
             | Part::Writes(_)

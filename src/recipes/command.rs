@@ -3,6 +3,7 @@
 use super::Ask;
 use super::lease::Tenure;
 use super::lock::{Holder, Observer, Place};
+use super::prune::prune;
 use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
 use crate::wire::client_request::{KeyRange, LeaseId};
@@ -81,6 +82,9 @@ pub(crate) async fn run(
         let shown = match recipe {
             Recipe::Watch(plan) => return watch(cluster, plan, style, console).await,
             Recipe::Keep(id) => return keep(cluster, *id).await,
+            Recipe::Prune { ttl_seconds, is_confirmed } => {
+                prune(cluster, *ttl_seconds, *is_confirmed).await?
+            }
             Recipe::Observe { name, limit } => {
                 return observe(cluster, name, *limit, style, console).await;
             }

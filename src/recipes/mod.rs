@@ -6,6 +6,7 @@
 //! * [`watch`] follows changes, and reads keys page by page at one revision.
 //! * [`lease`] renews a lease, and knows by [`clock`] until when its holder may trust it.
 //! * [`lock`] waits for a lock, and says when it is lost.
+//! * [`prune`] revokes leases without keys.
 //! * [`transfer`] has the lines of `export` and `import`, and [`from_etcd`] copies an etcd.
 //! * [`command`] runs them for a command, with its standard input and output.
 
@@ -14,6 +15,7 @@ pub(crate) mod command;
 pub(crate) mod from_etcd;
 pub(crate) mod lease;
 pub(crate) mod lock;
+mod prune;
 pub(crate) mod transfer;
 pub(crate) mod watch;
 

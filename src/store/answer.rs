@@ -146,6 +146,11 @@ impl<S: ReadEngine> View<S> {
                 let all = all.filter_map(|id| self.lease(id));
                 Ok(Response::Leases { leases: all.collect(), count: self.leases().count })
             }
+            Request::FindEmptyLeases { ttl_seconds, after } => {
+                let found = leases::empty(self.rows(), *ttl_seconds, *after, meter);
+                let leases = found.into_iter().filter_map(|id| self.lease(id)).collect();
+                Ok(Response::Leases { leases, count: self.leases().count })
+            }
             // Their answers are made elsewhere; only a faulty peer asks for one here.
             Request::Put { .. }
             | Request::Delete { .. }

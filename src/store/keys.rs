@@ -63,6 +63,7 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
         | Request::Watch(_)
         | Request::RenewLease(_)
         | Request::ShowLease { .. }
+        | Request::FindEmptyLeases { .. }
         | Request::ListLeases => {}
     }
 }
@@ -125,6 +126,7 @@ impl<E: Engine> Writer<'_, E> {
             | Request::Watch(_)
             | Request::RenewLease(_)
             | Request::ShowLease { .. }
+            | Request::FindEmptyLeases { .. }
             | Request::ListLeases => unreachable!("the decoder refuses reads"),
         };
         outcome.unwrap_or_else(Outcome::from)

@@ -256,6 +256,11 @@ impl<E: Engine> Store<E> {
         leases::info(&self.engine, id, self.meta.time)
     }
 
+    /// The time to live that most of the oldest leases without keys have, in seconds.
+    pub(crate) fn ttl_of_empty_leases(&self) -> Option<u64> {
+        leases::common_empty_ttl(&self.engine)
+    }
+
     /// Whether the lease exists, and the client may renew it.
     pub(crate) fn may_renew(&self, id: LeaseId, client: &Requester) -> Option<bool> {
         leases::lease(&self.engine, id)

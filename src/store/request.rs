@@ -93,6 +93,13 @@ pub enum Request {
     },
     /// Tell of all leases.
     ListLeases,
+    /// Tell of the next leases that have this time to live and no key.
+    FindEmptyLeases {
+        /// What a renewal gives them.
+        ttl_seconds: u64,
+        /// The last one that was found before.
+        after: Option<LeaseId>,
+    },
     /// Drop the history before this revision.
     Compact(u64),
     /// Make a revision without a change if the history ends at the newest one, as in a new store.
@@ -240,7 +247,7 @@ impl Request {
             Request::GrantLease { .. } => (Kind::Lease, NEW, &NO_KEY, computed),
             Request::RenewLease(id) => (Kind::Lease, NEW, &NO_KEY, Effect::Renew(*id)),
             Request::RevokeLease(_) => (Kind::Lease, NEW, &NO_KEY, written),
-            Request::ShowLease { .. } | Request::ListLeases => {
+            Request::ShowLease { .. } | Request::ListLeases | Request::FindEmptyLeases { .. } => {
                 (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh))
             }
             Request::Compact(_) => (Kind::Compact, NEW, &NO_KEY, written),
@@ -276,6 +283,7 @@ impl Request {
             Request::GrantLease { ttl_seconds, .. } => visit(Part::Grants(*ttl_seconds)),
             Request::RenewLease(id) | Request::RevokeLease(id) => visit(Part::UsesLease(*id)),
             Request::ShowLease { .. } | Request::ListLeases => visit(Part::ReadsLeases),
+            Request::FindEmptyLeases { .. } => visit(Part::PrunesLeases),
             Request::Compact(_) => visit(Part::Compacts),
             Request::Begin => {}
             Request::Import(part) => {
@@ -397,6 +405,8 @@ pub(crate) enum Part<'a> {
     /// Renews it, revokes it or attaches a key to it.
     UsesLease(LeaseId),
     ReadsLeases,
+    /// Looks for leases of any user, to revoke them.
+    PrunesLeases,
     Compacts,
     /// Sets revisions.
     Imports,
@@ -416,6 +426,7 @@ impl Part<'_> {
             | Part::Grants(_)
             | Part::UsesLease(_)
             | Part::ReadsLeases
+            | Part::PrunesLeases
             | Part::Compacts
             | Part::Imports => 0,
         }
@@ -438,6 +449,7 @@ impl Part<'_> {
             | Part::Grants(_)
             | Part::UsesLease(_)
             | Part::ReadsLeases
+            | Part::PrunesLeases
             | Part::Compacts
             | Part::Imports => Ok(()),
         }

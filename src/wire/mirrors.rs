@@ -161,6 +161,7 @@ mirrors! {
         RevokeLease(#[serde(with = "via")] LeaseId),
         ShowLease { #[serde(with = "via")] id: LeaseId, keys: bool },
         ListLeases,
+        FindEmptyLeases { ttl_seconds: u64, #[serde(with = "via")] after: Option<LeaseId> },
         Compact(u64),
         Begin,
         Import(#[serde(with = "via")] Arc<Imported>),

@@ -70,7 +70,10 @@ const STEPS: u64 = 64;
 /// One part in so many of the limit; see the module's documentation.
 const EXCESS_PART: u64 = 8;
 
-/// See the module's documentation.
+/// A refusal tells of empty leases once leases take one part in so many of the store.
+const LEASES_PART: u64 = 16;
+
+/// The limits of this node, and what it has told the others of them.
 pub(crate) struct Admission {
     /// What the settings say; none until they do.
     limit: Option<StoreLimit>,
@@ -118,6 +121,18 @@ impl Shortage {
                 format!("no room for the next file of the log on the disk of {}", names.join(", "))
             }
         }
+    }
+
+    /// What else makes room, if empty leases take much of it.
+    fn about_leases(&self, store: &Store<MemoryEngine>) -> Option<String> {
+        let is_much = store.leases().count * LEASE_MEMORY > store.memory() / LEASES_PART;
+        let seconds = store
+            .ttl_of_empty_leases()
+            .filter(|_| is_much && matches!(self, Shortage::Memory(_)))?;
+        Some(format!(
+            ", or have an admin revoke the leases without keys, which may be idle sessions of \
+             clients: paxos lease prune {seconds}s --yes"
+        ))
     }
 
     fn next(&self) -> &'static str {
@@ -279,6 +294,8 @@ impl Admission {
         }
         let refused = |shortage: Shortage| {
             let (what, next) = (shortage.what(node), shortage.next());
+            let leases = node.applied.store().and_then(|store| shortage.about_leases(store));
+            let next = format!("{next}{}", leases.unwrap_or_default());
             let text = format!("no data can be added: {what}; nothing was written; {next}");
             Err(RequestError::NoSpace(text))
         };

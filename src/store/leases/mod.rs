@@ -17,7 +17,7 @@
 pub(crate) mod holders;
 pub(crate) mod scope;
 
-use super::cost::{BUDGET_VERSION, LARGE_WORK};
+use super::cost::{BUDGET_VERSION, LARGE_WORK, Meter};
 use super::engine::{Engine, ReadEngine, Space};
 use super::outcome::Refusal;
 use super::range::{KeyRange, LeaseId};
@@ -25,6 +25,7 @@ use super::rows::{decode_pair, pair};
 use super::writer::Writer;
 use crate::paxos::ballot::ClusterTime;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 const SECOND: u64 = 1_000_000_000;
@@ -176,6 +177,53 @@ fn under(engine: &impl ReadEngine, prefix: Bytes) -> impl Iterator<Item = Bytes>
 pub(super) fn all(engine: &impl ReadEngine) -> impl Iterator<Item = LeaseId> {
     let ids = under(engine, Bytes::from_static(&[LEASE]));
     ids.map(|id| LeaseId(super::rows::decode_number(&id).cast_signed()))
+}
+
+/// The seconds that most of the first leases without keys have.
+pub(super) fn common_empty_ttl(engine: &impl ReadEngine) -> Option<u64> {
+    // Each refused write looks at them.
+    const LOOKED_AT_MAX: usize = 64;
+    let (mut counts, mut left) = (BTreeMap::<u64, usize>::new(), LOOKED_AT_MAX);
+    each_after(engine, None, |id, seconds| {
+        if key_count(engine, id) == 0 {
+            *counts.entry(seconds).or_default() += 1;
+        }
+        left -= 1;
+        left > 0
+    });
+    counts.into_iter().max_by_key(|(_, count)| *count).map(|(seconds, _)| seconds)
+}
+
+/// Shows `visit` the leases after this one with their seconds, until it answers false.
+fn each_after(
+    engine: &impl ReadEngine,
+    after: Option<LeaseId>,
+    mut visit: impl FnMut(LeaseId, u64) -> bool,
+) {
+    let start = after.map_or(Bytes::from_static(&[LEASE]), |id| row_key(LEASE, id, &[]));
+    engine.scan(Space::Meta, Bound::Excluded(&start), |key, row| {
+        let id = key.strip_prefix(&[LEASE]).map(super::rows::decode_number);
+        id.is_some_and(|id| visit(LeaseId(id.cast_signed()), decode_pair(row).0))
+    });
+}
+
+/// The next few leases of so many seconds that have no key; none if there are no more.
+pub(super) fn empty(
+    engine: &impl ReadEngine,
+    seconds: u64,
+    after: Option<LeaseId>,
+    meter: &Meter<'_>,
+) -> Vec<LeaseId> {
+    // Few, so that they are still empty when they are revoked.
+    const PAGE_LEASES: usize = 256;
+    let mut found = Vec::new();
+    each_after(engine, after, |id, its_seconds| {
+        if its_seconds == seconds && key_count(engine, id) == 0 {
+            found.push(id);
+        }
+        found.len() < PAGE_LEASES && meter.allows(2)
+    });
+    found
 }
 
 /// The keys of a lease, in order.

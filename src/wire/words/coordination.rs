@@ -49,12 +49,18 @@ pub(super) const WATCH: VerbSpec = VerbSpec {
 
 pub(super) const LEASE: VerbSpec = VerbSpec {
     name: "lease",
-    forms: &["grant DURATION", "renew ID", "revoke ID", "show ID", "list"],
+    forms: &["grant DURATION", "renew ID", "revoke ID", "show ID", "list", "prune DURATION"],
     summary: "grant, renew or revoke a lease; its keys are deleted when it ends",
-    flags: &[switch("--keep", "with renew: keep renewing until interrupted"), REQUEST_ID],
+    flags: &[
+        switch("--keep", "with renew: keep renewing until interrupted"),
+        switch("--yes", "with prune: revoke the leases, and do not only count them"),
+        REQUEST_ID,
+    ],
     operands: (1, 2),
     details: "grant prints the ID. A lease lasts whole seconds, at least two. To renew or\n\
-              revoke it takes the right to write its keys. Exit status 3 for an unknown one.",
+              revoke it takes the right to write its keys. Exit status 3 for an unknown one.\n\
+              prune revokes all leases of that DURATION which have no key, and takes the\n\
+              right admin. An empty lease may be the idle session of a client.",
 };
 
 pub(super) const LOCK: VerbSpec = VerbSpec {
@@ -150,7 +156,14 @@ pub(super) fn parse_lease_verb(sorted: &Sorted) -> Result<Meaning, Failure> {
             "write paxos lease renew ID --keep",
         ));
     }
+    if sorted.has("--yes") && word != b"prune" {
+        return Err(Failure::usage("--yes is for lease prune", "leave it out"));
+    }
     let request = match (word, sorted.operands.get(1)) {
+        (b"prune", Some(ttl)) => {
+            let (ttl_seconds, is_confirmed) = (parse_ttl(ttl, "a lease")?, sorted.has("--yes"));
+            return Ok(Recipe::Prune { ttl_seconds, is_confirmed }.into());
+        }
         (b"grant", Some(ttl)) => {
             Request::GrantLease { id: None, ttl_seconds: parse_ttl(ttl, "a lease")? }
         }

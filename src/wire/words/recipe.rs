@@ -34,6 +34,11 @@ pub(crate) enum Recipe {
     Watch(WatchPlan),
     /// Renews a lease until it is ended.
     Keep(LeaseId),
+    /// Counts the leases of so many seconds that have no key, and revokes them if confirmed.
+    Prune {
+        ttl_seconds: u64,
+        is_confirmed: bool,
+    },
     /// Takes a lock under a lease of its own, and holds it.
     Hold(HoldPlan),
     /// Takes a lock under the client's lease, and leaves it to that.
@@ -79,7 +84,7 @@ impl Recipe {
     pub(crate) fn verb(&self) -> &'static str {
         match self {
             Recipe::Watch(_) => "watch",
-            Recipe::Keep(_) => "lease",
+            Recipe::Keep(_) | Recipe::Prune { .. } => "lease",
             Recipe::Hold(HoldPlan { lock, .. }) | Recipe::Take(lock, _) if lock.value.is_none() => {
                 "lock"
             }

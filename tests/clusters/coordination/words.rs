@@ -64,6 +64,13 @@ fn leases(cluster: &Cluster, node: &str) {
     for words in ["get l/1", "lease renew ID", "lease revoke ID", "put l/2 v --lease ID"] {
         refused(ask(&format!("{} --json", words.replace("ID", &id))), 3, "not_found");
     }
+    let idle = ask("lease grant 2h").expect(0).out().trim().to_owned();
+    ask("put kept v --ttl 2h").expect(0);
+    assert!(ask("lease prune 2h").expect(0).out().starts_with("would revoke 1 lease of 7200s"));
+    ask(&format!("lease show {idle}")).expect(0);
+    assert_eq!(ask("lease prune 2h --yes --json").expect(0).json()["count"], 1);
+    ask(&format!("lease show {idle}")).expect(3);
+    ask("delete kept").expect(0);
     ask("put l/3 v --ttl 2s").expect(0);
     until_count(cluster, "l/", 0);
 }
@@ -90,6 +97,32 @@ fn nodes_with_and_without_a_store_serve_every_verb() {
     numbered("put s another", "1-1").expect(64);
     let shown = &cluster.status("node1").unwrap()["coordination"];
     assert!(shown["history_bytes"].as_u64() > Some(0) && shown["leases_expired"] == 2, "{shown}");
+}
+
+#[test]
+fn a_lease_is_open_to_its_holder_and_not_to_a_user_of_another_prefix() {
+    let _machine = beside_others();
+    let cluster = with_edge();
+    for user in ["app", "db"] {
+        cluster.keys(&["issue", user, "--role", &format!("write:{user}/")]).expect(0);
+    }
+    for node in ["node2", "edge"] {
+        let ask = |user: &str, words: &str| {
+            let config = cluster.ssh_config().with_file_name(format!("people/{user}.ssh_config"));
+            run(cluster.ssh_with(&config).args([node, "paxos", words, "--json"]), b"")
+        };
+        let granted = ask("app", "lease grant 1h").expect(0).json();
+        let id = granted["lease"].as_str().unwrap();
+        for _empty_and_then_with_a_key in 0..2 {
+            for words in ["put db/k v --lease ID", "lease renew ID", "lease revoke ID"] {
+                refused(ask("db", &words.replace("ID", id)), 77, "denied");
+            }
+            ask("app", &format!("lease renew {id}")).expect(0);
+            ask("app", &format!("put app/k v --lease {id}")).expect(0);
+        }
+        refused(ask("app", "lease prune 1h --yes"), 77, "denied");
+        ask("app", &format!("lease revoke {id}")).expect(0);
+    }
 }
 
 #[test]

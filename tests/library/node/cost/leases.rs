@@ -73,6 +73,28 @@ fn a_lease_of_an_older_version_keeps_its_rules() {
     assert_eq!(leases(&mut node).len(), 2);
 }
 
+#[test]
+fn a_store_that_is_full_of_empty_leases_names_the_command_that_finds_them() {
+    let mut node = Node::at(4);
+    let (session, used) = (node.grant(&admin(), 60), node.grant(&admin(), 3_600));
+    node.put(&admin(), "used", Attach::Lease(used)).unwrap();
+    (0..2).for_each(|_| node.fill("beat", 300, b"", Attach::Ttl(3_600)));
+    node.limit(node.store().memory());
+    let refused = node.begin(&admin(), Request::txn(Txn::of(vec![Op::put("new", "")]))).take();
+    let Err(RequestError::NoSpace(text)) = refused else { panic!("{refused:?}") };
+    assert!(text.ends_with(": paxos lease prune 3600s --yes"), "{text}");
+    let mut found: Vec<LeaseId> = Vec::new();
+    loop {
+        let find = Request::FindEmptyLeases { ttl_seconds: 3_600, after: found.last().copied() };
+        match node.ask(&admin(), find) {
+            Ok(Response::Leases { leases, .. }) if leases.is_empty() => break,
+            Ok(Response::Leases { leases, .. }) => found.extend(leases.iter().map(|it| it.id)),
+            other => panic!("{other:?}"),
+        }
+    }
+    assert!(found.len() == 300 && !found.contains(&session) && !found.contains(&used));
+}
+
 fn leases(node: &mut Node) -> Vec<LeaseId> {
     match node.ask(&admin(), Request::ListLeases) {
         Ok(Response::Leases { leases, .. }) => leases.iter().map(|lease| lease.id).collect(),

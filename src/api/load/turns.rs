@@ -1,5 +1,6 @@
 //! Turns at work that only a few clients of a node may do at once.
 
+use crate::node::runtime::gentle::spawn_gently;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -62,7 +63,7 @@ impl Turns {
                 () = done.closed() => return,
                 turn = turn => turn,
             };
-            tokio::task::spawn_blocking(move || {
+            spawn_gently("large-request", move || {
                 // A result that is not wanted any more is freed here too.
                 drop(done.send(catch_unwind(AssertUnwindSafe(work))));
                 drop(turn);
@@ -71,7 +72,7 @@ impl Turns {
         async move {
             match result.await {
                 Ok(result) => result.unwrap_or_else(|panic| resume_unwind(panic)),
-                // The runtime is stopping, and drops this task next.
+                // The runtime is stopping, or no thread could be started: the client gives up.
                 Err(_) => std::future::pending().await,
             }
         }

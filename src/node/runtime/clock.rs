@@ -1,12 +1,9 @@
 //! The only clocks and the only source of randomness of a running node.
 
+use super::gentle::spawn_gently;
 use crate::node::state::world::World;
 use rustix::time::{ClockId, clock_gettime};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-
-/// A thread with this much more `nice` gets a third of the time that others get.
-#[cfg(target_os = "linux")]
-const GENTLE_NICE: i32 = 5;
 
 /// The machine's clocks and its random numbers.
 #[derive(Debug, Clone, Copy)]
@@ -64,15 +61,7 @@ impl World for SystemWorld {
         }
     }
 
-    /// On a thread of its own, for a thread cannot take its priority back.
     fn offload_gently(&self, work: Box<dyn FnOnce() + Send>) {
-        let gently = move || {
-            // On Linux this concerns the calling thread alone.
-            #[cfg(target_os = "linux")]
-            let _refused = rustix::process::nice(GENTLE_NICE);
-            work();
-        };
-        // Without a thread the work is dropped, and with it the reply that its client waits for.
-        let _thread = std::thread::Builder::new().name("large-read".into()).spawn(gently);
+        spawn_gently("large-read", work);
     }
 }

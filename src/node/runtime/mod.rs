@@ -5,6 +5,7 @@
 
 pub mod clock;
 mod gauges;
+pub(crate) mod gentle;
 pub mod gossip;
 pub mod handle;
 pub mod inbox;

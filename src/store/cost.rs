@@ -59,6 +59,9 @@ struct TxnCost {
 impl TxnCost {
     fn add(&mut self, txn: &Txn, rows: &impl ReadEngine) {
         for compare in &txn.compares {
+            if self.compared_rows > COMPARED_ROWS_MAX {
+                return;
+            }
             let is_one = matches!(compare.keys, KeyRange::Key(_));
             let keys = if is_one { 1 } else { count_keys(rows, &compare.keys) };
             self.compared_rows += keys;

@@ -3,15 +3,11 @@
 //! renewals and an import, in its log and in a snapshot with history.
 //!
 //! `backup.snapshot` was written by `paxos-ctl backup`, and the rest of `cluster_version_4/` by the
-//! functions below. Until this version is released it may be deleted and written again:
-//!
-//! ```sh
-//! WRITE_SAMPLES=1 cargo test --release --test library cluster_version_4
-//! ```
+//! functions below. The version is released, so the sample is never written again.
 
 use crate::cluster_version_3::{CLUSTER, Stepped, ballot, files, members};
 use crate::disk_fixture::owner;
-use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, put, with_pattern, without_pattern};
+use crate::stored_node::{LOG, SNAPSHOTS, StoredNode, put, with_pattern};
 use bytes::Bytes;
 use paxos_ssh::client::{Attach, Compare, Event, KeyRange, LeaseId, Op, Txn};
 use paxos_ssh::disk::files::Kernel;
@@ -76,7 +72,7 @@ fn entry(slot: u64) -> Arc<Entry<Bytes>> {
     Arc::new(Entry { stamp: ClusterTime(stamp), payload: Payload::Command(bytes) })
 }
 
-fn write_log(directory: &Path, chosen: u64) {
+pub(crate) fn write_log(directory: &Path, chosen: u64) {
     fs::create_dir_all(directory.join(LOG)).unwrap();
     let genesis = Genesis { cluster: CLUSTER, configuration: configuration(), window: 8 };
     let mut records = vec![Record::Genesis { genesis, generation: Some(VoterGeneration(11)) }];
@@ -94,13 +90,13 @@ fn write_directory(directory: &Path) {
     write_snapshot(directory, &node);
 }
 
-fn write_snapshot(directory: &Path, node: &StoredNode) {
+pub(crate) fn write_snapshot(directory: &Path, node: &StoredNode) {
     let view = node.driver.store().unwrap().view();
     let point =
         SnapshotPoint { slot: view.applied(), configurations: vec![(Slot(1), configuration())] };
+    let cluster_version = node.driver.store().unwrap().cluster_version();
     let (time, bundles) = (view.time(), Vec::new());
-    let head =
-        SnapshotHead { cluster: CLUSTER, point, time, cluster_version: 4, bundles, counted: 0 };
+    let head = SnapshotHead { cluster: CLUSTER, point, time, cluster_version, bundles, counted: 0 };
     let store = directory.join(SNAPSHOTS);
     fs::create_dir_all(&store).unwrap();
     let opened = thread::open_stepped(&store, CLUSTER, true, Arc::new(Kernel));
@@ -112,7 +108,7 @@ fn write_snapshot(directory: &Path, node: &StoredNode) {
 }
 
 /// Copies a data directory; `segment` changes each file of the log.
-fn copy(from: &Path, to: &Path, segment: fn(Vec<u8>) -> Vec<u8>) {
+pub(crate) fn copy(from: &Path, to: &Path, segment: fn(Vec<u8>) -> Vec<u8>) {
     for (folder, change) in [(LOG, segment), (SNAPSHOTS, |file| file)] {
         fs::create_dir_all(to.join(folder)).unwrap();
         for file in files(&from.join(folder)) {
@@ -130,9 +126,6 @@ fn sample() -> PathBuf {
 fn a_node_skips_void_entries_and_continues_at_the_raised_revision() {
     let [stored, fresh] = [(), ()].map(|()| tempfile::tempdir().unwrap());
     write_directory(fresh.path());
-    if std::env::var_os("WRITE_SAMPLES").is_some() && !sample().exists() {
-        copy(fresh.path(), &sample(), without_pattern);
-    }
     copy(&sample(), stored.path(), |sample| with_pattern(&sample));
     let snapshot = |directory: &Path| fs::read(&files(&directory.join(SNAPSHOTS))[0]).unwrap();
     assert!(snapshot(stored.path()) == snapshot(fresh.path()), "the snapshot's layout changed");
@@ -179,11 +172,10 @@ fn write_coordination(directory: &Path) {
 #[test]
 fn transactions_leases_and_history_are_read_from_the_log_and_from_a_snapshot() {
     let sample = sample().join("coordination");
-    if std::env::var_os("WRITE_SAMPLES").is_some() && !sample.exists() {
-        let fresh = tempfile::tempdir().unwrap();
-        write_coordination(fresh.path());
-        copy(fresh.path(), &sample, without_pattern);
-    }
+    let fresh = tempfile::tempdir().unwrap();
+    write_coordination(fresh.path());
+    let snapshot = |directory: &Path| fs::read(&files(&directory.join(SNAPSHOTS))[0]).unwrap();
+    assert!(snapshot(&sample) == snapshot(fresh.path()), "the same requests give other rows");
     for has_snapshot in [true, false] {
         let directory = tempfile::tempdir().unwrap();
         copy(&sample, directory.path(), |sample| with_pattern(&sample));

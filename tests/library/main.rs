@@ -6,6 +6,7 @@ mod backend;
 mod client;
 mod cluster_version_3;
 mod cluster_version_4;
+mod cluster_version_5;
 mod consensus;
 mod controller;
 mod disk_fixture;

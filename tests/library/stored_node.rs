@@ -12,6 +12,8 @@ use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::{LogEvent, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts};
 use paxos_ssh::node::event::{Event, Write};
+use paxos_ssh::node::state::caller::Caller;
+use paxos_ssh::node::state::event::Answered;
 use paxos_ssh::node::state::event::{Asked, Reply, RequestError};
 use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{TICK, World};
@@ -136,6 +138,12 @@ impl StoredNode {
         StoredNode { driver, writer, clock }
     }
 
+    /// Draws other numbers from now on, so that its session is not that of an earlier life.
+    pub(crate) fn with_new_session(self) -> StoredNode {
+        self.clock.0.lock().unwrap().1 += 1 << 48;
+        self
+    }
+
     /// Time passes, and the disk does what it was asked to.
     fn tick(&mut self) {
         self.clock.0.lock().unwrap().0 += TICK;
@@ -172,15 +180,24 @@ impl StoredNode {
 
     /// The same principal makes a request that succeeds.
     pub(crate) fn ask(&mut self, request: Request) -> Response {
+        self.ask_as(&Caller::new("operator", None), request, None).expect("the store accepts it")
+    }
+
+    pub(crate) fn ask_as(
+        &mut self,
+        caller: &Caller,
+        request: Request,
+        id: Option<&str>,
+    ) -> Answered {
         let ((answer, reply), deadline) = (mailbox(), self.driver.now() + TICK * TICKS_MAX);
         self.driver.take_in(paxos_ssh::node::state::event::Event::Ask(Asked {
-            caller: paxos_ssh::node::state::caller::Caller::new("operator", None),
+            caller: caller.clone(),
             request,
-            request_id: None,
+            request_id: id.map(str::to_owned),
             deadline,
             reply,
         }));
-        self.wait_for(&answer).expect("the store accepts it")
+        self.wait_for(&answer)
     }
 
     fn wait_for<T>(&mut self, answer: &Mailbox<T>) -> T {

@@ -1,0 +1,77 @@
+//! What nodes store from cluster version 5 on: the holders of leases, commands with the scope of
+//! their client, outcomes with kinds of their own, and the limit of the history.
+//!
+//! Until this version is released, `cluster_version_5/` may be deleted and written again:
+//!
+//! ```sh
+//! WRITE_SAMPLES=1 cargo test --release --test library cluster_version_5
+//! ```
+
+use crate::cluster_version_4::{copy, write_log, write_snapshot};
+use crate::disk_fixture::owner;
+use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
+use paxos_ssh::client::{Attach, KeyRange, LeaseId, Op, Txn};
+use paxos_ssh::node::state::caller::Caller;
+use paxos_ssh::store::command::Operation;
+use paxos_ssh::store::outcome::Refusal;
+use paxos_ssh::store::request::{Request, Response};
+use std::path::Path;
+
+const LEASE: LeaseId = LeaseId(7);
+
+fn user(name: &str) -> Caller {
+    Caller::new(name, Some(&[KeyRange::prefix(format!("{name}/"))]))
+}
+
+fn put(key: &str, lease: Attach) -> Request {
+    Request::txn(Txn::of(vec![Op::put_with(key, "v", lease)]))
+}
+
+fn grant() -> Request {
+    Request::GrantLease { id: Some(LEASE), ttl_seconds: 900 }
+}
+
+fn write_sample(directory: &Path) {
+    write_log(directory, 5);
+    let mut node = StoredNode::start(directory, &owner().cluster_name);
+    node.write(None, Operation::RaiseVersion { to: 5 });
+    node.ask_as(&user("app"), grant(), Some("grant")).unwrap();
+    node.ask_as(&user("db"), put("db/k", Attach::Lease(LEASE)), Some("refused")).unwrap_err();
+    // Long enough for the node to name the limit of the history.
+    for _ in 0..30 {
+        node.ask_as(&user("app"), put("app/beat", Attach::Ttl(600)), None).unwrap();
+    }
+    write_snapshot(directory, &node);
+    node.ask_as(&user("app"), put("app/last", Attach::None), None).unwrap();
+}
+
+#[test]
+fn holders_and_outcomes_are_read_from_the_log_and_from_a_snapshot() {
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library/cluster_version_5");
+    if std::env::var_os("WRITE_SAMPLES").is_some() && !sample.exists() {
+        let fresh = tempfile::tempdir().unwrap();
+        write_sample(fresh.path());
+        copy(fresh.path(), &sample, without_pattern);
+    }
+    let digests = [true, false].map(|has_snapshot| {
+        let directory = tempfile::tempdir().unwrap();
+        copy(&sample, directory.path(), |sample| with_pattern(&sample));
+        if !has_snapshot {
+            std::fs::remove_dir_all(directory.path().join(SNAPSHOTS)).unwrap();
+        }
+        let mut node =
+            StoredNode::start(directory.path(), &owner().cluster_name).with_new_session();
+        let digest = node.driver.store().unwrap().digest();
+        let foreign = Err(Refusal::ForeignLease(LEASE).into());
+        assert_eq!(node.ask_as(&user("db"), Request::RevokeLease(LEASE), None), foreign);
+        let again = node.ask_as(&user("app"), grant(), Some("grant"));
+        assert!(matches!(again, Ok(Response::Lease(lease)) if lease.id == LEASE));
+        node.ask_as(&user("app"), Request::RevokeLease(LEASE), None).unwrap();
+        let again = node.ask_as(&user("db"), put("db/k", Attach::Lease(LEASE)), Some("refused"));
+        assert_eq!(again, foreign, "a repetition gets its first outcome");
+        node.ask(Request::DeleteRange(KeyRange::prefix("app/")));
+        assert!(matches!(node.ask(Request::ListLeases), Response::Leases { count: 0, .. }));
+        digest
+    });
+    assert_eq!(digests[0], digests[1]);
+}

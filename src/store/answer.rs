@@ -100,16 +100,19 @@ impl<S: ReadEngine> View<S> {
         (!meter.has_stopped()).then_some(answer)
     }
 
-    /// Below cluster version 5, refuses what a store would refuse from then on. A repetition gets
-    /// its first outcome instead.
+    /// Below cluster version 5, refuses what a store would refuse from then on. A repetition is
+    /// not held to the budgets. It needs its rights all the same: its id may expire before it is
+    /// applied, and it would then be executed.
     fn check(&self, question: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
-        let is_repetition = request_id.is_some_and(|id| sessions::was_used(self.rows(), id));
-        if self.cluster_version() >= BUDGET_VERSION || is_repetition {
+        if self.cluster_version() >= BUDGET_VERSION {
             return Ok(());
         }
         holders::check_leases(self.rows(), &question.request, &question.requester)?;
-        let Request::Txn { txn, .. } = &question.request else { return Ok(()) };
-        check_budgets(txn, self.rows())
+        let is_repetition = request_id.is_some_and(|id| sessions::was_used(self.rows(), id));
+        match &question.request {
+            Request::Txn { txn, .. } if !is_repetition => check_budgets(txn, self.rows()),
+            _ => Ok(()),
+        }
     }
 
     fn respond(&self, question: &Question, meter: &Meter<'_>) -> Result<Response, Refusal> {

@@ -119,3 +119,16 @@ fn the_lease_of_a_put_ends_after_the_command_that_leaves_it_empty() {
     node.ask(&app, Request::DeleteRange(KeyRange::prefix("app/"))).unwrap();
     assert_eq!(leases(&mut node), [granted]);
 }
+
+#[test]
+fn a_request_id_that_was_used_does_not_spare_the_check_of_the_right_to_a_lease() {
+    let (mut node, app, stranger) = (Node::at(4), user("app"), user("db"));
+    let lease = node.grant(&app, 60);
+    node.put(&app, "app/k", Attach::Lease(lease)).unwrap();
+    let mut ask = |request| {
+        let pending = node.hand_in(&stranger, request, Some("id"), PATIENCE);
+        node.wait_for(&pending)
+    };
+    ask(Request::txn(Txn::of(vec![Op::put("db/k", "")]))).unwrap();
+    assert_eq!(ask(Request::RevokeLease(lease)), Err(Refusal::ForeignLease(lease)));
+}

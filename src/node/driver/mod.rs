@@ -328,7 +328,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 self.ask_store(job);
             }
         } else if let Some(answer) = downstreams.on_call(from, call, node, &mut handout.requests) {
-            network.send(&[from], PeerMessage::Answer(answer));
+            downstreams.send(from, answer, network);
         }
     }
 

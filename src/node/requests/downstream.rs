@@ -5,6 +5,7 @@
 //! node that is gone costs nothing. Everything is bounded: one downstream node a member, and for
 //! each so many views kept for lists that are read page by page.
 
+use super::answer_budget::AnswerBudget;
 use super::job::Job;
 use super::waiting::Requests;
 use crate::disk::engine::MemoryEngine;
@@ -119,6 +120,7 @@ pub(crate) struct Downstreams {
     ready: Arc<Mutex<Vec<Awaited>>>,
     /// The same for questions: who asked under which token, and the answer.
     answers: Arc<Mutex<Vec<(NodeId, u64, StoreAnswer)>>>,
+    budget: AnswerBudget,
 }
 
 impl Downstreams {
@@ -294,6 +296,17 @@ impl Downstreams {
         StoreAnswer::Outcomes { nonce, session, outcomes }
     }
 
+    pub(crate) fn send(
+        &mut self,
+        to: NodeId,
+        answer: StoreAnswer,
+        network: &mut Network<impl Peers>,
+    ) {
+        if self.budget.admits(&answer) {
+            network.send(&[to], PeerMessage::Answer(answer));
+        }
+    }
+
     /// At the end of a batch: sends what was applied, and what may be read now.
     pub(crate) fn serve(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let ready = std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner));
@@ -307,14 +320,15 @@ impl Downstreams {
                     Ok(()) => self.answer_lookup(from, place, &query, &view, node.now()),
                     Err(error) => place.failed(&error),
                 };
-                network.send(&[from], PeerMessage::Answer(answer));
+                self.send(from, answer, network);
             }
         }
         let answers = std::mem::take(&mut *self.answers.lock().unwrap_or_else(|e| e.into_inner()));
         for (to, token, answer) in answers {
             self.askers.remove(&(to, token));
-            network.send(&[to], PeerMessage::Answer(answer));
+            self.send(to, answer, network);
         }
+        self.budget = AnswerBudget::default();
         for (id, downstream) in self.nodes.iter_mut().filter(|(_, node)| node.is_due) {
             downstream.is_due = false;
             let (nonce, session) = (downstream.nonce, downstream.session);

@@ -8,6 +8,7 @@
 //! Users share a node's places by `pools`, and its time by `turns`.
 
 pub(crate) mod admission;
+mod answer_budget;
 pub(crate) mod compaction;
 pub(crate) mod downstream;
 mod id_budget;

@@ -1,0 +1,59 @@
+//! How many bytes of answers a store encodes in one turn for the nodes without a store.
+//!
+//! A short read may have a large answer, and the node's thread encodes it. Beyond the budget a
+//! large answer is dropped, as a full link would drop it, and its node asks again.
+
+use crate::store::answer::Answer;
+use crate::wire::peer::store_call::StoreAnswer;
+use bytes::Bytes;
+
+/// Several milliseconds of copying.
+const TURN_BYTES_MAX: usize = 32 << 20;
+
+/// Answers up to this size always go, those to renewals among them.
+const SMALL_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct AnswerBudget {
+    spent: usize,
+}
+
+impl AnswerBudget {
+    /// Whether the answer may be sent in this turn; if so, it is counted.
+    pub(crate) fn admits(&mut self, answer: &StoreAnswer) -> bool {
+        let bytes = match answer {
+            StoreAnswer::Found { found, .. } => {
+                let records = found.records.iter();
+                records.map(|it| it.key.len() + it.value.as_ref().map_or(0, Bytes::len)).sum()
+            }
+            StoreAnswer::Answered { answer: Answer::Response(response), .. } => response.bytes(),
+            _ => 0,
+        };
+        let is_admitted = bytes <= SMALL_BYTES_MAX || self.spent < TURN_BYTES_MAX;
+        if is_admitted {
+            self.spent += bytes;
+        }
+        is_admitted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::request::Record;
+    use crate::wire::peer::store_call::Found;
+
+    fn found(bytes: usize) -> StoreAnswer {
+        let (key, value) = (Bytes::new(), Some(vec![0; bytes].into()));
+        let record = Record { key, value, revision: 1, create_revision: 1, version: 1 };
+        let found = Found { records: vec![record], ..Found::default() };
+        StoreAnswer::Found { token: 0, page: 0, found }
+    }
+
+    #[test]
+    fn a_turn_sends_only_so_many_large_answers_and_every_small_one() {
+        let (mut budget, large) = (AnswerBudget::default(), found(1 << 20));
+        assert_eq!((0..1024).filter(|_| budget.admits(&large)).count(), 32);
+        assert!(budget.admits(&found(100)));
+    }
+}

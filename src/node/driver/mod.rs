@@ -29,6 +29,7 @@ use crate::node::requests::downstream::Downstreams;
 use crate::node::requests::leadership_transfer::Transfers;
 use crate::node::requests::questions::Questions;
 use crate::node::requests::removal::{self, Removal, RemovedIds};
+use crate::node::requests::rest::Rest;
 use crate::node::requests::submit::Handout;
 use crate::node::requests::upkeep::UpkeepTimer;
 use crate::node::requests::upstream::Upstream;
@@ -73,6 +74,7 @@ pub struct Driver<L, P, W> {
     log: AcceptorLog<L>,
     network: Network<P>,
     handout: Handout,
+    rest: Rest,
     transfers: Transfers,
     upstream: Upstream,
     downstreams: Downstreams,
@@ -120,6 +122,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             log: AcceptorLog::new(log, end, memory),
             network,
             handout,
+            rest: Rest::default(),
             transfers: Transfers::default(),
             upstream,
             downstreams: Downstreams::new(cluster),
@@ -364,6 +367,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn hand_out_and_serve(&mut self) {
         self.follow_history();
+        self.follow_rest();
         self.handout.hand_out_held(&mut self.node);
         self.handout.hand_out_new_reads(&mut self.node);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;

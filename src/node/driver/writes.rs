@@ -23,7 +23,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// The same for a write that has passed its check, or needs none.
+    pub(super) fn follow_rest(&mut self) {
+        let (is_paused, now) = (self.node.applied.is_paused(), self.now());
+        let rests = self.rest.follow(is_paused, now, || self.node.random());
+        self.handout.requests.rest(rests);
+    }
+
+    /// Admits a write that has passed its check, or needs none.
     pub(super) fn admit(&mut self, write: Write, now: Duration) {
         let version = self.node.applied.writable_version();
         if write.needs_version() > version {

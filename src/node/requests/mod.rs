@@ -2,10 +2,10 @@
 //!
 //! `admission` and `id_budget` refuse writes for lack of space, and `removal` all requests on a
 //! removed node. `waiting` has the reads and writes without an answer, in a `table`. `submit`
-//! proposes writes under the node's `session`, as far as `write_window` allows. A node without a
-//! store asks one with a store: `upstream` and `downstream` are the two ends. `questions` has what
-//! is answered from a store: `reads`, `watches` and `renewals`; `compaction` bounds their history.
-//! Users share a node's places by `pools`, and its time by `turns`.
+//! proposes writes under the node's `session`, as far as `write_window` and `rest` allow. A node
+//! without a store asks one with a store: `upstream` and `downstream` are the two ends. `questions`
+//! has what is answered from a store: `reads`, `watches` and `renewals`; `compaction` bounds their
+//! history. Users share a node's places by `pools`, and its time by `turns`.
 
 pub(crate) mod admission;
 mod answer_budget;
@@ -19,6 +19,7 @@ pub(crate) mod questions;
 pub(crate) mod reads;
 pub(crate) mod removal;
 mod renewals;
+pub(crate) mod rest;
 mod session;
 pub(crate) mod submit;
 pub(crate) mod table;

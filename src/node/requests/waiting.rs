@@ -191,6 +191,11 @@ impl Requests {
         self.window.waits_for_history = waits;
     }
 
+    /// Whether large writes are to wait for the end of a rest.
+    pub(crate) fn rest(&mut self, rests: bool) {
+        self.window.rests = rests;
+    }
+
     /// Whether held writes need a read to begin, whose answer shows that a store has applied the
     /// writes that ran out of time.
     pub(crate) fn begin_clearing(&mut self) -> bool {

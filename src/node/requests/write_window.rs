@@ -12,6 +12,7 @@ use crate::node::state::backlog::TURN_WORK_MAX;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
+use crate::store::cost::LARGE_WORK;
 use crate::store::operation::Operation;
 use crate::store::request::Request;
 use std::time::Duration;
@@ -78,6 +79,8 @@ pub(crate) struct WriteWindow {
     clearing: Option<u64>,
     /// The history must be compacted before more work is done.
     pub(super) waits_for_history: bool,
+    /// Large writes wait: see [`rest`](super::rest).
+    pub(super) rests: bool,
     /// From leaving this node to the outcome, of the last write.
     latency: Duration,
 }
@@ -91,6 +94,7 @@ impl Default for WriteWindow {
             abandoned: 0,
             clearing: None,
             waits_for_history: false,
+            rests: false,
             latency: Duration::ZERO,
         }
     }
@@ -105,7 +109,8 @@ impl WriteWindow {
     /// Whether this one may, whatever its work. Plain writes pass those that wait for this.
     pub(super) fn has_room_for(&self, demand: Demand) -> bool {
         let takes_work = self.work + self.abandoned < WINDOW_WORK && !self.waits_for_history;
-        self.has_room() && (demand.work == 0 || takes_work)
+        let must_rest = self.rests && demand.work > LARGE_WORK;
+        self.has_room() && (demand.work == 0 || takes_work) && !must_rest
     }
 
     pub(super) fn enter(&mut self, demand: Demand) {

@@ -260,6 +260,11 @@ impl Applied {
         !self.backlog.is_empty() && self.large.as_ref().is_none_or(LargeSlot::is_done)
     }
 
+    /// Whether another thread has a large slot.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.large.is_some()
+    }
+
     /// The next slot of the backlog, if it can be applied at once. A large one is handed to
     /// `offload`, and comes out of a later call.
     pub(crate) fn prepare(&mut self, offload: impl FnOnce(SlotTask)) -> Option<Prepared> {

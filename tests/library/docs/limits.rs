@@ -6,6 +6,7 @@ use paxos_ssh::controller::inventory::yaml;
 use paxos_ssh::paxos::ballot::PROPOSERS_PER_COUNTER;
 use paxos_ssh::paxos::members::change::MEMBERS_MAX;
 use paxos_ssh::store::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use paxos_ssh::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::wire::words::logs::LOG_LINES_MAX;
 use paxos_ssh::wire::words::request::{
@@ -33,6 +34,11 @@ fn the_page_has_the_limits_of_the_code() {
     for (what, limits) in [
         ("key", vec![KEY_BYTES_MAX]),
         ("value", vec![VALUE_BYTES_MAX]),
+        (
+            "compares of a transaction",
+            vec![COMPARED_ROWS_MAX as usize, COMPARED_BYTES_MAX as usize],
+        ),
+        ("values that a transaction keeps", vec![KEPT_BYTES_MAX as usize]),
         ("`--request-id`, and `@ID` in a batch", vec![ID_BYTES_MAX]),
         ("line of a batch", vec![LINE_BYTES_MAX]),
         ("`batch --window`", vec![BATCH_WINDOW_MAX]),

@@ -109,10 +109,8 @@ impl<S: ReadEngine> View<S> {
         }
         holders::check_leases(self.rows(), &question.request, &question.requester)?;
         let is_repetition = request_id.is_some_and(|id| sessions::was_used(self.rows(), id));
-        match &question.request {
-            Request::Txn { txn, .. } if !is_repetition => check_budgets(txn, self.rows()),
-            _ => Ok(()),
-        }
+        let Request::Txn { txn, .. } = &question.request else { return Ok(()) };
+        if is_repetition { Ok(()) } else { check_budgets(txn, self.rows()) }
     }
 
     fn respond(&self, question: &Question, meter: &Meter<'_>) -> Result<Response, Refusal> {

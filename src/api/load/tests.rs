@@ -33,12 +33,13 @@ use std::time::{Duration, Instant};
 
 const VALUE_BYTES: usize = 512 << 10;
 
+type Asked = (Request, Reply<Answered>);
 type Read = Box<dyn FnOnce(Stored) + Send>;
 
 #[derive(Clone, Default)]
 struct Node {
     /// All requests but those of one key, in the order in which they came.
-    requests: Arc<Mutex<Vec<(Request, Reply<Answered>)>>>,
+    requests: Arc<Mutex<Vec<Asked>>>,
     reads: Arc<Mutex<Vec<Read>>>,
 }
 

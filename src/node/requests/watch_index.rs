@@ -150,8 +150,7 @@ impl Index {
         while !node.span.keys.contains(key) {
             // If a span on the left ends after the key and lacks it, it starts after the key, and
             // so do all on the right.
-            let reaching = |child: &&Box<Node>| child.furthest.ends_after(key);
-            node = node.children.iter().flatten().find(reaching)?;
+            node = node.children.iter().flatten().find(|child| child.furthest.ends_after(key))?;
         }
         let span = Arc::clone(&node.span);
         self.remove(&span);

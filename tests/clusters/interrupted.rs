@@ -84,12 +84,12 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
         child.0.kill().expect("it is our child");
         child.0.wait().expect("it is our child");
         let state = || fs::read_to_string(keys.join("state.yaml")).unwrap();
-        assert!(state().contains("raise_to: 4"), "turn {turn}: {}", state());
+        assert!(state().contains("raise_to: 5"), "turn {turn}: {}", state());
         ctl_now(&cluster, &keys, &[next, "--yes"]).expect(0);
         log_in_with(&cluster, &keys);
         for node in NODES {
             let status = cluster.status(node).expect("it answers");
-            assert_eq!(status["cluster_version"], 4, "{next}");
+            assert_eq!(status["cluster_version"], 5, "{next}");
         }
         assert!(!state().contains("raise_to"), "older programs refuse what they do not know");
         is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
@@ -459,7 +459,7 @@ fn rollback_is_possible_until_the_version_is_raised() {
     ctl_now(&cluster, &keys, &raise).expect(0);
     for node in NODES {
         poll_until("the version is raised", || {
-            cluster.status(node).filter(|status| status["cluster_version"] == 5)
+            cluster.status(node).filter(|status| status["cluster_version"] == 6)
         });
     }
     let closed = ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(78);
@@ -470,7 +470,7 @@ fn rollback_is_possible_until_the_version_is_raised() {
     let mut old = Command::new(env!("CARGO_BIN_EXE_paxos"));
     old.arg("node").arg("--config").arg(cluster.directory("node3").join("config.yaml"));
     let refused = run(&mut old, b"").expect(78);
-    assert!(refused.said().contains("the cluster is at version 5"), "{}", refused.said());
+    assert!(refused.said().contains("the cluster is at version 6"), "{}", refused.said());
     ctl_now(&cluster, &keys, &["deploy", "--yes"]).expect(0);
     is_settled(&cluster, &keys, "0.9.9");
 }

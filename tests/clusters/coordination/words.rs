@@ -108,7 +108,7 @@ fn a_lease_is_open_to_its_holder_and_not_to_a_user_of_another_prefix() {
     }
     for node in ["node2", "edge"] {
         let ask = |user: &str, words: &str| {
-            let config = cluster.ssh_config().with_file_name(format!("people/{user}.ssh_config"));
+            let config = cluster.path(&format!("keys/people/{user}.ssh_config"));
             run(cluster.ssh_with(&config).args([node, "paxos", words, "--json"]), b"")
         };
         let granted = ask("app", "lease grant 1h").expect(0).json();

@@ -256,8 +256,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let now = self.now();
         let Some(event) = self.unless_refused(event, now) else { return };
         let is_request = matches!(event, Event::Write(_) | Event::Read(_));
+        // Reading the recorder must not change what the node does.
+        let only_looks = matches!(event, Event::Recall(_));
         self.on_event(event, now);
-        if !(is_request && self.node.effects.is_empty()) {
+        if !(only_looks || is_request && self.node.effects.is_empty()) {
             self.execute();
         }
     }

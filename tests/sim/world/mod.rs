@@ -912,10 +912,6 @@ impl World {
             return;
         };
         assert_eq!(*life, node.life, "a process begins with its recorder");
-        // Any event would make it apply the slots that wait.
-        if driver.has_work() {
-            return;
-        }
         loop {
             let recalled: Arc<Mutex<Recalled>> = Arc::default();
             let slot = Arc::clone(&recalled);

@@ -84,13 +84,21 @@ impl Flood {
     }
 
     /// Waits for what is under way.
-    pub fn stop(self) -> Told {
+    pub fn stop(mut self) -> Told {
         self.stop.store(true, Ordering::Relaxed);
-        for caller in self.callers {
+        for caller in self.callers.drain(..) {
             self.runtime.block_on(caller).expect("no caller panics");
         }
-        drop(self.connections);
+        self.connections.clear();
         self.told.lock().expect("no caller panics").clone()
+    }
+}
+
+/// A test that fails ends its callers too. Without a connection they never wait, so the runtime
+/// could not end them.
+impl Drop for Flood {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
     }
 }
 

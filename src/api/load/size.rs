@@ -8,7 +8,8 @@ use crate::wire::show::shown::Shown;
 /// Memory of one part of a request, or one key of an answer, beside its bytes.
 pub(in crate::api) const ITEM_BYTES: usize = 192;
 
-/// A longer request is parsed on another thread; this takes up to a millisecond.
+/// The largest request that is parsed inline. A larger one would delay heartbeats, so another
+/// thread parses it.
 pub(in crate::api) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// An answer that takes more waits for memory, and is encoded on another thread.

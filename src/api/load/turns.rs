@@ -6,7 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Turns at once. One large request takes up to 50 MB while it is parsed.
+/// Large requests or answers that a node processes concurrently. Parsing one can take many times
+/// its size in memory.
 const TURNS_MAX: usize = 2;
 
 type Line = tokio::sync::Mutex<()>;

@@ -38,7 +38,8 @@ const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Tokens of look-ups count up from here, far from those of plain reads.
 const FIRST_TOKEN: u64 = 1 << 62;
 
-/// After this a read that waits for a store to catch up is asked anew.
+/// Timeout of the read that confirms that a store has applied the timed-out writes. The read is
+/// then retried.
 const CLEARING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What follows a reply.

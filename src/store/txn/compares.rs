@@ -158,7 +158,7 @@ fn verdicts(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<b
     pass.verdicts
 }
 
-/// The compares of ranges, by their places in `compares`, while the keys go by.
+/// The state of the scan that evaluates range compares. Each `usize` is an index into `compares`.
 struct Pass<'a> {
     compares: &'a [&'a Compare],
     verdicts: Vec<bool>,

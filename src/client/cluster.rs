@@ -12,6 +12,7 @@ use super::backoff::Backoff;
 use super::endpoint::AskError;
 use super::first::{First, first};
 use super::rpc::{CallError, RpcClient};
+use super::slow_renewals::SlowRenewals;
 use super::ssh_config::Node;
 use crate::transport::client::{self, Connection, DialError};
 use crate::transport::settings::Settings;
@@ -162,10 +163,11 @@ impl Link {
     /// The channel for renewals beside that of this generation, if there is one within `limit`.
     async fn renewals(
         &self,
-        connection: &Arc<Connection>,
+        connection: Option<&Arc<Connection>>,
         generation: u64,
         limit: Duration,
     ) -> Option<RpcClient> {
+        let connection = connection?;
         let open = || {
             let connection = Arc::clone(connection);
             // In a task, so that it goes on for later renewals if this one is given up.
@@ -261,6 +263,24 @@ impl<N: Opens> Cluster<N> {
         call: &ClientRequest,
         timeout: Duration,
     ) -> Result<Response, Failure> {
+        if !matches!(call.request, Request::RenewLease(_)) {
+            return self.ask_in_turn(call, timeout, None).await;
+        }
+        let (slow, mut renewed) = SlowRenewals::new();
+        tokio::select! {
+            biased;
+            Some(response) = renewed.recv() => Ok(response),
+            answer = self.ask_in_turn(call, timeout, Some(slow)) => answer,
+        }
+    }
+
+    /// Asks one node after the other. `slow` is given for a renewal.
+    async fn ask_in_turn(
+        &self,
+        call: &ClientRequest,
+        timeout: Duration,
+        mut slow: Option<SlowRenewals>,
+    ) -> Result<Response, Failure> {
         let deadline = Instant::now() + timeout;
         let mut backoff = Backoff::default();
         let mut may_be_applied = false;
@@ -269,20 +289,18 @@ impl<N: Opens> Cluster<N> {
             let least = if last.is_none() { Duration::ZERO } else { SHARE_MIN.min(timeout / 4) };
             match self.channel(deadline, least).await {
                 // Others may leave the node meanwhile; what is under way there goes on.
-                Ok((mut client, connection, generation)) => {
+                Ok((client, connection, generation)) => {
                     let left = left_until(deadline);
-                    let mut limit = if call.is_repeatable() { self.share(left) } else { left };
-                    if let (Request::RenewLease(_), Some(connection)) = (&call.request, &connection)
-                    {
-                        let until = Instant::now() + limit;
-                        client = self
-                            .link
-                            .renewals(connection, generation, limit)
-                            .await
-                            .unwrap_or(client);
-                        limit = left_until(until);
-                    }
-                    match client.ask(call, limit).await {
+                    let limit = if call.is_repeatable() { self.share(left) } else { left };
+                    let answer = if let Some(slow) = &mut slow {
+                        let until = deadline - (left - limit);
+                        let own = self.link.renewals(connection.as_ref(), generation, limit).await;
+                        let (client, call) = (own.unwrap_or(client), call.clone());
+                        slow.attempt(client, connection, call, until, deadline).await
+                    } else {
+                        client.ask(call, limit).await
+                    };
+                    match answer {
                         Ok(reply) => return Ok(reply),
                         Err(error) => {
                             let judged = self.judge(call, error, generation, &mut may_be_applied);

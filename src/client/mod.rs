@@ -30,6 +30,7 @@ mod login;
 pub(crate) mod members;
 pub mod rpc;
 mod session;
+mod slow_renewals;
 pub mod ssh_config;
 mod watch;
 

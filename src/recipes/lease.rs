@@ -85,7 +85,9 @@ impl Tenure {
             // Taken before the probe, so that the lease never outlasts the client's own count.
             let sent = Moment::now();
             cluster.holder_answers().await;
-            match cluster.ask(Request::RenewLease(self.id), cluster.timeout().min(every)).await {
+            // A slow success counts too, as long as the holder has not stopped.
+            let patience = cluster.timeout().min(every.max(self.stops().left()));
+            match cluster.ask(Request::RenewLease(self.id), patience).await {
                 Ok(_) => _ = self.sent.send_replace(sent),
                 Err(failure) if is_passing(&failure) => pause().await,
                 Err(failure) => return failure,
@@ -119,4 +121,35 @@ impl Tenure {
 
 pub(crate) fn lost(why: &str) -> Failure {
     NewCode::Lost.failure(why, "another may hold it now; \"paxos status\" shows how the cluster is")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Mutex;
+
+    /// Notes until when a renewal may take, and refuses it.
+    struct Deadline(Mutex<Option<Moment>>);
+
+    impl Ask for Deadline {
+        async fn ask(&self, _: Request, timeout: Duration) -> Result<Response, Failure> {
+            *self.0.lock().unwrap() = Some(Moment::now().plus(timeout));
+            Err(Failure::new(Code::NotFound, "no such lease", "grant another"))
+        }
+
+        fn timeout(&self) -> Duration {
+            Duration::from_secs(5)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_renewal_may_take_all_the_time_that_its_holder_has() {
+        let sent = watch::Sender::new(Moment::now());
+        let (tenure, cluster) =
+            (Tenure { id: LeaseId(1), ttl_seconds: 2, sent }, Deadline(Mutex::default()));
+        tenure.renew(&cluster).await;
+        // The two clocks of a moment may drift apart a little.
+        let deadline = cluster.0.into_inner().unwrap().unwrap().plus(Duration::from_millis(50));
+        assert!(tenure.stops().left() <= deadline.left());
+    }
 }

@@ -395,6 +395,8 @@ class Lease:
                 self._sent = sent
                 if self.key:
                     self.client.get(self.key)
+                # The lease runs from when the renewal was sent, however long that took.
+                pause = max(0.0, pause - (clocks()[0] - sent[0]))
             except (NotFound, Denied):
                 break
             except Error:

@@ -17,7 +17,7 @@ use std::cell::Cell;
 pub(crate) const BUDGET_VERSION: u16 = 5;
 
 /// Keys in the ranges of all compares of a transaction, a key once for each compare. One compare
-/// can so cover a million keys, which takes a twentieth of a second.
+/// can so cover a million keys, which takes a tenth of a second.
 pub const COMPARED_ROWS_MAX: u64 = 1 << 20;
 
 /// Bytes that these compares may look at: the length of a compare's value for each of its keys.

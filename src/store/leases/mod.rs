@@ -15,6 +15,7 @@
 //! ```
 
 pub(crate) mod holders;
+mod ids;
 pub(crate) mod scope;
 
 use super::cost::{BUDGET_VERSION, LARGE_WORK, Meter};
@@ -329,13 +330,14 @@ impl<E: Engine> Writer<'_, E> {
         let id = match id {
             Some(id) if self.lives(id) => return Err(Refusal::LeaseExists),
             Some(id) => id,
-            None => loop {
-                self.leases.last_id += 1;
-                let id = LeaseId(self.leases.last_id.cast_signed());
-                if self.lease(id).is_none() {
-                    break id;
-                }
-            },
+            None => {
+                let key = |id: u64| row_key(LEASE, LeaseId(id.cast_signed()), &[]);
+                let taken = |first, ids| {
+                    self.count_between(Space::Meta, &key(first), Some(&key(first + ids)))
+                };
+                self.leases.last_id = ids::first_free(self.leases.last_id + 1, taken);
+                LeaseId(self.leases.last_id.cast_signed())
+            }
         };
         self.start_lease(id, seconds.max(TTL_SECONDS_MIN));
         self.leases.count += 1;

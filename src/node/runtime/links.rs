@@ -9,6 +9,8 @@ use crate::node::state::event::Event;
 use crate::node::state::world::Peers;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::{Message, Statement};
+use crate::store::answer::Answer;
+use crate::store::request::Response;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Lane;
 use crate::transport::peers::gossip::GossipArrival;
@@ -171,6 +173,11 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
             Lane::Snapshots
         }
         _ if bytes > URGENT_BYTES_MAX && !planted!(ValuesDelayVotes) => Lane::Bulk,
+        // That of a renewal must not wait behind large answers.
+        PeerMessage::Answer(StoreAnswer::Answered {
+            answer: Answer::Response(Response::Lease(lease)),
+            ..
+        }) if lease.keys.is_empty() => Lane::Consensus,
         PeerMessage::Paxos(Message::Statement(Statement::Fetched { .. }))
         | PeerMessage::Answer(StoreAnswer::Found { .. } | StoreAnswer::Answered { .. })
         | PeerMessage::Trace(_)
@@ -187,7 +194,18 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
 mod tests {
     use super::super::gossip::GossipTask;
     use super::*;
+    use crate::wire::client_request::{LeaseId, LeaseInfo};
     use crate::wire::peer::member_call::MemberSpace;
+
+    #[test]
+    fn the_answer_to_a_renewal_passes_those_to_reads() {
+        let lease = Response::Lease(LeaseInfo::fresh(LeaseId(1), 5));
+        let lanes = [lease, Response::Written { revision: 1 }].map(|response| {
+            let answer = Answer::Response(response);
+            lane(&PeerMessage::Answer(StoreAnswer::Answered { token: 1, answer }), 50)
+        });
+        assert_eq!(lanes, [Lane::Consensus, Lane::Bulk]);
+    }
 
     /// They would warn in their logs about each of them.
     #[test]

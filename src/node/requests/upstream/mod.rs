@@ -9,6 +9,8 @@
 //! The cost: a read takes one hop more, and a list that is read page by page ends with an error if
 //! its upstream goes away.
 
+mod probes;
+
 use super::job::Job;
 use super::pools::{Place, Pool, RENEWALS_MAX, with_reserve};
 use super::removal;
@@ -28,6 +30,7 @@ use crate::store::request::Request;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
+use probes::{PROBE_EVERY, Probes};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -123,6 +126,12 @@ impl Waiting {
         }
     }
 
+    /// Whether its time depends on how many keys it, or a read before it, looks at.
+    fn may_take_long(&self) -> bool {
+        matches!(&self.wanted, Wanted::Answer { question, .. }
+            if !matches!(question.request, Request::RenewLease(_) | Request::Watch(_)))
+    }
+
     fn fail(self, error: RequestError) {
         match self.wanted {
             Wanted::Page { reply, .. } => reply(Err(error)),
@@ -174,7 +183,7 @@ impl Vain {
     }
 }
 
-/// See the module's documentation.
+/// The node that serves this one, and what is awaited from it.
 #[derive(Default)]
 pub(crate) struct Upstream {
     /// Added to the tokens of this process, which count from 0, on their way to an upstream node
@@ -196,6 +205,7 @@ pub(crate) struct Upstream {
     leaderless: Duration,
     /// How many upstream nodes were left in a row because they got nowhere.
     stuck: u32,
+    probes: Probes,
 }
 
 impl Upstream {
@@ -237,11 +247,25 @@ impl Upstream {
         let waited = |since: Duration| now.saturating_sub(since) > limit;
         let waits = |waiting: &Waiting| {
             let needs_leader = !matches!(waiting.wanted, Wanted::Page { linearizable: false, .. });
-            let floor = if needs_leader { self.leaderless } else { Duration::ZERO };
+            let mut floor = if needs_leader { self.leaderless } else { Duration::ZERO };
+            if waiting.may_take_long() {
+                floor = floor.max(self.probes.answered);
+            }
             waiting.page == 0 && waiting.asked.is_some_and(|asked| waited(asked.max(floor)))
         };
         self.unsettled.is_some_and(|since| waited(since.max(self.leaderless)))
             || self.lookups.values().any(waits)
+    }
+
+    /// The next probe, if a read has waited for long.
+    fn probe(&mut self, now: Duration) -> Option<StoreCall> {
+        let is_slow = |waiting: &Waiting| {
+            waiting.may_take_long() && waiting.asked.is_some_and(|at| now >= at + PROBE_EVERY)
+        };
+        (self.probes.is_due(now) && self.lookups.values().any(is_slow)).then(|| {
+            let (token, question) = self.probes.next(now);
+            StoreCall::Ask { token: self.base.wrapping_add(token), patience: STUCK_AFTER, question }
+        })
     }
 
     /// A client of this node wants to know something.
@@ -334,6 +358,9 @@ impl Upstream {
             self.asked = Some(now);
             self.unanswered.goes_on(now);
             network.send(&[upstream], PeerMessage::Call(handout.ask_outcomes()));
+            if let Some(probe) = self.probe(now) {
+                network.send(&[upstream], PeerMessage::Call(probe));
+            }
         }
     }
 
@@ -439,7 +466,10 @@ impl Upstream {
         }
     }
 
-    fn on_answered(&mut self, token: u64, answer: Answer, is_upstream: bool) {
+    fn on_answered(&mut self, token: u64, answer: Answer, is_upstream: bool, now: Duration) {
+        if is_upstream {
+            self.probes.on_answer(token, now);
+        }
         let is_question = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Answer { .. });
         if self.lookups.get(&token).is_some_and(is_question)
             && let Some(Wanted::Answer { reply, .. }) =
@@ -504,7 +534,7 @@ impl Upstream {
                 self.on_found(token, found);
             }
             StoreAnswer::Answered { token, answer } => {
-                self.on_answered(token.wrapping_sub(self.base), answer, is_upstream);
+                self.on_answered(token.wrapping_sub(self.base), answer, is_upstream, now);
             }
             StoreAnswer::Unreadable { token, page, busy, why } => {
                 let token = token.wrapping_sub(self.base);
@@ -551,4 +581,33 @@ pub(crate) fn list_lost() -> RequestError {
         "the node from whose store the list was read went away in the middle of it; list again"
             .to_owned(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::answer::Purpose;
+    use crate::store::range::LeaseId;
+
+    /// Whether the upstream counts as stuck after this request has waited for ten seconds.
+    fn is_stuck_with(request: Request, answers_probes: bool) -> bool {
+        let (mut upstream, end) = (Upstream::new(0), Duration::from_secs(10));
+        let job = Job::new(request, Purpose::Respond, Caller::named(""), end, Box::new(drop));
+        upstream.ask(1, job);
+        upstream.lookups.get_mut(&1).unwrap().asked = Some(Duration::ZERO);
+        for now in (0..=200).map(|step| ASK_EVERY * step) {
+            if let Some(StoreCall::Ask { token, .. }) = upstream.probe(now) {
+                let answer = Answer::Refused(Refusal::NoLease);
+                upstream.on_answered(token, answer, answers_probes, now);
+            }
+        }
+        upstream.is_stuck(STUCK_AFTER, end)
+    }
+
+    #[test]
+    fn a_slow_read_is_no_reason_to_leave_an_upstream_that_answers_quick_ones() {
+        assert!(!is_stuck_with(Request::ListLeases, true));
+        assert!(is_stuck_with(Request::ListLeases, false));
+        assert!(is_stuck_with(Request::RenewLease(LeaseId(1)), true));
+    }
 }

@@ -274,7 +274,7 @@ def flood(cluster: Cluster, options: argparse.Namespace) -> None:
             connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
             try:
                 connection.request("POST", path, text)
-                answers[name] += connection.getresponse().status == 200
+                answers[f"{name} ({connection.getresponse().status})"] += 1
             except OSError:
                 return
             finally:

@@ -34,6 +34,12 @@ pub trait Value: Clone + Eq + Hash + Debug {
         false
     }
 
+    /// Whether it takes so long to apply that the leader proposes only one such at a time. Asked
+    /// before [`Value::take_ticks_left`].
+    fn goes_alone(&self) -> bool {
+        false
+    }
+
     /// Takes from the command for how many ticks its client still waits, if it says so. That is no
     /// part of what is proposed.
     fn take_ticks_left(&mut self) -> Option<u64> {

@@ -20,6 +20,7 @@ use crate::store::outcome::Outcome;
 use crate::store::outcome::code::OutcomeCode;
 use crate::store::request::Request;
 use crate::wire::log::command::encode_command;
+use crate::wire::log::marks::alone;
 use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -221,11 +222,14 @@ impl Handout {
         let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
         let (requester, operation) =
             (requester_in_log(&waiting.write, node), waiting.write.operation.clone());
+        let goes_alone =
+            waiting.demand.fills_window() && node.applied.writable_version() >= BUDGET_VERSION;
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
         let sequence = numbered.unwrap_or_else(|| self.session.issue());
         self.requests.number(token, sequence);
         let command = self.session.command(session, sequence, requester, request_id, operation);
-        node.propose(token, encode_command(&command, left));
+        let command = encode_command(&command, left);
+        node.propose(token, if goes_alone { alone(command) } else { command });
     }
 
     /// Asks the leader for the reads that arrived since the last call.

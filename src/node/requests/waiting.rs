@@ -41,7 +41,7 @@ const RETRY_DOUBLINGS_MAX: u32 = 2;
 pub(crate) struct WaitingWrite {
     pub(crate) write: Write,
     arrived: Duration,
-    demand: Demand,
+    pub(super) demand: Demand,
     /// Since when it is in the window, or a new leader has it; none while it is held.
     entered: Option<Duration>,
     /// Its number in the node's session, once one is open.

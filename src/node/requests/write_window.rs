@@ -65,6 +65,11 @@ impl Demand {
         let bytes = operation.bytes();
         Demand { bytes, cost: cost(bytes, alpha), work: request.map_or(0, work), growth }
     }
+
+    /// Whether no other write with work leaves this node while it is on its way.
+    pub(super) fn fills_window(self) -> bool {
+        self.work >= WINDOW_WORK
+    }
 }
 
 /// The writes that have left the node, and how many may.

@@ -4,7 +4,7 @@ use super::world::TICK;
 use crate::paxos::message::{RequestNumber, Value};
 use crate::paxos::proposer::mark::Mark;
 use crate::wire::log::command::request_number;
-use crate::wire::log::marks::{is_renewal, marked, split_time_left};
+use crate::wire::log::marks::{goes_alone, is_renewal, marked, split_time_left};
 use bytes::Bytes;
 
 impl Value for Bytes {
@@ -18,6 +18,10 @@ impl Value for Bytes {
 
     fn is_urgent(&self) -> bool {
         is_renewal(self)
+    }
+
+    fn goes_alone(&self) -> bool {
+        goes_alone(self)
     }
 
     fn take_ticks_left(&mut self) -> Option<u64> {

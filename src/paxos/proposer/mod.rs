@@ -291,6 +291,7 @@ impl<V: Value> Proposer<V> {
         let mut entries: Vec<Arc<Entry<V>>> = Vec::new();
         let (mut bytes, mut commands) = (0, 0);
         while entries.len() < room && bytes < BATCH_BYTES_MAX {
+            let slot = Slot(leading.next.0 + entries.len() as u64);
             let entry = if let Some(found) = leading.recovered.pop_front() {
                 let is_first_noop = leading.recovered.is_empty();
                 commands +=
@@ -298,7 +299,9 @@ impl<V: Value> Proposer<V> {
                 found
             } else if let Some(payload) = leading.own.pop_front_if(|_| is_open) {
                 leading.stamped(payload, stamps)
-            } else if let Some(command) = takes_commands.then(|| self.queue.pop(out)).flatten() {
+            } else if let Some(command) =
+                takes_commands.then(|| self.queue.pop(slot, stamps.applied, out)).flatten()
+            {
                 commands += 1;
                 leading.stamped(Payload::Command(command), stamps)
             } else if fills {

@@ -2,7 +2,11 @@
 //!
 //! The queue is bounded in entries, in bytes and in time. A command whose client will have given up
 //! before it is chosen is dropped unproposed: its slot goes to a client that still waits.
+//!
+//! Of the commands that [go alone](Value::goes_alone), one at a time is proposed and not applied.
+//! The others wait here and are passed, so a renewal is never in the log behind several of them.
 
+use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::{Rejection, Token};
 use crate::paxos::message::{RequestNumber, Value};
@@ -29,11 +33,12 @@ struct Waiting<V> {
     /// None if it came from a peer.
     token: Option<Token>,
     command: V,
+    goes_alone: bool,
     /// The tick at which it came, and the one at which its client gives up, if it said so.
     ticks: Option<(u64, u64)>,
 }
 
-/// See the module's documentation.
+/// The commands that wait, the urgent ones first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct CommandQueue<V> {
     waiting: VecDeque<Waiting<V>>,
@@ -44,12 +49,14 @@ pub(crate) struct CommandQueue<V> {
     now: u64,
     /// Ticks that the last batch took until it was chosen.
     choosing: u64,
+    /// The slot of the last command that went alone.
+    alone: Slot,
 }
 
 impl<V: Value> CommandQueue<V> {
     pub(crate) fn new() -> CommandQueue<V> {
         let (waiting, held) = (VecDeque::new(), BTreeSet::new());
-        CommandQueue { waiting, bytes: 0, held, now: 0, choosing: 0 }
+        CommandQueue { waiting, bytes: 0, held, now: 0, choosing: 0, alone: Slot(0) }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -73,6 +80,7 @@ impl<V: Value> CommandQueue<V> {
     /// A node that waits long sends its requests again, and on a slow link each would take the
     /// place of a new one: what is held already is not proposed twice.
     pub(crate) fn push(&mut self, token: Option<Token>, mut command: V, out: &mut Outbox<'_, V>) {
+        let goes_alone = command.goes_alone();
         let ticks = command.take_ticks_left().map(|left| (self.now, self.now.saturating_add(left)));
         let weight = command.weight();
         let is_urgent = command.is_urgent();
@@ -89,7 +97,7 @@ impl<V: Value> CommandQueue<V> {
             return;
         }
         self.bytes += weight;
-        let waiting = Waiting { token, command, ticks };
+        let waiting = Waiting { token, command, goes_alone, ticks };
         if is_urgent {
             let first_ordinary =
                 self.waiting.iter().take_while(|it| it.command.is_urgent()).count();
@@ -99,10 +107,15 @@ impl<V: Value> CommandQueue<V> {
         }
     }
 
-    /// The next command that can still be chosen in time.
-    pub(super) fn pop(&mut self, out: &mut Outbox<'_, V>) -> Option<V> {
+    /// The command for `slot`: the next one that can still be chosen in time, and may go while the
+    /// leader has applied so far.
+    pub(super) fn pop(&mut self, slot: Slot, applied: Slot, out: &mut Outbox<'_, V>) -> Option<V> {
         self.drop_late(out);
-        let Waiting { command, .. } = self.waiting.pop_front()?;
+        let at = self.waiting.iter().position(|it| !it.goes_alone || applied >= self.alone)?;
+        let Waiting { command, goes_alone, .. } = self.waiting.remove(at)?;
+        if goes_alone {
+            self.alone = slot;
+        }
         self.bytes -= command.weight();
         Some(command)
     }
@@ -111,11 +124,14 @@ impl<V: Value> CommandQueue<V> {
     /// last batch took, or one slow batch would stop all writes.
     pub(super) fn drop_late(&mut self, out: &mut Outbox<'_, V>) {
         let (now, needed) = (self.now, self.choosing + self.choosing / RETURN_PART);
-        let is_late = |waiting: &mut Waiting<V>| {
+        let is_late = |waiting: &Waiting<V>| {
             waiting.ticks.is_some_and(|(came, ends)| came < now && ends < now + needed)
                 && !planted!(LateCommandsProposed)
         };
-        while let Some(Waiting { token, command, .. }) = self.waiting.pop_front_if(is_late) {
+        while let Some(at) = self.waiting.iter().position(|it| is_late(it) || !it.goes_alone)
+            && is_late(&self.waiting[at])
+            && let Some(Waiting { token, command, .. }) = self.waiting.remove(at)
+        {
             self.bytes -= command.weight();
             self.release(&command);
             if let Some(token) = token {
@@ -139,7 +155,7 @@ impl<V: Value> CommandQueue<V> {
     /// A new ballot begins: only the commands that wait are held from now on.
     pub(crate) fn restart(&mut self) {
         self.held = self.waiting.iter().filter_map(|waiting| waiting.command.request()).collect();
-        self.choosing = 0;
+        (self.choosing, self.alone) = (0, Slot(0));
     }
 
     /// Gives all commands up; the nodes that hold their requests propose them again.
@@ -156,5 +172,51 @@ impl<V: Value> CommandQueue<V> {
             Depth::new("commands waiting", self.waiting.len(), ENTRIES_MAX + URGENT_ENTRIES_MAX),
             Depth::new("bytes of commands waiting", self.bytes, BYTES_MAX + URGENT_BYTES_MAX),
         ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::NodeId;
+    use crate::paxos::effects::Effects;
+    use crate::paxos::outbox::Loopback;
+    use crate::paxos::record::LogPosition;
+
+    /// Capitals go alone, `r` is urgent, and the client of `L` gives up at once.
+    impl Value for char {
+        fn weight(&self) -> usize {
+            1
+        }
+
+        fn is_urgent(&self) -> bool {
+            *self == 'r'
+        }
+
+        fn goes_alone(&self) -> bool {
+            self.is_uppercase()
+        }
+
+        fn take_ticks_left(&mut self) -> Option<u64> {
+            (*self == 'L').then_some(0)
+        }
+    }
+
+    #[test]
+    fn a_command_that_goes_alone_waits_for_the_one_before_and_is_passed() {
+        let (loopback, effects) = (&mut Loopback::default(), &mut Effects::new(LogPosition(0)));
+        let out = &mut Outbox { me: NodeId(1), loopback, effects };
+        let (mut queue, mut log) = (CommandQueue::new(), String::new());
+        for (arrivals, applied, proposed) in
+            [("AaBLbC", 0, "Aab"), ("", 0, "Aab"), ("cr", 1, "AabrBc"), ("", 6, "AabrBcC")]
+        {
+            arrivals.chars().for_each(|command| queue.push(None, command, out));
+            while let Some(next) = queue.pop(Slot(log.len() as u64 + 1), Slot(applied), out) {
+                log.push(next);
+            }
+            assert_eq!(log, proposed);
+            queue.tick();
+        }
+        assert_eq!(queue.len(), 0);
     }
 }

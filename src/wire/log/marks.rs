@@ -12,6 +12,7 @@
 //! | 6, end leases | | | log |
 //! | 7, renewal | the node's incarnation, its batch, the leases | | log |
 //! | 8, history limit | the node, bytes | | log, from cluster version 5 on |
+//! | 9, timed and alone | as 1 | a command | on the way to the leader, from cluster version 5 on |
 //!
 //! A wrapper holds its command as it is, so unwrapping copies nothing.
 
@@ -39,6 +40,7 @@ const COMPACT: u8 = 5;
 const END_LEASES: u8 = 6;
 const RENEWAL: u8 = 7;
 const HISTORY_LIMIT: u8 = 8;
+const TIMED_ALONE: u8 = 9;
 
 /// No wrapper is longer: layout, kind, an array of four numbers.
 pub(super) const WRAPPER_BYTES_MAX: usize = 2 + 1 + 4 * 9;
@@ -80,19 +82,32 @@ pub(super) fn begin_timed(left: Duration, out: &mut Vec<u8>) {
 
 /// How long the command's client still waits, if it says so, and the command itself.
 pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
-    let Some(mut it) = input.strip_prefix(&[LAYOUT, TIMED]).map(Fields) else {
-        return (None, input);
-    };
+    let [LAYOUT, TIMED | TIMED_ALONE, fields @ ..] = input else { return (None, input) };
+    let mut it = Fields(fields);
     match it.number() {
         Some(micros) => (Some(Duration::from_micros(micros)), it.0),
         None => (None, input),
     }
 }
 
+/// Tells the leader to propose a timed command only when no other such waits to be applied.
+pub(crate) fn alone(command: Bytes) -> Bytes {
+    let mut command = Vec::from(command);
+    if let [LAYOUT, kind @ TIMED, ..] = &mut command[..] {
+        *kind = TIMED_ALONE;
+    }
+    command.into()
+}
+
+/// Whether [`alone`] made it.
+pub(crate) fn goes_alone(input: &[u8]) -> bool {
+    input.starts_with(&[LAYOUT, TIMED_ALONE])
+}
+
 /// The command without its wrapper.
 pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
     match input.get(1) {
-        Some(&TIMED) => split_time_left(input).1,
+        Some(&(TIMED | TIMED_ALONE)) => split_time_left(input).1,
         _ => split_mark(input).1,
     }
 }
@@ -204,6 +219,10 @@ mod tests {
             timed.extend_from_slice(command);
             assert_eq!(split_time_left(&timed), (Some(Duration::from_secs(5)), command));
             assert_eq!([unwrapped(&wrapped), unwrapped(&timed), unwrapped(command)], [command; 3]);
+            let large = alone(timed.clone().into());
+            assert_eq!(split_time_left(&large), split_time_left(&timed));
+            assert_eq!(unwrapped(&large), command);
+            assert_eq!([goes_alone(&large), goes_alone(&timed)], [true, false]);
         }
     }
 

@@ -266,12 +266,16 @@ impl<N: Opens> Cluster<N> {
         if !matches!(call.request, Request::RenewLease(_)) {
             return self.ask_in_turn(call, timeout, None).await;
         }
-        let (slow, mut renewed) = SlowRenewals::new();
-        tokio::select! {
+        let (deadline, (mut slow, mut renewed)) = (Instant::now() + timeout, SlowRenewals::new());
+        let failure = tokio::select! {
             biased;
-            Some(response) = renewed.recv() => Ok(response),
-            answer = self.ask_in_turn(call, timeout, Some(slow)) => answer,
-        }
+            Some(response) = renewed.recv() => return Ok(response),
+            answer = self.ask_in_turn(call, timeout, Some(&mut slow)) => match answer {
+                Err(failure) if slow.may_succeed_after(&failure) => failure,
+                answer => return answer,
+            },
+        };
+        tokio::time::timeout_at(deadline.into(), renewed.recv()).await.ok().flatten().ok_or(failure)
     }
 
     /// Asks one node after the other. `slow` is given for a renewal.
@@ -279,7 +283,7 @@ impl<N: Opens> Cluster<N> {
         &self,
         call: &ClientRequest,
         timeout: Duration,
-        mut slow: Option<SlowRenewals>,
+        mut slow: Option<&mut SlowRenewals>,
     ) -> Result<Response, Failure> {
         let deadline = Instant::now() + timeout;
         let mut backoff = Backoff::default();
@@ -291,7 +295,9 @@ impl<N: Opens> Cluster<N> {
                 // Others may leave the node meanwhile; what is under way there goes on.
                 Ok((client, connection, generation)) => {
                     let left = left_until(deadline);
-                    let limit = if call.is_repeatable() { self.share(left) } else { left };
+                    // A renewal gets a second connection, also if there is only one node.
+                    let shares = self.nodes.load().len().max(1 + usize::from(slow.is_some()));
+                    let limit = if call.is_repeatable() { share(left, shares) } else { left };
                     let answer = if let Some(slow) = &mut slow {
                         let until = deadline - (left - limit);
                         let own = self.link.renewals(connection.as_ref(), generation, limit).await;
@@ -328,15 +334,6 @@ impl<N: Opens> Cluster<N> {
         let refuse = |nodes: &[Arc<N>]| nodes.iter().all(|node| node.refused_key());
         let (given, learned) = nodes.split_at(self.given);
         refuse(given) || (!learned.is_empty() && refuse(learned))
-    }
-
-    /// The part of the time that one node gets for a call: one that takes the call and then says
-    /// nothing must not eat all of it. Two such nodes one after the other leave a third of it; to
-    /// divide by more would turn away from nodes that wait for a new leader as they should.
-    fn share(&self, left: Duration) -> Duration {
-        let nodes = self.nodes.load().len().clamp(1, SHARES_MAX);
-        let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-        (left / nodes).max(SHARE_MIN).min(left)
     }
 
     /// Whether the call may be repeated; if so, answers why it was not served this time.
@@ -430,6 +427,15 @@ impl<N: Opens> Cluster<N> {
 fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
     const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
     call.request.facts().cluster_version > 1 && SAID.iter().any(|said| reason.contains(said))
+}
+
+/// The part of the time that one node gets for a call: one that takes the call and then says
+/// nothing must not eat all of it. Two such nodes one after the other leave a third of it; to
+/// divide by more would turn away from nodes that wait for a new leader as they should.
+fn share(left: Duration, nodes: usize) -> Duration {
+    let nodes = nodes.clamp(1, SHARES_MAX);
+    let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
+    (left / nodes).max(SHARE_MIN).min(left)
 }
 
 fn is_in_session(call: &ClientRequest) -> bool {

@@ -7,6 +7,7 @@
 use super::rpc::{CallError, RpcClient};
 use crate::transport::client::Connection;
 use crate::wire::client_request::{ClientRequest, Response};
+use crate::wire::failure::{Code, Failure};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::mpsc;
@@ -23,6 +24,11 @@ impl SlowRenewals {
     pub(super) fn new() -> (SlowRenewals, mpsc::Receiver<Response>) {
         let (renewed, receiver) = mpsc::channel(1);
         (SlowRenewals { attempts: JoinSet::new(), renewed }, receiver)
+    }
+
+    /// Whether an attempt goes on that may succeed although the later ones ended in this failure.
+    pub(super) fn may_succeed_after(&self, failure: &Failure) -> bool {
+        !self.attempts.is_empty() && matches!(failure.code, Code::NoQuorum | Code::Busy)
     }
 
     /// Gives the node up to `deadline` for the renewal, but waits for its answer only `until`.
@@ -66,7 +72,7 @@ mod tests {
     use std::time::Duration;
     use tokio::sync::watch;
 
-    /// The first node answers its first call once another node has been asked. No other answers.
+    /// The first node answers its first call once it or another was asked again. No other answers.
     #[derive(Clone)]
     struct Node {
         answers: bool,
@@ -106,10 +112,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_renewal_counts_that_a_node_answers_after_the_next_one_was_asked() {
-        let asked = watch::Sender::new(0);
-        let nodes = [true, false, false].map(|answers| Node { answers, asked: asked.clone() });
-        let (cluster, renewal) = (Cluster::new(nodes.into()), Request::RenewLease(LeaseId(7)));
-        assert_eq!(cluster.ask(&renewal.into(), Duration::from_secs(6)).await, Ok(lease()));
+    async fn a_slow_renewal_is_sent_again_and_still_counts() {
+        for nodes in [&[true, false, false][..], &[true]] {
+            let asked = watch::Sender::new(0);
+            let nodes =
+                nodes.iter().map(|answers| Node { answers: *answers, asked: asked.clone() });
+            let (cluster, renewal) =
+                (Cluster::new(nodes.collect()), Request::RenewLease(LeaseId(7)));
+            assert_eq!(cluster.ask(&renewal.into(), Duration::from_secs(6)).await, Ok(lease()));
+        }
     }
 }

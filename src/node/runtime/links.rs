@@ -173,7 +173,10 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
             Lane::Snapshots
         }
         _ if bytes > URGENT_BYTES_MAX && !planted!(ValuesDelayVotes) => Lane::Bulk,
-        // That of a renewal must not wait behind large answers.
+        // That to a renewal, or to its check, must not wait behind large answers.
+        PeerMessage::Answer(StoreAnswer::Answered { answer: Answer::Passed { .. }, .. }) => {
+            Lane::Consensus
+        }
         PeerMessage::Answer(StoreAnswer::Answered {
             answer: Answer::Response(Response::Lease(lease)),
             ..

@@ -139,6 +139,9 @@ impl Txn {
 /// What a node without a store assumes of a range, a kept value or a lease.
 const UNKNOWN_WORK: u64 = LARGE_WORK / 4;
 
+/// What is assumed of a transaction with ranges or kept values, and too many parts to look at them.
+const UNCOUNTED_WORK: u64 = COMPARED_ROWS_MAX;
+
 fn range_work<R: ReadEngine>(rows: Option<&R>, keys: &KeyRange) -> u64 {
     match keys {
         KeyRange::Key(_) => 0,
@@ -162,7 +165,13 @@ impl Request {
         let parts = self.part_count();
         parts
             + match self {
-                _ if parts > LARGE_WORK => 0,
+                Request::Txn { txn, .. } if parts > LARGE_WORK => {
+                    if txn.work_in(None::<&R>) > 0 {
+                        UNCOUNTED_WORK
+                    } else {
+                        0
+                    }
+                }
                 Request::Txn { txn, .. } => txn.work_in(rows),
                 Request::DeleteRange(keys) => range_work(rows, keys),
                 Request::RevokeLease(id) => {

@@ -175,6 +175,8 @@ impl WriteWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::range::KeyRange;
+    use crate::store::txn::{Op, Txn};
 
     fn plain(cost: u64) -> Demand {
         Demand { bytes: 0, cost, work: 0, growth: 0 }
@@ -210,6 +212,18 @@ mod tests {
                 assert!(bounds.contains(&took), "{took:?} at {rate} writes a second");
             }
         }
+    }
+
+    #[test]
+    fn many_small_parts_do_not_hide_a_range() {
+        let fills_window = |last| {
+            let mut operations = vec![Op::put("k", "v"); LARGE_WORK as usize];
+            operations.push(last);
+            let work = Request::txn(Txn::of(operations)).work(Some(&MemoryEngine::new()));
+            Demand { work, ..plain(0) }.fills_window()
+        };
+        assert!(fills_window(Op::Delete { keys: KeyRange::prefix(""), previous: false }));
+        assert!(!fills_window(Op::put("k", "v")));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! before it is chosen is dropped unproposed: its slot goes to a client that still waits.
 //!
 //! Of the commands that [go alone](Value::goes_alone), one at a time is proposed and not applied.
-//! The others wait here and are passed, so a renewal is never in the log behind several of them.
+//! The others wait here and are passed, so that a renewal need not wait for all of them.
 
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;

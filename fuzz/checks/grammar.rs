@@ -5,10 +5,9 @@
 //! reader's terminal alone.
 
 use paxos_ssh::wire::failure::Failure;
+use paxos_ssh::wire::request::{Request, parse, parse_batch_line, parse_command};
 use paxos_ssh::wire::show::answer::render_failure;
-use paxos_ssh::wire::words::request::{
-    Format, Request, TIMEOUT_DEFAULT, parse, parse_batch_line, parse_command, parse_timeout,
-};
+use paxos_ssh::wire::words::request::{Format, TIMEOUT_DEFAULT, parse_timeout};
 use paxos_ssh::wire::words::{self, grammar};
 
 /// Input: a line.

@@ -8,7 +8,7 @@ use paxos_ssh::sidecar::ask::{Action, Ask, Headers, about_key, about_keys};
 use paxos_ssh::sidecar::target::{Resource, place};
 use paxos_ssh::sidecar::{header_refusals, refusals};
 use paxos_ssh::wire::failure::Failure;
-use paxos_ssh::wire::words::request::{Request, parse};
+use paxos_ssh::wire::request::{Request, parse};
 use std::time::Duration;
 
 /// What a request gets that names no timeout.

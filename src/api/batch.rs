@@ -17,7 +17,8 @@ use crate::transport::server::session::{Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::LineId;
 use crate::wire::show::shown::{Shown, write_line};
-use crate::wire::words::line::{self, DataWords, Line, Subject};
+use crate::wire::words::data_words::DataWords;
+use crate::wire::words::line::{self, Line};
 use crate::wire::words::request::{self, LINE_BYTES_MAX, Verb};
 use futures::{Stream, StreamExt, stream};
 use std::collections::VecDeque;
@@ -211,7 +212,7 @@ impl<B: Backend> Batch<'_, B> {
         let _held = self.holder().hold(line.bytes.len());
         let parse = move || {
             let mut job = Job::new(line, way)?;
-            if let Ok(Line { subject: Subject::Data(words), .. }) = &job.request {
+            if let Ok(Line { verb: Verb::Data(words), .. }) = &job.request {
                 match executor.admit_counted(&access, &words.asked) {
                     Ok(()) => job.is_admitted = true,
                     Err(failure) => job.request = Err(failure),
@@ -242,12 +243,12 @@ impl<B: Backend> Batch<'_, B> {
         request: Result<Line, Failure>,
         is_admitted: bool,
     ) -> Result<Shown, Failure> {
-        let Line { subject, timeout, .. } = request?;
-        match subject {
-            Subject::Data(words) if words.listing().is_some() => {
+        let Line { verb, timeout, .. } = request?;
+        match verb {
+            Verb::Data(words) if words.listing().is_some() => {
                 Box::pin(self.list(words, timeout)).await
             }
-            Subject::Data(words) if is_admitted => {
+            Verb::Data(words) if is_admitted => {
                 Box::pin(self.executor.run_admitted(self.access, words, Instant::now() + timeout))
                     .await
             }
@@ -339,11 +340,9 @@ impl Job {
     }
 
     fn of(id: LineId, request: Result<Line, Failure>, line: Vec<u8>) -> Job {
-        let (parts, is_read) = match request.as_ref().map(|request| &request.subject) {
-            Ok(Subject::Data(words)) => {
-                (size::of_parts(&words.asked.request), !words.asked.writes())
-            }
-            Ok(Subject::Node(Verb::Status | Verb::Metrics(_) | Verb::Logs(_))) => (0, true),
+        let (parts, is_read) = match request.as_ref().map(|request| &request.verb) {
+            Ok(Verb::Data(words)) => (size::of_parts(&words.asked.request), !words.asked.writes()),
+            Ok(Verb::Status | Verb::Metrics(_) | Verb::Logs(_)) => (0, true),
             _ => (0, false),
         };
         let (bytes, read) = (line.len() + parts, is_read.then_some(line));

@@ -13,8 +13,9 @@ use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::render_failure;
 use crate::wire::show::shown::Shown;
+use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
-use crate::wire::words::line::{self, DataWords, Line, Subject};
+use crate::wire::words::line::{self, Line};
 use crate::wire::words::request::{Format, SnapshotVerb, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -63,8 +64,8 @@ pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: Exec
 }
 
 fn is_backup(line: &[u8]) -> bool {
-    let subject = line::of_command(line).map(|line| line.subject);
-    matches!(subject, Ok(Subject::Node(Verb::Snapshot(SnapshotVerb::Save { .. }))))
+    let verb = line::of_command(line).map(|line| line.verb);
+    matches!(verb, Ok(Verb::Snapshot(SnapshotVerb::Save { .. })))
 }
 
 /// A certificate's force-command takes the place of whatever was asked for, as with OpenSSH.
@@ -97,17 +98,17 @@ async fn serve_command<B: Backend>(
         }
         Err((failure, format)) => return fail(output, &failure, format).await,
     };
-    if let Subject::Node(Verb::Batch { window, raw }) = request.subject {
+    if let Verb::Batch { window, raw } = request.verb {
         let way = batch::Way { window, raw, timeout: request.timeout };
         return batch::serve(executor, access, way, stdin, output).await;
     }
-    let ended = if let Subject::Recipe(recipe, _) = &request.subject {
+    let ended = if let Verb::Recipe(recipe, _) = &request.verb {
         let asked = (recipe, request.timeout, format);
         match Box::pin(recipes::serve((executor, access), asked, stdin, &output)).await {
             Ok(exit) => Ok(exit),
             Err(failure) => answer_failure(&output, &failure, format).await,
         }
-    } else if let Subject::Top(query, _) = &request.subject {
+    } else if let Verb::Top(query, _) = &request.verb {
         match Box::pin(top::serve((executor, access), (query, format), (pty, stdin, &output))).await
         {
             Ok(exit) => Ok(exit),
@@ -137,9 +138,9 @@ async fn serve_one<B: Backend>(
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, Gone> {
-    let Line { subject, timeout, .. } = request;
-    let subject = match subject {
-        Subject::Data(words) if words.reads_stdin() => {
+    let Line { verb, timeout, .. } = request;
+    let verb = match verb {
+        Verb::Data(words) if words.reads_stdin() => {
             let running = run_with_input(executor, access, words, timeout, stdin, output.holder());
             return answer(executor, access, Box::pin(running).await, format, output).await;
         }
@@ -148,7 +149,7 @@ async fn serve_one<B: Backend>(
     drop(stdin);
     let started = Instant::now();
     let deadline = started + timeout;
-    if let Subject::Data(words) = &subject
+    if let Verb::Data(words) = &verb
         && let Some(scan) = words.listing()
     {
         let opened = match executor.admit(access, &words.asked) {
@@ -165,7 +166,7 @@ async fn serve_one<B: Backend>(
             Err(failure) => answer_failure(output, &failure, format).await,
         };
     }
-    if let Subject::Node(Verb::Logs(query)) = subject {
+    if let Verb::Logs(query) = verb {
         let served = logs::serve(executor, access, &query, format, deadline, output).await?;
         executor.count("logs", started, served.as_ref().err());
         return match served {
@@ -173,7 +174,7 @@ async fn serve_one<B: Backend>(
             Err(failure) => answer_failure(output, &failure, format).await,
         };
     }
-    if let Subject::Node(Verb::Snapshot(SnapshotVerb::Save { consistency })) = subject {
+    if let Verb::Snapshot(SnapshotVerb::Save { consistency }) = verb {
         let saved = snapshot::save(executor, access, consistency, deadline, output).await?;
         executor.count("snapshot", started, saved.as_ref().err());
         return match saved {
@@ -181,7 +182,7 @@ async fn serve_one<B: Backend>(
             Err(failure) => answer_failure(output, &failure, format).await,
         };
     }
-    answer(executor, access, executor.run(access, subject, deadline).await, format, output).await
+    answer(executor, access, executor.run(access, verb, deadline).await, format, output).await
 }
 
 /// Sends the one answer of a command, and returns its exit status.
@@ -235,7 +236,7 @@ async fn run_with_input<B: Backend>(
     if bytes <= INLINE_REQUEST_BYTES_MAX {
         words.set_value(input)?;
         held.set(bytes + size::of_parts(&words.asked.request));
-        return executor.run(access, Subject::Data(words), Instant::now() + timeout).await;
+        return executor.run(access, Verb::Data(words), Instant::now() + timeout).await;
     }
     let (node, client) = (Arc::clone(executor), access.clone());
     let parse = move || {
@@ -258,11 +259,11 @@ fn stalled(time: Duration) -> Failure {
 /// Puts all of standard input in the place of `put KEY -`'s value. Others' standard input is
 /// dropped, and with it what the client may send there. A large value counts in `memory`.
 pub(crate) async fn read_value(
-    subject: &mut Subject,
+    verb: &mut Verb,
     mut stdin: Stdin,
     memory: Option<&Arc<Account>>,
 ) -> Result<Option<Charge>, Failure> {
-    let Subject::Data(words) = subject else { return Ok(None) };
+    let Verb::Data(words) = verb else { return Ok(None) };
     if !words.reads_stdin() {
         return Ok(None);
     }

@@ -29,9 +29,9 @@ use crate::wire::show::escape::printable;
 use crate::wire::show::shown::Shown;
 use crate::wire::show::trace::TraceReport;
 use crate::wire::words::backup::BackupVerb;
+use crate::wire::words::data_words::DataWords;
 use crate::wire::words::grammar::VERBS;
 use crate::wire::words::help;
-use crate::wire::words::line::{DataWords, Subject};
 use crate::wire::words::logs::LogQuery;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::{Consistency, Format, MetricsFormat, Verb};
@@ -104,28 +104,28 @@ impl<B: Backend> Executor<B> {
     pub(super) async fn run(
         &self,
         access: &Access,
-        subject: Subject,
+        verb: Verb,
         deadline: Instant,
     ) -> Result<Shown, Failure> {
-        match subject {
-            Subject::Data(DataWords { asked, raw, .. }) => {
+        match verb {
+            Verb::Data(DataWords { asked, raw, .. }) => {
                 let request = asked.request.clone();
                 Ok(Shown::of(request, self.run_data(access, asked, deadline).await?, raw))
             }
-            Subject::Recipe(Recipe::Take(plan, lease), _) => {
+            Verb::Recipe(Recipe::Take(plan, lease), _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 let node = ForClient { executor: self, access, timeout, output: None };
                 let taken = Box::pin(take(&node, &plan, lease, std::future::pending())).await?;
                 Ok(taken.expect("it is not stopped"))
             }
-            Subject::Recipe(..) | Subject::Top(..) => {
+            Verb::Recipe(..) | Verb::Top(..) => {
                 unreachable!("a stream is no line of a batch")
             }
-            Subject::Backup(BackupVerb::Confirm, _) => {
+            Verb::Backup(BackupVerb::Confirm, _) => {
                 Box::pin(self.last_backup.confirm(access)).await
             }
-            Subject::Backup(BackupVerb::SaveTo(_), _) => Err(snapshot::not_local()),
-            Subject::Node(verb) => {
+            Verb::Backup(BackupVerb::SaveTo(_), _) => Err(snapshot::not_local()),
+            verb => {
                 let (name, started) = (verb.name(), Instant::now());
                 // Boxed, or each put and get would carry the state of the largest of them.
                 let result = Box::pin(self.answer(access, verb, deadline)).await;
@@ -221,10 +221,10 @@ impl<B: Backend> Executor<B> {
             Verb::PublishTrust => self.publish_trust(access, deadline).await,
             Verb::Help(about) => Ok(help_answer(about)),
             Verb::Batch { .. }
-            | Verb::Put { .. }
-            | Verb::Delete { .. }
-            | Verb::Get { .. }
-            | Verb::List { .. } => {
+            | Verb::Data(_)
+            | Verb::Recipe(..)
+            | Verb::Backup(..)
+            | Verb::Top(..) => {
                 unreachable!("a batch has its own loop, and the others are no verbs about a node")
             }
         }

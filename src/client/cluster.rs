@@ -18,7 +18,6 @@ use crate::transport::client::{self, Connection, DialError};
 use crate::transport::settings::Settings;
 use crate::wire::client_request::{ClientRequest, ClientSequence, Request, Response};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::rpc::{Call, Reply};
 use arc_swap::ArcSwap;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::future::Future;
@@ -253,11 +252,6 @@ impl<N: Opens> Cluster<N> {
     /// The cluster's answer, or: `unknown_outcome` if a write may have been applied; if nothing
     /// certainly was, `denied` where every node [refused the key](Opens::refused_key), `busy` where
     /// the last node had too much to do, and else `no_quorum`.
-    pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, Failure> {
-        Reply::of(self.ask(&call.into(), timeout).await?)
-    }
-
-    /// The same for every request.
     pub(crate) async fn ask(
         &self,
         call: &ClientRequest,

@@ -15,7 +15,7 @@ use crate::transport::{RPC_SUBSYSTEM, client::ChannelError};
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::failure::Failure;
 use crate::wire::frame::{FrameDecoder, FrameKind};
-use crate::wire::rpc::{self, Call, Framed, Reply};
+use crate::wire::rpc::{self, Framed};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -286,11 +286,6 @@ impl RpcClient {
     ///
     /// # Errors
     /// [`CallError`]; only [`CallError::NotSent`] and some failures say that nothing was applied.
-    pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, CallError> {
-        Reply::of(self.ask(&call.into(), timeout).await?).map_err(CallError::Failed)
-    }
-
-    /// The same for every request.
     pub(crate) async fn ask(&self, asked: &ClientRequest, timeout: Duration) -> Answer {
         let (id, is_alone) = self.shared.enter(timeout)?;
         // However this ends, also by being dropped, the id is no longer waited for.

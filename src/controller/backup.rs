@@ -11,7 +11,8 @@ use super::status::observe::{ASK_LIMIT, Contact, NodeClient};
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::report::StatusReport;
-use crate::wire::words::request::{Consistency, Request, SnapshotVerb, Verb};
+use crate::wire::words::line::Line;
+use crate::wire::words::request::{Consistency, SnapshotVerb, Verb};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -155,7 +156,7 @@ async fn copy(
     };
     let here = |error: io::Error| Stopped::Here(unwritten(path, &error));
     let verb = Verb::Snapshot(SnapshotVerb::Save { consistency });
-    let command = Request { verb, timeout: ASK_LIMIT, format: None }.to_line();
+    let command = Line { verb, timeout: ASK_LIMIT, format: None }.to_line();
     let stream = endpoint.ask(&command, endpoint.with_start_time(ASK_LIMIT)).await;
     let stream = stream.map_err(|error| match error {
         AskError::Denied(why) => {

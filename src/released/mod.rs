@@ -6,10 +6,15 @@
 
 mod node_event;
 mod node_links;
+pub mod sidecar_ask;
+pub mod sidecar_cluster;
 mod store_call;
 pub mod store_command;
 mod wire_command;
 pub mod wire_peer;
+pub mod wire_request;
+pub mod wire_rpc;
+pub mod wire_verb;
 
 pub mod controller {
     pub use crate::controller::deploy::{destroy, restore};
@@ -70,6 +75,10 @@ pub mod paxos {
     pub use crate::paxos::members::{change as member_change, reconfiguration, unsafe_recovery};
 }
 
+pub mod sidecar {
+    pub use super::sidecar_ask as ask;
+}
+
 pub mod transport {
     pub use crate::transport::client::{config_text, credentials};
     pub use crate::transport::peers::gossip;
@@ -81,6 +90,7 @@ pub mod transport {
 }
 
 pub mod wire {
+    pub use super::{wire_request as request, wire_verb as verb};
     pub use crate::files::{encoding, file_lock, home_path, yaml, yaml_slips};
     pub use crate::wire::log::{
         configuration, entry, genesis, record, recovery_file, snapshot_head,
@@ -89,7 +99,7 @@ pub mod wire {
     pub use crate::wire::show::{
         answer, escape as visible, event, probe, report, settings_report, snapshot_file, trace,
     };
-    pub use crate::wire::words::{grammar, help, logs, member_words, request, spelling, verb};
+    pub use crate::wire::words::{grammar, help, logs, member_words, spelling};
 
     /// The encoding of commands.
     pub mod command {

@@ -16,7 +16,8 @@ use crate::store::history::HISTORY_VERSION;
 use crate::transport::client::ClientIdentity;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
-use crate::wire::words::request::{Format, Request, Verb};
+use crate::wire::words::line::Line;
+use crate::wire::words::request::{Format, Verb};
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
 use serde_json::Value;
@@ -27,6 +28,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore};
 use tracing::{info, warn};
+
+#[doc(hidden)]
+pub use crate::released::sidecar_cluster::*;
 
 /// How often files and cluster are looked at. New keys are handed out hours before the old ones
 /// expire, and probes ask every few seconds.
@@ -146,7 +150,7 @@ impl Login {
     /// does not learn what the others say.
     async fn try_each(&self) -> Vec<Result<(), AskError>> {
         let verb = Verb::Health;
-        let line = Request { verb, timeout: LOOK_MAX, format: Some(Format::Json) }.to_line();
+        let line = Line { verb, timeout: LOOK_MAX, format: Some(Format::Json) }.to_line();
         let line = line.as_slice();
         let clients = self.nodes.iter().map(|node| Client::of(vec![node.clone()]));
         let trying =
@@ -212,7 +216,7 @@ impl Cluster {
             let message = "too many questions about the cluster wait at this sidecar";
             Failure::new(Code::Busy, message, "ask again in a second, and less often")
         })?;
-        ask(&self.client(), verb, timeout.saturating_sub(started.elapsed())).await
+        ask_node(&self.client(), verb, timeout.saturating_sub(started.elapsed())).await
     }
 
     pub(super) fn floor(&self) -> Arc<Floor> {
@@ -265,7 +269,7 @@ impl Cluster {
         if login.is_known.load(Ordering::Relaxed) {
             return false;
         }
-        if let Ok(told) = ask(&login.client, Verb::Status, LOOK_MAX).await
+        if let Ok(told) = ask_node(&login.client, Verb::Status, LOOK_MAX).await
             && let Some(id) = told.json["cluster_id"].as_str()
         {
             if self.floor().cluster.get_or_init(|| id.to_owned()) != id {
@@ -315,7 +319,7 @@ impl Cluster {
 
     /// Asks a node how the cluster is, which connects if there is no connection.
     async fn look(&self) {
-        let asked = ask(&self.client(), Verb::Health, LOOK_MAX).await;
+        let asked = ask_node(&self.client(), Verb::Health, LOOK_MAX).await;
         let trouble = match &asked {
             Ok(answer) if answer.json["health"] == "no_quorum" => {
                 let why = answer.json["why"].as_str().unwrap_or("it has no quorum");
@@ -351,10 +355,18 @@ pub struct Told {
 ///
 /// # Errors
 /// The node's failure, or `no_quorum` or `denied` if none answers.
-pub async fn ask(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
-    let line = Request { verb, timeout, format: Some(Format::Json) }.to_line();
+async fn ask_node(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
+    ask_line(client, &Line { verb, timeout, format: Some(Format::Json) }.to_line(), timeout).await
+}
+
+/// The same for a command line that asks for JSON.
+pub(crate) async fn ask_line(
+    client: &Client,
+    line: &[u8],
+    timeout: Duration,
+) -> Result<Told, Failure> {
     let asked = async {
-        let mut command = client.command(&line, timeout).await.map_err(unasked)?;
+        let mut command = client.command(line, timeout).await.map_err(unasked)?;
         let told = read_answer(&mut command).await?;
         if told.json["health"] == "no_quorum" {
             client.turn_from(&command);

@@ -4,7 +4,7 @@
 //! condition; `*` and lists become a transaction. The same headers always give the same request, so
 //! it can be repeated under its `Idempotency-Key`.
 
-use super::ask::{Headers, revision_of};
+use super::key_routes::{Headers, revision_of};
 use crate::api::condition_failed;
 use crate::wire::client_request::{
     Compare, Condition, Detail, KeyRange, Op, OpResult, RangeRead, Relation, Request,

@@ -2,8 +2,8 @@
 //!
 //! A value is the body as it is. All other answers are JSON, as the verbs write it with `-o json`.
 
-use super::ask::{Headers, HttpCall, Parts, timeout_alone};
 use super::budget::{self, AS_BYTES, AS_TEXT, Terms};
+use super::key_routes::{Headers, HttpCall, Parts, timeout_alone};
 use super::metrics::Way;
 use super::pages::Pages;
 use super::room::Room;

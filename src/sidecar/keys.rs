@@ -5,7 +5,8 @@ use crate::client::TIMEOUT_MAX;
 use crate::recipes::Ask;
 use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::words::line::{Line, Subject};
+use crate::wire::words::line::Line;
+use crate::wire::words::verb::Verb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 /// is for a node: calls are sent again until their deadline, and the cluster keeps request ids no
 /// longer than that needs.
 pub(super) fn is_call(line: &Line) -> bool {
-    let Subject::Data(words) = &line.subject else { return false };
+    let Verb::Data(words) = &line.verb else { return false };
     words.listing().is_none() && line.timeout <= TIMEOUT_MAX
 }
 

@@ -15,7 +15,6 @@
 //! applied, whatever happens to nodes, credentials and connections meanwhile. A program that can
 //! open the sockets has the rights of the sidecar's certificate, and no others.
 
-pub mod ask;
 mod budget;
 mod calls;
 pub mod cluster;
@@ -24,6 +23,7 @@ mod etcd;
 mod floor;
 mod hangup;
 pub mod http;
+pub(crate) mod key_routes;
 mod keys;
 mod lists;
 pub mod metrics;
@@ -37,6 +37,8 @@ mod token;
 mod verbs;
 mod waits;
 
+#[doc(hidden)]
+pub use crate::released::sidecar::*;
 #[doc(hidden)]
 pub use {etcd::translates, http::header_refusals, routes::refusals};
 

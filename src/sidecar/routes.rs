@@ -3,7 +3,9 @@
 //! The routes of cluster version 4 are the words of their verb: the rest of the path is an operand,
 //! and the parameter `from_revision` is the flag `--from-revision`.
 
-use super::ask::{HttpCall, Parts, limit, read_delete, read_get, read_list, read_put, request_id};
+use super::key_routes::{
+    HttpCall, Parts, limit, read_delete, read_get, read_list, read_put, request_id,
+};
 use super::target::{KEYS, Query, decode};
 use crate::recipes::transfer::Import;
 use crate::wire::client_request::{ClientRequest, Kind};

@@ -27,7 +27,8 @@ use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, 
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::shown::Shown;
-use crate::wire::words::line::{self, DataWords, Line, Subject};
+use crate::wire::words::data_words::DataWords;
+use crate::wire::words::line::{self, Line};
 use crate::wire::words::request::Verb;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -79,12 +80,11 @@ impl Verbs {
     }
 
     /// A place among the requests, and one among the waits if the command may last for long.
-    fn enter(&self, subject: &Subject) -> Result<(RoomPermit<'_>, Option<WaitPermit>), Failure> {
-        if let Subject::Data(words) = subject {
+    fn enter(&self, verb: &Verb) -> Result<(RoomPermit<'_>, Option<WaitPermit>), Failure> {
+        if let Verb::Data(words) = verb {
             return Ok((self.room.enter_for(&words.asked.request)?, None));
         }
-        let lasts =
-            subject.is_batch() || subject.is_endless() || matches!(subject, Subject::Top(..));
+        let lasts = verb.is_batch() || verb.is_endless() || matches!(verb, Verb::Top(..));
         Ok((self.room.enter()?, lasts.then(|| self.waits.try_enter()).transpose()?))
     }
 
@@ -106,18 +106,16 @@ impl Verbs {
             }
             Err((failure, format)) => (Err(failure), format),
         };
-        let place = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.subject));
+        let place = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
         let answered = match (request, &place) {
             (Err(failure), _) => Err(failure),
             // Also without a place: a supervisor may restart a sidecar that does not answer.
-            (Ok(Line { subject: Subject::Node(Verb::Probe(probe)), .. }), _) => {
+            (Ok(Line { verb: Verb::Probe(probe), .. }), _) => {
                 let report = self.cluster.state().report(probe);
                 let answer = Shown::from(Answer::Probed(report));
                 Ok(send(&output, answer.render(format)).await.ok().map(|()| answer.exit()))
             }
-            (Ok(Line { subject: Subject::Node(Verb::Config(_)), .. }), _) => {
-                Err(settings_of_a_node())
-            }
+            (Ok(Line { verb: Verb::Config(_), .. }), _) => Err(settings_of_a_node()),
             (_, Err(busy)) => Err(busy.clone()),
             (Ok(request), Ok(_)) if keys::is_call(&request) => {
                 self.call(request, stdin, (&output, unread)).await
@@ -154,11 +152,11 @@ impl Verbs {
         stdin: Stdin,
         (output, unread): (&Output, &Arc<Account>),
     ) -> Result<Option<u8>, Failure> {
-        let Line { mut subject, timeout, format } = request;
+        let Line { mut verb, timeout, format } = request;
         let answering = async {
             let budget = &self.room.budget;
-            let _value = read_value(&mut subject, stdin, Some(&budget.requests)).await?;
-            let Subject::Data(DataWords { mut asked, raw, .. }) = subject else {
+            let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
+            let Verb::Data(DataWords { mut asked, raw, .. }) = verb else {
                 unreachable!("only requests about keys are calls")
             };
             let terms = Terms::of_call(timeout, AS_TEXT);
@@ -177,7 +175,7 @@ impl Verbs {
 
     /// The list of this command, if it can be read in pages: that takes cluster version 4.
     fn listing<'a>(&'a self, line: &Line, unread: &'a Arc<Account>) -> Option<Listing<'a>> {
-        let Subject::Data(words) = &line.subject else { return None };
+        let Verb::Data(words) = &line.verb else { return None };
         let (scan, format) = (words.listing()?.clone(), line.format.unwrap_or_default());
         let has_history = self.cluster.floor().is_understood.load(Ordering::Relaxed);
         let (cluster, budget) = (&*self.cluster, &self.room.budget);
@@ -193,7 +191,7 @@ impl Verbs {
         stdin: Stdin,
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
-        let shows_keys = request.subject.wants_keys();
+        let shows_keys = request.verb.wants_keys();
         let starting = async {
             if shows_keys {
                 keys::level_with_node(&self.cluster, request.timeout).await?;
@@ -223,9 +221,9 @@ impl Verbs {
     /// is what all other requests want to know.
     async fn start_at_node(&self, mut request: Line) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
-        let is_patient = request.subject.wants_keys();
+        let is_patient = request.verb.wants_keys();
         // A batch's timeout is that of each line.
-        let lasts = request.subject.is_batch() || request.subject.is_endless();
+        let lasts = request.verb.is_batch() || request.verb.is_endless();
         let mut backoff = Backoff::default();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());

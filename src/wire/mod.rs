@@ -15,7 +15,6 @@
 
 pub mod agent_frame;
 pub mod build;
-mod calls;
 pub(crate) mod client_request;
 mod event_frame;
 pub mod failure;

@@ -4,9 +4,6 @@
 //! Only what programs do often is here: reading and writing keys. Everything else has words, and an
 //! exec channel on the same connection.
 
-pub use super::calls::{
-    Call, Reply, Request, decode_answer, decode_request, encode_answer, encode_request,
-};
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::event_frame::EventsFields;
 use super::failure::{Code, Failure};
@@ -21,17 +18,20 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-pub(super) const REQUEST: &str = "rpc request";
+#[doc(hidden)]
+pub use crate::released::wire_rpc::*;
+
+pub(crate) const REQUEST: &str = "rpc request";
 const ANSWER: &str = "rpc answer";
 
 /// The one layout of requests and answers there is so far.
-const RPC_VERSION: u8 = 1;
+pub(crate) const RPC_VERSION: u8 = 1;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const GET: u8 = 3;
 const LIST: u8 = 4;
-pub(super) const ANY_REQUEST: u8 = 5;
+pub(crate) const ANY_REQUEST: u8 = 5;
 
 const WRITTEN: u8 = 1;
 const VALUE: u8 = 2;
@@ -151,7 +151,7 @@ pub(crate) fn mismatch() -> Failure {
 }
 
 /// Appends a request's body.
-pub(super) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, out: &mut Vec<u8>) {
+pub(crate) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, out: &mut Vec<u8>) {
     use client_request::Request::{Delete, Get, List, Put};
     let timeout = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     let request_id = asked.request_id.as_deref();
@@ -233,7 +233,7 @@ fn consistency(local: bool) -> Consistency {
 }
 
 /// Appends an answer's body.
-pub(super) fn encode_response(id: u64, answer: Result<&Response, &Failure>, out: &mut Vec<u8>) {
+pub(crate) fn encode_response(id: u64, answer: Result<&Response, &Failure>, out: &mut Vec<u8>) {
     match answer {
         Ok(Response::Written { revision }) => {
             encode(RPC_VERSION, WRITTEN, &WrittenFields(id, *revision), out);
@@ -326,147 +326,5 @@ mod tests {
         assert_eq!(decode_framed(&body), Ok(Framed { id: 7, timeout, asked }));
         let body = Bytes::from_static(b"\x01\x05\x92\x07\x81\xa7Written\x91\x03");
         assert_eq!(decode_response(&body), Ok((7, Ok(Response::Written { revision: 3 }))));
-    }
-    use proptest::prelude::*;
-
-    fn bytes() -> impl Strategy<Value = Bytes> {
-        proptest::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from)
-    }
-
-    fn condition() -> impl Strategy<Value = Condition> {
-        prop_oneof![
-            Just(Condition::Always),
-            Just(Condition::Absent),
-            bytes().prop_map(Condition::Value),
-            any::<u64>().prop_map(Condition::Revision),
-        ]
-    }
-
-    fn call() -> impl Strategy<Value = Call> {
-        let id = || proptest::option::of("[a-z]{1,8}");
-        let consistency = || any::<bool>().prop_map(consistency);
-        let after = || proptest::option::of(bytes().prop_filter("not none", |b| !b.is_empty()));
-        prop_oneof![
-            (bytes(), bytes(), condition(), id()).prop_map(
-                |(key, value, condition, request_id)| {
-                    Call::Put { key, value, condition, request_id }
-                }
-            ),
-            (bytes(), condition(), id()).prop_map(|(key, condition, request_id)| Call::Delete {
-                key,
-                condition,
-                request_id
-            }),
-            (bytes(), consistency()).prop_map(|(key, consistency)| Call::Get { key, consistency }),
-            (bytes(), after(), any::<Option<u64>>(), any::<bool>(), consistency()).prop_map(
-                |(prefix, after, limit, keys_only, consistency)| Call::List {
-                    prefix,
-                    after,
-                    limit,
-                    keys_only,
-                    consistency
-                }
-            ),
-        ]
-    }
-
-    fn reply() -> impl Strategy<Value = Result<Reply, Failure>> {
-        let record = (bytes(), proptest::option::of(bytes()), any::<[u64; 3]>()).prop_map(
-            |(key, value, [revision, create_revision, version])| Record {
-                key,
-                value,
-                revision,
-                create_revision,
-                version,
-            },
-        );
-        let page = (any::<u64>(), proptest::collection::vec(record, 0..4), any::<bool>())
-            .prop_map(|(revision, items, more)| Page { revision, items, more });
-        prop_oneof![
-            any::<u64>().prop_map(|revision| Ok(Reply::Written { revision })),
-            (bytes(), any::<[u64; 3]>()).prop_map(
-                |(value, [revision, create_revision, version])| Ok(Reply::Value {
-                    value,
-                    revision,
-                    create_revision,
-                    version
-                })
-            ),
-            page.prop_map(|page| Ok(Reply::Listed(page))),
-            ("[a-z]{0,9}", any::<Option<u64>>()).prop_map(|(message, revision)| {
-                Err(Failure { revision, ..Failure::new(Code::Busy, message, "wait") })
-            }),
-        ]
-    }
-
-    #[test]
-    fn the_layout_is_the_one_that_was_agreed() {
-        let request = Request {
-            id: 7,
-            timeout: Duration::from_secs(5),
-            call: Call::Put {
-                key: Bytes::from_static(b"k"),
-                value: Bytes::from_static(b"v"),
-                condition: Condition::Always,
-                request_id: None,
-            },
-        };
-        let mut out = Vec::new();
-        encode_request(&request, &mut out);
-        let hex: String = out.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, "01019607cd1388c4016bc401769300c40000c0");
-        let mut out = Vec::new();
-        encode_answer(7, Ok(&Reply::Written { revision: 9 }), &mut out);
-        assert_eq!(out, [1, 1, 0x92, 7, 9]);
-    }
-
-    #[test]
-    fn another_version_and_unknown_kinds_are_told_apart() {
-        let decode = |bytes: &'static [u8]| decode_request(&Bytes::from_static(bytes)).unwrap_err();
-        assert!(matches!(decode(&[1]), DecodeError::Short { .. }));
-        assert!(matches!(decode(&[2, 1, 0x90]), DecodeError::Version { found: 2, .. }));
-        assert!(matches!(decode(&[1, 99, 0x90]), DecodeError::Kind { found: 99, .. }));
-    }
-
-    #[test]
-    fn limits_are_failures_that_can_be_answered() {
-        let get = |bytes: usize| {
-            let key = Bytes::from(vec![b'k'; bytes]);
-            Call::Get { key, consistency: Consistency::Local }.into_verb()
-        };
-        assert_eq!(get(0).unwrap_err().code, Code::Usage);
-        assert!(get(4096).is_ok());
-        assert_eq!(get(4097).unwrap_err().code, Code::TooLarge);
-    }
-
-    proptest! {
-        #[test]
-        fn requests_come_back(id: u64, call in call()) {
-            let request = Request { id, timeout: Duration::from_millis(250), call };
-            let mut out = Vec::new();
-            encode_request(&request, &mut out);
-            prop_assert_eq!(decode_request(&out.into()).unwrap(), request);
-        }
-
-        #[test]
-        fn answers_come_back(id: u64, reply in reply()) {
-            let mut out = Vec::new();
-            encode_answer(id, reply.as_ref(), &mut out);
-            prop_assert_eq!(decode_answer(&out.into()).unwrap(), (id, reply));
-        }
-
-        #[test]
-        fn no_bytes_make_it_panic(
-            kind in 0u8..6,
-            body in proptest::collection::vec(any::<u8>(), 0..60),
-        ) {
-            let mut input = vec![RPC_VERSION, kind];
-            input.extend(body);
-            let input = Bytes::from(input);
-            if let Ok(request) = decode_request(&input) {
-                let _verb = request.call.into_verb();
-            }
-            let _answer = decode_answer(&input);
-        }
     }
 }

@@ -36,6 +36,17 @@ const APART: [(&str, &str); 9] = [
     ("c1", ""),
 ];
 
+/// `verify` rightly fails if the leader changes while it is watched, and beside other tests a disk
+/// or a processor can stand still for the default election timeout. The watch outlasts this one too.
+fn found(nodes: &[(&'static str, &str)]) -> Cluster {
+    let settings = "  vars:\n    paxos_settings: {election_timeout: {min: 1s}}\n";
+    let cluster = Cluster::planned(nodes.iter().map(|(name, _)| *name).collect());
+    let ports: Vec<u16> = nodes.iter().map(|_| harness::free_port()).collect();
+    let inventory = harness::inventory(nodes, &ports, Quorums::Majority);
+    cluster.found_by(&inventory.replacen("  vars:\n", settings, 1));
+    cluster
+}
+
 /// The checks that failed and what speaks against the cluster, after the exit status was seen to go
 /// with them.
 #[track_caller]
@@ -122,7 +133,7 @@ fn copy(from: &Path, to: &Path) {
 #[test]
 fn separate_roles_pass() {
     let _beside_others = beside_others();
-    let cluster = Cluster::found_with(&APART, Quorums::Majority);
+    let cluster = found(&APART);
     let before = ballot(&cluster);
     demand_green(&cluster);
     // After two leadership transfers the first leader may lead again.
@@ -142,7 +153,7 @@ fn separate_roles_pass() {
 #[test]
 fn a_frozen_or_dead_node_is_named() {
     let _beside_others = beside_others();
-    let cluster = Cluster::found_with(&APART, Quorums::Majority);
+    let cluster = found(&APART);
     let frozen = follower(&cluster);
     cluster.signal(frozen, Signal::STOP);
     let ran = cluster.ctl(&["verify", "--passive", "-o", "json"]);
@@ -164,7 +175,7 @@ fn a_frozen_or_dead_node_is_named() {
 #[test]
 fn a_cluster_passes_again_when_its_lost_proposer_is_back() {
     let _beside_others = beside_others();
-    let cluster = Cluster::found_with(&APART, Quorums::Majority);
+    let cluster = found(&APART);
     let killed = follower(&cluster);
     cluster.kill(killed);
     let ran = cluster.ctl(&["verify", "-o", "json"]);
@@ -229,7 +240,7 @@ fn any_mix_of_roles_passes() {
     let alone = [("p1", "proposer"), ("a1", "acceptor"), ("l1", "learner")];
     let three = harness::NODES.map(|node| (node, ALL_ROLES));
     for nodes in [&one[..], &witness, &alone, &three] {
-        let cluster = Cluster::found_with(nodes, Quorums::Majority);
+        let cluster = found(nodes);
         demand_green(&cluster);
     }
 }

@@ -7,12 +7,12 @@ use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::store::command::Condition;
 use paxos_ssh::wire::failure::{Code, Failure};
+use paxos_ssh::wire::request::{
+    self, Consistency, Format, MetricsFormat, SnapshotVerb, TIMEOUT_DEFAULT,
+};
+use paxos_ssh::wire::request::{Request, ValueSource, Verb};
 use paxos_ssh::wire::show::probe::Probe;
 use paxos_ssh::wire::words::logs::LogQuery;
-use paxos_ssh::wire::words::request::{
-    self, Consistency, Format, MetricsFormat, Request, SnapshotVerb, TIMEOUT_DEFAULT, ValueSource,
-    Verb,
-};
 use paxos_ssh::wire::words::{self, grammar, help};
 use proptest::prelude::*;
 use std::time::Duration;

@@ -35,7 +35,7 @@ use crate::wire::show::answer::Answer;
 use crate::wire::words::backup::BackupVerb;
 use crate::wire::words::grammar::asks_for_json;
 use crate::wire::words::help;
-use crate::wire::words::line::{self, Line, Subject};
+use crate::wire::words::line::{self, Line};
 use crate::wire::words::logs::LogQuery;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::{ConfigVerb, Format, SnapshotVerb, Verb};
@@ -79,15 +79,15 @@ pub fn run(args: Vec<OsString>) -> u8 {
     }
     let ended = prepare(words).and_then(|plan| match plan {
         Plan::Say(answer) => Ok(output::answer(&answer, format)),
-        Plan::Ask(nodes, Line { subject: Subject::Recipe(recipe, _), timeout, .. }) => {
+        Plan::Ask(nodes, Line { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
             let client = Client::over(nodes.endpoints);
             let client = if nodes.are_chosen { client } else { client.following_members() };
             recipes::run(client, &recipe, timeout, format)
         }
-        Plan::Ask(nodes, Line { subject: Subject::Backup(BackupVerb::SaveTo(to), _), .. }) => {
+        Plan::Ask(nodes, Line { verb: Verb::Backup(BackupVerb::SaveTo(to), _), .. }) => {
             backup::save(&nodes.endpoints, &to, format)
         }
-        Plan::Ask(nodes, Line { subject: Subject::Top(query, _), timeout, .. }) => {
+        Plan::Ask(nodes, Line { verb: Verb::Top(query, _), timeout, .. }) => {
             relay::runtime()?.block_on(super::top::run(nodes.endpoints, query, timeout, format))
         }
         Plan::Ask(nodes, request) => Ok(relay::run(&nodes.endpoints, request, format)),
@@ -122,23 +122,21 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     }
     let (way, words) = split_way(words)?;
     let mut request = line::of_words(&words)?;
-    if let Subject::Node(verb) = &request.subject
-        && let Some(answer) = answer_here(verb)?
-    {
+    if let Some(answer) = answer_here(&request.verb)? {
         return Ok(Plan::Say(answer));
     }
-    let way = match &request.subject {
-        Subject::Recipe(Recipe::Export { prefix, file: Some(file), .. }, _) => {
+    let way = match &request.verb {
+        Verb::Recipe(Recipe::Export { prefix, file: Some(file), .. }, _) => {
             return Ok(Plan::Export(OsString::from_vec(file.to_vec()).into(), prefix.to_vec()));
         }
-        Subject::Node(Verb::Snapshot(SnapshotVerb::Check { file })) => {
+        Verb::Snapshot(SnapshotVerb::Check { file }) => {
             return Ok(Plan::Check(OsString::from_vec(file.to_vec()).into()));
         }
-        Subject::Node(Verb::Logs(LogQuery { node: Some(node), .. })) => way.narrowed(node)?,
+        Verb::Logs(LogQuery { node: Some(node), .. }) => way.narrowed(node)?,
         _ => way,
     };
     let endpoints = endpoints(&way)?;
-    read_value(&mut request.subject)?;
+    read_value(&mut request.verb)?;
     let are_chosen = way.to.is_some_and(|to| to != ANY_NODE);
     Ok(Plan::Ask(Nodes { endpoints, are_chosen }, request))
 }
@@ -337,8 +335,8 @@ fn directories(path: &Path) -> Vec<PathBuf> {
 
 /// Reads the value of `put KEY -` before any node is asked: so it can be sent again to another
 /// node, and a value that is too large costs no connection.
-fn read_value(subject: &mut Subject) -> Result<(), Failure> {
-    let Subject::Data(words) = subject else { return Ok(()) };
+fn read_value(verb: &mut Verb) -> Result<(), Failure> {
+    let Verb::Data(words) = verb else { return Ok(()) };
     if !words.reads_stdin() {
         return Ok(());
     }

@@ -19,7 +19,7 @@ use crate::client::endpoint::{
 };
 use crate::client::first::{First, first};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::words::line::{Line, Subject};
+use crate::wire::words::line::Line;
 use crate::wire::words::request::{Format, SnapshotVerb, Verb};
 use bytes::Bytes;
 use output::Written;
@@ -87,20 +87,20 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 }
 
 async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failure> {
-    let value = take_value(&mut request.subject);
-    let is_batch = request.subject.is_batch();
+    let value = take_value(&mut request.verb);
+    let is_batch = request.verb.is_batch();
     let mut input = is_batch.then(|| Input::Stream(stdin_pieces()));
     let timeout = request.timeout;
-    let is_endless = is_batch || request.subject.is_endless();
+    let is_endless = is_batch || request.verb.is_endless();
     let mut search = Search::new(endpoints, &request);
-    while let Some((endpoint, opened)) = search.next(&request.subject).await? {
+    while let Some((endpoint, opened)) = search.next(&request.verb).await? {
         let left = timeout.saturating_sub(search.started.elapsed());
         // A batch's timeout is each line's, and is not used up by finding a node.
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
         let stream = match opened.ask(&request.to_line(), left.max(TAKEN_LIMIT_MIN)).await {
             Ok(stream) => stream,
             Err(error) => {
-                search.trouble.note(endpoint, error, &request.subject)?;
+                search.trouble.note(endpoint, error, &request.verb)?;
                 continue;
             }
         };
@@ -108,18 +108,18 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
         // What has no end by itself (a batch, a log that is followed) lasts as long as its input or
         // its reader: ssh tells when the node is gone, and the user can stop it.
         let limit = (!is_endless).then_some(left + ANSWER_GRACE);
-        let printer = Printer::new(request.subject.needs_quorum() && endpoints.len() > 1);
+        let printer = Printer::new(request.verb.needs_quorum() && endpoints.len() > 1);
         match converse(stream, given.unwrap_or(Input::Nothing), limit, printer).await {
             End::Exit(exit) => return Ok(exit),
-            End::Unread => return unread(&request.subject),
+            End::Unread => return unread(&request.verb),
             End::Refused(answer) => search.trouble.refusal = Some(answer),
             End::Lost { reason, was_shown } => {
                 let reason = format!("{}: {reason}", endpoint.name());
-                if was_shown || !request.subject.is_repeatable() {
-                    return Err(lost(&reason, request.subject.is_write()));
+                if was_shown || !request.verb.is_repeatable() {
+                    return Err(lost(&reason, request.verb.is_write()));
                 }
                 search.trouble.begin_anew();
-                search.trouble.may_be_applied |= request.subject.is_write();
+                search.trouble.may_be_applied |= request.verb.is_write();
                 search.trouble.reasons.push(reason);
             }
         }
@@ -131,8 +131,8 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
 }
 
 /// `paxos list | head` has done its work, but half of a backup is none.
-fn unread(subject: &Subject) -> Result<u8, Failure> {
-    if matches!(subject, Subject::Node(Verb::Snapshot(SnapshotVerb::Save { .. }))) {
+fn unread(verb: &Verb) -> Result<u8, Failure> {
+    if matches!(verb, Verb::Snapshot(SnapshotVerb::Save { .. })) {
         let message = "the backup is incomplete: standard output was closed";
         return Err(Failure::new(Code::Internal, message, "check the command that reads it"));
     }
@@ -157,7 +157,7 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(endpoints: &'a [NodeEndpoint], request: &Line) -> Search<'a> {
-        let is_picky = request.subject.needs_quorum() || request.subject.is_batch();
+        let is_picky = request.verb.needs_quorum() || request.verb.is_batch();
         Search {
             endpoints,
             waiting: endpoints.iter().collect(),
@@ -173,7 +173,7 @@ impl<'a> Search<'a> {
 
     async fn next(
         &mut self,
-        subject: &Subject,
+        verb: &Verb,
     ) -> Result<Option<(&'a NodeEndpoint, OpenEndpoint)>, Failure> {
         loop {
             let left = self.timeout.saturating_sub(self.started.elapsed());
@@ -192,7 +192,7 @@ impl<'a> Search<'a> {
                     Unused::Closed(error) => error,
                     Unused::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
                 };
-                self.trouble.note(self.waiting[place], error, subject)?;
+                self.trouble.note(self.waiting[place], error, verb)?;
             }
             if let Some((place, opened)) = opened {
                 let endpoint = self.waiting[place];
@@ -200,24 +200,24 @@ impl<'a> Search<'a> {
                 self.waiting = others(std::mem::take(&mut self.waiting), &tried);
                 return Ok(Some((endpoint, opened)));
             }
-            if !self.next_round(subject).await {
+            if !self.next_round(verb).await {
                 return Ok(None);
             }
         }
     }
 
     /// False if there is none.
-    async fn next_round(&mut self, subject: &Subject) -> bool {
+    async fn next_round(&mut self, verb: &Verb) -> bool {
         let (wait, elapsed) = (self.backoff.next_wait(), self.started.elapsed());
         (self.trouble.is_over, self.waiting) = (true, self.endpoints.iter().collect());
         let has_passed_over = std::mem::take(&mut self.has_passed_over);
         // Without a quorum anywhere, any node gets the second half of the time. It waits for an
         // election, or says what is missing. A batch may hold local reads.
-        if has_passed_over && (subject.is_batch() || elapsed + wait >= self.timeout / 2) {
+        if has_passed_over && (verb.is_batch() || elapsed + wait >= self.timeout / 2) {
             self.wants_quorum = false;
             return true;
         }
-        let is_hopeless = !subject.wants_keys() || self.trouble.denied == self.endpoints.len();
+        let is_hopeless = !verb.wants_keys() || self.trouble.denied == self.endpoints.len();
         // A round that is cut short at once would only hide what was wrong in this one.
         let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
         if !has_passed_over && (is_hopeless || is_late || self.trouble.refusal.is_some()) {
@@ -243,8 +243,8 @@ fn others<'a>(endpoints: Vec<&'a NodeEndpoint>, tried: &[usize]) -> Vec<&'a Node
 }
 
 /// Takes a value that does not belong into words out of the request, to be sent as standard input.
-fn take_value(subject: &mut Subject) -> Option<Bytes> {
-    let Subject::Data(words) = subject else { return None };
+fn take_value(verb: &mut Verb) -> Option<Bytes> {
+    let Verb::Data(words) = verb else { return None };
     words.take_value(|value| {
         value.len() <= VALUE_IN_WORDS_BYTES_MAX && std::str::from_utf8(value).is_ok()
     })
@@ -267,17 +267,15 @@ impl Trouble {
         &mut self,
         endpoint: &NodeEndpoint,
         error: AskError,
-        subject: &Subject,
+        verb: &Verb,
     ) -> Result<(), Failure> {
         let reason = format!("{}: {error}", endpoint.name());
         self.begin_anew();
         match error {
             AskError::Unreachable(_) => {}
             AskError::Denied(_) => self.denied += 1,
-            AskError::Broken(_) if subject.is_repeatable() => {
-                self.may_be_applied |= subject.is_write()
-            }
-            AskError::Broken(_) => return Err(lost(&reason, subject.is_write())),
+            AskError::Broken(_) if verb.is_repeatable() => self.may_be_applied |= verb.is_write(),
+            AskError::Broken(_) => return Err(lost(&reason, verb.is_write())),
             AskError::Unsendable(message) => {
                 return Err(Failure::usage(message, "see docs: programs use the rpc subsystem"));
             }

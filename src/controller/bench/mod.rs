@@ -16,8 +16,8 @@ use super::cluster::{Cluster, Progress};
 use crate::client::cluster::Cluster as ClusterClient;
 use crate::client::ssh_config::Node;
 use crate::controller::status::observe::Contact;
+use crate::wire::client_request::{At, Attach, Condition, Detail, Request, Response, Scan};
 use crate::wire::failure::{Code, Failure};
-use crate::wire::rpc::{Call, Reply};
 use crate::wire::show::answer::Page;
 use crate::wire::words::request::{Consistency, TIMEOUT_DEFAULT};
 use bytes::Bytes;
@@ -77,13 +77,13 @@ struct BenchClient {
 }
 
 impl BenchClient {
-    async fn call(&self, call: Call) -> Result<Reply, Failure> {
-        self.cluster.call(call, TIMEOUT_DEFAULT).await
+    async fn call(&self, request: Request) -> Result<Response, Failure> {
+        self.cluster.ask(&request.into(), TIMEOUT_DEFAULT).await
     }
 
     /// Deletes a key, which another look may have deleted before.
     async fn delete(&self, key: Bytes) -> Result<(), Failure> {
-        match self.call(Call::delete(key)).await {
+        match self.call(Request::Delete { key, condition: Condition::Always }).await {
             Err(failure) if failure.code != Code::NotFound => Err(failure),
             _ => Ok(()),
         }
@@ -91,15 +91,15 @@ impl BenchClient {
 
     /// Keys behind `after`, in order.
     async fn list(&self, after: Option<Bytes>) -> Result<Page, Failure> {
-        let call = Call::List {
+        let call = Request::List(Scan {
             prefix: Bytes::copy_from_slice(self.prefix.as_bytes()),
             after,
             limit: Some(LISTED_AT_ONCE),
-            keys_only: true,
-            consistency: Consistency::Linearizable,
-        };
+            detail: Detail::Keys,
+            ..Scan::default()
+        });
         match self.call(call).await? {
-            Reply::Listed(page) => Ok(page),
+            Response::Listed(page) => Ok(page),
             other => {
                 let message = format!("a node answered a list with {other:?}");
                 let hint = "use a paxos-ctl of the same version as the nodes";
@@ -113,8 +113,15 @@ impl Client for BenchClient {
     async fn request(&mut self, kind: Kind, key: u64) -> Result<(), Failure> {
         let key = Bytes::from(format!("{}{key:08}", self.prefix));
         let call = match kind {
-            Kind::Put => Call::put(key, self.value.clone()),
-            Kind::Get => Call::Get { key, consistency: Consistency::Linearizable },
+            Kind::Put => Request::Put {
+                key,
+                value: self.value.clone(),
+                condition: Condition::Always,
+                lease: Attach::None,
+            },
+            Kind::Get => {
+                Request::Get { key, consistency: Consistency::Linearizable, at: At::Newest }
+            }
         };
         self.call(call).await.map(drop)
     }

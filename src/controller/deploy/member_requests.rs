@@ -13,7 +13,8 @@ use crate::controller::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advanc
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::report::StatusReport;
-use crate::wire::words::request::{Format, Request, Verb};
+use crate::wire::words::line::Line;
+use crate::wire::words::request::{Format, Verb};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -140,7 +141,7 @@ impl NodeManager<'_> {
 
     fn request(&self, change: &MemberChange) -> Result<Option<String>, Failure> {
         let verb = Verb::ChangeMembers(change.clone());
-        let request = Request { verb, timeout: ASK_LIMIT, format: Some(Format::Json) };
+        let request = Line { verb, timeout: ASK_LIMIT, format: Some(Format::Json) };
         let line = String::from_utf8_lossy(&request.to_line()).into_owned();
         let answers = self.ask_all();
         let Some(node) = self.best_to_ask(&answers) else {

@@ -11,6 +11,7 @@
 pub(crate) mod backup;
 pub(crate) mod coordination;
 pub(crate) mod data;
+pub(crate) mod data_words;
 pub mod grammar;
 pub mod help;
 pub(crate) mod json;

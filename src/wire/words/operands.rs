@@ -1,6 +1,7 @@
 //! Keys, values, numbers, leases and durations, as verbs take them.
 
 use super::grammar::{Sorted, VerbSpec, forms};
+use crate::store::command::REQUEST_ID_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::store::leases::TTL_SECONDS_MAX;
 use crate::store::range::LeaseId;
@@ -159,6 +160,22 @@ pub(crate) fn number(word: &[u8], what: &str, least: u64, most: u64) -> Result<u
                 u64::MAX => format!("use a whole number from {least} on"),
                 _ => format!("use a whole number from {least} to {most}"),
             },
+        )),
+    }
+}
+
+/// Ids are stored, echoed and logged, so they are short and visible.
+pub(crate) fn parse_id(word: &[u8], what: &str) -> Result<String, Failure> {
+    match std::str::from_utf8(word) {
+        Ok(id)
+            if (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())
+                && !id.chars().any(|c| c.is_control() || c.is_whitespace()) =>
+        {
+            Ok(id.to_owned())
+        }
+        _ => Err(Failure::usage(
+            format!("\"{}\" cannot be an id ({what})", printable(word)),
+            format!("use 1 to {REQUEST_ID_BYTES_MAX} visible characters without blanks"),
         )),
     }
 }

@@ -1,22 +1,15 @@
-//! What a client can ask for, as types, and how words become one.
-//!
-//! One definition for all endpoints: `ssh node paxos …`, the local program (which parses before it
-//! dials), the lines of a batch. A [`Request`] that exists is well-formed: keys within their
-//! limits, numbers in range, flags that agree with each other. Parsing touches nothing: no files,
-//! no standard input, no clock.
+//! Parses the verbs about a node and the flags of all verbs, and has the limits of a command.
 
 use super::grammar::{self, Sorted, VerbSpec};
-pub use super::line::{parse, parse_batch_line, parse_command};
 use super::logs;
 use super::member_words;
-pub(crate) use super::operands::number;
 pub use super::operands::{LIST_LIMIT_MAX, check_key_length};
 pub(super) use super::operands::{MARK, not_so, parse_consistency, parse_number};
-pub use super::verb::{
-    ConfigVerb, Consistency, Format, MetricsFormat, SnapshotVerb, ValueSource, Verb,
-};
+pub(crate) use super::operands::{number, parse_id};
+pub(crate) use super::verb::Verb;
+pub use super::verb::{ConfigVerb, Consistency, Format, MetricsFormat, SnapshotVerb};
 use crate::store::command::{REQUEST_ID_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::failure::Failure;
 use crate::wire::show::escape::printable;
 use crate::wire::show::probe::Probe;
 use bytes::Bytes;
@@ -42,26 +35,6 @@ pub const LINE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 64 * 1024;
 /// Bytes of keys and values in one answer that is not streamed, as in a batch; the answer says that
 /// there is more.
 pub const LIST_ANSWER_BYTES_MAX: usize = 4 << 20;
-
-/// A well-formed request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Request {
-    /// What is asked for.
-    pub verb: Verb,
-    /// Give up after this long.
-    pub timeout: Duration,
-    /// How to answer; none if the words do not say.
-    pub format: Option<Format>,
-}
-
-/// One line of a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BatchLine {
-    /// What `@ID` said.
-    pub id: Option<String>,
-    /// The request, or what is wrong with it.
-    pub request: Result<Request, Failure>,
-}
 
 /// The ID of a line that starts with `@ID`, and the rest of the line.
 pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
@@ -183,36 +156,6 @@ fn parse_version(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure>
             Ok(Verb::RaiseVersion { to: u16::try_from(to).unwrap_or(u16::MAX) })
         }
         [word, ..] => Err(not_so(spec, word)),
-    }
-}
-
-/// Refuses a value over its limit.
-///
-/// # Errors
-/// `too_large`.
-pub fn check_value_length(bytes: usize) -> Result<(), Failure> {
-    if bytes <= VALUE_BYTES_MAX { Ok(()) } else { Err(value_too_large(&bytes.to_string())) }
-}
-
-/// The failure for a value over its limit; `bytes` is its size as text.
-pub fn value_too_large(bytes: &str) -> Failure {
-    let message = format!("the value has {bytes} bytes, more than {VALUE_BYTES_MAX}");
-    Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
-}
-
-/// Ids are stored, echoed and logged, so they are short and visible.
-pub(crate) fn parse_id(word: &[u8], what: &str) -> Result<String, Failure> {
-    match std::str::from_utf8(word) {
-        Ok(id)
-            if (1..=ID_BYTES_MAX).contains(&id.len())
-                && !id.chars().any(|c| c.is_control() || c.is_whitespace()) =>
-        {
-            Ok(id.to_owned())
-        }
-        _ => Err(Failure::usage(
-            format!("\"{}\" cannot be an id ({what})", printable(word)),
-            format!("use 1 to {ID_BYTES_MAX} visible characters without blanks"),
-        )),
     }
 }
 

@@ -1,31 +1,14 @@
-//! A request spelt out: the words that mean it. The other direction of `wire/words/request.rs`, for
+//! A request spelt out: the words that mean it. The other direction of `wire/words/line.rs`, for
 //! the local program, which parses what was typed before it asks a node.
 
+use super::data_words::DataWords;
+use super::grammar::{COMMON_FLAGS, Sorted};
 use super::logs::LogQuery;
 use super::member_words;
-use super::request::{
-    ConfigVerb, Consistency, Format, MetricsFormat, Request, SnapshotVerb, ValueSource, Verb,
-};
-use crate::store::command::Condition;
+use super::verb::{ConfigVerb, Consistency, Format, MetricsFormat, SnapshotVerb, Verb};
 use std::time::Duration;
 
-impl Request {
-    /// The words that [`parse`](super::request::parse) makes into this request again: how the local
-    /// program asks a node.
-    ///
-    /// A value goes into the words as it is; a caller that sends it separately sets
-    /// [`ValueSource::Stdin`] first.
-    pub fn to_words(&self) -> Vec<Vec<u8>> {
-        [common_flags(self.timeout, self.format), of_verb(&self.verb)].concat()
-    }
-
-    /// The whole command line, as ssh sends it.
-    pub fn to_line(&self) -> Vec<u8> {
-        line(&self.to_words())
-    }
-}
-
-pub(super) fn common_flags(timeout: Duration, format: Option<Format>) -> Vec<Vec<u8>> {
+pub(crate) fn common_flags(timeout: Duration, format: Option<Format>) -> Vec<Vec<u8>> {
     let mut words = Words(Vec::new());
     words.option("--timeout", format!("{}ns", timeout.as_nanos()).as_bytes());
     match format {
@@ -36,30 +19,30 @@ pub(super) fn common_flags(timeout: Duration, format: Option<Format>) -> Vec<Vec
     words.0
 }
 
-pub(super) fn of_verb(verb: &Verb) -> Vec<Vec<u8>> {
+pub(crate) fn of_verb(verb: &Verb) -> Vec<Vec<u8>> {
     let mut words = Words(Vec::new());
     words.verb(verb);
     words.0
 }
 
-pub(super) fn line(words: &[Vec<u8>]) -> Vec<u8> {
+pub(crate) fn line(words: &[Vec<u8>]) -> Vec<u8> {
     super::join(std::iter::once(&b"paxos"[..]).chain(words.iter().map(Vec::as_slice)))
 }
 
 /// Words being put together.
-struct Words(Vec<Vec<u8>>);
+pub(crate) struct Words(pub(crate) Vec<Vec<u8>>);
 
 impl Words {
-    fn word(&mut self, word: &[u8]) {
+    pub(crate) fn word(&mut self, word: &[u8]) {
         self.0.push(word.to_vec());
     }
 
-    fn option(&mut self, name: &str, value: &[u8]) {
+    pub(crate) fn option(&mut self, name: &str, value: &[u8]) {
         self.word(name.as_bytes());
         self.word(value);
     }
 
-    fn switch(&mut self, name: &str, is_on: bool) {
+    pub(crate) fn switch(&mut self, name: &str, is_on: bool) {
         if is_on {
             self.word(name.as_bytes());
         }
@@ -68,38 +51,10 @@ impl Words {
     fn verb(&mut self, verb: &Verb) {
         self.word(verb.name().as_bytes());
         match verb {
-            Verb::Put { key, value, condition, request_id } => {
-                self.write(condition, request_id.as_deref());
-                self.word(b"--");
-                self.word(key);
-                match value {
-                    ValueSource::Given(value) => self.word(value),
-                    ValueSource::Stdin => self.word(b"-"),
-                }
-            }
-            Verb::Delete { key, condition, request_id } => {
-                self.write(condition, request_id.as_deref());
-                self.word(b"--");
-                self.word(key);
-            }
-            Verb::Get { key, raw, consistency } => {
-                self.switch("--raw", *raw);
-                self.consistency(*consistency);
-                self.word(b"--");
-                self.word(key);
-            }
-            Verb::List { prefix, after, limit, keys_only, consistency } => {
-                if let Some(after) = after {
-                    self.option("--after", after);
-                }
-                if let Some(limit) = limit {
-                    self.option("--limit", limit.to_string().as_bytes());
-                }
-                self.switch("--keys-only", *keys_only);
-                self.consistency(*consistency);
-                self.word(b"--");
-                self.word(prefix);
-            }
+            Verb::Data(DataWords { sorted, .. })
+            | Verb::Recipe(_, sorted)
+            | Verb::Backup(_, sorted)
+            | Verb::Top(_, sorted) => self.sorted(sorted),
             Verb::Batch { window, raw } => {
                 self.option("--window", window.to_string().as_bytes());
                 self.switch("--raw", *raw);
@@ -132,6 +87,16 @@ impl Words {
             | Verb::Version
             | Verb::Trust => {}
         }
+    }
+
+    /// The verb's own flags and its operands, as they were typed.
+    fn sorted(&mut self, sorted: &Sorted) {
+        for (flag, value) in sorted.flags.iter().filter(|(flag, _)| !COMMON_FLAGS.contains(flag)) {
+            self.word(flag.long.as_bytes());
+            self.0.extend(flag.value.map(|_| value.clone()));
+        }
+        self.word(b"--");
+        self.0.extend(sorted.operands.iter().cloned());
     }
 
     fn config(&mut self, config: &ConfigVerb) {
@@ -176,22 +141,7 @@ impl Words {
         }
     }
 
-    fn write(&mut self, condition: &Condition, request_id: Option<&str>) {
-        match condition {
-            Condition::Always => {}
-            // The form that put and delete both know.
-            Condition::Absent => self.option("--if-revision", b"0"),
-            Condition::Value(value) => self.option("--if-value", value),
-            Condition::Revision(revision) => {
-                self.option("--if-revision", revision.to_string().as_bytes());
-            }
-        }
-        if let Some(id) = request_id {
-            self.option("--request-id", id.as_bytes());
-        }
-    }
-
-    fn consistency(&mut self, consistency: Consistency) {
+    pub(crate) fn consistency(&mut self, consistency: Consistency) {
         if consistency == Consistency::Local {
             self.option("--consistency", b"local");
         }

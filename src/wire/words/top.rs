@@ -67,15 +67,16 @@ pub(super) fn parse(sorted: &Sorted) -> Result<TopQuery, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::line::{Subject, of_command};
+    use super::super::line::of_command;
+    use super::super::verb::Verb;
     use super::*;
 
     #[test]
     fn a_node_understands_the_query_of_a_local_view() {
         for prefix in [&b""[..], b"a b/", b"--tab", b"'\"\\\n\xff"] {
             let query = TopQuery { tab: Tab::Locks, prefix: prefix.to_vec(), no_color: false };
-            let subject = of_command(&query.to_line()).unwrap().subject;
-            assert!(matches!(&subject, Subject::Top(read, _) if *read == query), "{subject:?}");
+            let verb = of_command(&query.to_line()).unwrap().verb;
+            assert!(matches!(&verb, Verb::Top(read, _) if *read == query), "{verb:?}");
         }
         let (failure, _) = of_command(b"paxos top --tab lock").unwrap_err();
         assert_eq!(failure.message, "there is no tab \"lock\"");

@@ -1,14 +1,14 @@
-//! What can be asked for, as types. Words become one of them in [`request`](super::request), and
+//! What can be asked for, as types. Words become one of them in [`line`](super::line), and
 //! they become words again in [`spelling`](super::spelling). What a verb is (a write, endless,
 //! worth asking again) is said here once, and nowhere by its name.
-//!
-//! [`Verb`] is released and gets no new variants. Its four verbs about keys are adapters for
-//! [`Request`](crate::store::request::Request), which the program itself uses.
 
-use super::grammar::VerbSpec;
+use super::backup::BackupVerb;
+use super::data_words::DataWords;
+use super::grammar::{Sorted, VerbSpec};
 use super::logs::LogQuery;
+use super::recipe::Recipe;
+use super::top::TopQuery;
 use crate::paxos::members::change::MemberChange;
-use crate::store::command::Condition;
 pub use crate::store::request::Consistency;
 use crate::wire::show::probe::Probe;
 use bytes::Bytes;
@@ -31,15 +31,6 @@ pub enum MetricsFormat {
     OpenMetrics,
     /// The older one, which node_exporter reads from files.
     Prometheus,
-}
-
-/// Where the value of a put is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ValueSource {
-    /// In the words.
-    Given(Bytes),
-    /// All of standard input, byte for byte.
-    Stdin,
 }
 
 /// What is asked about settings.
@@ -81,8 +72,16 @@ pub enum SnapshotVerb {
 }
 
 /// What is asked for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verb {
+#[derive(Debug)]
+pub(crate) enum Verb {
+    /// One request about keys or leases.
+    Data(DataWords),
+    /// Several of them, and the words that asked for it.
+    Recipe(Recipe, Sorted),
+    /// A backup into a file, or its confirmation.
+    Backup(BackupVerb, Sorted),
+    /// The live view.
+    Top(TopQuery, Sorted),
     /// The cluster as the node sees it.
     Status,
     /// In one word.
@@ -93,48 +92,6 @@ pub enum Verb {
     Members,
     /// Register a node, or change or end what it is there for.
     ChangeMembers(MemberChange),
-    /// Store a value.
-    Put {
-        /// Where.
-        key: Bytes,
-        /// What.
-        value: ValueSource,
-        /// Only if.
-        condition: Condition,
-        /// Makes a retry by hand apply once.
-        request_id: Option<String>,
-    },
-    /// Read a value.
-    Get {
-        /// Of which key.
-        key: Bytes,
-        /// Without the newline.
-        raw: bool,
-        /// How fresh.
-        consistency: Consistency,
-    },
-    /// Remove a key.
-    Delete {
-        /// Which.
-        key: Bytes,
-        /// Only if.
-        condition: Condition,
-        /// Makes a retry by hand apply once.
-        request_id: Option<String>,
-    },
-    /// Read many keys.
-    List {
-        /// What they start with; empty for all.
-        prefix: Bytes,
-        /// Only keys behind this one.
-        after: Option<Bytes>,
-        /// At most so many; none for all.
-        limit: Option<u64>,
-        /// Without values.
-        keys_only: bool,
-        /// How fresh.
-        consistency: Consistency,
-    },
     /// Many requests from standard input.
     Batch {
         /// How many may run at once; at least 1.
@@ -179,35 +136,41 @@ pub enum Verb {
 
 impl Verb {
     /// Whether standard input belongs to the request.
-    pub fn reads_stdin(&self) -> bool {
-        matches!(self, Verb::Batch { .. } | Verb::Put { value: ValueSource::Stdin, .. })
+    pub(crate) fn reads_stdin(&self) -> bool {
+        self.is_batch() || matches!(self, Verb::Data(words) if words.reads_stdin())
+    }
+
+    pub(crate) fn is_batch(&self) -> bool {
+        matches!(self, Verb::Batch { .. })
     }
 
     /// Whether it goes on for as long as its client reads, whatever its timeout is.
-    pub fn is_endless(&self) -> bool {
+    pub(crate) fn is_endless(&self) -> bool {
         matches!(
             self,
-            Verb::Logs(LogQuery { follow: true, .. }) | Verb::Snapshot(SnapshotVerb::Save { .. })
+            Verb::Recipe(..)
+                | Verb::Logs(LogQuery { follow: true, .. })
+                | Verb::Snapshot(SnapshotVerb::Save { .. })
         )
     }
 
     /// Its name, as in the grammar.
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
+            Verb::Data(DataWords { sorted, .. }) | Verb::Recipe(_, sorted) => {
+                sorted.verb.map_or("", |spec| spec.name)
+            }
+            Verb::Top(..) => "top",
             Verb::Status => "status",
             Verb::Health | Verb::Probe(_) => "health",
             Verb::Members | Verb::ChangeMembers(_) => "members",
-            Verb::Put { .. } => "put",
-            Verb::Get { .. } => "get",
-            Verb::Delete { .. } => "delete",
-            Verb::List { .. } => "list",
             Verb::Batch { .. } => "batch",
             Verb::Leader | Verb::Transfer { .. } => "leader",
             Verb::Metrics(_) => "metrics",
             Verb::Logs(_) => "logs",
             Verb::Trace { .. } => "trace",
             Verb::Config(_) => "config",
-            Verb::Snapshot(_) => "snapshot",
+            Verb::Snapshot(_) | Verb::Backup(..) => "snapshot",
             Verb::Version | Verb::RaiseVersion { .. } => "version",
             Verb::Trust | Verb::PublishTrust => "trust",
             Verb::Help(_) => "help",
@@ -215,32 +178,49 @@ impl Verb {
     }
 
     /// Whether it can be asked again, elsewhere, without anything happening twice.
-    pub fn is_repeatable(&self) -> bool {
+    pub(crate) fn is_repeatable(&self) -> bool {
         match self {
-            Verb::Put { request_id, .. } | Verb::Delete { request_id, .. } => request_id.is_some(),
-            Verb::Batch { .. } | Verb::Transfer { .. } | Verb::Config(ConfigVerb::Reload) => false,
+            Verb::Data(words) => words.asked.is_repeatable(),
+            Verb::Recipe(..)
+            | Verb::Batch { .. }
+            | Verb::Transfer { .. }
+            | Verb::Config(ConfigVerb::Reload) => false,
             _ => true,
         }
     }
 
     /// Whether it is about what the cluster keeps, and not about how a node is: for that it is
     /// worth waiting until a node is there.
-    pub fn wants_keys(&self) -> bool {
-        self.is_write() || matches!(self, Verb::Get { .. } | Verb::List { .. })
+    pub(crate) fn wants_keys(&self) -> bool {
+        self.is_write() || matches!(self, Verb::Data(_))
     }
 
     /// Whether it may change anything.
-    pub fn is_write(&self) -> bool {
-        matches!(
-            self,
-            Verb::Put { .. }
-                | Verb::Delete { .. }
-                | Verb::Batch { .. }
-                | Verb::Transfer { .. }
-                | Verb::ChangeMembers(_)
-                | Verb::RaiseVersion { .. }
-                | Verb::PublishTrust
-                | Verb::Config(ConfigVerb::Reload)
-        )
+    pub(crate) fn is_write(&self) -> bool {
+        match self {
+            Verb::Data(words) => words.asked.writes(),
+            Verb::Recipe(..)
+            | Verb::Batch { .. }
+            | Verb::Transfer { .. }
+            | Verb::ChangeMembers(_)
+            | Verb::RaiseVersion { .. }
+            | Verb::PublishTrust
+            | Verb::Config(ConfigVerb::Reload) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether it is for any node that has a quorum, and certainly fails at one that has none.
+    pub(crate) fn needs_quorum(&self) -> bool {
+        match self {
+            Verb::Data(words) => {
+                words.asked.writes() || words.sorted.value("--consistency") != Some(b"local")
+            }
+            Verb::Snapshot(SnapshotVerb::Save { consistency }) => {
+                *consistency != Consistency::Local
+            }
+            Verb::Recipe(..) | Verb::Batch { .. } => false,
+            _ => self.is_write(),
+        }
     }
 }

@@ -37,6 +37,8 @@ const IDLE_CLIENTS: usize = 300;
 /// A node is called behind from 8192 slots on.
 const WRITES: usize = 30_000;
 
+const LAGGING_STARTS_MAX: usize = 5;
+
 const PAGES: [&str; 4] = ["/livez", "/readyz", "/startupz", "/metrics"];
 
 /// Sends a request, and reads the answer to its end.
@@ -237,6 +239,23 @@ fn write_many(cluster: &Cluster, node: &str) {
     assert!(!written.out().contains("\"ok\":false"), "a write failed");
 }
 
+/// Starts a stopped node far behind the others, and gives its row while it catches up. That state
+/// is short, and the node may leave it before its link to the leader is up: then it starts again.
+fn start_lagging<'a>(cluster: &'a Cluster, node: &str) -> (Faulty<'a>, String) {
+    for _ in 0..LAGGING_STARTS_MAX {
+        write_many(cluster, NODES[0]);
+        let mut faulty = Faulty::start(cluster, node, &[]);
+        faulty.probed.wait("/readyz", "[+]leader ok");
+        let row = faulty.probed.row("lags: catches up");
+        if row.contains("caught_up") {
+            return (faulty, row);
+        }
+        faulty.signal(Signal::TERM);
+        faulty.ended();
+    }
+    panic!("{node} never said that it lags while it knew the leader");
+}
+
 #[test]
 fn every_state_has_its_answers() {
     let _alone = alone();
@@ -264,7 +283,6 @@ fn every_state_has_its_answers() {
     let node = NODES[2];
     cluster.signal(node, Signal::TERM);
     cluster.wait_gone(node);
-    write_many(&cluster, NODES[0]);
     let mut faulty = Faulty::start(&cluster, node, &["unread"]);
     faulty.probed.wait("/startupz", "[-]log: reading the log, 0 %");
     rows.insert(0, faulty.probed.row("starts: reads its log"));
@@ -272,9 +290,8 @@ fn every_state_has_its_answers() {
     faulty.signal(Signal::TERM);
     faulty.ended();
     faulty.end("unread");
-    let mut faulty = Faulty::start(&cluster, node, &[]);
-    faulty.probed.wait("/readyz", "[-]caught_up");
-    rows.push(faulty.probed.row("lags: catches up"));
+    let (mut faulty, lagging) = start_lagging(&cluster, node);
+    rows.push(lagging);
     faulty.probed.wait("/readyz", "\nok\n");
 
     faulty.begin("full");

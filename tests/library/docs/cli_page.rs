@@ -5,9 +5,9 @@
 use super::fields;
 use clap::{Arg, ArgAction, Command};
 use paxos_ssh::wire::failure::Code;
+use paxos_ssh::wire::request::{self, Format};
 use paxos_ssh::wire::show::answer::{Answer, Page, Record, render_failure};
 use paxos_ssh::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, VerbSpec, forms};
-use paxos_ssh::wire::words::request::{self, Format};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 

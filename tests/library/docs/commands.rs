@@ -2,7 +2,7 @@
 
 use super::readme::spans;
 use clap::error::ErrorKind;
-use paxos_ssh::wire::words::request;
+use paxos_ssh::wire::request;
 
 /// What parts two commands in a line for a shell.
 const BETWEEN: [&str; 6] = ["|", "&&", ";", ">", "<", "||"];

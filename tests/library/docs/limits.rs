@@ -8,11 +8,11 @@ use paxos_ssh::paxos::members::change::MEMBERS_MAX;
 use paxos_ssh::store::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use paxos_ssh::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
 use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::words::logs::LOG_LINES_MAX;
-use paxos_ssh::wire::words::request::{
+use paxos_ssh::wire::request::{
     self, BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
     TIMEOUT_MAX,
 };
+use paxos_ssh::wire::words::logs::LOG_LINES_MAX;
 
 /// As people write it: 1,048,576.
 fn grouped(number: usize) -> String {

@@ -1,16 +1,17 @@
-//! The released types and functions of [`super::rpc`], as adapters for the program's own
-//! [`ClientRequest`] and [`Response`]. They get no new variants.
+//! `wire::rpc` as it was released, and the methods of clients that take its [`Call`].
 
-use super::DecodeError;
-use super::client_request::{
-    self, At, Attach, ClientRequest, Condition, Consistency, Detail, Response, Scan,
-};
-use super::failure::Failure;
-use super::rpc::{self, Framed};
-use super::words::line::verb_of;
-use super::words::verb::Verb;
+use super::wire_request::verb_of;
+use super::wire_verb::Verb;
+use crate::client::cluster::{Cluster, Opens};
+use crate::client::rpc::{CallError, RpcClient};
 use crate::store::request::Page;
 use crate::store::view::KeyValue;
+use crate::wire::DecodeError;
+use crate::wire::client_request::{
+    self, At, Attach, ClientRequest, Condition, Consistency, Detail, Response, Scan,
+};
+use crate::wire::failure::Failure;
+use crate::wire::rpc::{self, Framed};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -119,7 +120,7 @@ impl Call {
         ClientRequest::from(self.clone()).is_repeatable()
     }
 
-    pub(crate) fn of(ClientRequest { request, request_id }: ClientRequest) -> Option<Call> {
+    pub(super) fn of(ClientRequest { request, request_id }: ClientRequest) -> Option<Call> {
         use client_request::Request::{Delete, Get, List, Put};
         Some(match request {
             Put { key, value, condition, lease: Attach::None } => {
@@ -158,7 +159,7 @@ impl From<Call> for ClientRequest {
 
 impl Reply {
     /// The reply that a response to a [`Call`] stands for.
-    pub(crate) fn of(response: Response) -> Result<Reply, Failure> {
+    pub(super) fn of(response: Response) -> Result<Reply, Failure> {
         Ok(match response {
             Response::Written { revision } => Reply::Written { revision },
             Response::Value(KeyValue { value, create_revision, mod_revision, version }) => {
@@ -216,4 +217,167 @@ pub fn encode_answer(id: u64, answer: Result<&Reply, &Failure>, out: &mut Vec<u8
 pub fn decode_answer(body: &Bytes) -> Result<(u64, Result<Reply, Failure>), DecodeError> {
     let (id, response) = rpc::decode_response(body)?;
     Ok((id, response.and_then(Reply::of)))
+}
+
+impl<N: Opens> Cluster<N> {
+    /// Asks the cluster, trying again on other nodes until `timeout` is over.
+    pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, Failure> {
+        Reply::of(self.ask(&call.into(), timeout).await?)
+    }
+}
+
+impl RpcClient {
+    /// Asks, and waits for the answer.
+    pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, CallError> {
+        Reply::of(self.ask(&call.into(), timeout).await?).map_err(CallError::Failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::request::Record;
+    use crate::wire::failure::Code;
+    use proptest::prelude::*;
+
+    fn bytes() -> impl Strategy<Value = Bytes> {
+        proptest::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from)
+    }
+
+    fn condition() -> impl Strategy<Value = Condition> {
+        prop_oneof![
+            Just(Condition::Always),
+            Just(Condition::Absent),
+            bytes().prop_map(Condition::Value),
+            any::<u64>().prop_map(Condition::Revision),
+        ]
+    }
+
+    fn call() -> impl Strategy<Value = Call> {
+        let id = || proptest::option::of("[a-z]{1,8}");
+        let consistency = || prop_oneof![Just(Consistency::Local), Just(Consistency::Linearizable)];
+        let after = || proptest::option::of(bytes().prop_filter("not none", |b| !b.is_empty()));
+        prop_oneof![
+            (bytes(), bytes(), condition(), id()).prop_map(
+                |(key, value, condition, request_id)| {
+                    Call::Put { key, value, condition, request_id }
+                }
+            ),
+            (bytes(), condition(), id()).prop_map(|(key, condition, request_id)| Call::Delete {
+                key,
+                condition,
+                request_id
+            }),
+            (bytes(), consistency()).prop_map(|(key, consistency)| Call::Get { key, consistency }),
+            (bytes(), after(), any::<Option<u64>>(), any::<bool>(), consistency()).prop_map(
+                |(prefix, after, limit, keys_only, consistency)| Call::List {
+                    prefix,
+                    after,
+                    limit,
+                    keys_only,
+                    consistency
+                }
+            ),
+        ]
+    }
+
+    fn reply() -> impl Strategy<Value = Result<Reply, Failure>> {
+        let record = (bytes(), proptest::option::of(bytes()), any::<[u64; 3]>()).prop_map(
+            |(key, value, [revision, create_revision, version])| Record {
+                key,
+                value,
+                revision,
+                create_revision,
+                version,
+            },
+        );
+        let page = (any::<u64>(), proptest::collection::vec(record, 0..4), any::<bool>())
+            .prop_map(|(revision, items, more)| Page { revision, items, more });
+        prop_oneof![
+            any::<u64>().prop_map(|revision| Ok(Reply::Written { revision })),
+            (bytes(), any::<[u64; 3]>()).prop_map(
+                |(value, [revision, create_revision, version])| Ok(Reply::Value {
+                    value,
+                    revision,
+                    create_revision,
+                    version
+                })
+            ),
+            page.prop_map(|page| Ok(Reply::Listed(page))),
+            ("[a-z]{0,9}", any::<Option<u64>>()).prop_map(|(message, revision)| {
+                Err(Failure { revision, ..Failure::new(Code::Busy, message, "wait") })
+            }),
+        ]
+    }
+
+    #[test]
+    fn the_layout_is_the_one_that_was_agreed() {
+        let request = Request {
+            id: 7,
+            timeout: Duration::from_secs(5),
+            call: Call::Put {
+                key: Bytes::from_static(b"k"),
+                value: Bytes::from_static(b"v"),
+                condition: Condition::Always,
+                request_id: None,
+            },
+        };
+        let mut out = Vec::new();
+        encode_request(&request, &mut out);
+        let hex: String = out.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, "01019607cd1388c4016bc401769300c40000c0");
+        let mut out = Vec::new();
+        encode_answer(7, Ok(&Reply::Written { revision: 9 }), &mut out);
+        assert_eq!(out, [1, 1, 0x92, 7, 9]);
+    }
+
+    #[test]
+    fn another_version_and_unknown_kinds_are_told_apart() {
+        let decode = |bytes: &'static [u8]| decode_request(&Bytes::from_static(bytes)).unwrap_err();
+        assert!(matches!(decode(&[1]), DecodeError::Short { .. }));
+        assert!(matches!(decode(&[2, 1, 0x90]), DecodeError::Version { found: 2, .. }));
+        assert!(matches!(decode(&[1, 99, 0x90]), DecodeError::Kind { found: 99, .. }));
+    }
+
+    #[test]
+    fn limits_are_failures_that_can_be_answered() {
+        let get = |bytes: usize| {
+            let key = Bytes::from(vec![b'k'; bytes]);
+            Call::Get { key, consistency: Consistency::Local }.into_verb()
+        };
+        assert_eq!(get(0).unwrap_err().code, Code::Usage);
+        assert!(get(4096).is_ok());
+        assert_eq!(get(4097).unwrap_err().code, Code::TooLarge);
+    }
+
+    proptest! {
+        #[test]
+        fn requests_come_back(id: u64, call in call()) {
+            let request = Request { id, timeout: Duration::from_millis(250), call };
+            let mut out = Vec::new();
+            encode_request(&request, &mut out);
+            prop_assert_eq!(decode_request(&out.into()).unwrap(), request);
+        }
+
+        #[test]
+        fn answers_come_back(id: u64, reply in reply()) {
+            let mut out = Vec::new();
+            encode_answer(id, reply.as_ref(), &mut out);
+            prop_assert_eq!(decode_answer(&out.into()).unwrap(), (id, reply));
+        }
+
+        #[test]
+        fn no_bytes_make_it_panic(
+            kind in 0u8..6,
+            body in proptest::collection::vec(any::<u8>(), 0..60),
+        ) {
+            let mut input = vec![rpc::RPC_VERSION, kind];
+            input.extend(body);
+            let input = Bytes::from(input);
+            if let Ok(request) = decode_request(&input) {
+                let _verb = request.call.into_verb();
+            }
+            let _answer = decode_answer(&input);
+        }
+    }
 }

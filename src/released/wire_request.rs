@@ -1,0 +1,181 @@
+//! `wire::request` as it was released: the parsers that give a [`Verb`], and its spelling.
+
+use super::wire_rpc::Call;
+pub use super::wire_verb::{
+    ConfigVerb, Consistency, Format, MetricsFormat, SnapshotVerb, ValueSource, Verb,
+};
+use crate::store::command::{Condition, VALUE_BYTES_MAX};
+use crate::wire::client_request::ClientRequest;
+use crate::wire::failure::{Code, Failure};
+use crate::wire::words::line::{Line, of_batch, of_command, of_words};
+pub use crate::wire::words::request::{
+    BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
+    TIMEOUT_DEFAULT, TIMEOUT_MAX, check_key_length, parse_timeout, split_id,
+};
+use crate::wire::words::spelling::{self, Words};
+use crate::wire::words::verb;
+use std::time::Duration;
+
+/// A well-formed request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Request {
+    /// What is asked for.
+    pub verb: Verb,
+    /// Give up after this long.
+    pub timeout: Duration,
+    /// How to answer; none if the words do not say.
+    pub format: Option<Format>,
+}
+
+/// One line of a batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BatchLine {
+    /// What `@ID` said.
+    pub id: Option<String>,
+    /// The request, or what is wrong with it.
+    pub request: Result<Request, Failure>,
+}
+
+impl Request {
+    /// The words that [`parse`] makes into this request again: how the local
+    /// program asks a node.
+    ///
+    /// A value goes into the words as it is; a caller that sends it separately sets
+    /// [`ValueSource::Stdin`] first.
+    pub fn to_words(&self) -> Vec<Vec<u8>> {
+        [spelling::common_flags(self.timeout, self.format), words_of(&self.verb)].concat()
+    }
+
+    /// The whole command line, as ssh sends it.
+    pub fn to_line(&self) -> Vec<u8> {
+        spelling::line(&self.to_words())
+    }
+}
+
+fn words_of(verb: &Verb) -> Vec<Vec<u8>> {
+    let mut words = Words(vec![verb.name().into()]);
+    match verb {
+        Verb::Put { key, value, condition, request_id } => {
+            write(&mut words, condition, request_id.as_deref());
+            words.word(b"--");
+            words.word(key);
+            match value {
+                ValueSource::Given(value) => words.word(value),
+                ValueSource::Stdin => words.word(b"-"),
+            }
+        }
+        Verb::Delete { key, condition, request_id } => {
+            write(&mut words, condition, request_id.as_deref());
+            words.word(b"--");
+            words.word(key);
+        }
+        Verb::Get { key, raw, consistency } => {
+            words.switch("--raw", *raw);
+            words.consistency(*consistency);
+            words.word(b"--");
+            words.word(key);
+        }
+        Verb::List { prefix, after, limit, keys_only, consistency } => {
+            if let Some(after) = after {
+                words.option("--after", after);
+            }
+            if let Some(limit) = limit {
+                words.option("--limit", limit.to_string().as_bytes());
+            }
+            words.switch("--keys-only", *keys_only);
+            words.consistency(*consistency);
+            words.word(b"--");
+            words.word(prefix);
+        }
+        other => {
+            return other.clone().into_node_verb().iter().flat_map(spelling::of_verb).collect();
+        }
+    }
+    words.0
+}
+
+fn write(words: &mut Words, condition: &Condition, request_id: Option<&str>) {
+    match condition {
+        Condition::Always => {}
+        // The form that put and delete both know.
+        Condition::Absent => words.option("--if-revision", b"0"),
+        Condition::Value(value) => words.option("--if-value", value),
+        Condition::Revision(revision) => {
+            words.option("--if-revision", revision.to_string().as_bytes());
+        }
+    }
+    if let Some(id) = request_id {
+        words.option("--request-id", id.as_bytes());
+    }
+}
+
+/// Refuses a value over its limit.
+///
+/// # Errors
+/// `too_large`.
+pub fn check_value_length(bytes: usize) -> Result<(), Failure> {
+    if bytes <= VALUE_BYTES_MAX { Ok(()) } else { Err(value_too_large(&bytes.to_string())) }
+}
+
+/// The failure for a value over its limit; `bytes` is its size as text.
+pub fn value_too_large(bytes: &str) -> Failure {
+    let message = format!("the value has {bytes} bytes, more than {VALUE_BYTES_MAX}");
+    Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
+}
+
+fn newer() -> Failure {
+    Failure::usage("this request is newer than the type Verb", "use the Client")
+}
+
+/// The request as the released type, if that can say it.
+pub(super) fn verb_of(asked: ClientRequest, raw: bool) -> Result<Verb, Failure> {
+    Ok(match Call::of(asked).ok_or_else(newer)? {
+        Call::Put { key, value, condition, request_id } => {
+            check_value_length(value.len())?;
+            Verb::Put { key, value: ValueSource::Given(value), condition, request_id }
+        }
+        Call::Delete { key, condition, request_id } => Verb::Delete { key, condition, request_id },
+        Call::Get { key, consistency } => Verb::Get { key, raw, consistency },
+        Call::List { prefix, after, limit, keys_only, consistency } => {
+            Verb::List { prefix, after, limit, keys_only, consistency }
+        }
+    })
+}
+
+fn released(Line { verb, timeout, format }: Line) -> Result<Request, Failure> {
+    let reads_stdin = verb.reads_stdin();
+    let mut verb = match verb {
+        verb::Verb::Data(words) => verb_of(words.asked, words.raw)?,
+        other => Verb::of_node_verb(other).ok_or_else(newer)?,
+    };
+    if let (Verb::Put { value, .. }, true) = (&mut verb, reads_stdin) {
+        *value = ValueSource::Stdin;
+    }
+    Ok(Request { verb, timeout, format })
+}
+
+/// Parses the words after `paxos`.
+///
+/// # Errors
+/// `usage` or `too_large`.
+pub fn parse(words: &[Vec<u8>]) -> Result<Request, Failure> {
+    of_words(words).and_then(released)
+}
+
+/// Parses a whole command line, as ssh brings it: `paxos put k v`.
+///
+/// # Errors
+/// `usage` or `too_large`, and the format in which the client asked for its answer.
+pub fn parse_command(line: &[u8]) -> Result<Request, (Failure, Format)> {
+    let line = of_command(line)?;
+    let format = line.format.unwrap_or_default();
+    released(line).map_err(|failure| (failure, format))
+}
+
+/// Parses a line of a batch; none if it is blank or a comment.
+///
+/// `timeout` is what a line gets that names none of its own.
+pub fn parse_batch_line(line: &[u8], timeout: Duration) -> Option<BatchLine> {
+    let (id, line) = of_batch(line, timeout)?;
+    Some(BatchLine { id, request: line.and_then(released) })
+}

@@ -1,0 +1,174 @@
+//! What an HTTP request asks of the keys.
+//!
+//! HTTP's own means are used where they fit: `If-Match` and `If-None-Match` are conditions, and
+//! `Idempotency-Key` is the request id.
+
+use super::conditions::Revisions;
+use super::target::Query;
+use crate::client::TIMEOUT_MAX;
+use crate::store::command::Condition;
+use crate::wire::client_request::{At, Attach, ClientRequest, Detail, Request, Scan};
+use crate::wire::failure::Failure;
+use crate::wire::show::escape::printable;
+use crate::wire::words::operands::{parse_lease, parse_ttl};
+use crate::wire::words::request::{Consistency, LIST_LIMIT_MAX, number, parse_id, parse_timeout};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// The headers that matter here, as they came.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Headers<'a> {
+    /// `If-Match`.
+    pub if_match: Option<&'a [u8]>,
+    /// `If-None-Match`.
+    pub if_none_match: Option<&'a [u8]>,
+    /// `Idempotency-Key`.
+    pub idempotency_key: Option<&'a [u8]>,
+}
+
+/// An HTTP request, taken apart.
+pub(crate) struct Parts<'a> {
+    /// Empty on a route without one.
+    pub(crate) key: Bytes,
+    pub(crate) body: Bytes,
+    pub(crate) query: &'a str,
+    pub(crate) headers: Headers<'a>,
+    /// For a request that names none.
+    pub(crate) timeout: Duration,
+}
+
+/// What an HTTP request asks for.
+pub(crate) struct HttpCall {
+    pub(crate) asked: ClientRequest,
+    pub(crate) timeout: Duration,
+    pub(crate) has_precondition: bool,
+    /// Whether a value is wanted as it is, whatever `Accept` says.
+    pub(crate) is_raw: bool,
+}
+
+impl HttpCall {
+    pub(crate) fn new(asked: ClientRequest, timeout: Duration) -> HttpCall {
+        HttpCall { asked, timeout, has_precondition: false, is_raw: false }
+    }
+}
+
+pub(crate) fn read_get(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let query = Query::parse(parts.query, &["revision", "consistency", "raw", "timeout"])?;
+    let (consistency, at) = (consistency(&query)?, at(&query)?);
+    let asked = Request::Get { key: parts.key, consistency, at }.into();
+    Ok(HttpCall {
+        is_raw: query.is_on("raw")?,
+        ..HttpCall::new(asked, limit(&query, parts.timeout)?)
+    })
+}
+
+fn at(query: &Query) -> Result<At, Failure> {
+    let revision = query.get("revision").map(|text| number(text, "revision", 1, u64::MAX >> 1));
+    Ok(revision.transpose()?.map_or(At::Newest, At::Revision))
+}
+
+pub(crate) fn read_put(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let query = Query::parse(parts.query, &["revision", "lease", "ttl", "timeout"])?;
+    let lease = match (query.get("lease"), query.get("ttl")) {
+        (Some(_), Some(_)) => return Err(Failure::usage("lease and ttl are given", "give one")),
+        (Some(id), None) => Attach::Lease(parse_lease(id)?),
+        (None, Some(ttl)) => Attach::Ttl(parse_ttl(ttl, "ttl")?),
+        (None, None) => Attach::None,
+    };
+    let value = parts.body.clone();
+    read_write(parts, &query, |key, condition| Request::Put { key, value, condition, lease })
+}
+
+pub(crate) fn read_delete(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let query = Query::parse(parts.query, &["revision", "timeout"])?;
+    read_write(parts, &query, |key, condition| Request::Delete { key, condition })
+}
+
+fn read_write(
+    parts: Parts<'_>,
+    query: &Query,
+    request: impl FnOnce(Bytes, Condition) -> Request,
+) -> Result<HttpCall, Failure> {
+    let precondition = Revisions::for_write(parts.headers)?;
+    let has_precondition = precondition.is_some();
+    let request = match (precondition, query.get("revision")) {
+        (Some(_), Some(_)) => {
+            let message = "revision and a condition in a header are given";
+            return Err(Failure::usage(message, "give one of them"));
+        }
+        (None, Some(revision)) => {
+            let revision = number(revision, "revision", 0, u64::MAX)?;
+            request(parts.key, Condition::unchanged_since(revision))
+        }
+        (Some(revisions), None) => revisions.guard(parts.key, request)?,
+        (None, None) => request(parts.key, Condition::Always),
+    };
+    let request_id = parts.headers.idempotency_key.map(request_id).transpose()?;
+    let call = HttpCall::new(ClientRequest { request, request_id }, limit(query, parts.timeout)?);
+    Ok(HttpCall { has_precondition, ..call })
+}
+
+pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
+    let known =
+        ["prefix", "limit", "after", "keys_only", "count", "revision", "consistency", "timeout"];
+    let query = Query::parse(parts.query, &known)?;
+    let bytes = |name| query.get(name).map(Bytes::copy_from_slice).filter(|text| !text.is_empty());
+    let limit_of_keys = query.get("limit").map(|text| number(text, "limit", 1, LIST_LIMIT_MAX));
+    let scan = Scan {
+        prefix: bytes("prefix").unwrap_or_default(),
+        after: bytes("after"),
+        limit: limit_of_keys.transpose()?,
+        detail: if query.is_on("count")? {
+            Detail::Count
+        } else {
+            Detail::of(query.is_on("keys_only")?)
+        },
+        consistency: consistency(&query)?,
+        at: at(&query)?,
+    };
+    let asked = Request::List(scan).into();
+    Ok(HttpCall::new(asked, limit(&query, parts.timeout)?))
+}
+
+/// The time of a request that takes no other parameter.
+///
+/// # Errors
+/// `usage`.
+pub fn timeout_alone(query: &str, timeout: Duration) -> Result<Duration, Failure> {
+    limit(&Query::parse(query, &["timeout"])?, timeout)
+}
+
+/// The revision in an ETag.
+pub fn revision_of(tag: &[u8]) -> Option<u64> {
+    let digits = tag.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
+    number(digits, "an ETag", 1, u64::MAX).ok()
+}
+
+/// With or without the quotes that a structured header has.
+pub(crate) fn request_id(given: &[u8]) -> Result<String, Failure> {
+    let inner = given.strip_prefix(b"\"").and_then(|given| given.strip_suffix(b"\""));
+    parse_id(inner.unwrap_or(given), "Idempotency-Key")
+}
+
+fn consistency(query: &Query) -> Result<Consistency, Failure> {
+    match query.get("consistency") {
+        None | Some(b"linearizable") => Ok(Consistency::Linearizable),
+        Some(b"local") => Ok(Consistency::Local),
+        Some(other) => Err(Failure::usage(
+            format!("\"{}\" is no consistency", printable(other)),
+            "write linearizable (the default) or local",
+        )),
+    }
+}
+
+pub(crate) fn limit(query: &Query, otherwise: Duration) -> Result<Duration, Failure> {
+    let Some(text) = query.get("timeout") else { return Ok(otherwise) };
+    match parse_timeout(text) {
+        Ok(timeout) if timeout <= TIMEOUT_MAX => Ok(timeout),
+        // The parser's own hint names the longer limit of commands.
+        _ => Err(Failure::usage(
+            format!("\"{}\" cannot be used as timeout", printable(text)),
+            format!("write it as 5s or 500ms; above zero, at most {}s", TIMEOUT_MAX.as_secs()),
+        )),
+    }
+}

@@ -16,7 +16,7 @@ use crate::transport::holdings::{Held, Holder};
 use crate::transport::server::session::{Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::LineId;
-use crate::wire::show::shown::{Shown, write_line};
+use crate::wire::show::answer::{Answer, write_line};
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::line::{self, Line};
 use crate::wire::words::request::{self, LINE_BYTES_MAX, Verb};
@@ -103,7 +103,7 @@ struct Batch<'a, B> {
 struct Done {
     id: LineId,
     /// None if the answer was dropped.
-    result: Option<Result<Shown, Failure>>,
+    result: Option<Result<Answer, Failure>>,
     /// The line, if it only reads.
     read: Option<Vec<u8>>,
     size: Size,
@@ -242,7 +242,7 @@ impl<B: Backend> Batch<'_, B> {
         &self,
         request: Result<Line, Failure>,
         is_admitted: bool,
-    ) -> Result<Shown, Failure> {
+    ) -> Result<Answer, Failure> {
         let Line { verb, timeout, .. } = request?;
         match verb {
             Verb::Data(words) if words.listing().is_some() => {
@@ -256,7 +256,7 @@ impl<B: Backend> Batch<'_, B> {
         }
     }
 
-    async fn list(&self, words: DataWords, timeout: Duration) -> Result<Shown, Failure> {
+    async fn list(&self, words: DataWords, timeout: Duration) -> Result<Answer, Failure> {
         let (executor, asked) = (self.executor, &words.asked);
         executor.admit_counted(self.access, asked)?;
         let _turn = self.lists.acquire().await;
@@ -266,7 +266,7 @@ impl<B: Backend> Batch<'_, B> {
         }
         let listed = executor.run_list(self.access, asked, deadline, self.holder()).await;
         executor.count(data::name(asked), started, listed.as_ref().err());
-        Ok(Shown::of(words.asked.request, listed?, words.raw))
+        Ok(Answer::of(words.asked.request, listed?, words.raw))
     }
 
     /// Appends an answer that is large, or was dropped.
@@ -295,8 +295,8 @@ impl<B: Backend> Batch<'_, B> {
     }
 }
 
-fn size_of(result: &Option<Result<Shown, Failure>>) -> Size {
-    result.iter().flatten().next().map(Size::of_shown).unwrap_or_default()
+fn size_of(result: &Option<Result<Answer, Failure>>) -> Size {
+    result.iter().flatten().next().map(Size::of_answer).unwrap_or_default()
 }
 
 /// One line that wants an answer.

@@ -11,8 +11,8 @@ use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
 use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use crate::wire::failure::{Code, Failure};
+use crate::wire::show::answer::Answer;
 use crate::wire::show::answer::render_failure;
-use crate::wire::show::shown::Shown;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, Line};
@@ -189,7 +189,7 @@ async fn serve_one<B: Backend>(
 async fn answer<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
-    result: Result<Shown, Failure>,
+    result: Result<Answer, Failure>,
     format: Format,
     output: &Output,
 ) -> Result<u8, Gone> {
@@ -197,7 +197,7 @@ async fn answer<B: Backend>(
         Ok(shown) => shown,
         Err(failure) => return answer_failure(output, &failure, format).await,
     };
-    let (exit, size) = (shown.exit(), Size::of_shown(&shown));
+    let (exit, size) = (shown.exit(), Size::of_answer(&shown));
     let text = if size.is_large() {
         let _waiting = output.holder().hold(size.own);
         let _text = output.holder().reserve(size.total()).await;
@@ -218,7 +218,7 @@ async fn run_with_input<B: Backend>(
     timeout: Duration,
     mut stdin: Stdin,
     holder: &Holder,
-) -> Result<Shown, Failure> {
+) -> Result<Answer, Failure> {
     let (mut input, mut held, most) = (Vec::new(), Held::default(), words.stdin_bytes_max());
     while input.len() <= most {
         let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;

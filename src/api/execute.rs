@@ -26,7 +26,6 @@ use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
-use crate::wire::show::shown::Shown;
 use crate::wire::show::trace::TraceReport;
 use crate::wire::words::backup::BackupVerb;
 use crate::wire::words::data_words::DataWords;
@@ -106,11 +105,11 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         verb: Verb,
         deadline: Instant,
-    ) -> Result<Shown, Failure> {
+    ) -> Result<Answer, Failure> {
         match verb {
             Verb::Data(DataWords { asked, raw, .. }) => {
                 let request = asked.request.clone();
-                Ok(Shown::of(request, self.run_data(access, asked, deadline).await?, raw))
+                Ok(Answer::of(request, self.run_data(access, asked, deadline).await?, raw))
             }
             Verb::Recipe(Recipe::Take(plan, lease), _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
@@ -130,10 +129,7 @@ impl<B: Backend> Executor<B> {
                 // Boxed, or each put and get would carry the state of the largest of them.
                 let result = Box::pin(self.answer(access, verb, deadline)).await;
                 self.count(name, started, result.as_ref().err());
-                Ok(match (result?, status::coordination(&self.coordination)) {
-                    (Answer::Status(report), Some(more)) => Shown::Status(report, more),
-                    (answer, _) => answer.into(),
-                })
+                result
             }
         }
     }
@@ -154,7 +150,7 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         DataWords { asked, raw, .. }: DataWords,
         deadline: Instant,
-    ) -> Result<Shown, Failure> {
+    ) -> Result<Answer, Failure> {
         let (request, writes) = (asked.request.clone(), asked.writes());
         let (name, started) = (data::name(&asked), Instant::now());
         let (sender, response) = oneshot::channel();
@@ -166,7 +162,7 @@ impl<B: Backend> Executor<B> {
             }
         };
         self.count(name, started, result.as_ref().err());
-        Ok(Shown::of(request, result?, raw))
+        Ok(Answer::of(request, result?, raw))
     }
 
     /// Runs a list with one answer, whose memory counts for `holder`.
@@ -197,7 +193,10 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         match verb {
-            Verb::Status => Ok(Answer::Status(Box::new(status::report(&self.backend.status())))),
+            Verb::Status => {
+                let report = Box::new(status::report(&self.backend.status()));
+                Ok(Answer::Status(report, status::coordination(&self.coordination)))
+            }
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend.status()))),
             Verb::Probe(probe) => Ok(Answer::Probed(health::report(probe, &self.backend.status()))),
             Verb::Members => Ok(Answer::Members(status::members(&self.backend.status()))),

@@ -4,8 +4,8 @@
 
 use super::access::Access;
 use crate::wire::failure::{Code, Failure};
+use crate::wire::show::answer::Answer;
 use crate::wire::show::fields::Fields;
-use crate::wire::show::shown::Shown;
 use prometheus_client::metrics::gauge::Gauge;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -27,7 +27,7 @@ impl LastBackup {
         LastBackup { file, seconds }
     }
 
-    pub(super) async fn confirm(&self, access: &Access) -> Result<Shown, Failure> {
+    pub(super) async fn confirm(&self, access: &Access) -> Result<Answer, Failure> {
         access.back_up()?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         self.seconds.set(now.cast_signed());
@@ -36,6 +36,6 @@ impl LastBackup {
             let message = format!("the time of the backup is kept only until a restart: {error}");
             Failure::new(Code::Internal, message, "check the node's disk")
         })?;
-        Ok(Shown::Short(Fields::default().with("timestamp_seconds", now), "recorded".to_owned()))
+        Ok(Answer::Short(Fields::default().with("timestamp_seconds", now), "recorded".to_owned()))
     }
 }

@@ -10,8 +10,11 @@ use std::io::{self, Write};
 use super::exit;
 use super::{advice, progress_view};
 
+#[doc(hidden)]
+pub use crate::released::cli_output::*;
+
 /// Writes an answer to standard output and says how to exit.
-pub fn answer(answer: &Answer, format: Format) -> u8 {
+pub(crate) fn print_answer(answer: &Answer, format: Format) -> u8 {
     match stdout(&answer.render(format)) {
         Written::Done => answer.exit(),
         Written::Unread => exit::DONE,

@@ -8,10 +8,10 @@ use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
 use crate::wire::client_request::{KeyRange, LeaseId};
 use crate::wire::failure::{Code, Failure};
+use crate::wire::show::answer::Answer;
 use crate::wire::show::coordination::{event_fields, event_row, event_type};
 use crate::wire::show::escape::visible_value;
 use crate::wire::show::fields::Fields;
-use crate::wire::show::shown::Shown;
 use crate::wire::words::recipe::{HoldPlan, LockPlan, Recipe, WatchPlan};
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
@@ -135,7 +135,7 @@ pub(crate) async fn take(
     plan: &LockPlan,
     lease: LeaseId,
     stop: impl Future<Output = ()>,
-) -> Result<Option<Shown>, Failure> {
+) -> Result<Option<Answer>, Failure> {
     let mut place = Place::new(plan, lease);
     let taken = tokio::select! {
         biased;

@@ -20,9 +20,9 @@ use crate::wire::client_request::{
 };
 use crate::wire::failure::{Code, Failure};
 use crate::wire::rpc::mismatch;
+use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::{one_line, printable};
 use crate::wire::show::fields::Fields;
-use crate::wire::show::shown::Shown;
 use crate::wire::words::recipe::EtcdSource;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -263,7 +263,7 @@ async fn check_empty(cluster: &impl Ask) -> Result<(), Failure> {
     }
 }
 
-pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Shown, Failure> {
+pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
     check_empty(cluster).await?;
     let mut source = Source::open(plan).await?;
     let at = source.check().await?.cast_unsigned();
@@ -302,5 +302,5 @@ pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Show
     }
     let fields = Fields::default().with("imported", keys).with("leases", leases);
     let fields = fields.with("expired", ended).with("etcd_revision", at).with("revision", revision);
-    Ok(Shown::Short(fields, line))
+    Ok(Answer::Short(fields, line))
 }

@@ -11,9 +11,9 @@ use crate::wire::client_request::{
 };
 use crate::wire::failure::{Code, Failure, NewCode};
 use crate::wire::rpc::mismatch;
+use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
 use crate::wire::show::fields::Fields;
-use crate::wire::show::shown::Shown;
 use crate::wire::words::operands::whole_seconds;
 use crate::wire::words::recipe::LockPlan;
 use bytes::Bytes;
@@ -101,9 +101,9 @@ impl Place {
     }
 
     /// The token, and what else names the holder.
-    pub(crate) fn shown(&self) -> Shown {
+    pub(crate) fn shown(&self) -> Answer {
         let fields = Fields::default().with("token", self.token).with("key", self.key().clone());
-        Shown::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
+        Answer::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
     }
 
     /// Joins the queue, and waits for its turn until `until`. False if its key was removed.

@@ -5,8 +5,8 @@ use super::Ask;
 use crate::wire::client_request::{LeaseId, Request, Response};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::rpc::mismatch;
+use crate::wire::show::answer::Answer;
 use crate::wire::show::fields::Fields;
-use crate::wire::show::shown::Shown;
 use futures::{StreamExt, TryStreamExt};
 
 /// Revocations under way at once.
@@ -17,7 +17,7 @@ pub(super) async fn prune(
     cluster: &impl Ask,
     ttl_seconds: u64,
     is_confirmed: bool,
-) -> Result<Shown, Failure> {
+) -> Result<Answer, Failure> {
     let (mut count, mut after) = (0, None);
     loop {
         let asked = cluster.ask(Request::FindEmptyLeases { ttl_seconds, after }, cluster.timeout());
@@ -42,7 +42,7 @@ pub(super) async fn prune(
              repeat with --yes"
         ),
     };
-    Ok(Shown::Short(Fields::default().with("count", count).with("revoked", is_confirmed), line))
+    Ok(Answer::Short(Fields::default().with("count", count).with("revoked", is_confirmed), line))
 }
 
 async fn revoke(cluster: &impl Ask, id: LeaseId) -> Result<(), Failure> {

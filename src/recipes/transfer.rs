@@ -5,10 +5,10 @@ use crate::wire::client_request::{
     Attach, Compare, Item, KeyRange, Op, Relation, TXN_OPERATIONS_MAX, Target, Txn,
 };
 use crate::wire::failure::{Code, Failure};
+use crate::wire::show::answer::Answer;
 use crate::wire::show::coordination::item_fields;
 use crate::wire::show::escape::printable;
 use crate::wire::show::fields::Fields;
-use crate::wire::show::shown::Shown;
 use crate::wire::words::json::{Object, needed};
 use crate::wire::words::operands::{parse_key, parse_value};
 use crate::wire::words::txn::{as_text, at};
@@ -89,7 +89,7 @@ impl Import {
     }
 
     /// Tries the rights to all keys, and then writes them.
-    pub(crate) async fn write(&self, cluster: &impl Ask) -> Result<Shown, Failure> {
+    pub(crate) async fn write(&self, cluster: &impl Ask) -> Result<Answer, Failure> {
         let put = |key: &Bytes, value| Op::Put {
             key: key.clone(),
             value: Some(value),
@@ -117,7 +117,7 @@ impl Import {
             line += &format!("; left out {} with a lease (see --with-leased)", self.skipped);
         }
         let fields = Fields::default().with("imported", written).with("skipped", self.skipped);
-        Ok(Shown::Short(fields.with_some("revision", revision), line))
+        Ok(Answer::Short(fields.with_some("revision", revision), line))
     }
 
     fn stopped(&self, written: u64, failure: Failure) -> Failure {

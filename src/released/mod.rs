@@ -4,12 +4,16 @@
 //! Each folder re-exports its part of this file, hidden from the documentation. Code of this
 //! project uses the new paths. `tests/library/released_paths.rs` lists what must resolve.
 
+#![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
+
+pub mod cli_output;
 mod node_event;
 mod node_links;
 pub mod sidecar_ask;
 pub mod sidecar_cluster;
 mod store_call;
 pub mod store_command;
+pub mod wire_answer;
 mod wire_command;
 pub mod wire_peer;
 pub mod wire_request;
@@ -90,14 +94,14 @@ pub mod transport {
 }
 
 pub mod wire {
-    pub use super::{wire_request as request, wire_verb as verb};
+    pub use super::{wire_answer as answer, wire_request as request, wire_verb as verb};
     pub use crate::files::{encoding, file_lock, home_path, yaml, yaml_slips};
     pub use crate::wire::log::{
         configuration, entry, genesis, record, recovery_file, snapshot_head,
     };
     pub use crate::wire::peer::{gossip, member_call, message, snapshot_call, trace_call};
     pub use crate::wire::show::{
-        answer, escape as visible, event, probe, report, settings_report, snapshot_file, trace,
+        escape as visible, event, probe, report, settings_report, snapshot_file, trace,
     };
     pub use crate::wire::words::{grammar, help, logs, member_words, spelling};
 

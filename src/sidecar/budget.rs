@@ -12,7 +12,7 @@ use crate::store::answer::ANSWER_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::wire::client_request::{ClientRequest, Detail, KeyRange, Op, Request, Response, Txn};
 use crate::wire::failure::Failure;
-use crate::wire::show::shown::{Shown, write_json};
+use crate::wire::show::answer::{Answer, write_line};
 use crate::wire::words::request::Format;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -160,12 +160,12 @@ fn results_bytes_max(txn: &Txn) -> usize {
 }
 
 /// An answer in pieces that count in its client's account.
-pub(super) fn render(answer: &Shown, format: Format, client: &Arc<Account>) -> Vec<Bytes> {
+pub(super) fn render(answer: &Answer, format: Format, client: &Arc<Account>) -> Vec<Bytes> {
     match format {
         Format::Table => client.hold_in_pieces(&answer.render(format)),
         Format::Json => {
             let mut out = Outflow::new(client);
-            write_json(&mut out, None, answer);
+            write_line(&mut out, None, Ok(answer));
             out.finish()
         }
     }

@@ -22,7 +22,6 @@ use crate::wire::client_request as data;
 use crate::wire::failure::{Code, Failure, NewCode};
 use crate::wire::show::answer::{Answer, render_failure};
 use crate::wire::show::escape::printable;
-use crate::wire::show::shown::Shown;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::{Format, Verb, number};
 use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;
@@ -272,13 +271,13 @@ impl Http {
         let answer = match (asked.request, response) {
             (data::Request::Txn { txn, .. }, data::Response::Txn(result)) if has_precondition => {
                 let outcome = conditions::outcome(key.clone(), &txn, &result);
-                outcome.map_err(Refusal::of_precondition)?.into()
+                outcome.map_err(Refusal::of_precondition)?
             }
-            (asked, response) => Shown::of(asked, response, true),
+            (asked, response) => Answer::of(asked, response, true),
         };
         let json = || http::in_pieces(JSON, budget::render(&answer, Format::Json, &unread));
         Ok(match &answer {
-            Shown::Answer(Answer::Value { record, .. }) => {
+            Answer::Value { record, .. } => {
                 let is_known = conditions::is_known(conditions, key, record.revision);
                 let value = record.value.clone().unwrap_or_default();
                 let response = match is_known.map_err(Refusal::of_precondition)? {
@@ -288,7 +287,7 @@ impl Http {
                 };
                 with_header(tagged(response, record.revision), header::VARY, "Accept")
             }
-            Shown::Answer(Answer::Written { revision, .. }) if *request.method() == Method::PUT => {
+            Answer::Written { revision, .. } if *request.method() == Method::PUT => {
                 tagged(json(), *revision)
             }
             _ => json(),

@@ -26,7 +26,6 @@ use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
-use crate::wire::show::shown::Shown;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::line::{self, Line};
 use crate::wire::words::request::Verb;
@@ -112,7 +111,7 @@ impl Verbs {
             // Also without a place: a supervisor may restart a sidecar that does not answer.
             (Ok(Line { verb: Verb::Probe(probe), .. }), _) => {
                 let report = self.cluster.state().report(probe);
-                let answer = Shown::from(Answer::Probed(report));
+                let answer = Answer::Probed(report);
                 Ok(send(&output, answer.render(format)).await.ok().map(|()| answer.exit()))
             }
             (Ok(Line { verb: Verb::Config(_), .. }), _) => Err(settings_of_a_node()),
@@ -161,7 +160,7 @@ impl Verbs {
             };
             let terms = Terms::of_call(timeout, AS_TEXT);
             let (response, _reserved) = budget.ask(&self.cluster, &mut asked, terms).await?;
-            let answer = Shown::of(asked.request, response, raw);
+            let answer = Answer::of(asked.request, response, raw);
             let pieces = budget::render(&answer, format.unwrap_or_default(), unread);
             Ok::<_, Failure>((pieces, answer.exit()))
         };

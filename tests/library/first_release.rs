@@ -6,7 +6,8 @@
 use crate::stored_node::{LOG, StoredNode, delete, put, with_pattern};
 use paxos_ssh::store::command::{Operation, Outcome};
 use paxos_ssh::store::sessions::TIMED_IDS_VERSION;
-use paxos_ssh::wire::show::answer::{Answer, Page, Record};
+use paxos_ssh::wire::answer::Answer;
+use paxos_ssh::wire::show::answer::{Page, Record};
 use paxos_ssh::wire::words::request::Format;
 use std::fs;
 

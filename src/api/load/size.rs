@@ -3,7 +3,6 @@
 use crate::store::request::{Request, Response};
 use crate::store::txn::OpResult;
 use crate::wire::show::answer::{Answer, Page};
-use crate::wire::show::shown::Shown;
 
 /// Memory of one part of a request, or one key of an answer, beside its bytes.
 pub(in crate::api) const ITEM_BYTES: usize = 192;
@@ -48,23 +47,23 @@ impl Size {
         Size { shared: response.bytes(), own: items * ITEM_BYTES }
     }
 
-    pub(in crate::api) fn of_shown(shown: &Shown) -> Size {
+    pub(in crate::api) fn of_answer(answer: &Answer) -> Size {
         let own = |own| Size { shared: 0, own };
-        match shown {
-            Shown::Answer(Answer::Written { .. }) | Shown::Short(..) => Size::default(),
-            Shown::Answer(Answer::Value { record, .. }) => {
+        match answer {
+            Answer::Written { .. } | Answer::Short(..) => Size::default(),
+            Answer::Value { record, .. } => {
                 Size { shared: record.value.as_ref().map_or(0, |value| value.len()), own: 0 }
             }
-            Shown::Answer(Answer::Listed(Page { items, .. })) => {
+            Answer::Listed(Page { items, .. }) => {
                 let keys = items.iter().map(|item| item.key.len());
                 let values = items.iter().flat_map(|item| &item.value).map(|value| value.len());
                 Size { shared: keys.chain(values).sum(), own: items.len() * ITEM_BYTES }
             }
-            Shown::Answer(Answer::Text { text, .. }) => own(text.len()),
-            Shown::Answer(Answer::Lines(lines)) => own(lines.iter().map(String::len).sum()),
-            Shown::Answer(Answer::Events(events)) => own(events.len() * ITEM_BYTES),
-            Shown::Answer(_) | Shown::Status(..) => own(REPORT_BYTES),
-            Shown::Response(both) => Size::of(&both.1),
+            Answer::Text { text, .. } => own(text.len()),
+            Answer::Lines(lines) => own(lines.iter().map(String::len).sum()),
+            Answer::Events(events) => own(events.len() * ITEM_BYTES),
+            Answer::Response(both) => Size::of(&both.1),
+            _ => own(REPORT_BYTES),
         }
     }
 }

@@ -78,7 +78,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
         return super::sidecar::run(words.into_iter().skip(1).map(OsString::from_vec).collect());
     }
     let ended = prepare(words).and_then(|plan| match plan {
-        Plan::Say(answer) => Ok(output::answer(&answer, format)),
+        Plan::Say(answer) => Ok(output::print_answer(&answer, format)),
         Plan::Ask(nodes, Line { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
             let client = Client::over(nodes.endpoints);
             let client = if nodes.are_chosen { client } else { client.following_members() };

@@ -3,26 +3,29 @@
 //! Rendering touches nothing but memory. A value goes out as it was stored: the table form of `get`
 //! is its bytes, the JSON form is `value` if they are UTF-8 and `value_base64` if not.
 
+use super::coordination::{self, CoordinationReport};
 use super::escape::{harmless, printable, visible, visible_value};
 use super::event::{Columns, ProtocolEvent};
+use super::fields::{Fields, write_bytes};
 use super::probe::ProbeReport;
 use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, StatusReport};
 use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
 use super::snapshot_file::SnapshotFileReport;
 use super::trace::TraceReport;
 pub use crate::store::request::{Page, Record};
+use crate::store::request::{Request, Response};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::words::request::Format;
-use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde::{Serialize, Serializer, ser::SerializeMap};
+use std::io::Write;
 
 /// A request that was granted.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Answer {
-    /// To `status`.
-    Status(Box<StatusReport>),
+pub(crate) enum Answer {
+    /// To `status`; from cluster version 4 on, also about history, watches and leases.
+    Status(Box<StatusReport>, Option<CoordinationReport>),
     /// To `health`.
     Health(HealthReport),
     /// To `health` with a flag.
@@ -47,6 +50,10 @@ pub enum Answer {
     },
     /// To `list`.
     Listed(Page),
+    /// To any other request about keys or leases, with that request.
+    Response(Box<(Request, Response)>),
+    /// To a recipe: fields for programs, and a line for people.
+    Short(Fields, String),
     /// To `leader`, and to a transfer.
     Leader {
         /// Its name.
@@ -94,10 +101,25 @@ pub enum LineId {
 }
 
 impl Answer {
-    /// The exit status: 0, unless the answer is about health, or about changes to come.
-    pub fn exit(&self) -> u8 {
+    /// The answer for a response. `raw` leaves out the newline of a value.
+    pub(crate) fn of(request: Request, response: Response, raw: bool) -> Answer {
+        let key = request.facts().key.clone();
+        match response {
+            Response::Written { revision } if !key.is_empty() => Answer::Written { key, revision },
+            Response::Value(stored) => Answer::Value { record: Record::new(key, stored), raw },
+            Response::Listed(page) => Answer::Listed(page),
+            other => Answer::Response(Box::new((request, other))),
+        }
+    }
+
+    /// The exit status: 0, unless the answer is about health, changes to come, or a failed condition.
+    pub(crate) fn exit(&self) -> u8 {
         match self {
-            Answer::Status(report) => report::status_exit(&report.health),
+            Answer::Status(report, _) => report::status_exit(&report.health),
+            Answer::Response(both) => match &both.1 {
+                Response::Txn(result) if !result.succeeded => Code::ConditionFailed.exit(),
+                _ => 0,
+            },
             Answer::Health(report) => report::health_exit(&report.health),
             Answer::Probed(report) => report.exit(),
             // As for a plan with changes.
@@ -109,7 +131,7 @@ impl Answer {
     }
 
     /// The bytes for standard output.
-    pub fn render(&self, format: Format) -> Bytes {
+    pub(crate) fn render(&self, format: Format) -> Bytes {
         match format {
             Format::Json => {
                 let mut out = Vec::new();
@@ -122,7 +144,10 @@ impl Answer {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
-            Answer::Status(report) => report.to_table(),
+            Answer::Status(report, None) => report.to_table(),
+            Answer::Status(report, Some(more)) => report.table_with(more.rows()),
+            Answer::Response(both) => return coordination::table(&both.0, &both.1).into(),
+            Answer::Short(_, line) => format!("{line}\n"),
             Answer::Health(report) => format!("{}\n", report.health),
             Answer::Probed(report) => report.lines(),
             Answer::Members(members) => report::members_table(members),
@@ -176,10 +201,14 @@ pub fn write_row(out: &mut Vec<u8>, record: &Record) {
 }
 
 /// One JSON object and a newline: an answer or a failure, with its id if it is one of a batch.
-pub fn write_line(out: &mut Vec<u8>, id: Option<&LineId>, result: Result<&Answer, &Failure>) {
+pub(crate) fn write_line(
+    out: &mut impl Write,
+    id: Option<&LineId>,
+    result: Result<&Answer, &Failure>,
+) {
     let line = AnswerLine { id, result };
     serde_json::to_writer(&mut *out, &line).expect("strings and numbers into memory cannot fail");
-    out.push(b'\n');
+    out.write_all(b"\n").expect("writing into memory cannot fail");
 }
 
 /// A failure for standard output (JSON) or standard error (text).
@@ -217,7 +246,7 @@ impl Serialize for AnswerLine<'_> {
 }
 
 /// The fields that every line begins with.
-pub(super) fn write_head<M: SerializeMap>(
+fn write_head<M: SerializeMap>(
     id: Option<&LineId>,
     is_ok: bool,
     map: &mut M,
@@ -232,14 +261,19 @@ pub(super) fn write_head<M: SerializeMap>(
 
 /// The answer's fields. In a batch `id` is the line's, so a node's own id is called `node_id`
 /// there.
-pub(super) fn write_answer<M: SerializeMap>(
+fn write_answer<M: SerializeMap>(
     answer: &Answer,
     in_batch: bool,
     map: &mut M,
 ) -> Result<(), M::Error> {
     let node_id = if in_batch { "node_id" } else { "id" };
     match answer {
-        Answer::Status(report) => write_status(report, node_id, map),
+        Answer::Status(report, more) => {
+            write_status(report, node_id, map)?;
+            more.iter().try_for_each(|more| map.serialize_entry("coordination", more))
+        }
+        Answer::Response(both) => coordination::fields(&both.0, &both.1).write(map),
+        Answer::Short(fields, _) => fields.write(map),
         Answer::Health(report) => {
             map.serialize_entry("health", &report.health)?;
             map.serialize_entry("why", &report.why)?;
@@ -353,18 +387,6 @@ fn write_record_fields<M: SerializeMap>(record: &Record, map: &mut M) -> Result<
     map.serialize_entry("revision", &record.revision)?;
     map.serialize_entry("create_revision", &record.create_revision)?;
     map.serialize_entry("version", &record.version)
-}
-
-/// Under `name` if the bytes are text, else under `name_base64`.
-pub(super) fn write_bytes<M: SerializeMap>(
-    name: &str,
-    bytes: &[u8],
-    map: &mut M,
-) -> Result<(), M::Error> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => map.serialize_entry(name, text),
-        Err(_) => map.serialize_entry(&format!("{name}_base64"), &BASE64_STANDARD.encode(bytes)),
-    }
 }
 
 /// The failure for a key that does not exist.

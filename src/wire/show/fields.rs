@@ -1,6 +1,6 @@
 //! A JSON object whose fields keep their order. It shares keys and values with the store.
 
-use super::answer::write_bytes;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -78,5 +78,17 @@ impl Serialize for Fields {
         let mut map = serializer.serialize_map(None)?;
         self.write(&mut map)?;
         map.end()
+    }
+}
+
+/// Under `name` if the bytes are text, else under `name_base64`.
+pub(super) fn write_bytes<M: SerializeMap>(
+    name: &str,
+    bytes: &[u8],
+    map: &mut M,
+) -> Result<(), M::Error> {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => map.serialize_entry(name, text),
+        Err(_) => map.serialize_entry(&format!("{name}_base64"), &BASE64_STANDARD.encode(bytes)),
     }
 }

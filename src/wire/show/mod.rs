@@ -17,7 +17,6 @@ pub mod probe;
 pub(crate) mod redact;
 pub mod report;
 pub mod settings_report;
-pub(crate) mod shown;
 pub mod snapshot_file;
 pub(crate) mod table;
 pub mod trace;

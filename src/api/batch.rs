@@ -6,10 +6,10 @@
 //! read is dropped, and its line runs again when its turn to be written has come.
 
 use super::access::Access;
-use super::backend::Backend;
 use super::execute::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::load::{self, CHANNEL_BYTES_MAX, LISTS_MAX};
+use super::node::Backend;
 use super::{data, finish, send};
 use crate::files::encoding::{self, Decoder};
 use crate::transport::holdings::{Held, Holder};

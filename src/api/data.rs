@@ -2,9 +2,9 @@
 //! response. Nothing here knows one request from another but by its facts.
 
 use super::access::Access;
-use super::backend::Backend;
 use super::execute::{Executor, failure, in_time};
 use super::list;
+use super::node::Backend;
 use super::refusals::{Subject, refused};
 use crate::node::state::event::RequestError;
 use crate::store::outcome::Outcome;
@@ -59,7 +59,7 @@ impl<B: Backend> Executor<B> {
                         Err(error) => Err(failure(error, "write")),
                     });
                 };
-                node.start_write(client, request, request_id, deadline, reply);
+                node.start_write(client, ClientRequest { request, request_id }, deadline, reply);
             }
             Effect::Read(consistency) => {
                 node.start_read(client, facts.key.clone(), consistency, deadline, move |stored| {
@@ -85,7 +85,7 @@ impl<B: Backend> Executor<B> {
                         Err(error) => Err(failure(error, what)),
                     });
                 };
-                node.start_request(client, request, request_id, deadline, reply);
+                node.start_request(client, ClientRequest { request, request_id }, deadline, reply);
             }
         }
     }

@@ -1,10 +1,10 @@
 //! One session of a client: `ssh node paxos VERB …`, from its bytes to its exit status.
 
 use super::access::Access;
-use super::backend::Backend;
 use super::execute::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::memory::{Account, Charge, Intake};
+use super::node::Backend;
 use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot, top};
 use crate::transport::holdings::{Held, Holder};
 use crate::transport::pki::identity::Principal;

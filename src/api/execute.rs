@@ -1,10 +1,10 @@
 //! One command, from typed words to a typed answer. Those about keys go on to [`super::data`].
 
 use super::access::Access;
-use super::backend::Backend;
 use super::last_backup::LastBackup;
 use super::load::places::Places;
 use super::load::turns::Turns;
+use super::node::Backend;
 use super::protocol::{self, Show, Tape};
 use super::recipes::ForClient;
 use super::top::{Samples, Views};
@@ -15,7 +15,9 @@ use crate::node::state::event::RequestError;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::recipes::command::take;
-use crate::store::command::{Operation, Outcome};
+use crate::store::command::VALUE_BYTES_MAX;
+use crate::store::operation::Operation;
+use crate::store::outcome::Outcome;
 use crate::store::request::Response;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::metrics::{self, ApiMetrics, Metrics, VerbMetrics};
@@ -267,7 +269,7 @@ impl<B: Backend> Executor<B> {
         tracing::info!(principal = access.name(), to, "raising the cluster version asked");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
         let operation = Operation::RaiseVersion { to };
-        let raise = self.backend.write(access.name(), operation, None, deadline);
+        let raise = self.backend.replicate(access.name(), operation, deadline);
         let outcome = in_time(deadline, raise, overdue).await;
         match outcome.map_err(|error| failure(error, "raise"))? {
             Outcome::ClusterVersion(version) if version == to => {
@@ -303,13 +305,13 @@ impl<B: Backend> Executor<B> {
         }
         let signed = Bytes::from(bundle.text.clone());
         let operation = Operation::PublishBundle { epoch: bundle.epoch, signed };
-        operation.check_limits().map_err(|error| {
+        operation.check_limits(VALUE_BYTES_MAX).map_err(|error| {
             let hint = "it stays on the nodes' disks, and reaches those that paxos-ctl reaches";
             Failure::new(Code::TooLarge, error.to_string(), hint)
         })?;
         tracing::info!(principal = access.name(), epoch = bundle.epoch, "publishes the bundle");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
-        let publish = self.backend.write(access.name(), operation, None, deadline);
+        let publish = self.backend.replicate(access.name(), operation, deadline);
         match in_time(deadline, publish, overdue)
             .await
             .map_err(|error| failure(error, "publish"))?

@@ -3,9 +3,9 @@
 //! no view: each page is read from the history.
 
 use super::access::Access;
-use super::backend::{Backend, Reads};
 use super::execute::{Executor, failure};
 use super::load::size::{INLINE_ANSWER_BYTES_MAX, ITEM_BYTES};
+use super::node::{Backend, Reads};
 use super::send;
 use crate::node::runtime::handle::{OldView, VIEW_ENDED};
 use crate::store::range::Detail;

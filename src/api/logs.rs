@@ -5,8 +5,8 @@
 //! reader that is slower than the ring gets the number of events that it lost.
 
 use super::access::Access;
-use super::backend::Backend;
 use super::execute::Executor;
+use super::node::Backend;
 use super::protocol::{Show, Tape};
 use super::{complain, send};
 use crate::node::observe::recorder::Recorded;

@@ -13,14 +13,13 @@
 //! * [`local`] is the socket that only root and the node's owner can open; [`socket`] binds it.
 //! * [`connections`] limits how many there are, for both, and [`memory`] what they hold.
 //! * [`load`] keeps large requests and answers from stopping the others.
-//! * [`backend`] is all that a node is to this folder, so that tests can put something simpler
+//! * [`server`] takes sessions, and [`node`] is all that a node is to this folder, so that tests can put something simpler
 //!   there.
 //!
 //! Nothing here decides anything about the cluster, keeps state between requests, or waits without
 //! a bound: requests end by their deadline, and a client that does not read its answer is cut off.
 
 pub mod access;
-pub mod backend;
 mod batch;
 pub mod connections;
 mod data;
@@ -35,10 +34,12 @@ mod load;
 pub mod local;
 mod logs;
 pub(crate) mod memory;
+pub(crate) mod node;
 mod protocol;
 mod recipes;
 mod refusals;
 mod rpc;
+pub(crate) mod server;
 mod settings;
 mod snapshot;
 pub mod socket;
@@ -46,18 +47,15 @@ mod status;
 mod top;
 
 use crate::telemetry::metrics::Metrics;
-use crate::transport::peers::samples::SampleLinks;
-use crate::transport::server::Sessions;
-use crate::transport::server::session::{ExecSession, Gone, Output};
-use backend::Backend;
+use crate::transport::server::session::{Gone, Output};
 use bytes::Bytes;
-use execute::Executor;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use exec::{answer_failure, read_value};
 pub(crate) use refusals::condition_failed;
+
+#[doc(hidden)]
+pub use crate::released::api_paths::*;
 
 /// A client that takes nothing of its answer for this long is taken for gone: it holds a view of
 /// the store in memory, and one of the node's sessions. A pager left open over lunch is cut off,
@@ -67,66 +65,6 @@ const OUTPUT_STALL_MAX: Duration = Duration::from_secs(120);
 /// Puts the requests of each verb on the page of metrics, as 0.
 pub fn show_in(metrics: &Metrics) {
     let _counted_later = execute::numbers(&metrics.api);
-}
-
-/// Answers the sessions of clients.
-#[derive(Debug)]
-pub struct Api<B> {
-    executor: Arc<Executor<B>>,
-    metrics: Arc<Metrics>,
-}
-
-impl<B> Clone for Api<B> {
-    fn clone(&self) -> Api<B> {
-        Api { executor: Arc::clone(&self.executor), metrics: Arc::clone(&self.metrics) }
-    }
-}
-
-impl<B: Backend> Api<B> {
-    /// Answers from `backend`; `log_path` is the node's own log, for `paxos logs`.
-    pub fn new(backend: B, metrics: Arc<Metrics>, log_path: PathBuf) -> Api<B> {
-        Api::with_peers(backend, metrics, log_path, None)
-    }
-
-    /// The same, with the connections over which `paxos top` asks the other members.
-    pub(crate) fn with_peers(
-        backend: B,
-        metrics: Arc<Metrics>,
-        log_path: PathBuf,
-        peers: Option<SampleLinks>,
-    ) -> Api<B> {
-        let samples = top::Samples::new(Arc::clone(&metrics), peers);
-        let executor = Executor::new(backend, &metrics, log_path, samples);
-        Api { executor: Arc::new(executor), metrics }
-    }
-
-    /// Ends the views of `paxos top`, so that they restore their terminals before the node stops.
-    pub(crate) async fn close_views(&self) {
-        self.executor.views.close().await;
-    }
-
-    /// Answers one session, to its end.
-    pub async fn serve(&self, session: ExecSession) {
-        self.metrics.api.sessions.inc();
-        let _served = Served(&self.metrics);
-        exec::serve(&self.executor, session).await;
-    }
-}
-
-/// Counts a session out, also when it ends by a panic.
-struct Served<'a>(&'a Metrics);
-
-impl Drop for Served<'_> {
-    fn drop(&mut self) {
-        self.0.api.sessions.dec();
-    }
-}
-
-impl<B: Backend> Sessions for Api<B> {
-    fn start(&self, session: ExecSession) {
-        let api = self.clone();
-        tokio::spawn(async move { api.serve(session).await });
-    }
 }
 
 /// Sends to standard output, but not for ever.

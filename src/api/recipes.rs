@@ -2,10 +2,10 @@
 //! client, with that client's rights.
 
 use super::access::Access;
-use super::backend::Backend;
 use super::execute::Executor;
 use super::load::size::Size;
 use super::load::turns::{Turn, Turns};
+use super::node::Backend;
 use super::send;
 use crate::recipes::Ask;
 use crate::recipes::command::{self, Console, Style};

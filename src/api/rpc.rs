@@ -9,11 +9,11 @@
 //! their order behind it, or while the channel is full, but a renewal passes them.
 
 use super::access::Access;
-use super::backend::Backend;
 use super::execute::{Executor, GRACE};
 use super::load::frames::{Reader, corrupt, is_large, is_renewal};
 use super::load::size::{self, Size};
 use super::load::{self, LISTS_MAX};
+use super::node::Backend;
 use super::{data, exec, finish, send};
 use crate::store::events::{Events, Position};
 use crate::store::request::{Effect, Response};

@@ -4,9 +4,9 @@
 //! it.
 
 use super::access::Access;
-use super::backend::{Backend, Reads};
 use super::execute::{Executor, failure, in_time};
 use super::load::places::{Place, Places};
+use super::node::{Backend, Reads};
 use super::{send, status};
 use crate::node::observe::status::NodeStatus;
 use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_ENDED};

@@ -6,6 +6,7 @@
 
 #![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
 
+mod api;
 pub mod cli_output;
 mod node_event;
 mod node_links;
@@ -19,6 +20,16 @@ pub mod wire_peer;
 pub mod wire_request;
 pub mod wire_rpc;
 pub mod wire_verb;
+
+pub mod api_paths {
+    pub use super::api::Api;
+
+    /// What a node is to its clients.
+    pub mod backend {
+        pub use crate::api::node::Reads;
+        pub use crate::released::api::Backend;
+    }
+}
 
 pub mod controller {
     pub use crate::controller::deploy::{destroy, restore};

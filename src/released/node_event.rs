@@ -154,7 +154,7 @@ impl Event {
                 Self::TakeSnapshot(TakeSnapshot { reply })
             }
             new::Event::Ask(_) | new::Event::HistoryLimit(_) | new::Event::Resume => {
-                event.refuse(RequestError::newer_than_adapter);
+                event.refuse(newer_than_adapter);
                 return None;
             }
             new::Event::Peer(first, second) => Self::Peer(first, second),
@@ -188,12 +188,17 @@ impl Event {
     }
 }
 
+/// For a request that no released type holds.
+pub(super) fn newer_than_adapter() -> RequestError {
+    RequestError::Internal("this node does not know the request; nothing was applied".to_owned())
+}
+
 impl Write {
     fn of(write: new::Write) -> Option<Write> {
         let new::Write { caller, operation, request_id, deadline, reply } = write;
         let request = operation.request().cloned();
         let Some(operation) = Operation::of(operation) else {
-            reply(Err(RequestError::newer_than_adapter()));
+            reply(Err(newer_than_adapter()));
             return None;
         };
         let read = move |outcome: Outcome| outcome.read(request.as_ref());

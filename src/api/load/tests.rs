@@ -1,7 +1,7 @@
 //! Channels under load, at a node that answers only when a test tells it to.
 
-use crate::api::Api;
-use crate::api::backend::{Backend, Reads};
+use crate::api::node::{Backend, Reads};
+use crate::api::server::Api;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
@@ -10,8 +10,10 @@ use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, Reply, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
+use crate::settings::live::LiveSettings;
 use crate::store::KeyValue;
-use crate::store::command::{Operation, Outcome};
+use crate::store::operation::Operation;
+use crate::store::outcome::Outcome;
 use crate::store::range::LeaseId;
 use crate::store::request::{At, Consistency, Request, Response, Scan};
 use crate::store::txn::{Op, Txn};
@@ -21,6 +23,7 @@ use crate::transport::pki::identity::Principal;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{Attachment, ExecRequest, ExecSession, OutputEvent};
+use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::Failure;
 use crate::wire::frame::FrameDecoder;
 use crate::wire::peer::member_call::MembersChanged;
@@ -73,12 +76,11 @@ impl Backend for Node {
     fn start_request(
         &self,
         _: &Caller,
-        request: Request,
-        _: Option<String>,
+        asked: ClientRequest,
         _: Instant,
         reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
     ) {
-        self.requests.lock().unwrap().push((request, Box::new(reply)));
+        self.requests.lock().unwrap().push((asked.request, Box::new(reply)));
     }
 
     fn start_read(
@@ -96,13 +98,21 @@ impl Backend for Node {
         Ok(ShortKeys)
     }
 
-    async fn write(
+    fn start_write(
         &self,
-        _: &str,
-        _: Operation,
-        _: Option<String>,
+        _: &Caller,
+        _: ClientRequest,
         _: Instant,
-    ) -> Result<Outcome, RequestError> {
+        _: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
+    ) {
+        unreachable!()
+    }
+
+    fn settings(&self) -> Option<Arc<LiveSettings>> {
+        None
+    }
+
+    async fn replicate(&self, _: &str, _: Operation, _: Instant) -> Result<Outcome, RequestError> {
         unreachable!()
     }
 

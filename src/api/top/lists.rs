@@ -3,8 +3,8 @@
 
 use super::in_background;
 use crate::api::access::Access;
-use crate::api::backend::{Backend, Reads};
 use crate::api::execute::{Executor, failure, in_time};
+use crate::api::node::{Backend, Reads};
 use crate::api::protocol::Show;
 use crate::node::state::applied::StoreView;
 use crate::node::state::event::RequestError;

@@ -9,9 +9,9 @@ mod lists;
 mod samples;
 
 use super::access::Access;
-use super::backend::Backend;
 use super::execute::Executor;
 use super::load::places::Places;
+use super::node::Backend;
 use super::{complain, send};
 use crate::top::report::{Event, Report};
 use crate::top::{self, Input, Screen, Source};

@@ -1,7 +1,7 @@
 //! The figures of this node and of its peers. However many views are open, peers are asked at most
 //! twice in a second.
 
-use crate::api::backend::Backend;
+use crate::api::node::Backend;
 use crate::api::status;
 use crate::node::observe::status::{MemberStatus, PeerState};
 use crate::telemetry::histogram::Histogram;

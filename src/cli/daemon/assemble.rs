@@ -4,7 +4,7 @@ use super::instruments::Instruments;
 use super::internal;
 use super::open::Ground;
 use super::sd_notify::LogProgress;
-use crate::api::Api;
+use crate::api::server::Api;
 use crate::disk::log::DiskLog;
 use crate::node::driver::{Driver, Judge, Parts};
 use crate::node::members::contacts::Contacts;

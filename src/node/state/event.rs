@@ -72,13 +72,6 @@ impl RequestError {
         RequestError::Busy(why.to_owned())
     }
 
-    /// A program that embeds a node passes requests on as released types, and none holds this one.
-    pub(crate) fn newer_than_adapter() -> RequestError {
-        RequestError::Internal(
-            "this node does not know the request; nothing was applied".to_owned(),
-        )
-    }
-
     /// Of a node that takes part in nothing.
     pub(crate) fn no_genesis() -> RequestError {
         RequestError::NoQuorum(

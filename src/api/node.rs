@@ -13,10 +13,8 @@ use crate::node::state::event::{Answered, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::settings::live::LiveSettings;
-use crate::store::KeyValue;
-use crate::store::command::{Operation, Outcome};
-use crate::store::request::Request;
-use crate::store::{operation, outcome};
+use crate::store::operation::Operation;
+use crate::store::outcome::Outcome;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::failure::Failure;
@@ -30,16 +28,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// A node.
-pub trait Backend: Clone + Send + Sync + 'static {
+pub(crate) trait Backend: Clone + Send + Sync + 'static {
     /// A picture of the store.
     type View: Reads;
 
-    /// Proposes a change and waits until it is applied here, or the deadline is over.
-    fn write(
+    /// Proposes an operator's change and waits until it is applied here, or the deadline is over.
+    fn replicate(
         &self,
         principal: &str,
         operation: Operation,
-        request_id: Option<String>,
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, RequestError>> + Send;
 
@@ -50,53 +47,33 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Self::View, RequestError>> + Send;
 
-    /// Begins a client's write, and calls `reply` once. A node needs no task for it.
+    /// Begins a client's write, and calls `reply` once.
     fn start_write(
         &self,
         caller: &Caller,
-        request: Request,
-        request_id: Option<String>,
+        asked: ClientRequest,
         deadline: Instant,
-        reply: impl FnOnce(Result<outcome::Outcome, RequestError>) + Send + 'static,
-    ) {
-        let Some(operation) = Operation::of(operation::Operation::Request(request.clone())) else {
-            return reply(Err(RequestError::newer_than_adapter()));
-        };
-        let (node, principal) = (self.clone(), Arc::clone(caller.user()));
-        tokio::spawn(async move {
-            let outcome = node.write(&principal, operation, request_id, deadline).await;
-            reply(outcome.map(|outcome| outcome.read(Some(&request))));
-        });
-    }
+        reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
+    );
 
     /// Begins any other request, and calls `reply` once.
     fn start_request(
         &self,
-        _caller: &Caller,
-        _request: Request,
-        _request_id: Option<String>,
-        _deadline: Instant,
+        caller: &Caller,
+        asked: ClientRequest,
+        deadline: Instant,
         reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
-    ) {
-        reply(Err(RequestError::newer_than_adapter()));
-    }
+    );
 
-    /// Begins to read one key, and calls `reply` once. A node needs no task for it.
+    /// Begins to read one key, and calls `reply` once.
     fn start_read(
         &self,
-        _caller: &Caller,
+        caller: &Caller,
         key: Bytes,
         consistency: Consistency,
         deadline: Instant,
         reply: impl FnOnce(Stored) + Send + 'static,
-    ) {
-        let node = self.clone();
-        let reading = async move {
-            let found = node.view(consistency, deadline).await?.get(&key).await?;
-            Ok(found.map(KeyValue::from))
-        };
-        tokio::spawn(async move { reply(reading.await) });
-    }
+    );
 
     /// A snapshot of the node's own store, as fresh as asked; none if it keeps no store.
     fn take_snapshot(
@@ -139,9 +116,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn bundle(&self) -> Option<Arc<SignedBundle>>;
 
     /// The settings, if the node has a file of them.
-    fn settings(&self) -> Option<Arc<LiveSettings>> {
-        None
-    }
+    fn settings(&self) -> Option<Arc<LiveSettings>>;
 }
 
 /// An unchanging picture of the store, here or on another node.
@@ -178,35 +153,21 @@ impl Backend for NodeHandle {
     fn start_write(
         &self,
         caller: &Caller,
-        request: Request,
-        request_id: Option<String>,
+        asked: ClientRequest,
         deadline: Instant,
-        reply: impl FnOnce(Result<outcome::Outcome, RequestError>) + Send + 'static,
+        reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     ) {
-        NodeHandle::start_write(
-            self,
-            caller,
-            ClientRequest { request, request_id },
-            deadline,
-            reply,
-        );
+        NodeHandle::start_write(self, caller, asked, deadline, reply);
     }
 
     fn start_request(
         &self,
         caller: &Caller,
-        request: Request,
-        request_id: Option<String>,
+        asked: ClientRequest,
         deadline: Instant,
         reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
     ) {
-        NodeHandle::start_request(
-            self,
-            caller,
-            ClientRequest { request, request_id },
-            deadline,
-            reply,
-        );
+        NodeHandle::start_request(self, caller, asked, deadline, reply);
     }
 
     fn start_read(
@@ -220,14 +181,13 @@ impl Backend for NodeHandle {
         NodeHandle::start_read(self, caller, key, consistency, deadline, reply);
     }
 
-    fn write(
+    fn replicate(
         &self,
         principal: &str,
         operation: Operation,
-        request_id: Option<String>,
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, RequestError>> + Send {
-        NodeHandle::write(self, principal, operation, request_id, deadline)
+        NodeHandle::replicate(self, principal, operation, None, deadline)
     }
 
     fn view(

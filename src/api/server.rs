@@ -1,0 +1,71 @@
+//! Takes the sessions that a node's SSH server and its socket hand over.
+
+use super::execute::Executor;
+use super::node::Backend;
+use super::{exec, top};
+use crate::telemetry::metrics::Metrics;
+use crate::transport::peers::samples::SampleLinks;
+use crate::transport::server::Sessions;
+use crate::transport::server::session::ExecSession;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Answers the sessions of clients.
+#[derive(Debug)]
+pub(crate) struct Api<B> {
+    executor: Arc<Executor<B>>,
+    metrics: Arc<Metrics>,
+}
+
+impl<B> Clone for Api<B> {
+    fn clone(&self) -> Api<B> {
+        Api { executor: Arc::clone(&self.executor), metrics: Arc::clone(&self.metrics) }
+    }
+}
+
+impl<B: Backend> Api<B> {
+    /// Answers from `backend`; `log_path` is the node's own log, for `paxos logs`.
+    pub(crate) fn new(backend: B, metrics: Arc<Metrics>, log_path: PathBuf) -> Api<B> {
+        Api::with_peers(backend, metrics, log_path, None)
+    }
+
+    /// The same, with the connections over which `paxos top` asks the other members.
+    pub(crate) fn with_peers(
+        backend: B,
+        metrics: Arc<Metrics>,
+        log_path: PathBuf,
+        peers: Option<SampleLinks>,
+    ) -> Api<B> {
+        let samples = top::Samples::new(Arc::clone(&metrics), peers);
+        let executor = Executor::new(backend, &metrics, log_path, samples);
+        Api { executor: Arc::new(executor), metrics }
+    }
+
+    /// Ends the views of `paxos top`, so that they restore their terminals before the node stops.
+    pub(crate) async fn close_views(&self) {
+        self.executor.views.close().await;
+    }
+
+    /// Answers one session, to its end.
+    pub(crate) async fn serve(&self, session: ExecSession) {
+        self.metrics.api.sessions.inc();
+        let _served = Served(&self.metrics);
+        exec::serve(&self.executor, session).await;
+    }
+}
+
+/// Counts a session out, also when it ends by a panic.
+struct Served<'a>(&'a Metrics);
+
+impl Drop for Served<'_> {
+    fn drop(&mut self) {
+        self.0.api.sessions.dec();
+    }
+}
+
+impl<B: Backend> Sessions for Api<B> {
+    fn start(&self, session: ExecSession) {
+        let api = self.clone();
+        tokio::spawn(async move { api.serve(session).await });
+    }
+}

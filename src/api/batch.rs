@@ -6,7 +6,7 @@
 //! read is dropped, and its line runs again when its turn to be written has come.
 
 use super::access::Access;
-use super::execute::Executor;
+use super::executor::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::load::{self, CHANNEL_BYTES_MAX, LISTS_MAX};
 use super::node::Backend;

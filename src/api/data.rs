@@ -2,7 +2,7 @@
 //! response. Nothing here knows one request from another but by its facts.
 
 use super::access::Access;
-use super::execute::{Executor, failure, in_time};
+use super::executor::{Executor, failure, in_time};
 use super::list;
 use super::node::Backend;
 use super::refusals::{Subject, refused};

@@ -1,10 +1,11 @@
 //! One session of a client: `ssh node paxos VERB …`, from its bytes to its exit status.
 
 use super::access::Access;
-use super::execute::Executor;
+use super::executor::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::memory::{Account, Charge, Intake};
 use super::node::Backend;
+use super::{answer_failure, fail};
 use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot, top};
 use crate::transport::holdings::{Held, Holder};
 use crate::transport::pki::identity::Principal;
@@ -12,7 +13,6 @@ use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, 
 use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
-use crate::wire::show::answer::render_failure;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, Line};
@@ -278,25 +278,4 @@ pub(crate) async fn read_value(
     }
     let (bytes, charge) = value.finish();
     words.set_value(bytes).map(|()| charge)
-}
-
-/// Says why not: JSON to standard output, text to standard error.
-pub(crate) async fn answer_failure(
-    output: &Output,
-    failure: &Failure,
-    format: Format,
-) -> Result<u8, Gone> {
-    let text = render_failure(failure, format);
-    match format {
-        Format::Json => send(output, text).await?,
-        Format::Table => complain(output, text).await?,
-    }
-    Ok(failure.code.exit())
-}
-
-/// Says why not, and ends the session.
-pub(super) async fn fail(output: Output, failure: &Failure, format: Format) {
-    if let Ok(exit) = answer_failure(&output, failure, format).await {
-        finish(output, exit).await;
-    }
 }

@@ -1,14 +1,11 @@
 //! One command, from typed words to a typed answer. Those about keys go on to [`super::data`].
 
 use super::access::Access;
-use super::last_backup::LastBackup;
-use super::load::places::Places;
-use super::load::turns::Turns;
+use super::executor::{Executor, failure, in_time};
 use super::node::Backend;
 use super::protocol::{self, Show, Tape};
 use super::recipes::ForClient;
-use super::top::{Samples, Views};
-use super::{data, health, list, logs, settings, snapshot, status};
+use super::{data, health, list, settings, snapshot, status};
 use crate::node::observe::recorder::Recorded;
 use crate::node::observe::status::NodeStatus;
 use crate::node::state::event::RequestError;
@@ -19,8 +16,7 @@ use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::Response;
-use crate::telemetry::coordination_metrics::CoordinationMetrics;
-use crate::telemetry::metrics::{self, ApiMetrics, Metrics, VerbMetrics};
+use crate::telemetry::metrics;
 use crate::transport::holdings::Holder;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
@@ -31,76 +27,16 @@ use crate::wire::show::escape::printable;
 use crate::wire::show::trace::TraceReport;
 use crate::wire::words::backup::BackupVerb;
 use crate::wire::words::data_words::DataWords;
-use crate::wire::words::grammar::VERBS;
 use crate::wire::words::help;
 use crate::wire::words::logs::LogQuery;
 use crate::wire::words::recipe::Recipe;
-use crate::wire::words::request::{Consistency, Format, MetricsFormat, Verb};
+use crate::wire::words::request::{Format, MetricsFormat, Verb};
 use bytes::Bytes;
-use std::collections::BTreeMap;
-use std::future::Future;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::sync::{Mutex, oneshot};
-
-/// The node keeps deadlines itself and says what became of the request; only if it does not say
-/// anything for this much longer (its thread is stuck, say) is the request given up here.
-pub(super) const GRACE: Duration = Duration::from_secs(1);
-
-/// Runs requests.
-#[derive(Debug)]
-pub(super) struct Executor<B> {
-    backend: B,
-    log_path: PathBuf,
-    /// Held by the one request that reads the settings file.
-    settings_turn: Arc<Mutex<()>>,
-    /// Each client that copies the store holds one of these.
-    pub(super) copies: Places,
-    /// For parsing large requests and encoding large answers.
-    pub(super) turns: Turns,
-    /// For large imports, which are in memory as a whole.
-    pub(super) imports: Turns,
-    verbs: BTreeMap<&'static str, VerbMetrics>,
-    coordination: CoordinationMetrics,
-    last_backup: LastBackup,
-    pub(super) samples: Arc<Samples>,
-    pub(super) views: Views,
-}
-
-/// The numbers of each verb, which are on the page from now on.
-pub(super) fn numbers(metrics: &ApiMetrics) -> BTreeMap<&'static str, VerbMetrics> {
-    let of = |verb| (verb, metrics.verb(verb, Code::ALL.map(Code::name)));
-    VERBS.iter().map(|spec| of(spec.name)).collect()
-}
+use std::time::Instant;
+use tokio::sync::oneshot;
 
 impl<B: Backend> Executor<B> {
-    pub(super) fn new(
-        backend: B,
-        metrics: &Metrics,
-        log_path: PathBuf,
-        samples: Samples,
-    ) -> Executor<B> {
-        let (verbs, coordination) = (numbers(&metrics.api), metrics.coordination.clone());
-        let (settings_turn, copies) = (Arc::default(), snapshot::places());
-        let data_dir = log_path.parent().unwrap_or(&log_path);
-        let last_backup = LastBackup::load(data_dir, metrics.api.last_backup.clone());
-        let (samples, views) = (Arc::new(samples), Views::default());
-        Executor {
-            backend,
-            log_path,
-            settings_turn,
-            copies,
-            turns: Turns::default(),
-            imports: Turns::default(),
-            verbs,
-            coordination,
-            last_backup,
-            samples,
-            views,
-        }
-    }
-
     /// Runs a request that needs nothing but itself: no batch, and no value from standard input.
     pub(super) async fn run(
         &self,
@@ -180,14 +116,6 @@ impl<B: Backend> Executor<B> {
         listing.collect_for(holder).await.map(Response::Listed)
     }
 
-    /// Counts an answer.
-    pub(super) fn count(&self, verb: &'static str, started: Instant, failure: Option<&Failure>) {
-        if let Some(metrics) = self.verbs.get(verb) {
-            let code = failure.map_or(Ok(()), |failure| Err(failure.code.name()));
-            metrics.answered(code, started.elapsed());
-        }
-    }
-
     async fn answer(
         &self,
         access: &Access,
@@ -196,12 +124,14 @@ impl<B: Backend> Executor<B> {
     ) -> Result<Answer, Failure> {
         match verb {
             Verb::Status => {
-                let report = Box::new(status::report(&self.backend.status()));
+                let report = Box::new(status::report(&self.backend().status()));
                 Ok(Answer::Status(report, status::coordination(&self.coordination)))
             }
-            Verb::Health => Ok(Answer::Health(status::health_report(&self.backend.status()))),
-            Verb::Probe(probe) => Ok(Answer::Probed(health::report(probe, &self.backend.status()))),
-            Verb::Members => Ok(Answer::Members(status::members(&self.backend.status()))),
+            Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),
+            Verb::Probe(probe) => {
+                Ok(Answer::Probed(health::report(probe, &self.backend().status())))
+            }
+            Verb::Members => Ok(Answer::Members(status::members(&self.backend().status()))),
             Verb::Leader => self.leader(),
             Verb::Transfer { to } => self.transfer(access, to, deadline).await,
             Verb::ChangeMembers(change) => self.change_members(access, change, deadline).await,
@@ -209,10 +139,10 @@ impl<B: Backend> Executor<B> {
             Verb::Logs(query) => self.logs(access, query, deadline).await,
             Verb::Trace { slot } => self.trace(access, slot, deadline).await,
             Verb::Config(verb) => {
-                let (live, turn) = (self.backend.settings(), &self.settings_turn);
+                let (live, turn) = (self.backend().settings(), &self.settings_turn);
                 settings::answer(live, turn, access, verb, deadline).await
             }
-            Verb::Snapshot(verb) => snapshot::answer(&self.backend.status(), &verb),
+            Verb::Snapshot(verb) => snapshot::answer(&self.backend().status(), &verb),
             Verb::Version => Ok(version()),
             Verb::RaiseVersion { to } => self.raise_version(access, to, deadline).await,
             Verb::Trust => {
@@ -232,23 +162,12 @@ impl<B: Backend> Executor<B> {
     }
 
     fn metrics(&self, format: MetricsFormat) -> Answer {
-        let page = self.backend.metrics();
+        let page = self.backend().metrics();
         let text = match format {
             MetricsFormat::OpenMetrics => page,
             MetricsFormat::Prometheus => metrics::to_prometheus(&page),
         };
         Answer::Text { name: "metrics", text }
-    }
-
-    /// The store, as fresh as asked.
-    pub(super) async fn view(
-        &self,
-        consistency: Consistency,
-        deadline: Instant,
-    ) -> Result<B::View, Failure> {
-        let overdue = || RequestError::NoQuorum("the node did not answer a read".to_owned());
-        let view = in_time(deadline, self.backend.view(consistency, deadline), overdue).await;
-        view.map_err(|error| failure(error, "read"))
     }
 
     /// Raises the cluster version to the next one. `to` must be that version, so that a repeated
@@ -269,7 +188,7 @@ impl<B: Backend> Executor<B> {
         tracing::info!(principal = access.name(), to, "raising the cluster version asked");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
         let operation = Operation::RaiseVersion { to };
-        let raise = self.backend.replicate(access.name(), operation, deadline);
+        let raise = self.backend().replicate(access.name(), operation, deadline);
         let outcome = in_time(deadline, raise, overdue).await;
         match outcome.map_err(|error| failure(error, "raise"))? {
             Outcome::ClusterVersion(version) if version == to => {
@@ -288,7 +207,7 @@ impl<B: Backend> Executor<B> {
     }
 
     fn trusted(&self) -> Result<Arc<SignedBundle>, Failure> {
-        self.backend.bundle().ok_or_else(|| {
+        self.backend().bundle().ok_or_else(|| {
             let message = "this node has no credentials, so no trust bundle is active";
             Failure::new(Code::NotFound, message, "ask a node that was deployed")
         })
@@ -299,7 +218,7 @@ impl<B: Backend> Executor<B> {
         access.administer("publish the trust bundle")?;
         let bundle = self.trusted()?;
         let told = |epoch: u64| Answer::Text { name: "bundle_epoch", text: epoch.to_string() };
-        let in_log = self.backend.status().keys.as_ref().and_then(|keys| keys.in_log);
+        let in_log = self.backend().status().keys.as_ref().and_then(|keys| keys.in_log);
         if in_log.is_some_and(|in_log| in_log >= bundle.epoch) {
             return Ok(told(bundle.epoch));
         }
@@ -311,7 +230,7 @@ impl<B: Backend> Executor<B> {
         })?;
         tracing::info!(principal = access.name(), epoch = bundle.epoch, "publishes the bundle");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
-        let publish = self.backend.replicate(access.name(), operation, deadline);
+        let publish = self.backend().replicate(access.name(), operation, deadline);
         match in_time(deadline, publish, overdue)
             .await
             .map_err(|error| failure(error, "publish"))?
@@ -326,7 +245,7 @@ impl<B: Backend> Executor<B> {
     }
 
     fn leader(&self) -> Result<Answer, Failure> {
-        let status = self.backend.status();
+        let status = self.backend().status();
         match &status.leader {
             Some((id, name)) => Ok(Answer::Leader { name: name.clone(), id: id.0 }),
             None => Err(Failure::new(
@@ -344,7 +263,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         access.administer("hand leadership over")?;
-        let status = self.backend.status();
+        let status = self.backend().status();
         let to = to.map(|name| member(&status, &name)).transpose()?;
         tracing::info!(
             principal = access.name(),
@@ -356,10 +275,10 @@ impl<B: Backend> Executor<B> {
                 "the node did not answer a transfer of leadership".to_owned(),
             )
         };
-        let id = in_time(deadline, self.backend.transfer(to, deadline), overdue)
+        let id = in_time(deadline, self.backend().transfer(to, deadline), overdue)
             .await
             .map_err(|error| failure(error, "transfer"))?;
-        let status = self.backend.status();
+        let status = self.backend().status();
         let name = status.members.iter().find(|member| member.id == id);
         // The id stands in for a name that is not known here.
         let name = name.map_or_else(|| id.0.to_string(), |member| member.name.clone());
@@ -375,12 +294,12 @@ impl<B: Backend> Executor<B> {
         access.administer("change the members")?;
         tracing::info!(principal = access.name(), ?change, "a change of the members asked");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
-        let changed = self.backend.change_members(change, deadline);
+        let changed = self.backend().change_members(change, deadline);
         let changed = in_time(deadline, changed, overdue).await;
         changed.map_err(|error| failure(error, "members"))?.map(Answer::MembersChanged)
     }
 
-    /// The end of a log, whole in memory; what is longer or endless is streamed by [`logs`].
+    /// The end of a log, whole in memory; what is longer or endless is streamed by [`super::logs`].
     async fn logs(
         &self,
         access: &Access,
@@ -391,8 +310,8 @@ impl<B: Backend> Executor<B> {
         if !query.protocol {
             return Ok(Answer::Lines(self.log_file().last(&query).await?.0));
         }
-        let show = Show::new(Format::Json, self.backend.status());
-        let mut tape = Tape::new(&self.backend);
+        let show = Show::new(Format::Json, self.backend().status());
+        let mut tape = Tape::new(self.backend());
         let wanted = |recorded: &(u64, Recorded)| show.wants(&query, recorded);
         let last = tape.last(query.lines, wanted, deadline).await?;
         Ok(Answer::Events(last.iter().map(|recorded| show.event(recorded)).collect()))
@@ -407,9 +326,9 @@ impl<B: Backend> Executor<B> {
         access.administer("read what the nodes recorded")?;
         let overdue =
             || RequestError::NoQuorum("the node did not show its recorder in time".to_owned());
-        let traced = in_time(deadline, self.backend.trace(slot, deadline), overdue).await;
+        let traced = in_time(deadline, self.backend().trace(slot, deadline), overdue).await;
         let traced = traced.map_err(|error| failure(error, "trace"))?;
-        let status = self.backend.status();
+        let status = self.backend().status();
         let report =
             TraceReport::new(slot, traced.events, (traced.silent, traced.forgotten), status.phase2);
         if report.is_empty() {
@@ -417,27 +336,6 @@ impl<B: Backend> Executor<B> {
         } else {
             Ok(Answer::Trace(Box::new(report)))
         }
-    }
-
-    pub(super) fn may_read_logs(&self, access: &Access, query: &LogQuery) -> Result<(), Failure> {
-        access.administer("read the node's log")?;
-        let here = &self.backend.status().node;
-        match &query.node {
-            Some(node) if node != here => {
-                let node = printable(node.as_bytes());
-                let message = format!("this is {here}, and it has no log of \"{node}\"");
-                Err(Failure::usage(message, format!("ask {node} itself, as in: --to {node}")))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    pub(super) fn log_file(&self) -> logs::LogFile {
-        logs::LogFile::new(self.log_path.clone())
-    }
-
-    pub(super) fn backend(&self) -> &B {
-        &self.backend
     }
 }
 
@@ -449,18 +347,6 @@ pub(super) fn version() -> Answer {
 /// What `help` says.
 fn help_answer(about: Option<&'static crate::wire::words::grammar::VerbSpec>) -> Answer {
     Answer::Text { name: "help", text: about.map_or_else(help::overview, help::about) }
-}
-
-pub(super) async fn in_time<T, E>(
-    deadline: Instant,
-    work: impl Future<Output = Result<T, E>>,
-    overdue: impl FnOnce() -> E,
-) -> Result<T, E> {
-    let limit = tokio::time::Instant::from_std(deadline + GRACE);
-    match tokio::time::timeout_at(limit, work).await {
-        Ok(result) => result,
-        Err(_elapsed) => Err(overdue()),
-    }
 }
 
 /// The member of that name, or of that id.
@@ -475,44 +361,4 @@ fn member(status: &NodeStatus, name: &str) -> Result<NodeId, Failure> {
             format!("the members are {}", names.join(", ")),
         )
     })
-}
-
-/// The node's word on a request that it could not grant.
-pub(super) fn failure(error: RequestError, what: &str) -> Failure {
-    match error {
-        RequestError::NoQuorum(text) => Failure::new(
-            Code::NoQuorum,
-            text,
-            match what {
-                "read" => {
-                    "\"paxos status\" shows what is missing; --consistency local reads without it"
-                }
-                // The wish may have reached the leader, and be granted after its deadline.
-                "transfer" => {
-                    "leadership may have moved meanwhile, or still move: see \"paxos leader\""
-                }
-                _ => "nothing was changed; \"paxos status\" shows what is missing",
-            },
-        ),
-        RequestError::UnknownOutcome(text) => Failure::new(
-            Code::UnknownOutcome,
-            text,
-            match what {
-                "members" => "repeat the command: it does nothing if the change is in force",
-                _ => {
-                    "it may have happened: look before you repeat it, \
-                     or repeat it under the --request-id that it had"
-                }
-            },
-        ),
-        RequestError::Busy(text) => {
-            Failure::new(Code::Busy, text, "nothing was changed; try again a little later")
-        }
-        RequestError::NoSpace(text) => {
-            Failure::told(Code::NoSpace, &text, "delete keys, and try again")
-        }
-        RequestError::Internal(text) => {
-            Failure::new(Code::Internal, text, "see \"paxos logs\", and report this as a defect")
-        }
-    }
 }

@@ -3,7 +3,7 @@
 //! no view: each page is read from the history.
 
 use super::access::Access;
-use super::execute::{Executor, failure};
+use super::executor::{Executor, failure};
 use super::load::size::{INLINE_ANSWER_BYTES_MAX, ITEM_BYTES};
 use super::node::{Backend, Reads};
 use super::send;

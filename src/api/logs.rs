@@ -5,7 +5,7 @@
 //! reader that is slower than the ring gets the number of events that it lost.
 
 use super::access::Access;
-use super::execute::Executor;
+use super::executor::Executor;
 use super::node::Backend;
 use super::protocol::{Show, Tape};
 use super::{complain, send};
@@ -14,6 +14,7 @@ use crate::telemetry::log_file::{self, newest_first};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::failure::{Code, Failure};
 use crate::wire::show::answer::Answer;
+use crate::wire::show::escape::printable;
 use crate::wire::words::logs::LogQuery;
 use crate::wire::words::request::Format;
 use std::fs::File;
@@ -297,6 +298,25 @@ fn read_on(path: &Path, place: ReadPosition) -> std::io::Result<(Vec<String>, Re
     let text = String::from_utf8_lossy(&bytes[..whole]);
     let place = ReadPosition { file: metadata.ino(), offset: start + whole as u64 };
     Ok((text.lines().map(str::to_owned).collect(), place))
+}
+
+impl<B: Backend> Executor<B> {
+    pub(super) fn may_read_logs(&self, access: &Access, query: &LogQuery) -> Result<(), Failure> {
+        access.administer("read the node's log")?;
+        let here = &self.backend().status().node;
+        match &query.node {
+            Some(node) if node != here => {
+                let node = printable(node.as_bytes());
+                let message = format!("this is {here}, and it has no log of \"{node}\"");
+                Err(Failure::usage(message, format!("ask {node} itself, as in: --to {node}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn log_file(&self) -> LogFile {
+        LogFile::new(self.log_path.clone())
+    }
 }
 
 #[cfg(test)]

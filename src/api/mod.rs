@@ -3,6 +3,7 @@
 //!
 //! * [`access`] decides what a client may do; it is asked before anything is proposed, read or
 //!   shown.
+//! * [`executor`] holds what all requests share.
 //! * [`data`] runs one request about keys, and [`execute`] any other command. [`exec`] is one
 //!   `ssh node paxos …`, and [`list`] streams its long answers. [`batch`] and [`rpc`] are many
 //!   requests on one channel. [`snapshot`] copies the whole store.
@@ -23,8 +24,9 @@ pub mod access;
 mod batch;
 pub mod connections;
 mod data;
-mod exec;
+pub(crate) mod exec;
 mod execute;
+mod executor;
 pub mod health;
 pub mod health_http;
 pub mod http;
@@ -37,7 +39,7 @@ pub(crate) mod memory;
 pub(crate) mod node;
 mod protocol;
 mod recipes;
-mod refusals;
+pub(crate) mod refusals;
 mod rpc;
 pub(crate) mod server;
 mod settings;
@@ -46,13 +48,15 @@ pub mod socket;
 mod status;
 mod top;
 
-use crate::telemetry::metrics::Metrics;
+use crate::telemetry::metrics::{ApiMetrics, Metrics, VerbMetrics};
 use crate::transport::server::session::{Gone, Output};
+use crate::wire::failure::{Code, Failure};
+use crate::wire::show::answer::render_failure;
+use crate::wire::words::grammar::VERBS;
+use crate::wire::words::verb::Format;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::time::Duration;
-
-pub(crate) use exec::{answer_failure, read_value};
-pub(crate) use refusals::condition_failed;
 
 #[doc(hidden)]
 pub use crate::released::api_paths::*;
@@ -64,7 +68,13 @@ const OUTPUT_STALL_MAX: Duration = Duration::from_secs(120);
 
 /// Puts the requests of each verb on the page of metrics, as 0.
 pub fn show_in(metrics: &Metrics) {
-    let _counted_later = execute::numbers(&metrics.api);
+    let _counted_later = numbers(&metrics.api);
+}
+
+/// The numbers of each verb, which are on the page from now on.
+fn numbers(metrics: &ApiMetrics) -> BTreeMap<&'static str, VerbMetrics> {
+    let of = |verb| (verb, metrics.verb(verb, Code::ALL.map(Code::name)));
+    VERBS.iter().map(|spec| of(spec.name)).collect()
 }
 
 /// Sends to standard output, but not for ever.
@@ -94,4 +104,25 @@ pub(crate) async fn complain(output: &Output, bytes: Bytes) -> Result<(), Gone> 
 /// Ends a session; a client that does not read is not waited for.
 pub(crate) async fn finish(output: Output, exit: u8) {
     let _stalled = tokio::time::timeout(OUTPUT_STALL_MAX, output.finish(u32::from(exit))).await;
+}
+
+/// Says why not: JSON to standard output, text to standard error.
+pub(crate) async fn answer_failure(
+    output: &Output,
+    failure: &Failure,
+    format: Format,
+) -> Result<u8, Gone> {
+    let text = render_failure(failure, format);
+    match format {
+        Format::Json => send(output, text).await?,
+        Format::Table => complain(output, text).await?,
+    }
+    Ok(failure.code.exit())
+}
+
+/// Says why not, and ends the session.
+async fn fail(output: Output, failure: &Failure, format: Format) {
+    if let Ok(exit) = answer_failure(&output, failure, format).await {
+        finish(output, exit).await;
+    }
 }

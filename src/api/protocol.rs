@@ -1,7 +1,7 @@
 //! What the node's recorder holds, as people and programs see it: ids become names, and the pages
 //! that the node gives become one story.
 
-use super::execute::{failure, in_time};
+use super::executor::{failure, in_time};
 use super::node::Backend;
 use crate::node::observe::recorder::{EVENTS_MAX, Recorded};
 use crate::node::observe::status::NodeStatus;

@@ -2,7 +2,7 @@
 //! client, with that client's rights.
 
 use super::access::Access;
-use super::execute::Executor;
+use super::executor::Executor;
 use super::load::size::Size;
 use super::load::turns::{Turn, Turns};
 use super::node::Backend;

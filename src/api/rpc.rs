@@ -9,12 +9,12 @@
 //! their order behind it, or while the channel is full, but a renewal passes them.
 
 use super::access::Access;
-use super::execute::{Executor, GRACE};
+use super::executor::{Executor, GRACE};
 use super::load::frames::{Reader, corrupt, is_large, is_renewal};
 use super::load::size::{self, Size};
 use super::load::{self, LISTS_MAX};
 use super::node::Backend;
-use super::{data, exec, finish, send};
+use super::{data, fail, finish, send};
 use crate::store::events::{Events, Position};
 use crate::store::request::{Effect, Response};
 use crate::transport::client_threads::Mailbox;
@@ -539,7 +539,7 @@ pub(super) async fn serve<B: Backend>(
             (state.corrupt.clone(), is_idle && encoding.is_none(), state.alarm)
         };
         if let Some(failure) = failure {
-            return exec::fail(output, &failure, Format::Table).await;
+            return fail(output, &failure, Format::Table).await;
         } else if has_ended && is_idle {
             return finish(output, 0).await;
         }

@@ -1,6 +1,6 @@
 //! Takes the sessions that a node's SSH server and its socket hand over.
 
-use super::execute::Executor;
+use super::executor::Executor;
 use super::node::Backend;
 use super::{exec, top};
 use crate::telemetry::metrics::Metrics;
@@ -36,7 +36,7 @@ impl<B: Backend> Api<B> {
         log_path: PathBuf,
         peers: Option<SampleLinks>,
     ) -> Api<B> {
-        let samples = top::Samples::new(Arc::clone(&metrics), peers);
+        let samples = top::samples::Samples::new(Arc::clone(&metrics), peers);
         let executor = Executor::new(backend, &metrics, log_path, samples);
         Api { executor: Arc::new(executor), metrics }
     }

@@ -4,8 +4,8 @@
 //! it.
 
 use super::access::Access;
-use super::execute::{Executor, failure, in_time};
-use super::load::places::{Place, Places};
+use super::executor::{COPIES_MAX, Executor, failure, in_time};
+use super::load::places::Place;
 use super::node::{Backend, Reads};
 use super::{send, status};
 use crate::node::observe::status::NodeStatus;
@@ -17,10 +17,6 @@ use crate::wire::show::answer::Answer;
 use crate::wire::words::verb::{Consistency, SnapshotVerb};
 use std::time::{Instant, SystemTime};
 use tokio::sync::mpsc;
-
-/// How many clients get a copy at once. Each copy keeps rows in memory that were changed since it
-/// was begun; `disk::old_views` bounds that.
-const COPIES_MAX: usize = 2;
 
 /// Parts of a file that wait to be sent, about a mebibyte each.
 const PARTS_WAITING: usize = 1;
@@ -35,11 +31,6 @@ pub(super) fn with_terminal() -> Failure {
 pub(super) fn not_local() -> Failure {
     let message = "snapshot save FILE writes a file of the machine on which it is typed";
     Failure::usage(message, "type it without ssh, or redirect: ssh NODE paxos snapshot save > FILE")
-}
-
-/// Places for copies.
-pub(super) fn places() -> Places {
-    Places::new(COPIES_MAX)
 }
 
 /// Answers what is no stream.

@@ -5,7 +5,7 @@
 //! it can be repeated under its `Idempotency-Key`.
 
 use super::key_routes::{Headers, revision_of};
-use crate::api::condition_failed;
+use crate::api::refusals::condition_failed;
 use crate::wire::client_request::{
     Compare, Condition, Detail, KeyRange, Op, OpResult, RangeRead, Relation, Request,
     TXN_OPERATIONS_MAX, Target, Txn, TxnResult,

@@ -4,8 +4,9 @@
 
 use super::budget::{AS_TEXT, Budget, Terms};
 use super::cluster::Cluster;
+use crate::api::answer_failure;
 use crate::api::memory::{Account, Outflow};
-use crate::api::{answer_failure, send_all};
+use crate::api::send_all;
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::client_request::{At, Consistency, Request, Response, Scan};
 use crate::wire::failure::Failure;

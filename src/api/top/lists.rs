@@ -1,9 +1,9 @@
 //! The data of the further tabs, as far as the client may see it. Reads are local, so they work
 //! without a quorum.
 
-use super::in_background;
+use super::views::in_background;
 use crate::api::access::Access;
-use crate::api::execute::{Executor, failure, in_time};
+use crate::api::executor::{Executor, failure, in_time};
 use crate::api::node::{Backend, Reads};
 use crate::api::protocol::Show;
 use crate::node::state::applied::StoreView;

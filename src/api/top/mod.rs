@@ -6,11 +6,11 @@
 //! What must never happen: a view changes the cluster, or shows a key that its client may not read.
 
 mod lists;
-mod samples;
+pub(super) mod samples;
+pub(super) mod views;
 
 use super::access::Access;
-use super::execute::Executor;
-use super::load::places::Places;
+use super::executor::Executor;
 use super::node::Backend;
 use super::{complain, send};
 use crate::top::report::{Event, Report};
@@ -21,51 +21,13 @@ use crate::wire::show::event::Moment;
 use crate::wire::words::request::Format;
 use crate::wire::words::top::{Tab, TopQuery};
 use bytes::Bytes;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
-
-pub(super) use samples::Samples;
-
-/// Views that a node draws at once. Each draws a frame in every second.
-const VIEWS_MAX: usize = 64;
-
-/// How long a stopping node gives its views to restore their terminals.
-const CLOSE_LIMIT: Duration = Duration::from_millis(100);
+use views::{VIEWS_MAX, in_background};
 
 /// For the data of a tab; the next frame is due soon after.
 const LIST_LIMIT: Duration = Duration::from_secs(1);
-
-/// The open views of a node.
-#[derive(Debug)]
-pub(super) struct Views {
-    places: Places,
-    /// Held during the one search for locks.
-    scan: Arc<Mutex<()>>,
-    stopping: CancellationToken,
-}
-
-impl Default for Views {
-    fn default() -> Views {
-        Views {
-            places: Places::new(VIEWS_MAX),
-            scan: Arc::default(),
-            stopping: CancellationToken::new(),
-        }
-    }
-}
-
-impl Views {
-    /// Ends them, and waits while their last bytes leave.
-    pub(super) async fn close(&self) {
-        let are_open = !self.places.is_unused();
-        self.stopping.cancel();
-        if are_open {
-            tokio::time::sleep(CLOSE_LIMIT).await;
-        }
-    }
-}
 
 fn stopping() -> Failure {
     let hint = "connect to another node; paxos-ctl top changes nodes by itself";
@@ -162,35 +124,6 @@ impl Screen for Remote<'_> {
     async fn draw<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         in_background(work).await
     }
-}
-
-/// The views' thread has the lowest priority, and a busy machine leaves it a hundredth of the time.
-const BACKGROUND_LIMIT: Duration = Duration::from_secs(60);
-
-/// Runs work on the one thread of all views, so that they never take more than one processor. None
-/// if that thread cannot be started, or has not done the work in time.
-async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    static QUEUE: LazyLock<mpsc::Sender<Box<dyn FnOnce() + Send>>> = LazyLock::new(|| {
-        let (queue, mut waiting) = mpsc::channel::<Box<dyn FnOnce() + Send>>(VIEWS_MAX);
-        let _else_the_queue_closes =
-            std::thread::Builder::new().name("top".into()).spawn(move || {
-                // On Linux a thread has a priority of its own; see setpriority(2).
-                if cfg!(target_os = "linux") {
-                    let _only_a_hint = rustix::process::setpriority_process(None, 19);
-                }
-                while let Some(work) = waiting.blocking_recv() {
-                    work();
-                    std::thread::yield_now();
-                }
-            });
-        queue
-    });
-    let (done, result) = oneshot::channel();
-    let working = async {
-        QUEUE.send(Box::new(move || drop(done.send(work())))).await.ok()?;
-        result.await.ok()
-    };
-    tokio::time::timeout(BACKGROUND_LIMIT, working).await.ok().flatten()
 }
 
 /// Runs the view, or prints one frame. Answers the exit status.

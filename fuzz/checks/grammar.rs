@@ -4,10 +4,11 @@
 //! into a line, is understood as the same again. What is refused is told in words that leave the
 //! reader's terminal alone.
 
+use paxos_ssh::wire::answer::render_failure;
 use paxos_ssh::wire::failure::Failure;
+use paxos_ssh::wire::request::parse_timeout;
 use paxos_ssh::wire::request::{Request, parse, parse_batch_line, parse_command};
-use paxos_ssh::wire::show::answer::render_failure;
-use paxos_ssh::wire::words::request::{Format, TIMEOUT_DEFAULT, parse_timeout};
+use paxos_ssh::wire::words::request::{Format, TIMEOUT_DEFAULT};
 use paxos_ssh::wire::words::{self, grammar};
 
 /// Input: a line.

@@ -28,8 +28,9 @@ pub fn check(data: &[u8]) {
         Headers { if_match: header(), if_none_match: header(), idempotency_key: header() };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let body = data.get(target.len() + 1..).unwrap_or_default();
-    refusals(path, query, body).iter().for_each(check_failure);
-    header_refusals(body).iter().for_each(check_failure);
+    for failure in refusals(path, query, body).into_iter().chain(header_refusals(body)) {
+        check_failure(&failure.into());
+    }
     match place(path) {
         Ok(Resource::Key(key)) => {
             let encoded: String = key.iter().map(|byte| format!("%{byte:02X}")).collect();

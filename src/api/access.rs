@@ -5,7 +5,7 @@ use crate::store::range::KeyRange;
 use crate::store::request::{Part, Request};
 use crate::transport::pki::identity::Principal;
 use crate::transport::pki::rights::Rights;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use std::sync::Arc;
 
@@ -85,9 +85,9 @@ impl Access {
 
     fn allow_part(&self, part: Part<'_>) -> Result<(), Failure> {
         match part {
-            Part::Reads(KeyRange::Key(key)) => self.read(key),
-            Part::Reads(KeyRange::Prefix(prefix)) => self.list(prefix),
-            Part::Writes(KeyRange::Key(key)) => self.write(key),
+            Part::Reads(KeyRange::Key(key)) => self.check_read(key),
+            Part::Reads(KeyRange::Prefix(prefix)) => self.check_list(prefix),
+            Part::Writes(KeyRange::Key(key)) => self.check_write(key),
             Part::Reads(keys) if !self.may(|rights| rights.may_read_all(keys)) => {
                 Err(self.denied_range("read", keys))
             }
@@ -99,8 +99,8 @@ impl Access {
             }
             Part::ReadsLeases => self.needs(Rights::may_read_any, "look at leases", "read"),
             Part::Compacts => self.needs(Rights::may_compact, "compact the history", "compact"),
-            Part::PrunesLeases => self.administer("prune leases"),
-            Part::Imports => self.administer("import keys with their revisions"),
+            Part::PrunesLeases => self.check_admin("prune leases"),
+            Part::Imports => self.check_admin("import keys with their revisions"),
             Part::Reads(_)
             | Part::Writes(_)
             | Part::Adds(..)
@@ -142,13 +142,13 @@ impl Access {
 
     /// # Errors
     /// `denied`.
-    pub fn read(&self, key: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn check_read(&self, key: &[u8]) -> Result<(), Failure> {
         if self.may_read(key) { Ok(()) } else { Err(self.denied("read", key)) }
     }
 
     /// # Errors
     /// `denied`, unless every key under the prefix may be read.
-    pub fn list(&self, prefix: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn check_list(&self, prefix: &[u8]) -> Result<(), Failure> {
         if self.may(|rights| rights.may_list(prefix)) {
             Ok(())
         } else {
@@ -163,7 +163,7 @@ impl Access {
 
     /// # Errors
     /// `denied`.
-    pub fn write(&self, key: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn check_write(&self, key: &[u8]) -> Result<(), Failure> {
         if self.may(|rights| rights.may_write(key)) {
             Ok(())
         } else {
@@ -173,7 +173,7 @@ impl Access {
 
     /// # Errors
     /// `denied`.
-    pub fn administer(&self, what: &str) -> Result<(), Failure> {
+    pub(crate) fn check_admin(&self, what: &str) -> Result<(), Failure> {
         if self.may(Rights::admin) {
             return Ok(());
         }

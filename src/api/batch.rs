@@ -14,7 +14,7 @@ use super::{data, finish, send};
 use crate::files::encoding::{self, Decoder};
 use crate::transport::holdings::{Held, Holder};
 use crate::transport::server::session::{Gone, Output, Stdin};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::LineId;
 use crate::wire::show::answer::{Answer, write_line};
 use crate::wire::words::data_words::DataWords;

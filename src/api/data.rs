@@ -10,7 +10,7 @@ use crate::node::state::event::RequestError;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Effect, Response};
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::answer::not_found;
 use crate::wire::words::data;
 use std::time::Instant;

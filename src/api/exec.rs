@@ -11,7 +11,7 @@ use crate::transport::holdings::{Held, Holder};
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
 use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;

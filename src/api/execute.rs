@@ -21,7 +21,7 @@ use crate::transport::holdings::Holder;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
 use crate::wire::show::trace::TraceReport;
@@ -178,7 +178,7 @@ impl<B: Backend> Executor<B> {
         to: u16,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        access.administer("raise the cluster version")?;
+        access.check_admin("raise the cluster version")?;
         let (oldest, newest) = Build::own().cluster_versions;
         if to > newest {
             let message =
@@ -215,7 +215,7 @@ impl<B: Backend> Executor<B> {
 
     /// The active trust bundle, which this node has judged; it accepts no other.
     async fn publish_trust(&self, access: &Access, deadline: Instant) -> Result<Answer, Failure> {
-        access.administer("publish the trust bundle")?;
+        access.check_admin("publish the trust bundle")?;
         let bundle = self.trusted()?;
         let told = |epoch: u64| Answer::Text { name: "bundle_epoch", text: epoch.to_string() };
         let in_log = self.backend().status().keys.as_ref().and_then(|keys| keys.in_log);
@@ -262,7 +262,7 @@ impl<B: Backend> Executor<B> {
         to: Option<String>,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        access.administer("hand leadership over")?;
+        access.check_admin("hand leadership over")?;
         let status = self.backend().status();
         let to = to.map(|name| member(&status, &name)).transpose()?;
         tracing::info!(
@@ -291,7 +291,7 @@ impl<B: Backend> Executor<B> {
         change: MemberChange,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        access.administer("change the members")?;
+        access.check_admin("change the members")?;
         tracing::info!(principal = access.name(), ?change, "a change of the members asked");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
         let changed = self.backend().change_members(change, deadline);
@@ -323,7 +323,7 @@ impl<B: Backend> Executor<B> {
         slot: u64,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        access.administer("read what the nodes recorded")?;
+        access.check_admin("read what the nodes recorded")?;
         let overdue =
             || RequestError::NoQuorum("the node did not show its recorder in time".to_owned());
         let traced = in_time(deadline, self.backend().trace(slot, deadline), overdue).await;

@@ -12,7 +12,7 @@ use super::top::views::Views;
 use crate::node::state::event::RequestError;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::metrics::{Metrics, VerbMetrics};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Consistency;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -78,7 +78,7 @@ impl<B: Backend> Executor<B> {
     /// Counts an answer.
     pub(super) fn count(&self, verb: &'static str, started: Instant, failure: Option<&Failure>) {
         if let Some(metrics) = self.verbs.get(verb) {
-            let code = failure.map_or(Ok(()), |failure| Err(failure.code.name()));
+            let code = failure.map_or(Ok(()), |failure| Err(failure.code.general().name()));
             metrics.answered(code, started.elapsed());
         }
     }

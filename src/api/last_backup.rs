@@ -3,7 +3,7 @@
 //! That the node has sent a copy proves nothing: the client's disk may have been full.
 
 use super::access::Access;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::fields::Fields;
 use prometheus_client::metrics::gauge::Gauge;

@@ -12,7 +12,7 @@ use crate::store::range::Detail;
 use crate::store::request::{At, Consistency, Request, Response, Scan};
 use crate::transport::holdings::{Held, Holder};
 use crate::transport::server::session::{Gone, Output};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::peer::store_call::{Found, LISTED_MAX};
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::{Page, Record, write_record, write_row};

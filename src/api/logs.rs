@@ -12,7 +12,7 @@ use super::{complain, send};
 use crate::node::observe::recorder::Recorded;
 use crate::telemetry::log_file::{self, newest_first};
 use crate::transport::server::session::{Gone, Output};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
 use crate::wire::words::logs::LogQuery;
@@ -302,7 +302,7 @@ fn read_on(path: &Path, place: ReadPosition) -> std::io::Result<(Vec<String>, Re
 
 impl<B: Backend> Executor<B> {
     pub(super) fn may_read_logs(&self, access: &Access, query: &LogQuery) -> Result<(), Failure> {
-        access.administer("read the node's log")?;
+        access.check_admin("read the node's log")?;
         let here = &self.backend().status().node;
         match &query.node {
             Some(node) if node != here => {

@@ -4,7 +4,7 @@
 //! held. An account admits work while it is below its limit, so it can exceed the limit by one
 //! request or answer. A part that holds less than its reserve goes on while the whole is full.
 
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
 use std::io;
 use std::pin::pin;

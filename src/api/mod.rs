@@ -50,7 +50,7 @@ mod top;
 
 use crate::telemetry::metrics::{ApiMetrics, Metrics, VerbMetrics};
 use crate::transport::server::session::{Gone, Output};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::render_failure;
 use crate::wire::words::grammar::VERBS;
 use crate::wire::words::verb::Format;
@@ -73,7 +73,7 @@ pub fn show_in(metrics: &Metrics) {
 
 /// The numbers of each verb, which are on the page from now on.
 fn numbers(metrics: &ApiMetrics) -> BTreeMap<&'static str, VerbMetrics> {
-    let of = |verb| (verb, metrics.verb(verb, Code::ALL.map(Code::name)));
+    let of = |verb| (verb, metrics.verb(verb, Code::GENERAL.map(Code::name)));
     VERBS.iter().map(|spec| of(spec.name)).collect()
 }
 

@@ -17,7 +17,7 @@ use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
 use crate::wire::show::answer::Record;
@@ -223,7 +223,7 @@ impl Backend for NodeHandle {
         change: MemberChange,
         deadline: Instant,
     ) -> impl Future<Output = Result<Result<MembersChanged, Failure>, RequestError>> + Send {
-        NodeHandle::change_members(self, change, deadline)
+        NodeHandle::request_change(self, change, deadline)
     }
 
     fn recall(&self, since: u64) -> impl Future<Output = Result<Recalled, RequestError>> + Send {

@@ -7,7 +7,7 @@ use crate::node::observe::recorder::{EVENTS_MAX, Recorded};
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::story;
 use crate::node::state::event::RequestError;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::event::{Columns, ProtocolEvent};
 use crate::wire::show::trace::TraceReport;
 use crate::wire::words::logs::LogQuery;

@@ -12,7 +12,7 @@ use crate::recipes::command::{self, Console, Style};
 use crate::store::request::{Request, Response};
 use crate::transport::holdings::Held;
 use crate::transport::server::session::{Output, Stdin};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;
 use bytes::Bytes;

@@ -7,7 +7,7 @@ use crate::store::outcome::Outcome;
 use crate::store::outcome::{Budget, Refusal};
 use crate::store::range::LeaseId;
 use crate::store::request::{Kind, Part, Request};
-use crate::wire::failure::{Code, Failure, NO_LEASE, NewCode};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::not_found;
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
@@ -49,7 +49,9 @@ impl Subject {
     fn refused(&self, refusal: Refusal) -> Failure {
         match refusal {
             Refusal::Compacted { oldest } => {
-                let why = format!("this request works from revision {oldest} on");
+                let why = format!(
+                    "the history is compacted: this request works from revision {oldest} on"
+                );
                 let hint = match self.kind {
                     Kind::Watch => {
                         "read the keys again and go on from there: paxos watch --initial"
@@ -57,17 +59,18 @@ impl Subject {
                     Kind::Compact => "nothing is left to do",
                     _ => "read at a newer revision, or without one",
                 };
-                Failure { revision: Some(oldest), ..NewCode::Compacted.failure(&why, hint) }
+                Failure { revision: Some(oldest), ..Failure::new(Code::Compacted, why, hint) }
             }
             Refusal::Future { newest } => {
-                let (why, hint) = (format!("the cluster is at {newest}"), "name an earlier one");
-                Failure { revision: Some(newest), ..NewCode::FutureRevision.failure(&why, hint) }
+                let why = format!("the revision is in the future: the cluster is at {newest}");
+                let hint = "name an earlier one";
+                Failure { revision: Some(newest), ..Failure::new(Code::FutureRevision, why, hint) }
             }
             Refusal::NoLease => {
                 let which =
                     self.lease.map_or("that the request names".to_owned(), |id| id.to_string());
-                let message = format!("{NO_LEASE} {which}; it has ended, or never was");
-                Failure::new(Code::NotFound, message, "make a new one: paxos lease grant 30s")
+                let message = format!("there is no lease {which}; it has ended, or never was");
+                Failure::new(Code::NoLease, message, "make a new one: paxos lease grant 30s")
             }
             Refusal::LeaseExists => {
                 Failure::new(Code::ConditionFailed, "a lease has this id already", "choose another")

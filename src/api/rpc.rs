@@ -22,7 +22,7 @@ use crate::transport::holdings::Held;
 use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::{self, Framed};
 use crate::wire::words::request::Format;
 use crate::wire::{DecodeError, rpc_size};

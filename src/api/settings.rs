@@ -3,7 +3,7 @@
 use super::access::Access;
 use crate::settings::live::{Change, LiveSettings};
 use crate::settings::{SettingsError, report};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::verb::ConfigVerb;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(super) async fn answer(
     let taken_up = match verb {
         ConfigVerb::Show => return Ok(Answer::Settings(Box::new(report::show(&live)))),
         ConfigVerb::Explain { key } => {
-            return Ok(Answer::SettingHelp(Box::new(report::explain(&key)?)));
+            return Ok(Answer::SettingHelp(Box::new(report::help_for(&key)?)));
         }
         ConfigVerb::Check { .. } => {
             let message = "config check reads a file of the machine on which it is typed";
@@ -34,7 +34,7 @@ pub(super) async fn answer(
         }
         ConfigVerb::Diff => false,
         ConfigVerb::Reload => {
-            access.administer("have the settings read again")?;
+            access.check_admin("have the settings read again")?;
             tracing::info!(principal = access.name(), "reload of the settings asked");
             true
         }

@@ -12,7 +12,7 @@ use crate::node::observe::status::NodeStatus;
 use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_ENDED};
 use crate::node::state::event::RequestError;
 use crate::transport::server::session::{Gone, Output};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::verb::{Consistency, SnapshotVerb};
 use std::time::{Instant, SystemTime};

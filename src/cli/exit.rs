@@ -1,7 +1,7 @@
-//! Exit statuses of both programs; the table is in `wire/failure.rs`, beside the codes that they go
+//! Exit statuses of both programs; the table is in `wire/error/`, beside the codes that they go
 //! with.
 
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 
 /// Success.
 pub const DONE: u8 = 0;
@@ -25,6 +25,6 @@ mod tests {
         assert_eq!(from_remote(69), 69);
         assert_eq!(from_remote(255), 1);
         assert_eq!(from_remote(256), 1);
-        assert!(Code::ALL.iter().all(|code| code.exit() != 255));
+        assert!(Code::GENERAL.iter().all(|code| code.exit() != 255));
     }
 }

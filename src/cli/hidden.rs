@@ -10,7 +10,7 @@ use crate::controller::host::agent_call::AGENT;
 use crate::controller::host::tunnel::{self, TUNNEL};
 use crate::controller::host::unit::SERVE;
 use crate::controller::sidecars::{self, call};
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use std::ffi::OsString;
 use std::io::{StdinLock, StdoutLock};
 use std::path::Path;

@@ -3,7 +3,7 @@
 //! `paxos` has a grammar of its own. It is described to clap here only for these files.
 
 use super::{exit, output};
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use crate::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, VerbSpec};
 use clap::{Arg, ArgAction, Command, ValueHint};
 use clap_complete::Shell;

@@ -2,7 +2,7 @@
 //!
 //! The reader may be gone (`paxos list | head`); that is not an error.
 
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::{Answer, render_failure};
 use crate::wire::words::request::Format;
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ pub(crate) fn print_answer(answer: &Answer, format: Format) -> u8 {
 }
 
 /// Writes a failure (JSON to standard output, text to standard error) and says how to exit.
-pub fn failure(failure: &Failure, format: Format) -> u8 {
+pub(crate) fn print_failure(failure: &Failure, format: Format) -> u8 {
     let failure = Failure { hint: advice::complete_way(&failure.hint), ..failure.clone() };
     let text = render_failure(&failure, format);
     match format {

@@ -5,7 +5,7 @@ use super::output;
 use crate::sidecar::settings::{EtcdSettings, SETTINGS, Settings, Values};
 use crate::telemetry::logging::{self, LogFormat};
 use crate::telemetry::{log_file, log_lines};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use clap::{Arg, Command};
 use std::ffi::OsString;
@@ -44,7 +44,7 @@ pub(super) fn run(words: Vec<OsString>) -> u8 {
     log_lines::flush(LOG_LINES_MAX);
     match ended {
         Ok(()) => 0,
-        Err(failure) => output::failure(&failure, Format::Table),
+        Err(failure) => output::print_failure(&failure, Format::Table),
     }
 }
 
@@ -65,16 +65,16 @@ fn settings(words: Vec<OsString>) -> Result<Option<(Settings, EtcdSettings)>, Fa
     };
     let mut values = Values::default();
     if let Some(path) = given.get_one::<String>("config") {
-        values.add_file(&PathBuf::from(path))?;
+        values.read_file(&PathBuf::from(path))?;
     }
     let text = |text: OsString| text.to_string_lossy().into_owned();
-    values.add_environment(std::env::vars_os().map(|(name, value)| (text(name), text(value))))?;
+    values.read_environment(std::env::vars_os().map(|(name, value)| (text(name), text(value))))?;
     for setting in SETTINGS {
         if let Some(value) = given.get_one::<String>(setting.flag) {
-            values.add(&setting.key(), value.clone(), format!("--{}", setting.flag))?;
+            values.set(&setting.key(), value.clone(), format!("--{}", setting.flag))?;
         }
     }
-    Ok(Some((values.settings()?, values.etcd()?)))
+    Ok(Some((values.to_settings()?, values.etcd()?)))
 }
 
 fn serve((settings, etcd): (Settings, EtcdSettings)) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use crate::disk::LogOwner;
 use crate::disk::log::survey;
 use crate::node::state::settings::Settings;
 use crate::wire::agent_frame::write_frame;
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;

@@ -10,7 +10,7 @@ use crate::controller::cluster::Cluster;
 use crate::controller::status::observe::Contact;
 use crate::top::report::Report;
 use crate::top::{self, Input, Screen, Source};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use crate::wire::words::top::TopQuery;
 use bytes::Bytes;
@@ -191,7 +191,7 @@ pub(super) fn of_cluster(
     query: TopQuery,
     format: Format,
 ) -> Result<u8, Failure> {
-    let (nodes, client) = (cluster.named(names)?, cluster.node_client()?);
+    let (nodes, client) = (cluster.named_nodes(names)?, cluster.node_client()?);
     let endpoints = nodes.into_iter().map(|node| client.endpoint(&Contact::of(node))).collect();
     client.run(run(endpoints, query, DIAL_LIMIT + ANSWER_LIMIT, format))
 }

@@ -11,13 +11,13 @@
 use super::backoff::Backoff;
 use super::endpoint::AskError;
 use super::first::{First, first};
-use super::rpc::{CallError, RpcClient};
+use super::rpc::{RpcClient, RpcError};
 use super::slow_renewals::SlowRenewals;
 use super::ssh_config::Node;
 use crate::transport::client::{self, Connection, DialError};
 use crate::transport::settings::Settings;
 use crate::wire::client_request::{ClientRequest, ClientSequence, Request, Response};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use arc_swap::ArcSwap;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::future::Future;
@@ -334,23 +334,23 @@ impl<N: Opens> Cluster<N> {
     fn judge(
         &self,
         call: &ClientRequest,
-        error: CallError,
+        error: RpcError,
         generation: u64,
         may_be_applied: &mut bool,
     ) -> Result<Refusal, Failure> {
         match error {
-            CallError::Lost(reason) | CallError::NotSent(reason) if is_too_old(call, &reason) => {
+            RpcError::Lost(reason) | RpcError::NotSent(reason) if is_too_old(call, &reason) => {
                 let message =
                     "this request needs cluster version 4, and a node runs an older program";
                 let hint =
                     "upgrade the nodes, then raise the version: see paxos-ctl upgrade --help";
                 Err(Failure::new(Code::ConditionFailed, message, hint))
             }
-            CallError::NotSent(reason) => {
+            RpcError::NotSent(reason) => {
                 self.leave(generation);
                 Ok(Refusal::Unserved(reason))
             }
-            CallError::Lost(reason) => {
+            RpcError::Lost(reason) => {
                 self.leave(generation);
                 if !call.is_repeatable() {
                     return Err(out_of_time(&reason, true));
@@ -358,7 +358,7 @@ impl<N: Opens> Cluster<N> {
                 *may_be_applied |= call.writes();
                 Ok(Refusal::Unserved(reason))
             }
-            CallError::Failed(failure) => match failure.code {
+            RpcError::Failed(failure) => match failure.code {
                 // The client's own session has ended, so no node can serve this id.
                 Code::SessionExpired if is_in_session(call) => {
                     Err(if *may_be_applied { out_of_time(&failure.message, true) } else { failure })

@@ -3,8 +3,11 @@
 //!
 //! After [`Error::UnknownOutcome`] a write may have been applied. After all others that have a name
 //! here it was not; [`Error::Other`] says in its text what to do.
+//!
+//! Programs read the fields of the [`Failure`] in each variant, so it is the released type.
 
-use crate::wire::failure::{Code, Failure, NewCode};
+use crate::wire::error::{self, Code};
+use crate::wire::failure::Failure;
 use thiserror::Error;
 
 /// A failed call. The [`Failure`] says what was tried, what went wrong and what to do next.
@@ -65,31 +68,34 @@ fn text(failure: &Failure) -> String {
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
+        Error::new(failure.current(), None)
+    }
+}
+
+impl From<error::Failure> for Error {
+    fn from(failure: error::Failure) -> Error {
         Error::new(failure, None)
     }
 }
 
 impl Error {
     /// The error for a failure; of a write, with the request id that it had.
-    pub(super) fn new(failure: Failure, request_id: Option<String>) -> Error {
-        match failure.new_code() {
-            Some(NewCode::Compacted) => return Error::Compacted(failure),
-            Some(NewCode::FutureRevision) => return Error::Invalid(failure),
-            Some(NewCode::Lost) => return Error::Lost(failure),
-            None => {}
-        }
-        match (failure.code, request_id) {
+    pub(super) fn new(failure: error::Failure, request_id: Option<String>) -> Error {
+        let (code, failure) = (failure.code, Failure::from(failure));
+        match (code, request_id) {
+            (Code::Compacted, _) => Error::Compacted(failure),
+            (Code::Lost, _) => Error::Lost(failure),
             (Code::NotAcquired, _) => Error::NotAcquired(failure),
             (Code::UnknownOutcome, Some(request_id)) => {
                 Error::UnknownOutcome { failure, request_id }
             }
-            (Code::NotFound, _) => Error::NotFound(failure),
+            (Code::NotFound | Code::NoLease, _) => Error::NotFound(failure),
             (Code::ConditionFailed, _) => Error::ConditionFailed(failure),
             (Code::NoQuorum | Code::SessionExpired, _) => Error::NoQuorum(failure),
             (Code::Denied, _) => Error::Denied(failure),
             (Code::Busy, _) => Error::Busy(failure),
             (Code::NoSpace, _) => Error::NoSpace(failure),
-            (Code::Usage | Code::TooLarge, _) => Error::Invalid(failure),
+            (Code::Usage | Code::TooLarge | Code::FutureRevision, _) => Error::Invalid(failure),
             (Code::BadSettings, _) => Error::Settings(failure),
             _ => Error::Other(failure),
         }
@@ -102,11 +108,11 @@ mod tests {
 
     #[test]
     fn each_error_says_what_went_wrong_and_what_to_do() {
-        for code in Code::ALL {
-            let error = Error::new(Failure::new(code, "it broke", "mend it"), None);
+        for code in Code::GENERAL {
+            let error = Error::new(error::Failure::new(code, "it broke", "mend it"), None);
             assert_eq!(error.to_string(), "it broke; mend it", "{code:?}");
         }
-        let lost = Failure::new(Code::UnknownOutcome, "no answer came", "look");
+        let lost = error::Failure::new(Code::UnknownOutcome, "no answer came", "look");
         let error = Error::new(lost, Some("r1".to_owned())).to_string();
         assert!(error.starts_with("no answer came; ") && error.ends_with(" r1"), "{error}");
     }

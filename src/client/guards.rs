@@ -5,7 +5,7 @@ use super::kv::{Client, copy, mismatch};
 use crate::recipes::lease::{Tenure, lost};
 use crate::recipes::lock::Holder;
 use crate::wire::client_request::{Compare, LeaseId, LeaseInfo, Request, Response};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::words::coordination::LOCK_TTL_SECONDS;
 use crate::wire::words::operands::whole_seconds;
 use crate::wire::words::recipe::LockPlan;
@@ -41,7 +41,7 @@ impl Lease {
     pub async fn lost(&self) -> Error {
         let why =
             self.lost.clone().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
-        Error::Lost(why.unwrap_or_else(|| lost("its runtime has ended")))
+        Error::Lost(why.unwrap_or_else(|| lost("its runtime has ended")).into())
     }
 
     /// Ends it, and removes its keys.
@@ -50,7 +50,7 @@ impl Lease {
     /// If the cluster cannot be reached. The lease then ends by its TTL.
     pub async fn revoke(self) -> Result<(), Error> {
         drop(self.stop);
-        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")))?)
+        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")).into())?)
     }
 }
 

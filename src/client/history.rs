@@ -7,7 +7,7 @@ use crate::recipes::watch::Pages;
 use crate::wire::client_request::{
     At, Attach, Condition, Consistency, Detail, KeyRange, Request, Response, Scan, Txn, TxnResult,
 };
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 
 impl Client {
     /// Runs a transaction, once. That its compares do not hold is no error: see
@@ -77,7 +77,7 @@ impl Client {
     pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
         if prefix.as_ref().is_empty() {
             let hint = "to delete every key, use a transaction";
-            return Err(Error::Invalid(Failure::usage("an empty prefix means every key", hint)));
+            return Err(Failure::usage("an empty prefix means every key", hint).into());
         }
         match self.call(Request::DeleteRange(KeyRange::prefix(prefix))).await? {
             Response::Deleted { revision, .. } => Ok(revision),

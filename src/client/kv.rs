@@ -15,7 +15,7 @@ use crate::recipes::Ask;
 use crate::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
 };
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc;
 use crate::wire::show::answer::Record;
 use crate::wire::words::request::{TIMEOUT_DEFAULT, parse_id};
@@ -96,7 +96,7 @@ impl Client {
     /// # Errors
     /// [`Error::Settings`].
     pub fn open(ssh_config: impl AsRef<Path>) -> Result<Client, Error> {
-        let nodes = Client::nodes(ssh_config.as_ref()).map_err(Error::Settings)?;
+        let nodes = Client::nodes(ssh_config.as_ref()).map_err(|it| Error::Settings(it.into()))?;
         Ok(Client::of(nodes).following_members())
     }
 
@@ -330,7 +330,7 @@ fn settings(error: ConfigError) -> Failure {
 }
 
 pub(super) fn mismatch() -> Error {
-    Error::Other(rpc::mismatch())
+    rpc::mismatch().into()
 }
 
 #[cfg(test)]

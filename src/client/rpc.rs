@@ -3,7 +3,7 @@
 //! A call has no task, channel or timer of its own. One that is alone writes into russh's queue
 //! itself. Those that are busy at once queue for a writer's task, and share packets. Answers are
 //! handed over in the connection's loop, and one timer ends the calls that get none. When the
-//! channel breaks, every call under way ends with [`CallError::Lost`], which says that it may have
+//! channel breaks, every call under way ends with [`RpcError::Lost`], which says that it may have
 //! been heard.
 
 use super::endpoint::{StreamInput, StreamOutput};
@@ -13,7 +13,7 @@ use crate::transport::client::{
 use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut, next_queued};
 use crate::transport::{RPC_SUBSYSTEM, client::ChannelError};
 use crate::wire::client_request::{ClientRequest, Response};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::frame::{FrameDecoder, FrameKind};
 use crate::wire::rpc::{self, Framed};
 use crate::wire::words::request::TIMEOUT_MAX;
@@ -28,6 +28,9 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+#[doc(hidden)]
+pub use crate::released::client_rpc::CallError;
 
 /// Calls that wait for the writer; callers beyond wait their turn. As many as a node runs at once.
 const CALLS_WAITING: usize = 1024;
@@ -45,7 +48,7 @@ const GRACE: Duration = Duration::from_millis(500);
 
 /// Why a call has no answer of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum CallError {
+pub(crate) enum RpcError {
     /// The cluster answered no.
     #[error("{} ({})", .0.message, .0.code.name())]
     Failed(Failure),
@@ -99,7 +102,7 @@ impl Receives for ChannelReceiver {
     }
 }
 
-type Answer = Result<Response, CallError>;
+type Answer = Result<Response, RpcError>;
 
 /// A call that has not taken its answer yet.
 #[derive(Debug)]
@@ -147,11 +150,11 @@ impl Shared {
     }
 
     /// Answers the id of a new call, and whether it is the only one.
-    fn enter(&self, timeout: Duration) -> Result<(u64, bool), CallError> {
+    fn enter(&self, timeout: Duration) -> Result<(u64, bool), RpcError> {
         let limit = timeout.min(TIMEOUT_MAX) + GRACE;
         let (until, state) = (Instant::now() + limit, &mut *self.lock());
         if let Some(reason) = &state.broken {
-            return Err(CallError::NotSent(reason.clone()));
+            return Err(RpcError::NotSent(reason.clone()));
         }
         if state.alarm.is_none_or(|alarm| until < alarm) {
             state.alarm = Some(until);
@@ -209,7 +212,7 @@ impl Shared {
             state.alarm = times.filter(|until| *until > alarm).min();
             for waiting in state.waiting.values_mut().filter(|waiting| waiting.limit.1 <= alarm) {
                 let reason = format!("no answer within {:?}", waiting.limit.0);
-                waiting.answer(Err(CallError::Lost(reason)));
+                waiting.answer(Err(RpcError::Lost(reason)));
             }
         }
     }
@@ -219,7 +222,7 @@ impl Shared {
         let mut state = self.lock();
         state.broken.get_or_insert_with(|| reason.to_owned());
         for waiting in state.waiting.values_mut() {
-            waiting.answer(Err(CallError::Lost(reason.to_owned())));
+            waiting.answer(Err(RpcError::Lost(reason.to_owned())));
         }
         self.over.cancel();
     }
@@ -285,7 +288,7 @@ impl RpcClient {
     /// Asks, and waits for the answer.
     ///
     /// # Errors
-    /// [`CallError`]; only [`CallError::NotSent`] and some failures say that nothing was applied.
+    /// [`RpcError`]; only [`RpcError::NotSent`] and some failures say that nothing was applied.
     pub(crate) async fn ask(&self, asked: &ClientRequest, timeout: Duration) -> Answer {
         let (id, is_alone) = self.shared.enter(timeout)?;
         // However this ends, also by being dropped, the id is no longer waited for.
@@ -297,13 +300,13 @@ impl RpcClient {
         match self.queue.try_send(Framed { id, timeout, asked: asked.clone() }) {
             Ok(()) => answer.await,
             Err(TrySendError::Closed(_)) => {
-                Err(CallError::NotSent("the channel is closed".to_owned()))
+                Err(RpcError::NotSent("the channel is closed".to_owned()))
             }
             Err(TrySendError::Full(request)) => {
                 self.shared.lock().overflow.insert(id, request);
                 self.shared.refill(&self.queue);
                 match (answer.await, self.shared.lock().overflow.remove(&id)) {
-                    (Err(CallError::Lost(reason)), Some(_)) => Err(CallError::NotSent(reason)),
+                    (Err(RpcError::Lost(reason)), Some(_)) => Err(RpcError::NotSent(reason)),
                     (answer, _) => answer,
                 }
             }
@@ -417,7 +420,7 @@ fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<
         let (id, result) = rpc::decode_response(&frame.body).map_err(|error| error.to_string())?;
         // The entry is gone if the caller gave up.
         if let Some(waiting) = shared.lock().waiting.get_mut(&id) {
-            waiting.answer(result.map_err(CallError::Failed));
+            waiting.answer(result.map_err(RpcError::Failed));
         }
     }
     Ok(())

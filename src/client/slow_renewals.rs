@@ -4,10 +4,10 @@
 //! slow, so that the next one takes as long again. So the first attempt goes on, and the first
 //! success counts: a holder counts from a time before all of them.
 
-use super::rpc::{CallError, RpcClient};
+use super::rpc::{RpcClient, RpcError};
 use crate::transport::client::Connection;
 use crate::wire::client_request::{ClientRequest, Response};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::mpsc;
@@ -39,7 +39,7 @@ impl SlowRenewals {
         call: ClientRequest,
         until: Instant,
         deadline: Instant,
-    ) -> Result<Response, CallError> {
+    ) -> Result<Response, RpcError> {
         let mut attempt = Box::pin(async move {
             let _kept_open = connection;
             client.ask(&call, deadline.saturating_duration_since(Instant::now())).await
@@ -56,7 +56,7 @@ impl SlowRenewals {
                 let _another_was_first = renewed.try_send(response);
             }
         });
-        Err(CallError::Lost("no answer within its share of the time".to_owned()))
+        Err(RpcError::Lost("no answer within its share of the time".to_owned()))
     }
 }
 

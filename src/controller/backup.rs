@@ -9,7 +9,7 @@ use super::inventory::NodeSpec;
 use super::rotation::commands::KeyManager;
 use super::status::observe::{ASK_LIMIT, Contact, NodeClient};
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use crate::wire::words::line::Line;
 use crate::wire::words::request::{Consistency, SnapshotVerb, Verb};
@@ -18,6 +18,9 @@ use std::io::{self, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
+
+#[doc(hidden)]
+pub use crate::released::controller_calls::backup::*;
 
 /// A node that sends nothing for this long in the middle of a copy is given up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -30,18 +33,7 @@ const COMPLAINT_BYTES_MAX: usize = 64 << 10;
 
 /// Writes a copy to `path`, which only its owner may read, and gives the node that it is from. The
 /// copy is durable and was not checked.
-///
-/// Fails when no node with a store could make one; `path` may then hold a part of one.
-pub fn save<'a>(
-    cluster: &'a Cluster,
-    path: &Path,
-    consistency: Consistency,
-) -> Result<&'a NodeSpec, Failure> {
-    let mut file = create(path).map_err(|error| unwritten(path, &error))?;
-    save_to(cluster, consistency, (&mut file, path))
-}
-
-/// The same into an open file, which has this name in messages.
+/// The file is open, and has this name in messages.
 pub(crate) fn save_to<'a>(
     cluster: &'a Cluster,
     consistency: Consistency,
@@ -191,12 +183,12 @@ async fn copy(
 }
 
 /// A file that is there may have another owner or mode, or be a link.
-fn create(path: &Path) -> io::Result<File> {
+pub(crate) fn create(path: &Path) -> io::Result<File> {
     let _usually_missing = std::fs::remove_file(path);
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-fn unwritten(path: &Path, error: &io::Error) -> Failure {
+pub(crate) fn unwritten(path: &Path, error: &io::Error) -> Failure {
     let message = format!("cannot write {}: {error}", path.display());
     Failure::new(Code::Internal, message, "give a file in a directory with room for the backup")
 }

@@ -8,9 +8,12 @@ use super::keys::{ClusterKeys, SshTarget};
 use super::state::{Backup, ClusterState};
 use super::status::observe::{Contact, NodeClient};
 use super::wait::in_parallel;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use crate::released::controller_calls::Progress;
 
 /// A cluster as an inventory wants it, and the means to make it so.
 pub struct Cluster {
@@ -34,7 +37,7 @@ pub struct Cluster {
 
 /// Called with each step before it begins. An error means that the step must not begin, because the
 /// user wants the run to stop: it is handed on as it is.
-pub type Progress<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
+pub type Say<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
 
 impl Cluster {
     /// The names of the inventory's nodes.
@@ -43,7 +46,7 @@ impl Cluster {
     }
 
     /// A node of the inventory, which must have it.
-    pub fn known(&self, name: &str) -> Result<&NodeSpec, Failure> {
+    pub(crate) fn known_node(&self, name: &str) -> Result<&NodeSpec, Failure> {
         self.inventory.node(name).ok_or_else(|| {
             let message = format!("{name} is no node of cluster {}", self.inventory.cluster);
             let hint = format!("its nodes are {}", self.node_names().join(", "));
@@ -52,11 +55,11 @@ impl Cluster {
     }
 
     /// The named nodes, or all of them.
-    pub fn named(&self, names: &[String]) -> Result<Vec<&NodeSpec>, Failure> {
+    pub(crate) fn named_nodes(&self, names: &[String]) -> Result<Vec<&NodeSpec>, Failure> {
         if names.is_empty() {
             return Ok(self.inventory.nodes.iter().collect());
         }
-        names.iter().map(|name| self.known(name)).collect()
+        names.iter().map(|name| self.known_node(name)).collect()
     }
 
     /// How OpenSSH reaches the nodes.
@@ -81,7 +84,7 @@ impl Cluster {
     }
 
     /// The cluster's keys, if they were made.
-    pub fn keys(&self) -> Result<Option<ClusterKeys>, Failure> {
+    pub(crate) fn open_keys(&self) -> Result<Option<ClusterKeys>, Failure> {
         Ok(ClusterKeys::open(&self.keys_dir, &self.inventory.cluster)?)
     }
 
@@ -91,7 +94,7 @@ impl Cluster {
     }
 
     /// The cluster's keys, held against other controllers; made if there are none.
-    pub fn open_or_init_keys(&self) -> Result<Issuer, Failure> {
+    pub(crate) fn open_or_make_keys(&self) -> Result<Issuer, Failure> {
         Ok(Issuer::open_or_init(&self.keys_dir, &self.inventory.cluster, self.ask)?)
     }
 

@@ -23,7 +23,7 @@ use super::wait::in_parallel;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::transport::pki::{identity, no_follow};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
@@ -136,7 +136,7 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
 
 /// The nodes that answer with a certificate of this cluster.
 fn that_answer<'a>(cluster: &Cluster, nodes: &[&'a NodeSpec]) -> Vec<&'a NodeSpec> {
-    let keys = if nodes.is_empty() { None } else { cluster.keys().ok().flatten() };
+    let keys = if nodes.is_empty() { None } else { cluster.open_keys().ok().flatten() };
     let client = keys.and_then(|keys| NodeClient::new(&keys, &cluster.inventory.cluster).ok());
     let Some(client) = client else { return Vec::new() };
     let answers = client.ask(nodes, ANSWER_LIMIT);
@@ -169,7 +169,7 @@ fn usual_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
     let directory = home.join(below);
     let root = no_follow::read(&directory.join(names::KEYS).join(identity::ROOT)).ok()?;
     let root = PublicKey::from_openssh(std::str::from_utf8(&root).ok()?.trim()).ok()?;
-    cluster.keys().ok()??.had_root(&root).then_some(directory)
+    cluster.open_keys().ok()??.had_root(&root).then_some(directory)
 }
 
 /// Notes where the nodes of this machine are, for runs that look for them from another home.

@@ -6,7 +6,7 @@ use super::cluster::Cluster;
 use super::deploy::destroy_check::must_be_meant;
 use super::host::pod::Pod;
 use super::kubernetes::keys_secret::secret_of;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 
 /// Something that is not done to pods from here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub enum Task {
 
 /// Refuses a task if one of these nodes, or of all, runs in a pod.
 pub fn must_be_ours(cluster: &Cluster, names: &[String], task: Task) -> Result<(), Failure> {
-    let nodes = cluster.named(names)?;
+    let nodes = cluster.named_nodes(names)?;
     let pod = nodes.iter().find_map(|node| Some((node.name.as_str(), node.connection.pod()?)));
     let Some((node, pod)) = pod else { return Ok(()) };
     let mut failure = refusal(node, pod, task);

@@ -56,7 +56,7 @@ pub(crate) mod watch;
 #[doc(hidden)]
 pub use crate::released::controller::*;
 
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 
 /// A failure of an error whose last part says what to do next.
 fn told(code: Code, text: &str) -> Failure {
@@ -65,7 +65,7 @@ fn told(code: Code, text: &str) -> Failure {
 
 impl From<keys::KeysError> for Failure {
     fn from(error: keys::KeysError) -> Failure {
-        told(error.code(), &error.to_string())
+        told(error.failure_code(), &error.to_string())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Asks the nodes of a cluster and restarts them, one at a time: nothing more is restarted until
 //! the one before takes part again, and nothing at all while the others cannot do without it.
 
-use super::cluster::{Cluster, Progress};
+use super::cluster::{Cluster, Say};
 use super::deploy::exclusive::Exclusive;
 use super::deploy::stop::stop_node;
 use super::homes::must_be_here;
@@ -12,10 +12,13 @@ use super::status::membership::Membership;
 use super::status::observe::{ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader};
 use super::status::starting::is_progress;
 use super::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+#[doc(hidden)]
+pub use crate::released::controller_calls::nodes::*;
 
 /// How long a node may take from its start to its first answer: a log of some gigabytes is read
 /// first.
@@ -47,16 +50,16 @@ pub struct NodeManager<'a> {
 
 /// Restarts nodes one at a time, each only when the one before takes part again, the leader last.
 /// The first that fails ends it; those after it are left alone.
-pub fn restart(
+pub(crate) fn restart_in_turn(
     cluster: &Cluster,
     names: &[String],
     force: bool,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<Vec<String>, Failure> {
-    let mut nodes = cluster.named(names)?;
+    let mut nodes = cluster.named_nodes(names)?;
     must_be_here(cluster, &nodes)?;
     let _exclusive = Exclusive::of_all(cluster, "restart")?;
-    let manager = NodeManager::new(cluster)?;
+    let manager = NodeManager::of(cluster)?;
     let leader = leader(&manager.ask_all());
     nodes.sort_by_key(|node| leader.as_ref() == Some(&node.name));
     if let Some(first) = nodes.first().filter(|_| !force)
@@ -76,11 +79,11 @@ pub fn restart(
 
 /// Waits until the nodes that run answer and have a leader: a deployment that was killed may have
 /// left no more to do than that.
-pub fn wait_until_it_serves(cluster: &Cluster) -> Result<(), Failure> {
-    let mut running = cluster.named(&[])?;
+pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
+    let mut running = cluster.named_nodes(&[])?;
     // Unreachable hosts were reported earlier.
     running.retain(|node| cluster.runs(node).unwrap_or(false));
-    NodeManager::new(cluster)?.wait(&running)
+    NodeManager::of(cluster)?.wait(&running)
 }
 
 /// Whether a node reports a leader and a quorum.
@@ -90,7 +93,7 @@ pub(super) fn takes_part(status: &StatusReport) -> bool {
 
 impl<'a> NodeManager<'a> {
     /// Asks as the operator whose key is here.
-    pub fn new(cluster: &'a Cluster) -> Result<NodeManager<'a>, Failure> {
+    pub(crate) fn of(cluster: &'a Cluster) -> Result<NodeManager<'a>, Failure> {
         Ok(NodeManager { cluster, client: cluster.node_client()? })
     }
 
@@ -100,12 +103,12 @@ impl<'a> NodeManager<'a> {
     }
 
     /// The node that leads now.
-    pub fn leader(&self) -> Result<&'a NodeSpec, Failure> {
+    pub(crate) fn find_leader(&self) -> Result<&'a NodeSpec, Failure> {
         let leader = leader(&self.ask_all()).ok_or_else(|| {
             let hint = "see paxos-ctl status, or name the node";
             Failure::new(Code::NoQuorum, "no node knows a leader", hint)
         })?;
-        self.cluster.known(&leader)
+        self.cluster.known_node(&leader)
     }
 
     /// Stops a node, starts it, and waits until it takes part again. Refuses to take a quorum away
@@ -140,7 +143,7 @@ impl<'a> NodeManager<'a> {
         if !node.learner {
             return Ok(());
         }
-        let everybody = self.cluster.named(&[])?;
+        let everybody = self.cluster.named_nodes(&[])?;
         let chosen = |status: &StatusReport| status.chosen_slot;
         let target = self.client.ask(&everybody, ASK_LIMIT).values().flatten().map(chosen).max();
         // A large store takes minutes.
@@ -224,7 +227,7 @@ impl<'a> NodeManager<'a> {
 
     /// Waits until each of the nodes answers. One that is still reading its log has all the time
     /// that it needs, as long as it gets on. The failure of one that dies has its last words.
-    pub fn wait_answers(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
+    pub(crate) fn wait_for_answers(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         self.answers_with_grace(nodes, STOP_GRACE)
     }
 

@@ -11,7 +11,7 @@ use super::host::executable::sha256;
 use super::release;
 use super::told;
 use crate::wire::build::Build;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write as _;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -68,7 +68,7 @@ impl Program {
 
     /// Stores a copy of this program from `file`, and of those of its release for other
     /// architectures, unless there is one. A failure leaves no partial copy.
-    pub fn keep(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
+    pub(crate) fn keep_in(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
         let path = self.path(keys_dir);
         let unable = |error: io::Error| {
             let message = format!("cannot keep a copy of {}: {error}", file.display());
@@ -97,11 +97,11 @@ impl Program {
         if !path.exists() {
             copy(file, &path).map_err(unable)?;
         }
-        self.check(keys_dir)
+        self.check_in(keys_dir)
     }
 
     /// Whether its copy is there and whole.
-    pub fn check(&self, keys_dir: &Path) -> Result<(), Failure> {
+    pub(crate) fn check_in(&self, keys_dir: &Path) -> Result<(), Failure> {
         let path = self.path(keys_dir);
         match Program::of(&path) {
             Ok(found) if found.sum == self.sum => Ok(()),
@@ -148,20 +148,20 @@ mod tests {
         let (one, one_file) = make("1");
         let (two, two_file) = make("2");
         assert_ne!(one.name(), two.name(), "two builds of one version");
-        one.keep(&one_file, &keys).unwrap();
-        one.keep(&one_file, &keys).unwrap();
-        two.keep(&two_file, &keys).unwrap();
+        one.keep_in(&one_file, &keys).unwrap();
+        one.keep_in(&one_file, &keys).unwrap();
+        two.keep_in(&two_file, &keys).unwrap();
         assert_eq!(fs::read(two.path(&keys)).unwrap(), fs::read(&two_file).unwrap());
         for build in [&one_file, &two_file] {
             let other = release::file_name("aarch64");
             fs::copy(build, folder.path().join(&other)).unwrap();
-            two.keep(&two_file, &keys).unwrap();
+            two.keep_in(&two_file, &keys).unwrap();
             assert_eq!(sha256(&two.path(&keys).with_file_name(other)).ok(), sha256(build).ok());
         }
         Program::forget_others(&keys, &[&two]).unwrap();
         assert!(!one.path(&keys).exists() && two.path(&keys).exists());
         fs::write(two.path(&keys), fs::read(&one_file).unwrap()).unwrap();
-        assert_eq!(two.check(&keys).unwrap_err().code, Code::Corrupt);
+        assert_eq!(two.check_in(&keys).unwrap_err().code, Code::Corrupt);
         let text = folder.path().join("notes.txt");
         fs::write(&text, "no program").unwrap();
         assert_eq!(Program::of(&text).unwrap_err().code, Code::BadSettings);

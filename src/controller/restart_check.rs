@@ -7,7 +7,7 @@ use super::nodes::NodeManager;
 use super::status::observe::{ASK_LIMIT, Contact};
 use crate::settings::{Environment, Loaded, SettingsError};
 use crate::transport::pki::identity;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use serde_json::Value;
 
 /// Besides its private key, a node does not start without these.

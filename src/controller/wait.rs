@@ -3,7 +3,7 @@
 //! A signal lets a run finish its current step. But a node may replay its log or catch up for an
 //! hour, so the waits for that end soon after a signal, and leave their step unfinished.
 
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@ use super::prune::prune;
 use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
 use crate::wire::client_request::{KeyRange, LeaseId};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::coordination::{event_fields, event_row, event_type};
 use crate::wire::show::escape::visible_value;

@@ -18,7 +18,7 @@ use crate::wire::client_request::{
     ClientRequest, Detail, Imported, Item, KeyRange, LeaseId, Op, OpResult, RangeRead, Request,
     Response, Txn,
 };
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::{one_line, printable};

@@ -6,7 +6,7 @@
 use super::clock::Moment;
 use super::{Ask, is_passing, pause};
 use crate::wire::client_request::{LeaseId, Request, Response, trusted_millis};
-use crate::wire::failure::{Code, Failure, NewCode};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -103,7 +103,7 @@ impl Tenure {
                 format!("no renewal succeeded in time for its TTL of {} s", self.ttl_seconds)
             }
             failure = self.renew(cluster) => match failure.code {
-                Code::NotFound => "it has ended, or was revoked".to_owned(),
+                Code::NoLease => "it has ended, or was revoked".to_owned(),
                 _ => failure.message,
             },
         };
@@ -113,14 +113,15 @@ impl Tenure {
     /// Ends the lease. If that fails, it ends by its TTL.
     pub(crate) async fn revoke(&self, cluster: &impl Ask) -> Result<(), Failure> {
         match cluster.ask(Request::RevokeLease(self.id), cluster.timeout().min(self.ttl())).await {
-            Err(failure) if failure.code != Code::NotFound => Err(failure),
+            Err(failure) if failure.code != Code::NoLease => Err(failure),
             _ => Ok(()),
         }
     }
 }
 
 pub(crate) fn lost(why: &str) -> Failure {
-    NewCode::Lost.failure(why, "another may hold it now; \"paxos status\" shows how the cluster is")
+    let hint = "another may hold it now; \"paxos status\" shows how the cluster is";
+    Failure::new(Code::Lost, format!("the lease or lock is lost: {why}"), hint)
 }
 
 #[cfg(test)]
@@ -134,7 +135,7 @@ mod tests {
     impl Ask for Deadline {
         async fn ask(&self, _: Request, timeout: Duration) -> Result<Response, Failure> {
             *self.0.lock().unwrap() = Some(Moment::now().plus(timeout));
-            Err(Failure::new(Code::NotFound, "no such lease", "grant another"))
+            Err(Failure::new(Code::NoLease, "no such lease", "grant another"))
         }
 
         fn timeout(&self) -> Duration {

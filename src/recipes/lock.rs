@@ -9,7 +9,7 @@ use crate::wire::client_request::{
     Contender, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Standing, Txn, TxnResult,
     first_of, lock_prefix,
 };
-use crate::wire::failure::{Code, Failure, NewCode};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
@@ -56,7 +56,7 @@ async fn changed(
     loop {
         match follower.next(cluster, POLL_WAIT).await {
             Ok(events) if !events.iter().any(|event| matters(&event.key)) => {}
-            Err(failure) if failure.new_code() != Some(NewCode::Compacted) => return Err(failure),
+            Err(failure) if failure.code != Code::Compacted => return Err(failure),
             _ => return Ok(()),
         }
     }
@@ -311,7 +311,7 @@ impl Holder {
             let _ends_by_its_ttl = tenure.revoke(cluster).await;
             match waited {
                 None => return Ok(None),
-                Some(Err(failure)) if failure.code != Code::NotFound => {
+                Some(Err(failure)) if failure.code != Code::NoLease => {
                     retry_after(cluster, failure, until).await?;
                 }
                 _ if until.is_some_and(|until| until.left().is_zero()) => {

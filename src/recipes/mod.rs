@@ -20,7 +20,7 @@ pub(crate) mod transfer;
 pub(crate) mod watch;
 
 use crate::wire::client_request::{Request, Response, Txn, TxnResult};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 
 use super::Ask;
 use crate::wire::client_request::{LeaseId, Request, Response};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::Answer;
 use crate::wire::show::fields::Fields;
@@ -48,7 +48,7 @@ pub(super) async fn prune(
 async fn revoke(cluster: &impl Ask, id: LeaseId) -> Result<(), Failure> {
     match cluster.ask(Request::RevokeLease(id), cluster.timeout()).await {
         // It has run out meanwhile.
-        Err(failure) if failure.code == Code::NotFound => Ok(()),
+        Err(failure) if failure.code == Code::NoLease => Ok(()),
         revoked => revoked.map(drop),
     }
 }

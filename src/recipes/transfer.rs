@@ -4,7 +4,7 @@ use super::{Ask, txn};
 use crate::wire::client_request::{
     Attach, Compare, Item, KeyRange, Op, Relation, TXN_OPERATIONS_MAX, Target, Txn,
 };
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::coordination::item_fields;
 use crate::wire::show::escape::printable;

@@ -8,7 +8,7 @@ use crate::wire::client_request::{
     ClientRequest, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
     Response, Txn,
 };
-use crate::wire::failure::{Failure, NewCode};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::words::recipe::WatchPlan;
 use bytes::Bytes;
@@ -115,8 +115,15 @@ impl Watching {
         let next = txn(cluster, Txn::default()).await?.revision + 1;
         let from = plan.from.unwrap_or(next);
         if from > next {
-            let why = format!("the cluster is at revision {}, and {from} is not next", next - 1);
-            return Err(NewCode::FutureRevision.failure(&why, format!("begin at {next} or before")));
+            let why = format!(
+                "the revision is in the future: the cluster is at revision {}, and {from} is not next",
+                next - 1
+            );
+            return Err(Failure::new(
+                Code::FutureRevision,
+                why,
+                format!("begin at {next} or before"),
+            ));
         }
         let before = Some(from.saturating_sub(1));
         let initial = plan.initial.then(|| Pages::new(plan.keys.clone(), before));

@@ -2,6 +2,7 @@
 
 use super::node_event::newer_than_adapter;
 use super::store_command::{Operation, Outcome};
+use crate::api::access::Access;
 use crate::api::node::{self, Reads};
 use crate::api::server;
 use crate::node::observe::recorder::Recalled;
@@ -12,6 +13,7 @@ use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
+use crate::released::wire_failure::Failure;
 use crate::settings::live::LiveSettings;
 use crate::store::request::Consistency;
 use crate::store::{KeyValue, operation, outcome};
@@ -20,7 +22,7 @@ use crate::transport::pki::keyring::SignedBundle;
 use crate::transport::server::Sessions;
 use crate::transport::server::session::ExecSession;
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::Failure;
+use crate::wire::error;
 use crate::wire::peer::member_call::MembersChanged;
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -284,12 +286,12 @@ impl<B: Backend> node::Backend for Adapter<B> {
         self.0.transfer(to, deadline)
     }
 
-    fn change_members(
+    async fn change_members(
         &self,
         change: MemberChange,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Result<MembersChanged, Failure>, RequestError>> + Send {
-        self.0.change_members(change, deadline)
+    ) -> Result<Result<MembersChanged, error::Failure>, RequestError> {
+        Ok(self.0.change_members(change, deadline).await?.map_err(|failure| failure.current()))
     }
 
     fn recall(&self, since: u64) -> impl Future<Output = Result<Recalled, RequestError>> + Send {
@@ -314,5 +316,31 @@ impl<B: Backend> node::Backend for Adapter<B> {
 
     fn settings(&self) -> Option<Arc<LiveSettings>> {
         self.0.settings()
+    }
+}
+
+impl Access {
+    /// # Errors
+    /// `denied`.
+    pub fn read(&self, key: &[u8]) -> Result<(), Failure> {
+        Ok(self.check_read(key)?)
+    }
+
+    /// # Errors
+    /// `denied`, unless every key under the prefix may be read.
+    pub fn list(&self, prefix: &[u8]) -> Result<(), Failure> {
+        Ok(self.check_list(prefix)?)
+    }
+
+    /// # Errors
+    /// `denied`.
+    pub fn write(&self, key: &[u8]) -> Result<(), Failure> {
+        Ok(self.check_write(key)?)
+    }
+
+    /// # Errors
+    /// `denied`.
+    pub fn administer(&self, what: &str) -> Result<(), Failure> {
+        Ok(self.check_admin(what)?)
     }
 }

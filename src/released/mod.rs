@@ -7,19 +7,26 @@
 #![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
 
 mod api;
+pub mod bench_load;
 pub mod cli_output;
+pub mod client_rpc;
+pub mod controller_calls;
 mod node_event;
 mod node_links;
+pub mod settings_calls;
 pub mod sidecar_ask;
-pub mod sidecar_cluster;
+pub mod sidecar_calls;
 mod store_call;
 pub mod store_command;
 pub mod wire_answer;
 mod wire_command;
+pub mod wire_failure;
+pub mod wire_member_call;
 pub mod wire_peer;
 pub mod wire_request;
 pub mod wire_rpc;
 pub mod wire_verb;
+mod wire_words;
 
 pub mod api_paths {
     pub use super::api::Api;
@@ -32,8 +39,7 @@ pub mod api_paths {
 }
 
 pub mod controller {
-    pub use crate::controller::deploy::{destroy, restore};
-    pub use crate::controller::plan::gather;
+    pub use super::controller_calls::{destroy, gather, restore};
     pub use crate::controller::status::membership;
 }
 
@@ -92,6 +98,7 @@ pub mod paxos {
 
 pub mod sidecar {
     pub use super::sidecar_ask as ask;
+    pub use super::sidecar_calls::run;
 }
 
 pub mod transport {
@@ -105,16 +112,20 @@ pub mod transport {
 }
 
 pub mod wire {
-    pub use super::{wire_answer as answer, wire_request as request, wire_verb as verb};
+    pub use super::wire_member_call as member_call;
+    pub use super::wire_words::{grammar, member_words};
+    pub use super::{
+        wire_answer as answer, wire_failure as failure, wire_request as request, wire_verb as verb,
+    };
     pub use crate::files::{encoding, file_lock, home_path, yaml, yaml_slips};
     pub use crate::wire::log::{
         configuration, entry, genesis, record, recovery_file, snapshot_head,
     };
-    pub use crate::wire::peer::{gossip, member_call, message, snapshot_call, trace_call};
+    pub use crate::wire::peer::{gossip, message, snapshot_call, trace_call};
     pub use crate::wire::show::{
         escape as visible, event, probe, report, settings_report, snapshot_file, trace,
     };
-    pub use crate::wire::words::{grammar, help, logs, member_words, spelling};
+    pub use crate::wire::words::{help, logs, spelling};
 
     /// The encoding of commands.
     pub mod command {

@@ -2,31 +2,34 @@
 
 use super::store_call::{StoreAnswer, StoreCall};
 use super::store_command::{Operation, Outcome};
+use super::wire_failure::{Code, Failure};
+use super::wire_member_call::{MemberMessage, MembersChanged};
 use crate::disk::snapshots::{Snapshot, SnapshotEvent};
 use crate::disk::{Log, ReadBack};
 use crate::node::driver::Driver;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::inbox::Inbox;
+use crate::node::start::genesis::FoundingError;
 use crate::node::state::caller::Caller;
 use crate::node::state::event as new;
+use crate::node::state::rebuild_error::RebuildError;
 use crate::node::state::settings::Timeouts;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
+use crate::paxos::members::change::MemberChange;
 use crate::paxos::message::Message;
 use crate::paxos::record::LogPosition;
 use crate::paxos::rollback::HighestPledge;
 use crate::settings::StoreLimit;
 use crate::settings::autopilot::AutopilotSettings;
-use crate::wire::peer::member_call::MemberMessage;
+use crate::wire::error;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::trace_call::TraceMessage;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use new::{
-    ChangeMembers, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot, Trace, Transfer,
-};
+pub use new::{Lookup, Read, Recall, Reply, RequestError, TakeSnapshot, Trace, Transfer};
 
 /// A write that a client of this node wants.
 pub struct Write {
@@ -106,6 +109,16 @@ pub enum Event {
     Tick,
 }
 
+/// A change of the members that a client of this node wants.
+pub struct ChangeMembers {
+    /// Which.
+    pub change: MemberChange,
+    /// On the node's clock.
+    pub deadline: Duration,
+    /// Told the configuration that has it, or why it is not made.
+    pub reply: Reply<Result<MembersChanged, Failure>>,
+}
+
 impl From<Event> for new::Event {
     fn from(event: Event) -> Self {
         match event {
@@ -124,8 +137,13 @@ impl From<Event> for new::Event {
             Event::Lookup(it) => Self::Lookup(it),
             Event::Leave(it) => Self::Leave(it),
             Event::Transfer(it) => Self::Transfer(it),
-            Event::ChangeMembers(it) => Self::ChangeMembers(it),
-            Event::Members(first, second) => Self::Members(first, second),
+            Event::ChangeMembers(ChangeMembers { change, deadline, reply }) => {
+                let reply = Box::new(move |told: Result<Result<_, error::Failure>, _>| {
+                    reply(told.map(|changed| changed.map_err(Failure::from)))
+                });
+                Self::ChangeMembers(new::ChangeMembers { change, deadline, reply })
+            }
+            Event::Members(first, second) => Self::Members(first, second.into()),
             Event::TakeSnapshot(it) => Self::TakeSnapshot(it),
             Event::Recall(it) => Self::Recall(it),
             Event::Trace(it) => Self::Trace(it),
@@ -167,8 +185,13 @@ impl Event {
             new::Event::Lookup(it) => Self::Lookup(it),
             new::Event::Leave(it) => Self::Leave(it),
             new::Event::Transfer(it) => Self::Transfer(it),
-            new::Event::ChangeMembers(it) => Self::ChangeMembers(it),
-            new::Event::Members(first, second) => Self::Members(first, second),
+            new::Event::ChangeMembers(new::ChangeMembers { change, deadline, reply }) => {
+                let reply = Box::new(move |told: Result<Result<_, Failure>, _>| {
+                    reply(told.map(|changed| changed.map_err(|it| it.current())))
+                });
+                Self::ChangeMembers(ChangeMembers { change, deadline, reply })
+            }
+            new::Event::Members(first, second) => Self::Members(first, second.into()),
             new::Event::TakeSnapshot(it) => Self::TakeSnapshot(it),
             new::Event::Recall(it) => Self::Recall(it),
             new::Event::Trace(it) => Self::Trace(it),
@@ -240,6 +263,15 @@ impl Inbox {
 }
 
 impl NodeHandle {
+    /// Changes the members; answers the configuration that has the change, or why it is not made.
+    pub async fn change_members(
+        &self,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> Result<Result<MembersChanged, Failure>, RequestError> {
+        Ok(self.request_change(change, deadline).await?.map_err(Failure::from))
+    }
+
     /// Replicates a write; resolves once it is applied on this node.
     ///
     /// # Errors
@@ -252,5 +284,21 @@ impl NodeHandle {
         deadline: Instant,
     ) -> Result<Outcome, RequestError> {
         self.replicate(principal, operation.into(), request_id, deadline).await.map(Outcome::from)
+    }
+}
+
+impl FoundingError {
+    /// The exit code of the node's process. `Code::BadSettings` is final and needs an operator;
+    /// after any other code the process is restarted.
+    pub fn code(&self) -> Code {
+        self.failure_code().into()
+    }
+}
+
+impl RebuildError {
+    /// How the node's process ends: after `Code::Corrupt` and `Code::BadSettings` it is not
+    /// started again without a person.
+    pub fn code(&self) -> Code {
+        self.failure_code().into()
     }
 }

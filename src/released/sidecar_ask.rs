@@ -2,9 +2,11 @@
 
 use super::wire_request::verb_of;
 use super::wire_verb::Verb;
-pub use crate::sidecar::key_routes::{Headers, revision_of, timeout_alone};
-use crate::sidecar::key_routes::{HttpCall, Parts, read_delete, read_get, read_list, read_put};
-use crate::wire::failure::Failure;
+use crate::released::wire_failure::Failure;
+use crate::sidecar::key_routes::{
+    self, HttpCall, Parts, read_delete, read_get, read_list, read_put,
+};
+pub use crate::sidecar::key_routes::{Headers, revision_of};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -62,11 +64,16 @@ fn released(HttpCall { asked, timeout, has_precondition, .. }: HttpCall) -> Resu
     Ok(Ask { verb: verb_of(asked, true)?, timeout, has_precondition })
 }
 
+/// The time of a request that takes no other parameter.
+pub fn timeout_alone(query: &str, timeout: Duration) -> Result<Duration, Failure> {
+    Ok(key_routes::timeout_alone(query, timeout)?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::released::wire_failure::Code;
     use crate::store::command::Condition;
-    use crate::wire::failure::Code;
 
     const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,11 +1,9 @@
 //! `wire::answer` as it was released.
 
-use crate::wire::failure::Failure;
+use crate::released::wire_failure::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::show::answer;
-pub use crate::wire::show::answer::{
-    LineId, Page, Record, not_found, render_failure, write_record, write_row,
-};
+pub use crate::wire::show::answer::{LineId, Page, Record, write_record, write_row};
 use crate::wire::show::event::ProtocolEvent;
 use crate::wire::show::probe::ProbeReport;
 use crate::wire::show::report::{HealthReport, MemberReport, SnapshotReport, StatusReport};
@@ -121,6 +119,15 @@ impl Answer {
 
 /// One JSON object and a newline: an answer or a failure, with its id if it is one of a batch.
 pub fn write_line(out: &mut Vec<u8>, id: Option<&LineId>, result: Result<&Answer, &Failure>) {
-    let result = result.map(Answer::current);
-    answer::write_line(out, id, result.as_ref().map_err(|failure| *failure));
+    answer::write_line(out, id, result.map(Answer::current).map_err(Failure::current).as_ref());
+}
+
+/// The failure for a key that does not exist.
+pub fn not_found(key: &[u8]) -> Failure {
+    answer::not_found(key).into()
+}
+
+/// A failure for standard output (JSON) or standard error (text).
+pub fn render_failure(failure: &Failure, format: Format) -> Bytes {
+    answer::render_failure(&failure.current(), format)
 }

@@ -1,12 +1,12 @@
 //! Messages between nodes as they were released.
 
 use super::store_call::{StoreAnswer, StoreCall};
+use super::wire_member_call::MemberMessage;
 use crate::paxos::message::Message;
 use crate::paxos::rollback::HighestPledge;
 use crate::wire::DecodeError;
 use crate::wire::frame::GOSSIP_PROTOCOL;
 use crate::wire::peer::body;
-use crate::wire::peer::member_call::MemberMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::trace_call::TraceMessage;
 use bytes::Bytes;
@@ -39,7 +39,7 @@ impl From<PeerMessage> for body::PeerMessage {
             PeerMessage::Answer(it) => Self::Answer(it.into()),
             PeerMessage::Trace(it) => Self::Trace(it),
             PeerMessage::Snapshot(it) => Self::Snapshot(it),
-            PeerMessage::Members(it) => Self::Members(it),
+            PeerMessage::Members(it) => Self::Members(it.into()),
         }
     }
 }
@@ -53,7 +53,7 @@ impl From<body::PeerMessage> for PeerMessage {
             body::PeerMessage::Answer(it) => Self::Answer(it.into()),
             body::PeerMessage::Trace(it) => Self::Trace(it),
             body::PeerMessage::Snapshot(it) => Self::Snapshot(it),
-            body::PeerMessage::Members(it) => Self::Members(it),
+            body::PeerMessage::Members(it) => Self::Members(it.into()),
         }
     }
 }

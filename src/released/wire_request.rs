@@ -4,16 +4,16 @@ use super::wire_rpc::Call;
 pub use super::wire_verb::{
     ConfigVerb, Consistency, Format, MetricsFormat, SnapshotVerb, ValueSource, Verb,
 };
+use crate::released::wire_failure::{Code, Failure};
 use crate::store::command::{Condition, VALUE_BYTES_MAX};
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::{Code, Failure};
 use crate::wire::words::line::{Line, of_batch, of_command, of_words};
 pub use crate::wire::words::request::{
     BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
-    TIMEOUT_DEFAULT, TIMEOUT_MAX, check_key_length, parse_timeout, split_id,
+    TIMEOUT_DEFAULT, TIMEOUT_MAX,
 };
 use crate::wire::words::spelling::{self, Words};
-use crate::wire::words::verb;
+use crate::wire::words::{request, verb};
 use std::time::Duration;
 
 /// A well-formed request.
@@ -123,6 +123,21 @@ pub fn value_too_large(bytes: &str) -> Failure {
     Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
 }
 
+/// Refuses a key over its limit.
+pub fn check_key_length(bytes: usize) -> Result<(), Failure> {
+    Ok(request::check_key_length(bytes)?)
+}
+
+/// Reads a span of time: `5s`, `500ms`, `1m30s`, or plain seconds as `5` or `0.5`.
+pub fn parse_timeout(word: &[u8]) -> Result<Duration, Failure> {
+    Ok(request::parse_timeout(word)?)
+}
+
+/// The ID of a line that starts with `@ID`, and the rest of the line.
+pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
+    Ok(request::split_id(line)?)
+}
+
 fn newer() -> Failure {
     Failure::usage("this request is newer than the type Verb", "use the Client")
 }
@@ -159,7 +174,7 @@ fn released(Line { verb, timeout, format }: Line) -> Result<Request, Failure> {
 /// # Errors
 /// `usage` or `too_large`.
 pub fn parse(words: &[Vec<u8>]) -> Result<Request, Failure> {
-    of_words(words).and_then(released)
+    released(of_words(words)?)
 }
 
 /// Parses a whole command line, as ssh brings it: `paxos put k v`.
@@ -167,7 +182,7 @@ pub fn parse(words: &[Vec<u8>]) -> Result<Request, Failure> {
 /// # Errors
 /// `usage` or `too_large`, and the format in which the client asked for its answer.
 pub fn parse_command(line: &[u8]) -> Result<Request, (Failure, Format)> {
-    let line = of_command(line)?;
+    let line = of_command(line).map_err(|(failure, format)| (failure.into(), format))?;
     let format = line.format.unwrap_or_default();
     released(line).map_err(|failure| (failure, format))
 }
@@ -177,5 +192,5 @@ pub fn parse_command(line: &[u8]) -> Result<Request, (Failure, Format)> {
 /// `timeout` is what a line gets that names none of its own.
 pub fn parse_batch_line(line: &[u8], timeout: Duration) -> Option<BatchLine> {
     let (id, line) = of_batch(line, timeout)?;
-    Some(BatchLine { id, request: line.and_then(released) })
+    Some(BatchLine { id, request: line.map_err(Failure::from).and_then(released) })
 }

@@ -1,16 +1,17 @@
 //! `wire::rpc` as it was released, and the methods of clients that take its [`Call`].
 
+use super::client_rpc::CallError;
 use super::wire_request::verb_of;
 use super::wire_verb::Verb;
 use crate::client::cluster::{Cluster, Opens};
-use crate::client::rpc::{CallError, RpcClient};
+use crate::client::rpc::RpcClient;
+use crate::released::wire_failure::Failure;
 use crate::store::request::Page;
 use crate::store::view::KeyValue;
 use crate::wire::DecodeError;
 use crate::wire::client_request::{
     self, At, Attach, ClientRequest, Condition, Consistency, Detail, Response, Scan,
 };
-use crate::wire::failure::Failure;
 use crate::wire::rpc::{self, Framed};
 use bytes::Bytes;
 use std::time::Duration;
@@ -166,7 +167,7 @@ impl Reply {
                 Reply::Value { value, revision: mod_revision, create_revision, version }
             }
             Response::Listed(page) => Reply::Listed(page),
-            _ => return Err(rpc::mismatch()),
+            _ => return Err(rpc::mismatch().into()),
         })
     }
 }
@@ -207,7 +208,7 @@ pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
 /// Appends an answer's body.
 pub fn encode_answer(id: u64, answer: Result<&Reply, &Failure>, out: &mut Vec<u8>) {
     let response = answer.map(|reply| Response::from(reply.clone()));
-    rpc::encode_response(id, response.as_ref().map_err(|failure| *failure), out);
+    rpc::encode_response(id, response.map_err(Failure::current).as_ref(), out);
 }
 
 /// Reads an answer's body: the id it carries, and the answer. Values stay slices of it.
@@ -216,7 +217,7 @@ pub fn encode_answer(id: u64, answer: Result<&Reply, &Failure>, out: &mut Vec<u8
 /// When the bytes are no answer of a known version.
 pub fn decode_answer(body: &Bytes) -> Result<(u64, Result<Reply, Failure>), DecodeError> {
     let (id, response) = rpc::decode_response(body)?;
-    Ok((id, response.and_then(Reply::of)))
+    Ok((id, response.map_err(Failure::from).and_then(Reply::of)))
 }
 
 impl<N: Opens> Cluster<N> {
@@ -236,8 +237,8 @@ impl RpcClient {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::released::wire_failure::Code;
     use crate::store::request::Record;
-    use crate::wire::failure::Code;
     use proptest::prelude::*;
 
     fn bytes() -> impl Strategy<Value = Bytes> {

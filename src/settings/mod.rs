@@ -21,7 +21,7 @@ pub(crate) use loaded::overlaps;
 pub use loaded::{Loaded, read_some};
 
 use crate::paxos::ballot::NodeId;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use autopilot::AutopilotSettings;
 use std::fmt;
 use std::io::{self, Read};

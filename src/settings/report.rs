@@ -4,11 +4,14 @@ use super::definitions::{DEFINITIONS, Definition, Otherwise, named};
 use super::given::meant;
 use super::live::{Change, LiveSettings};
 use super::{Environment, Loaded, SettingsError};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::settings_report::{
     ChangeReport, ChangesReport, SettingHelp, SettingReport, SettingsReport,
 };
 use std::path::Path;
+
+#[doc(hidden)]
+pub use crate::released::settings_calls::explain;
 
 /// The values in force, and differing values in the file.
 pub fn show(live: &LiveSettings) -> SettingsReport {
@@ -52,7 +55,7 @@ pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> Chang
 ///
 /// # Errors
 /// `not_found`, with the setting that may be meant.
-pub fn explain(key: &str) -> Result<SettingHelp, Failure> {
+pub(crate) fn help_for(key: &str) -> Result<SettingHelp, Failure> {
     let Some(definition) = named(key) else {
         let hint = match meant(key) {
             Some(definition) => format!("did you mean {}?", definition.key),

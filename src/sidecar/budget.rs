@@ -11,7 +11,7 @@ use crate::api::memory::{Account, Charge, Outflow, SMALL_BYTES};
 use crate::store::answer::ANSWER_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::wire::client_request::{ClientRequest, Detail, KeyRange, Op, Request, Response, Txn};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::answer::{Answer, write_line};
 use crate::wire::words::request::Format;
 use bytes::Bytes;

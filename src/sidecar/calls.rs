@@ -15,7 +15,7 @@ use crate::api::send_all;
 use crate::client::TIMEOUT_MAX;
 use crate::transport::server::session::{Output, Stdin};
 use crate::wire::client_request::{Effect, Request};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::frame::FrameDecoder;
 use crate::wire::rpc::{self, Framed};
 use bytes::{Buf, Bytes};
@@ -90,7 +90,7 @@ pub(super) async fn serve(
             Err(busy) => Err(busy),
         };
         if !is_poll {
-            metrics.answered(Way::Socket, result.as_ref().err(), started.elapsed());
+            metrics.count_answer(Way::Socket, result.as_ref().err(), started.elapsed());
         }
         let mut out = Vec::new();
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), &mut out);

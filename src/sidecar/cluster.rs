@@ -14,7 +14,7 @@ use crate::client::members::Member;
 use crate::client::ssh_config::Node;
 use crate::store::history::HISTORY_VERSION;
 use crate::transport::client::ClientIdentity;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
 use crate::wire::words::line::Line;
 use crate::wire::words::request::{Format, Verb};
@@ -30,7 +30,7 @@ use tokio::sync::{Notify, Semaphore};
 use tracing::{info, warn};
 
 #[doc(hidden)]
-pub use crate::released::sidecar_cluster::*;
+pub use crate::released::sidecar_calls::cluster::*;
 
 /// How often files and cluster are looked at. New keys are handed out hours before the old ones
 /// expire, and probes ask every few seconds.
@@ -186,7 +186,10 @@ impl Cluster {
     ///
     /// # Errors
     /// `bad_settings`.
-    pub fn open(ssh_config: &Path, metrics: Arc<Metrics>) -> Result<Cluster, Failure> {
+    pub(crate) fn from_config(
+        ssh_config: &Path,
+        metrics: Arc<Metrics>,
+    ) -> Result<Cluster, Failure> {
         let login = Login::open(ssh_config)?;
         metrics.keys_in_use(login.dates);
         let trouble = Some("no node was asked yet".to_owned());
@@ -366,7 +369,7 @@ pub(crate) async fn ask_line(
     timeout: Duration,
 ) -> Result<Told, Failure> {
     let asked = async {
-        let mut command = client.command(line, timeout).await.map_err(unasked)?;
+        let mut command = client.command(line, timeout).await.map_err(not_taken)?;
         let told = read_answer(&mut command).await?;
         if told.json["health"] == "no_quorum" {
             client.turn_from(&command);
@@ -406,7 +409,7 @@ fn unanswered(reason: &str) -> Failure {
 }
 
 /// Why a command was not taken by any node.
-pub fn unasked(error: AskError) -> Failure {
+pub(crate) fn not_taken(error: AskError) -> Failure {
     match error {
         AskError::Denied(reason) => Failure::new(
             Code::Denied,

@@ -10,7 +10,7 @@ use crate::wire::client_request::{
     Compare, Condition, Detail, KeyRange, Op, OpResult, RangeRead, Relation, Request,
     TXN_OPERATIONS_MAX, Target, Txn, TxnResult,
 };
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::{Answer, not_found};
 use crate::wire::show::escape::printable;
 use bytes::Bytes;

@@ -8,7 +8,7 @@ use super::metrics::Way;
 use super::pages::Pages;
 use super::room::Room;
 use super::routes::{Route, Routed, routes};
-use super::target::{Observed, Resource, place};
+use super::target::{Observed, Resource, resource};
 use super::waits::Waits;
 use super::{conditions, streams, token};
 use crate::api::http::preferences::prefers;
@@ -19,7 +19,7 @@ use crate::api::http::{EVENT_STREAM, Service, framing, header, with_header};
 use crate::api::memory::Account;
 use crate::recipes::command::Style;
 use crate::wire::client_request as data;
-use crate::wire::failure::{Code, Failure, NewCode};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::{Answer, render_failure};
 use crate::wire::show::escape::printable;
 use crate::wire::words::recipe::Recipe;
@@ -88,12 +88,7 @@ pub(super) struct Refusal {
 
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Refusal {
-        let status = match failure.new_code() {
-            Some(NewCode::Compacted) => StatusCode::GONE,
-            Some(NewCode::Lost) => StatusCode::CONFLICT,
-            Some(NewCode::FutureRevision) | None => status(failure.code),
-        };
-        Refusal::new(status, failure)
+        Refusal::new(status(failure.code), failure)
     }
 }
 
@@ -109,7 +104,7 @@ fn target(path: &str) -> Result<Target, Failure> {
     if !routes.is_empty() {
         return Ok(Target::Keys(routes, key));
     }
-    Ok(match place(path)? {
+    Ok(match resource(path)? {
         Resource::Leader => Target::Told(Verb::Leader),
         Resource::Members => Target::Told(Verb::Members),
         Resource::Observed(what) => Target::Page(what),
@@ -130,7 +125,7 @@ impl Service for Http {
                 Err(failure) => Err(failure.into()),
             };
             let failure = answered.as_ref().err().map(|refusal| &refusal.failure);
-            self.pages.metrics.answered(Way::Http, failure, started.elapsed());
+            self.pages.metrics.count_answer(Way::Http, failure, started.elapsed());
             answered.unwrap_or_else(Refusal::into_response)
         })
     }
@@ -320,7 +315,7 @@ impl Refusal {
 
     /// A condition that stands in a header has a status of its own.
     fn of_precondition(failure: Failure) -> Refusal {
-        match failure.code {
+        match failure.code.general() {
             Code::ConditionFailed => Refusal::new(StatusCode::PRECONDITION_FAILED, failure),
             _ => failure.into(),
         }
@@ -347,8 +342,11 @@ impl Refusal {
 
 fn status(code: Code) -> StatusCode {
     match code {
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::ConditionFailed | Code::NotAcquired => StatusCode::CONFLICT,
+        Code::NotFound | Code::NoLease => StatusCode::NOT_FOUND,
+        Code::ConditionFailed | Code::FutureRevision | Code::NotAcquired | Code::Lost => {
+            StatusCode::CONFLICT
+        }
+        Code::Compacted => StatusCode::GONE,
         Code::Usage => StatusCode::BAD_REQUEST,
         Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         Code::Denied => StatusCode::FORBIDDEN,

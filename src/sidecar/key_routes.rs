@@ -8,7 +8,7 @@ use super::target::Query;
 use crate::client::TIMEOUT_MAX;
 use crate::store::command::Condition;
 use crate::wire::client_request::{At, Attach, ClientRequest, Detail, Request, Scan};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 use crate::wire::words::operands::{parse_lease, parse_ttl};
 use crate::wire::words::request::{Consistency, LIST_LIMIT_MAX, number, parse_id, parse_timeout};
@@ -53,11 +53,11 @@ impl HttpCall {
 }
 
 pub(crate) fn read_get(parts: Parts<'_>) -> Result<HttpCall, Failure> {
-    let query = Query::parse(parts.query, &["revision", "consistency", "raw", "timeout"])?;
+    let query = Query::read(parts.query, &["revision", "consistency", "raw", "timeout"])?;
     let (consistency, at) = (consistency(&query)?, at(&query)?);
     let asked = Request::Get { key: parts.key, consistency, at }.into();
     Ok(HttpCall {
-        is_raw: query.is_on("raw")?,
+        is_raw: query.switch("raw")?,
         ..HttpCall::new(asked, limit(&query, parts.timeout)?)
     })
 }
@@ -68,7 +68,7 @@ fn at(query: &Query) -> Result<At, Failure> {
 }
 
 pub(crate) fn read_put(parts: Parts<'_>) -> Result<HttpCall, Failure> {
-    let query = Query::parse(parts.query, &["revision", "lease", "ttl", "timeout"])?;
+    let query = Query::read(parts.query, &["revision", "lease", "ttl", "timeout"])?;
     let lease = match (query.get("lease"), query.get("ttl")) {
         (Some(_), Some(_)) => return Err(Failure::usage("lease and ttl are given", "give one")),
         (Some(id), None) => Attach::Lease(parse_lease(id)?),
@@ -80,7 +80,7 @@ pub(crate) fn read_put(parts: Parts<'_>) -> Result<HttpCall, Failure> {
 }
 
 pub(crate) fn read_delete(parts: Parts<'_>) -> Result<HttpCall, Failure> {
-    let query = Query::parse(parts.query, &["revision", "timeout"])?;
+    let query = Query::read(parts.query, &["revision", "timeout"])?;
     read_write(parts, &query, |key, condition| Request::Delete { key, condition })
 }
 
@@ -111,17 +111,17 @@ fn read_write(
 pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     let known =
         ["prefix", "limit", "after", "keys_only", "count", "revision", "consistency", "timeout"];
-    let query = Query::parse(parts.query, &known)?;
+    let query = Query::read(parts.query, &known)?;
     let bytes = |name| query.get(name).map(Bytes::copy_from_slice).filter(|text| !text.is_empty());
     let limit_of_keys = query.get("limit").map(|text| number(text, "limit", 1, LIST_LIMIT_MAX));
     let scan = Scan {
         prefix: bytes("prefix").unwrap_or_default(),
         after: bytes("after"),
         limit: limit_of_keys.transpose()?,
-        detail: if query.is_on("count")? {
+        detail: if query.switch("count")? {
             Detail::Count
         } else {
-            Detail::of(query.is_on("keys_only")?)
+            Detail::of(query.switch("keys_only")?)
         },
         consistency: consistency(&query)?,
         at: at(&query)?,
@@ -135,7 +135,7 @@ pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
 /// # Errors
 /// `usage`.
 pub fn timeout_alone(query: &str, timeout: Duration) -> Result<Duration, Failure> {
-    limit(&Query::parse(query, &["timeout"])?, timeout)
+    limit(&Query::read(query, &["timeout"])?, timeout)
 }
 
 /// The revision in an ETag.

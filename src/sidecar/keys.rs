@@ -4,7 +4,7 @@ use super::cluster::Cluster;
 use crate::client::TIMEOUT_MAX;
 use crate::recipes::Ask;
 use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::line::Line;
 use crate::wire::words::verb::Verb;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::api::memory::{Account, Outflow};
 use crate::api::send_all;
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::client_request::{At, Consistency, Request, Response, Scan};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::{Page, write_record, write_row};
 use crate::wire::words::request::Format;

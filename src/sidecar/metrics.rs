@@ -2,7 +2,7 @@
 
 use crate::telemetry::histogram::Histogram;
 use crate::wire::build::Build;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -85,7 +85,7 @@ impl Default for Metrics {
             registry: Registry::with_prefix("paxos_sidecar"),
         };
         for interface in Way::ALL.map(Way::name).into_iter().chain([ETCD]) {
-            let codes = Code::ALL.into_iter().map(Code::name).chain([GRANTED]);
+            let codes = Code::GENERAL.into_iter().map(Code::name).chain([GRANTED]);
             for code in codes {
                 metrics.requests.get_or_create_owned(&RequestLabels { interface, code });
             }
@@ -146,7 +146,7 @@ impl Metrics {
     }
 
     /// Counts an answer.
-    pub fn answered(&self, way: Way, failure: Option<&Failure>, took: Duration) {
+    pub(crate) fn count_answer(&self, way: Way, failure: Option<&Failure>, took: Duration) {
         self.count(way.name(), failure, took);
     }
 
@@ -155,7 +155,7 @@ impl Metrics {
     }
 
     fn count(&self, interface: &'static str, failure: Option<&Failure>, took: Duration) {
-        let code = failure.map_or(GRANTED, |failure| failure.code.name());
+        let code = failure.map_or(GRANTED, |failure| failure.code.general().name());
         self.requests.get_or_create_owned(&RequestLabels { interface, code }).inc();
         self.seconds.get_or_create_owned(&WayLabels { interface }).observe(took);
     }
@@ -176,7 +176,7 @@ mod tests {
     fn every_code_is_there_from_the_start() {
         let metrics = Metrics::default();
         let busy = Failure::new(Code::Busy, "too much", "wait");
-        metrics.answered(Way::Http, Some(&busy), Duration::from_millis(1));
+        metrics.count_answer(Way::Http, Some(&busy), Duration::from_millis(1));
         metrics.keys_in_use(Some((5, 7)));
         let page = metrics.render();
         for line in [

@@ -47,7 +47,7 @@ use crate::api::local::{self, LocalSocket};
 use crate::api::memory::SMALL_BYTES;
 use crate::api::socket::{Socket, SocketError};
 use crate::telemetry::watchdog::Watchdog;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::local::SocketPath;
 use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;
 use cluster::Cluster;
@@ -84,7 +84,10 @@ const BACKLOG: i32 = 4096;
 ///
 /// # Errors
 /// `bad_settings`, `busy` when a socket or an address is in use, `internal`.
-pub async fn run(settings: Settings, stopped: impl Future<Output = ()>) -> Result<(), Failure> {
+pub(crate) async fn run_until(
+    settings: Settings,
+    stopped: impl Future<Output = ()>,
+) -> Result<(), Failure> {
     run_with_etcd(settings, EtcdSettings::default(), None, stopped).await
 }
 
@@ -95,7 +98,7 @@ pub(crate) async fn run_with_etcd(
     stopped: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let metrics = Arc::new(Metrics::default());
-    let cluster = Arc::new(Cluster::open(&settings.ssh_config, Arc::clone(&metrics))?);
+    let cluster = Arc::new(Cluster::from_config(&settings.ssh_config, Arc::clone(&metrics))?);
     let room = Room::new(settings.requests_max, metrics.requests_in_progress.clone());
     let room = Arc::new(room);
     let stop = CancellationToken::new();

@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::http::allow;
 use super::metrics::Metrics;
-use super::target::{Observed, Resource, place};
+use super::target::{Observed, Resource, resource};
 use crate::api::health_http::{METHODS, NO_PAGE, metrics_page, probe_page};
 use crate::api::http::{self, Answer, Request, Response, Service, StatusCode};
 use std::future::ready;
@@ -22,7 +22,7 @@ pub struct Pages {
 /// An address where these pages are served, and nothing else.
 impl Service for Pages {
     fn answer(&self, request: Request) -> Answer<'_> {
-        Box::pin(ready(match place(request.uri().path()) {
+        Box::pin(ready(match resource(request.uri().path()) {
             Ok(Resource::Observed(what)) => self.page(what, &request),
             _ => http::text(StatusCode::NOT_FOUND, NO_PAGE),
         }))

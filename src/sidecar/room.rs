@@ -6,7 +6,7 @@
 use super::budget::Budget;
 use crate::store::locks::lock_of;
 use crate::wire::client_request::{KeyRange, Op, Request};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};

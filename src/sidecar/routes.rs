@@ -9,7 +9,7 @@ use super::key_routes::{
 use super::target::{KEYS, Query, decode};
 use crate::recipes::transfer::Import;
 use crate::wire::client_request::{ClientRequest, Kind};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::words::data;
 use crate::wire::words::grammar::Sorted;
 use crate::wire::words::recipe::{Meaning, Recipe};
@@ -163,7 +163,7 @@ fn words(
     });
     let known: Vec<&str> =
         of_operands.chain(parameters.iter().copied()).chain(["timeout"]).collect();
-    let query = Query::parse(parts.query, &known)?;
+    let query = Query::read(parts.query, &known)?;
     let operand = |from: &Source| match *from {
         Source::Word(word) => Ok(word.into()),
         Source::Path => Ok(parts.key.to_vec()),
@@ -179,7 +179,7 @@ fn words(
             _ if switches.contains(&flag.long) => Some(&[][..]),
             _ if !parameters.contains(&name.as_str()) => None,
             Some(_) => query.get(&name),
-            None => query.is_on(&name)?.then_some(&[][..]),
+            None => query.switch(&name)?.then_some(&[][..]),
         };
         sorted.flags.extend(value.map(|value| (flag, value.to_vec())));
     }

@@ -6,7 +6,7 @@
 use crate::api::socket::Access;
 use crate::client::TIMEOUT_MAX;
 use crate::files::{encoding, home_path};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::grammar;
 use crate::wire::words::request::parse_timeout;
 use std::collections::BTreeMap;
@@ -138,7 +138,7 @@ impl Values {
     ///
     /// # Errors
     /// `bad_settings`, also for a key that does not exist.
-    pub fn add_file(&mut self, path: &Path) -> Result<(), Failure> {
+    pub(crate) fn read_file(&mut self, path: &Path) -> Result<(), Failure> {
         let hint = "write NAME: VALUE on each line; \"paxos sidecar --help\" lists the settings";
         let unusable = |reason: &dyn std::fmt::Display| {
             let message = format!("the settings {} are not usable: {reason}", path.display());
@@ -151,7 +151,7 @@ impl Values {
             serde_saphyr::from_str(&text).map_err(|error| unusable(&error))?
         };
         for (key, text) in values {
-            self.add(&key, text, format!("{key} in {}", path.display()))?;
+            self.set(&key, text, format!("{key} in {}", path.display()))?;
         }
         Ok(())
     }
@@ -160,13 +160,13 @@ impl Values {
     ///
     /// # Errors
     /// `bad_settings` for a variable of no setting, which would be a slip.
-    pub fn add_environment(
+    pub(crate) fn read_environment(
         &mut self,
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<(), Failure> {
         for (name, text) in variables {
             if let Some(key) = name.strip_prefix(VARIABLE) {
-                self.add(&key.to_ascii_lowercase(), text, name.clone())?;
+                self.set(&key.to_ascii_lowercase(), text, name.clone())?;
             }
         }
         Ok(())
@@ -176,7 +176,7 @@ impl Values {
     ///
     /// # Errors
     /// `bad_settings` for a key that does not exist.
-    pub fn add(&mut self, key: &str, text: String, place: String) -> Result<(), Failure> {
+    pub(crate) fn set(&mut self, key: &str, text: String, place: String) -> Result<(), Failure> {
         let Some(setting) = SETTINGS.iter().find(|setting| setting.key() == key) else {
             let keys: Vec<String> = SETTINGS.iter().map(Setting::key).collect();
             let near = grammar::nearest(key, keys.iter().map(String::as_str));
@@ -193,7 +193,7 @@ impl Values {
     ///
     /// # Errors
     /// `bad_settings` names the value, where it was written, and what it should be.
-    pub fn settings(&self) -> Result<Settings, Failure> {
+    pub(crate) fn to_settings(&self) -> Result<Settings, Failure> {
         let path = |given: &Given| Ok(home_path::resolved(&given.text));
         let api_listen = self.optional("api-listen", loopback)?;
         let token_file = self.optional("token-file", path)?;
@@ -318,9 +318,9 @@ mod tests {
     fn values(pairs: &[(&str, &str)]) -> Result<Settings, Failure> {
         let mut values = Values::default();
         for (key, text) in pairs {
-            values.add(key, (*text).to_owned(), format!("--{key}"))?;
+            values.set(key, (*text).to_owned(), format!("--{key}"))?;
         }
-        values.settings()
+        values.to_settings()
     }
 
     #[test]
@@ -339,15 +339,15 @@ mod tests {
         std::fs::write(&file, "requests_max: 7\ntimeout: 2s\nsocket: off\nhttp: 0.0.0.0:7023\n")
             .unwrap();
         let mut values = Values::default();
-        values.add_file(&file).unwrap();
+        values.read_file(&file).unwrap();
         let variables = [("PAXOS_CFG__TIMEOUT", "3s"), ("HOME", "/x")];
         let variables = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
-        values.add_environment(variables.into_iter()).unwrap();
-        let settings = values.settings().unwrap();
+        values.read_environment(variables.into_iter()).unwrap();
+        let settings = values.to_settings().unwrap();
         assert_eq!((settings.requests_max, settings.timeout), (7, Duration::from_secs(3)));
         assert_eq!((settings.socket, settings.http.unwrap().port()), (None, 7023));
         std::fs::write(&file, "time_out: 2s\n").unwrap();
-        let failure = values.add_file(&file).unwrap_err();
+        let failure = values.read_file(&file).unwrap_err();
         assert!(failure.message.starts_with("time_out in "), "{failure:?}");
         assert!(failure.hint.starts_with("did you mean timeout?"), "{failure:?}");
     }

@@ -9,7 +9,7 @@ use crate::api::memory::{Account, Charge};
 use crate::recipes::Ask;
 use crate::recipes::command::{self, Console, Style};
 use crate::wire::client_request::{self, Request};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::render_failure;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;

@@ -5,11 +5,14 @@
 //! `..` and what is not UTF-8. A mistake is an error that names it; nothing is guessed.
 
 use crate::api::http::preferences::truth;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use crate::wire::show::probe::Probe;
 use crate::wire::words::grammar::nearest;
 use percent_encoding::percent_decode_str;
+
+#[doc(hidden)]
+pub use crate::released::sidecar_calls::target::*;
 
 /// What the path of a key begins with.
 pub(super) const KEYS: &str = "/v1/kv";
@@ -54,7 +57,7 @@ const PLACES: [(&str, Resource); 8] = [
 ///
 /// # Errors
 /// `not_found` for a path of nothing, `usage` for a key that is not percent-encoded rightly.
-pub fn place(path: &str) -> Result<Resource, Failure> {
+pub(crate) fn resource(path: &str) -> Result<Resource, Failure> {
     if let Some((_, place)) = PLACES.iter().find(|(name, _)| *name == path) {
         return Ok(place.clone());
     }
@@ -79,7 +82,7 @@ impl Query {
     ///
     /// # Errors
     /// `usage` names the mistake.
-    pub fn parse(query: &str, known: &[&'static str]) -> Result<Query, Failure> {
+    pub(crate) fn read(query: &str, known: &[&'static str]) -> Result<Query, Failure> {
         let mut parameters: Vec<(String, Vec<u8>)> = Vec::new();
         for part in query.split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -112,7 +115,7 @@ impl Query {
     ///
     /// # Errors
     /// `usage` for a value that is neither.
-    pub fn is_on(&self, name: &str) -> Result<bool, Failure> {
+    pub(crate) fn switch(&self, name: &str) -> Result<bool, Failure> {
         let Some(value) = self.get(name) else { return Ok(false) };
         truth(value).ok_or_else(|| {
             let message = format!("\"{}\" is no value for {name}", printable(value));
@@ -156,24 +159,24 @@ mod tests {
             ("/v1/kv/../x/./%2e%2E", b"../x/./.."),
             ("/v1/kv/a+b%0a%FF", b"a+b\n\xFF"),
         ] {
-            assert_eq!(place(path), Ok(Resource::Key(key.to_vec())), "{path}");
+            assert_eq!(resource(path), Ok(Resource::Key(key.to_vec())), "{path}");
         }
-        assert_eq!(place("/v1/kv/"), Ok(Resource::Keys));
-        assert_eq!(place("/v1/kvx").unwrap_err().code, Code::NotFound);
+        assert_eq!(resource("/v1/kv/"), Ok(Resource::Keys));
+        assert_eq!(resource("/v1/kvx").unwrap_err().code, Code::NotFound);
         for path in ["/v1/kv/%", "/v1/kv/%4", "/v1/kv/%zz", "/v1/kv/%+1"] {
-            assert_eq!(place(path).unwrap_err().code, Code::Usage, "{path}");
+            assert_eq!(resource(path).unwrap_err().code, Code::Usage, "{path}");
         }
     }
 
     #[test]
     fn a_slip_in_a_query_is_named() {
         let known = ["prefix", "limit"];
-        let query = Query::parse("prefix=a+b%2B&limit", &known).unwrap();
+        let query = Query::read("prefix=a+b%2B&limit", &known).unwrap();
         assert_eq!((query.get("prefix"), query.get("limit")), (Some(&b"a b+"[..]), Some(&b""[..])));
-        let refused = |text| Query::parse(text, &known).unwrap_err();
+        let refused = |text| Query::read(text, &known).unwrap_err();
         assert!(refused("prefx=a").hint.contains("prefix"));
         assert!(refused("limit=1&limit=2").message.contains("twice"));
-        assert!(Query::parse("a=1", &[]).unwrap_err().hint.contains("leave"));
+        assert!(Query::read("a=1", &[]).unwrap_err().hint.contains("leave"));
     }
 
     proptest! {
@@ -184,16 +187,16 @@ mod tests {
         ) {
             let is_plain = |byte: u8| !escape_all && byte.is_ascii_graphic() && byte != b'%';
             let key = encoded(&bytes, is_plain);
-            prop_assert_eq!(place(&format!("/v1/kv/{key}")), Ok(Resource::Key(bytes.clone())));
+            prop_assert_eq!(resource(&format!("/v1/kv/{key}")), Ok(Resource::Key(bytes.clone())));
             let value = encoded(&bytes, |byte| is_plain(byte) && !b"&+#=".contains(&byte));
-            let query = Query::parse(&format!("after={value}"), &["after"]).unwrap();
+            let query = Query::read(&format!("after={value}"), &["after"]).unwrap();
             prop_assert_eq!(query.get("after"), Some(&bytes[..]));
         }
 
         #[test]
         fn no_target_makes_it_panic(path in "/v1/kv.{0,30}", query in ".{0,30}") {
-            let _place = place(&path);
-            let _query = Query::parse(&query, &["after", "limit"]);
+            let _place = resource(&path);
+            let _query = Query::read(&query, &["after", "limit"]);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The file is read for each request, so a token that was replaced holds from that moment on.
 
 use crate::files::bounded;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::Path;
 use subtle::ConstantTimeEq;
 

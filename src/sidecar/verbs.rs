@@ -8,7 +8,7 @@
 //! what may have happened.
 
 use super::budget::{self, AS_TEXT, Terms};
-use super::cluster::{Cluster, unasked};
+use super::cluster::{Cluster, not_taken};
 use super::lists::Listing;
 use super::metrics::{Metrics, Way};
 use super::room::{Room, RoomPermit};
@@ -26,7 +26,7 @@ use crate::transport::RPC_SUBSYSTEM;
 use crate::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::line::{self, Line};
@@ -131,7 +131,7 @@ impl Verbs {
             },
         };
         if !matches!(answered, Ok(None)) {
-            self.metrics.answered(Way::Socket, answered.as_ref().err(), started.elapsed());
+            self.metrics.count_answer(Way::Socket, answered.as_ref().err(), started.elapsed());
         }
         let exit = match answered {
             Ok(exit) => exit,
@@ -214,7 +214,7 @@ impl Verbs {
             }
             // The node may have received it.
             Err(AskError::Broken(_)) => Ok(None),
-            Err(error) => Err(unasked(error)),
+            Err(error) => Err(not_taken(error)),
         }
     }
 

@@ -3,7 +3,7 @@
 //! They get only a part of a listener's connections. Otherwise the waiters for a lock could take
 //! the connection on which its holder would renew or release it.
 
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};

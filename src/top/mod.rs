@@ -20,7 +20,7 @@ mod tabs;
 mod tests;
 mod view;
 
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::words::top::{Tab, TopQuery};
 use bytes::Bytes;
 use futures::future::{Either, maybe_done, select};
@@ -150,7 +150,7 @@ async fn send_frame<S: Screen>(
 
 fn cannot_draw() -> Failure {
     let hint = "check the machine's load and its limit on threads, or use paxos status";
-    Failure::new(crate::wire::failure::Code::Internal, "cannot draw the view", hint)
+    Failure::new(crate::wire::error::Code::Internal, "cannot draw the view", hint)
 }
 
 /// The report, unless its tab is refused.

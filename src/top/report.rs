@@ -1,6 +1,6 @@
 //! The data of one frame, with the field names of `paxos top -o json`. Fields may be added.
 
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::event::{Moment, ProtocolEvent};
 use crate::wire::show::report::StatusReport;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use super::paint::{Painter, plain};
 use super::report::*;
 use super::view::{Next, View};
 use super::*;
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use crate::wire::show::event::Moment;
 use proptest::prelude::*;
 use ratatui::layout::Rect;

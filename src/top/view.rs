@@ -3,7 +3,7 @@
 use super::keyboard::{Key, Keyboard};
 use super::load::Load;
 use super::report::Report;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::event::Moment;
 use crate::wire::words::top::{Tab, TopQuery};
 

@@ -1,6 +1,6 @@
 //! A client's request as all interfaces hand it on, and its limits.
 
-use super::failure::{Code, Failure};
+use super::error::{Code, Failure};
 use super::show::escape::printable;
 use super::words::operands::{check_key_length, empty_key, large_value};
 pub(crate) use crate::store::command::Condition;

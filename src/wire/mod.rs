@@ -16,8 +16,8 @@
 pub mod agent_frame;
 pub mod build;
 pub(crate) mod client_request;
+pub mod error;
 mod event_frame;
-pub mod failure;
 pub mod frame;
 pub mod local;
 pub mod log;

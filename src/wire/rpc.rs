@@ -5,8 +5,8 @@
 //! exec channel on the same connection.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
+use super::error::{Code, Failure, general};
 use super::event_frame::EventsFields;
-use super::failure::{Code, Failure};
 use super::frame::{FrameKind, HEADER_BYTES, frame_header};
 use super::log::command::WireCondition;
 use super::mirrors::{RequestMirror, ResponseMirror};
@@ -249,8 +249,9 @@ pub(crate) fn encode_response(id: u64, answer: Result<&Response, &Failure>, out:
         Ok(Response::Events(page)) => {
             encode(RPC_VERSION, EVENTS, &EventsFields::of(id, page), out);
         }
-        Err(Failure { code, message, hint, revision }) => {
-            let fields = FailedFields(id, code.name(), message, hint, *revision);
+        Err(failure @ Failure { code, hint, revision, .. }) => {
+            let message = general::message(failure);
+            let fields = FailedFields(id, code.general().name(), &message, hint, *revision);
             encode(RPC_VERSION, FAILED, &fields, out);
         }
         Ok(newer) => encode(RPC_VERSION, ANY_RESPONSE, &AnyResponseFields(id, newer.clone()), out),
@@ -296,7 +297,7 @@ pub(crate) fn decode_response(
         FAILED => {
             let FailedFields(id, code, message, hint, revision) = decode(ANSWER, fields)?;
             // A newer node may know codes that this program does not; it is a failure all the same.
-            let code = Code::from_name(code).unwrap_or(Code::Internal);
+            let code = general::exact(Code::from_name(code).unwrap_or(Code::Internal), message);
             let (message, hint) = (message.to_owned(), hint.to_owned());
             Ok((id, Err(Failure { code, message, hint, revision })))
         }

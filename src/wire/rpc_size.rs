@@ -1,7 +1,7 @@
 //! Refuses a frame with more parts than any legal request has, before they are built. A frame can
 //! hold millions of them, which would take thirty times its size.
 
-use super::failure::{Code, Failure};
+use super::error::{Code, Failure};
 use super::rpc::ANY_REQUEST;
 use super::{NESTING_MAX, rpc};
 use crate::store::request::TXN_BYTES_MAX;

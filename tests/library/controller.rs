@@ -3,7 +3,8 @@
 
 use paxos_ssh::controller::agent::local::LocalHost;
 use paxos_ssh::controller::cluster::Cluster;
-use paxos_ssh::controller::deploy::destroy::destroy;
+use paxos_ssh::controller::destroy::destroy;
+use paxos_ssh::controller::gather::facts;
 use paxos_ssh::controller::host::agent_call::{Answer, Call};
 use paxos_ssh::controller::host::{Halted, Host, HostError, HostState, NodePaths};
 use paxos_ssh::controller::inventory::Inventory;
@@ -12,7 +13,6 @@ use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
 use paxos_ssh::controller::nodes::{NodeManager, restart};
 use paxos_ssh::controller::plan::FileState;
-use paxos_ssh::controller::plan::gather::facts;
 use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::controller::status::status;
 use paxos_ssh::paxos::ballot::ClusterId;

@@ -3,7 +3,7 @@
 use super::size::INLINE_REQUEST_BYTES_MAX;
 use crate::store::request::Effect;
 use crate::transport::holdings::{Held, Holder};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
 use crate::wire::rpc::{self, Framed};
 use crate::wire::rpc_size;

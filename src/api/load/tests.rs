@@ -24,7 +24,7 @@ use crate::transport::pki::keyring::SignedBundle;
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{Attachment, ExecRequest, ExecSession, OutputEvent};
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::frame::FrameDecoder;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::Found;

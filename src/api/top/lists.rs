@@ -10,7 +10,7 @@ use crate::node::state::applied::StoreView;
 use crate::node::state::event::RequestError;
 use crate::store::locks::{lock_of, lock_prefix};
 use crate::top::report::{Contender, KeyRow, Keys, LeaseRow, Locks, ROWS_MAX};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::{visible, visible_value};
 use crate::wire::show::event::ProtocolEvent;
 use crate::wire::words::request::{Consistency, Format};

@@ -16,7 +16,7 @@ use super::{complain, send};
 use crate::top::report::{Event, Report};
 use crate::top::{self, Input, Screen, Source};
 use crate::transport::server::session::{Output, Pty, Stdin};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::event::Moment;
 use crate::wire::words::request::Format;
 use crate::wire::words::top::{Tab, TopQuery};

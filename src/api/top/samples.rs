@@ -10,7 +10,7 @@ use crate::telemetry::recent::Recent;
 use crate::top::report::{Latencies, ROWS_MAX, Sample};
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::samples::SampleLinks;
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;

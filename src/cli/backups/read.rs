@@ -7,7 +7,7 @@ use crate::disk::snapshots::reader::{Contents, Purpose, SnapshotError, read_whol
 use crate::store::engine::Engine;
 use crate::store::range::Item;
 use crate::wire::build::SNAPSHOTS_VERSION;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::log::genesis::Restored;
 use crate::wire::show::snapshot_file::SnapshotFileReport;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 //! file is unpacked by the program that packed it, as `tar` does.
 
 use crate::disk::snapshots::file::MAGIC;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;

@@ -5,7 +5,7 @@ use super::read::{CheckedFile, check_open};
 use super::unpack::{STANDARD, is_backup, temporary};
 use crate::cli::output;
 use crate::files::file_lock::FileLock;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::harmless;
 use crate::wire::words::request::Format;
 use rustix::fs::OFlags;

@@ -15,7 +15,7 @@ use crate::cli::keys::KeysVerb;
 use crate::controller::inventory::init::CLUSTER_DEFAULT;
 use crate::controller::keys::OPERATOR;
 use crate::controller::left_to_kubernetes::Task;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use clap::builder::{OsStr, Resettable};
 use clap::{CommandFactory, Parser, Subcommand};

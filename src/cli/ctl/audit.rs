@@ -4,12 +4,12 @@ use super::interrupt::Working;
 use super::progress::{Speaker, StepEnd};
 use super::reply::Reply;
 use crate::cli::{exit, output};
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::deploy::journal::{self, Journal};
 use crate::controller::deploy::resume::how_to_go_on;
 use crate::controller::homes::give_back_keys;
 use crate::controller::state::STATE;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
 use crate::wire::show::report::table;
 use serde_json::json;
@@ -21,7 +21,7 @@ pub(crate) fn journaled<T>(
     verb: &str,
     words: &[String],
     speaker: &mut Speaker,
-    work: impl FnOnce(Progress<'_>) -> Result<T, Failure>,
+    work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let unable = |error: std::io::Error| {
         let message =
@@ -80,7 +80,7 @@ pub(crate) fn told<T>(
     run: Option<&str>,
     go_on: String,
     mut note: impl FnMut(&str),
-    work: impl FnOnce(Progress<'_>) -> Result<T, Failure>,
+    work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let mut working = Working::begin(go_on);
     let mut telling = speaker.begin(run, cluster.node_names());

@@ -18,7 +18,7 @@ use crate::controller::plan::plan;
 use crate::controller::rotation::schedule::backup_units;
 use crate::controller::sidecars::plan::SidecarPlan;
 use crate::controller::state::{Backup, UNPACKED_BACKUP};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::table::mebibytes;
 use crate::wire::words::request::{Consistency, Format};
 use clap::Args;

@@ -7,11 +7,11 @@ use super::progress::speaker;
 use super::reply::Reply;
 use super::words::Words;
 use crate::cli::{exit, output};
-use crate::controller::bench::{self, BenchOptions, PREFIX, clean};
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::bench::{self, BenchOptions, PREFIX, clean_up};
+use crate::controller::cluster::{Cluster, Say};
 use crate::files::quantity;
 use crate::store::command::VALUE_BYTES_MAX;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::parse_timeout;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
@@ -117,7 +117,7 @@ pub(super) fn bench(
          \"paxos-ctl bench --clean\""
     );
     if args.clean {
-        let clean = |say: Progress<'_>| clean(cluster, names, say);
+        let clean = |say: Say<'_>| clean_up(cluster, names, say);
         let deleted = told(cluster, &mut speaker, None, again, |_step| {}, clean)?;
         let text = format!("deleted {deleted} keys under {PREFIX}\n");
         return Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "deleted": deleted}) });
@@ -125,8 +125,7 @@ pub(super) fn bench(
     if !given.yes {
         ask(cluster, &options)?;
     }
-    let bench =
-        |say: Progress<'_>| bench::bench(cluster, names, &options, interrupt::is_asked_for, say);
+    let bench = |say: Say<'_>| bench::run(cluster, names, &options, interrupt::is_asked_for, say);
     let report = told(cluster, &mut speaker, None, again, |_step| {}, bench)?;
     let exit = match (report.interrupted, &report.left) {
         (true, _) => Code::Interrupted.exit(),

@@ -4,7 +4,7 @@ use super::progress::{StepEnd, speaker};
 use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::cluster::Cluster;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::json;
 
@@ -15,7 +15,7 @@ pub(crate) fn check(cluster: &Cluster, format: Format) -> Result<Reply, Failure>
         Format::Table => Some(speaker(format).begin(None, cluster.node_names())),
         Format::Json => None,
     };
-    let checked = cluster.check(&mut |step| {
+    let checked = cluster.check_hosts(&mut |step| {
         if let Some(telling) = &mut telling {
             telling.step(step);
         }

@@ -7,13 +7,13 @@ use super::progress::speaker;
 use super::reply::Reply;
 use crate::cli::advice;
 use crate::cli::{exit, output};
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::deploy::operation::{DeployOptions, Operation};
 use crate::controller::deploy::raise::{raise_version, version};
 use crate::controller::deploy::upgrade::ProgramChange;
 use crate::controller::deploy::{apply_at, together};
 use crate::controller::plan::{Blocker, Facts};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::json;
 use std::io::{BufRead, IsTerminal};
@@ -112,7 +112,7 @@ pub(super) fn raise(
     let mut say = speaker(given.format);
     // A run that is resumed raises to the same version, and no further.
     let operation = Operation::Raise(Some(version));
-    journaled(cluster, operation.verb(), &operation.words(), &mut say, |say: Progress<'_>| {
+    journaled(cluster, operation.verb(), &operation.words(), &mut say, |say: Say<'_>| {
         say(&format!("raise the cluster version to {version}"))?;
         raise_version(cluster, version)
     })?;
@@ -128,7 +128,7 @@ pub(super) fn show(
     heading: &str,
 ) -> Result<(), Failure> {
     if let Some(blocker) = plan.nodes.stopper() {
-        return Err(blocker.failure());
+        return Err(blocker.to_failure());
     }
     let shown = format!("{heading}{}", plan_text(plan, &cluster.inventory.cluster));
     let asks = !plan.is_empty() && !given.yes;
@@ -150,7 +150,7 @@ pub(super) fn carry_out(
 ) -> Result<Reply, Failure> {
     let mut say = speaker(given.format);
     let verb = operation.verb();
-    let apply = |say: Progress<'_>| {
+    let apply = |say: Say<'_>| {
         let nodes = apply_at(cluster, verb, plan.nodes, facts, given.revision, say);
         apply_to_sidecars(cluster, verb, plan, nodes, say)
     };
@@ -181,9 +181,9 @@ fn apply_to_sidecars(
     verb: &str,
     plan: Plans<'_>,
     nodes: Result<PathBuf, Failure>,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<PathBuf, Failure> {
-    let foreseen = together(plan.nodes.blockers.iter().map(Blocker::failure).collect());
+    let foreseen = together(plan.nodes.blockers.iter().map(Blocker::to_failure).collect());
     if plan.nodes.stopper().is_some() || nodes.as_ref().err() != foreseen.as_ref() {
         return nodes;
     }

@@ -5,7 +5,7 @@ use crate::cli::{exit, output};
 use crate::controller::cluster::Cluster;
 use crate::controller::host::run::{CommandOutput, run};
 use crate::controller::wait::in_parallel;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ pub(super) fn exec(
     command: &[String],
     format: Format,
 ) -> Result<Reply, Failure> {
-    let only = limit.map(|pattern| cluster.inventory.matching(pattern)).transpose()?;
+    let only = limit.map(|pattern| cluster.inventory.hosts_matching(pattern)).transpose()?;
     let wanted = |name: &String| only.as_ref().is_none_or(|only| only.contains(name));
     let nodes = cluster.inventory.nodes.iter().filter(|node| wanted(&node.name));
     let nodes: Vec<_> = nodes.collect();

@@ -21,7 +21,7 @@ use crate::cli::output;
 use crate::cli::progress_view;
 use crate::controller::host::{child, login, process};
 use crate::controller::wait;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use futures::FutureExt;
 use futures::future::select_all;

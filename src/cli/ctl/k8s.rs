@@ -7,8 +7,8 @@ use crate::cli::keys::renew::renew_into;
 use crate::cli::{exit, output};
 use crate::controller::cluster::Cluster;
 use crate::controller::kubernetes::reconcile::{Application, options, wait_for_pods};
-use crate::controller::kubernetes::{ApplicationSecret, manifests, resize, secret, yaml};
-use crate::wire::failure::{Code, Failure};
+use crate::controller::kubernetes::{ApplicationSecret, manifests, resize, secret_for, yaml};
+use crate::wire::error::{Code, Failure};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -112,7 +112,7 @@ pub(super) fn k8s(
             });
         }
         K8sVerb::Secret { application, name, .. } => {
-            vec![secret(&cluster.existing_keys()?, &inventory.nodes, application, name)?]
+            vec![secret_for(&cluster.existing_keys()?, &inventory.nodes, application, name)?]
         }
         K8sVerb::Reconcile { applications, replace, prune, .. } => {
             return reconcile(cluster, applications, (replace, *prune), given);

@@ -4,7 +4,7 @@ use super::audit::{journaled, noted, told};
 use super::progress::speaker;
 use super::reply::Reply;
 use crate::cli::exit;
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::deploy::destroy;
 use crate::controller::deploy::operation::Operation;
 use crate::controller::deploy::stop::{self, Halting, stop};
@@ -13,8 +13,8 @@ use crate::controller::nodes::{self, NodeManager};
 use crate::controller::sidecars;
 use crate::controller::status::{self, is_known};
 use crate::controller::verify::verdict::report;
-use crate::controller::verify::verify_cluster;
-use crate::wire::failure::{Code, Failure};
+use crate::controller::verify::verify_running;
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::{Value, json};
 
@@ -40,7 +40,7 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
 }
 
 pub(super) fn verify(cluster: &Cluster, passive: bool) -> Result<Reply, Failure> {
-    let verdicts = verify_cluster(cluster, passive)?;
+    let verdicts = verify_running(cluster, passive)?;
     let exit = if verdicts.iter().all(|verdict| verdict.pass) {
         exit::DONE
     } else {
@@ -50,7 +50,7 @@ pub(super) fn verify(cluster: &Cluster, passive: bool) -> Result<Reply, Failure>
 }
 
 pub(super) fn halt(cluster: &Cluster, names: &[String], how: Halt) -> Result<Reply, Failure> {
-    let nodes = cluster.named(names)?;
+    let nodes = cluster.named_nodes(names)?;
     let (verb, halted) = match how {
         Halt::Gently => ("stopped", noted(cluster, "stop", names, || stop(cluster, &nodes))?),
         // Ignores locks: a hung paxos-ctl may be the reason to kill nodes.
@@ -73,7 +73,7 @@ pub(crate) fn kill(
     leader: bool,
 ) -> Result<Reply, Failure> {
     match (leader, names.is_empty()) {
-        (true, true) => names.push(NodeManager::new(cluster)?.leader()?.name.clone()),
+        (true, true) => names.push(NodeManager::of(cluster)?.find_leader()?.name.clone()),
         (false, false) => {}
         (true, false) => {
             let hint = "give either, not both";
@@ -93,7 +93,7 @@ pub(crate) fn restart(
     force: bool,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let restart = |say: Progress<'_>| nodes::restart(cluster, names, force, say);
+    let restart = |say: Say<'_>| nodes::restart_in_turn(cluster, names, force, say);
     let operation = Operation::Restart(names.to_vec());
     let (verb, words) = (operation.verb(), operation.words());
     let done = journaled(cluster, verb, &words, &mut speaker(format), restart)?;
@@ -113,7 +113,7 @@ pub(super) fn destroy(
     };
     let was_known = is_known(cluster) || sidecars::renewal::are_deployed(cluster);
     let again = format!("continue with: paxos-ctl destroy --confirm {name}");
-    let destroy = |say: Progress<'_>| destroy::destroy_and_report(cluster, confirm, say);
+    let destroy = |say: Say<'_>| destroy::destroy_and_report(cluster, confirm, say);
     let left = told(cluster, &mut speaker(format), None, again, |_step| {}, destroy)?;
     let mut text = if was_known {
         format!("cluster {name} is gone\n")

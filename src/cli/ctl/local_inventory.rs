@@ -5,8 +5,8 @@ use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::inventory::Inventory;
 use crate::controller::inventory::groups::Sources;
-use crate::controller::inventory::init::inventory_text;
-use crate::wire::failure::{Code, Failure};
+use crate::controller::inventory::init::new_inventory;
+use crate::wire::error::{Code, Failure};
 use serde_json::json;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -19,7 +19,7 @@ const FIRST_PORT: u16 = 7101;
 
 /// Prints an inventory of these hosts, or of this machine.
 pub(crate) fn init(cluster: &str, hosts: &[String], local: bool) -> Result<Reply, Failure> {
-    let text = if local { text(cluster)? } else { inventory_text(cluster, hosts)? };
+    let text = if local { text(cluster)? } else { new_inventory(cluster, hosts)? };
     let json = json!({"ok": true, "inventory": text});
     Ok(Reply { exit: exit::DONE, text, json })
 }

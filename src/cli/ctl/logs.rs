@@ -10,7 +10,7 @@ use crate::controller::left_to_kubernetes::{Task, must_be_ours};
 use crate::controller::status::logs::{
     Body, LogRequest, LogsEnd, NodeLine, Shown, last_lines, merged_logs,
 };
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::event::Columns;
 use crate::wire::words::logs::{LOG_LINES_MAX, LogQuery};
 use crate::wire::words::request::Format;

@@ -45,7 +45,7 @@ use crate::controller::deploy::operation::DeployOptions;
 use crate::controller::host::Halt;
 use crate::controller::kubernetes::keys_secret::KeysSecret;
 use crate::controller::left_to_kubernetes::must_be_ours;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use crate::wire::words::top::TopQuery;
 use arguments::{

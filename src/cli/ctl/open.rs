@@ -10,7 +10,7 @@ use crate::controller::inventory::Inventory;
 use crate::controller::keys::default_directory;
 use crate::controller::reach::host_pool::HostPool;
 use crate::controller::watch::Watched;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! those in the older form, INI, those of a plugin, and programs that print one.
 
 use crate::files::encoding;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 
 /// The failure for an inventory of another form; none if it is meant to be a plain one in YAML.

@@ -9,7 +9,7 @@ use crate::controller::plan::member_plan::check_options;
 use crate::controller::plan::rehearsal::rehearse;
 use crate::controller::plan::{Facts, Plan, plan};
 use crate::controller::sidecars::plan::SidecarPlan;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use serde_json::{Value, json};
 use std::fmt::Display;
 
@@ -39,7 +39,8 @@ impl Plans<'_> {
 
     fn blockers(self) -> Vec<Failure> {
         let of_nodes = self.nodes.blockers.iter();
-        let of_nodes = of_nodes.map(|one| Failure::new(one.code(), one.to_string(), one.hint()));
+        let of_nodes =
+            of_nodes.map(|one| Failure::new(one.failure_code(), one.to_string(), one.hint()));
         of_nodes.chain(self.sidecars.blockers.iter().cloned()).collect()
     }
 }

@@ -14,7 +14,7 @@ use crate::cli::progress_view::{self, Foot};
 use crate::controller::deploy::journal::short;
 use crate::controller::wait::was_cut_short;
 use crate::controller::watch::Watch;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -7,13 +7,13 @@ use super::progress::speaker;
 use super::reply::Reply;
 use super::words::Whole;
 use crate::cli::exit;
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::deploy::operation::Operation;
 use crate::controller::host::unit;
 use crate::controller::recover::{
     self, Carried, Recovered, Survivor, SurvivorReport, look_at_survivors,
 };
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::report::table;
 use crate::wire::words::request::Format;
 use clap::Args;
@@ -78,7 +78,7 @@ pub(super) fn carry_out(
 ) -> Result<Reply, Failure> {
     let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
     let (verb, words) = (operation.verb(), operation.words());
-    let work = |say: Progress<'_>| recover::recover(cluster, from, lost, revision, say);
+    let work = |say: Say<'_>| recover::recover(cluster, from, lost, revision, say);
     let recovered = journaled(cluster, verb, &words, &mut speaker(format), work)?;
     Ok(told(cluster, lost, &recovered))
 }

@@ -3,7 +3,7 @@
 use super::progress::answer;
 use crate::cli::advice;
 use crate::cli::output;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::harmless;
 use crate::wire::show::redact::without_private_keys;
 use crate::wire::words::request::Format;
@@ -32,9 +32,9 @@ pub(crate) fn print(reply: &Reply, format: Format) -> u8 {
 pub(crate) fn fail(failure: &Failure, format: Format) -> u8 {
     let failure = Failure { hint: advice::complete(&failure.hint), ..failure.clone() };
     match format {
-        Format::Json => output::failure(&failure, format),
+        Format::Json => output::print_failure(&failure, format),
         Format::Table => {
-            let (message, code) = (&failure.message, failure.code.name());
+            let (message, code) = (&failure.message, failure.code.general().name());
             let text = format!("paxos-ctl: {message} ({code})\nhint: {}\n", failure.hint);
             output::stderr(harmless(&text).as_bytes());
             failure.code.exit()

@@ -9,8 +9,8 @@ use super::scale::scale_to;
 use crate::cli::{exit, keys};
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::resume::{Remaining, remaining};
-use crate::controller::nodes::wait_until_it_serves;
-use crate::wire::failure::Failure;
+use crate::controller::nodes::wait_until_serving;
+use crate::wire::error::Failure;
 use serde_json::json;
 
 /// Continues the named run, or the last one.
@@ -22,7 +22,7 @@ pub(super) fn resume(
     match remaining(cluster, runs)? {
         Remaining::Deployment(options) => {
             let reply = deploy(cluster, given, options)?;
-            wait_until_it_serves(cluster)?;
+            wait_until_serving(cluster)?;
             Ok(reply)
         }
         Remaining::Upgrade(binary) => upgrade(cluster, given, &binary),

@@ -9,7 +9,7 @@ use crate::controller::plan::gather::facts;
 use crate::controller::plan::plan;
 use crate::controller::plan::scale::{check_voters, save_voters, set_voters};
 use crate::controller::sidecars::plan::SidecarPlan;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use clap::Args;
 use serde_json::json;
 

@@ -5,11 +5,11 @@ use super::audit::journaled;
 use super::progress::speaker;
 use super::reply::Reply;
 use crate::cli::exit;
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::deploy::apply;
 use crate::controller::plan::gather::facts;
 use crate::controller::plan::{Action, Step, plan};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 /// Starts these nodes, or all, unless they run.
 pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Result<Reply, Failure> {
     let nodes: BTreeSet<String> =
-        cluster.named(names)?.into_iter().map(|node| node.name.clone()).collect();
+        cluster.named_nodes(names)?.into_iter().map(|node| node.name.clone()).collect();
     let facts = facts(cluster)?;
     let mut plan = plan(&cluster.inventory, &facts).limited(Some(&nodes));
     let is_new = |step: &Step| matches!(step.action, Action::Form | Action::GiveGenesis);
@@ -35,7 +35,7 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     let started = plan.steps.iter().filter(|step| step.action == Action::Start);
     let started: Vec<String> = started.flat_map(|step| step.nodes.clone()).collect();
     if !started.is_empty() || !plan.blockers.is_empty() {
-        let work = |say: Progress<'_>| apply(cluster, "start", &plan, &facts, say);
+        let work = |say: Say<'_>| apply(cluster, "start", &plan, &facts, say);
         journaled(cluster, "start", names, &mut speaker(format), work)?;
     }
     let text = if started.is_empty() {

@@ -22,7 +22,7 @@ use crate::transport::peers::{PeerAddress, Peers, PeersOptions};
 use crate::transport::pki::keyring::Keyring;
 use crate::transport::pki::succession::Published;
 use crate::transport::server::{Server, ServerOptions};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -90,7 +90,7 @@ fn rebuild(
     let begun = Instant::now();
     progress.applies();
     let driver = Driver::new(parts).map_err(|error| {
-        Failure::told(error.code(), &error.to_string(), "keep the directory for inspection")
+        Failure::told(error.failure_code(), &error.to_string(), "keep the directory for inspection")
     })?;
     progress.end();
     info!(took = ?begun.elapsed(), "what follows the snapshot was applied");

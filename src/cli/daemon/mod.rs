@@ -37,7 +37,7 @@ use crate::telemetry::watchdog::{Beat, Watchdog, Watched, Work};
 use crate::transport::pki::keyring::Keyring;
 use crate::transport::server::Server;
 use crate::wire::build::Build;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use assemble::{Assembled, assemble, follow_members, hints};
 use instruments::Instruments;
@@ -122,7 +122,7 @@ fn complain(failure: &Failure) -> u8 {
     error!("{}", failure.message);
     // Later output goes directly to standard error.
     log_lines::flush(LOG_LINES_MAX);
-    output::failure(failure, Format::Table)
+    output::print_failure(failure, Format::Table)
 }
 
 /// The failure for unusable settings. It is final, unless the disk error may be transient.

@@ -25,7 +25,7 @@ use crate::transport::pki::identity::{
     BUNDLE, HOST_CERTIFICATE, NODE_KEY, PEER_CERTIFICATE, ROOT, TrustError,
 };
 use crate::transport::pki::keyring::Keyring;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -158,7 +158,7 @@ pub(crate) fn prepare(
     let here = (settings.data_dir.as_path(), me);
     genesis::found(here, &mut log, &mut recovered, &founding_events, &disk).map_err(|error| {
         let hint = "put the genesis file back as deploy handed it over to this node";
-        Failure::told(error.code(), &error.to_string(), hint)
+        Failure::told(error.failure_code(), &error.to_string(), hint)
     })?;
     progress.loads();
     // Before an unsafe recovery, which may assign other values to slots that the log does not know.
@@ -166,7 +166,7 @@ pub(crate) fn prepare(
     unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &founding_events)
         .map_err(|error| {
             let hint = "remove the file if it is here by mistake; else see paxos-ctl recover";
-            Failure::told(error.code(), &error.to_string(), hint)
+            Failure::told(error.failure_code(), &error.to_string(), hint)
         })?;
     drop(founding_events);
     keyring.set_members(member_names(&recovered));

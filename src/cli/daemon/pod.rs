@@ -11,7 +11,7 @@ use crate::settings::{Environment, Loaded, Settings};
 use crate::transport::pki::certify::write_file;
 use crate::transport::pki::identity::NODE_KEY;
 use crate::transport::pki::node_key::NEXT_NODE_KEY;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;

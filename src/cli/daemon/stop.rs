@@ -5,7 +5,7 @@ use crate::controller::agent::lifecycle::STOP_LIMIT;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::inbox::Inbox;
 use crate::telemetry::log_lines;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

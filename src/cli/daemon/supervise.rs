@@ -8,7 +8,7 @@
 use crate::cli::output;
 use crate::controller::host::process::{self, SUPERVISED};
 use crate::telemetry::log_file::{self, LogFile};
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use std::ffi::OsString;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@ use crate::cli::exit;
 use crate::controller::cluster::Cluster;
 use crate::files::encoding;
 use crate::transport::pki::diagnosis::{CertificateFacts, Diagnosis, Presented, diagnose as judge};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use crate::files::encoding;
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::check_person_key;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::Path;
 
 /// The line of the key in this file.

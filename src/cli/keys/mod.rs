@@ -15,7 +15,7 @@ use crate::cli::ctl::audit::journaled;
 use crate::cli::ctl::progress::speaker;
 use crate::cli::ctl::reply::Reply;
 use crate::cli::ctl::words::{Whole, Words};
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::keys::issued::{Issued, Target};
 use crate::controller::keys::{ConfigFiles, OPERATOR};
 use crate::controller::rotation::commands::KeyManager;
@@ -24,7 +24,7 @@ use crate::controller::rotation::operation::KeyOperation;
 use crate::controller::rotation::rotate::Goal;
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::table;
 use crate::wire::words::request::Format;
 use clap::{Args, Subcommand};
@@ -236,7 +236,7 @@ impl KeysCommand<'_> {
     pub(super) fn run<T>(
         self,
         operation: &KeyOperation,
-        work: impl FnOnce(KeyManager<'_>, Progress<'_>) -> Result<T, Failure>,
+        work: impl FnOnce(KeyManager<'_>, Say<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let words = operation.words(self.cluster)?;
         journaled(self.cluster, operation.verb(), &words, &mut speaker(self.format), |say| {
@@ -279,8 +279,8 @@ pub(super) fn keys(
 
 fn init(cluster: &Cluster) -> Result<Reply, Failure> {
     let name = &cluster.inventory.cluster;
-    let known = cluster.keys()?.is_some();
-    let issuer = cluster.open_or_init_keys()?;
+    let known = cluster.open_keys()?.is_some();
+    let issuer = cluster.open_or_make_keys()?;
     let keys = issuer.keys();
     let directory = keys.directory();
     let made = if known { "are there already" } else { "were made" };

@@ -10,7 +10,7 @@ use crate::controller::kubernetes::ApplicationSecret;
 use crate::controller::rotation::operation::KeyOperation;
 use crate::controller::rotation::renewal::{Renewal, RenewalRequest};
 use crate::controller::rotation::schedule::{Unit, install, units_of};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::escape::harmless;
 use crate::wire::words::request::Format;
 use clap::Args;
@@ -121,7 +121,7 @@ fn reply(renewal: &Renewal) -> Reply {
     }
     let missed = renewal.missed.iter().map(|one| {
         let hint = advice::complete(&one.why.hint);
-        json!({"name": one.name, "code": one.why.code, "message": one.why.message, "hint": hint})
+        json!({"name": one.name, "code": one.why.code.name(), "message": one.why.message, "hint": hint})
     });
     let missed: Vec<_> = missed.collect();
     let json = json!({"renewed": renewal.renewed, "failed": missed, "next_due": next_due});

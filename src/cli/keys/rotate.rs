@@ -14,7 +14,7 @@ use crate::controller::rotation::operation::KeyOperation;
 use crate::controller::rotation::rotate::{Goal, Rotated};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};

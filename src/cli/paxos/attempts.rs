@@ -4,7 +4,7 @@
 use super::relay::with_way;
 use crate::cli::output::{self, Written};
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint, OpenEndpoint};
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use bytes::Bytes;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::cli::backups::write::Destination;
 use crate::cli::output::{self, Written};
 use crate::client::endpoint::NodeEndpoint;
 use crate::controller::backup::{confirm, copy_from_any};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::backup::SaveTo;
 use crate::wire::words::request::{Consistency, Format};
 use std::path::Path;

@@ -9,7 +9,7 @@ use crate::recipes::Ask;
 use crate::recipes::clock::Moment;
 use crate::recipes::lease::{Tenure, lost};
 use crate::recipes::lock::Holder;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::HoldPlan;
 use nix::sys::signal::{self as masks, SigSet};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpid};

@@ -29,7 +29,7 @@ use crate::controller::host::process::SUPERVISED;
 use crate::settings::report as settings;
 use crate::transport::client::config_text::ANY_NODE;
 use crate::wire::build::Build;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::local::SOCKET_NAME;
 use crate::wire::show::answer::Answer;
 use crate::wire::words::backup::BackupVerb;
@@ -94,7 +94,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
         Plan::Check(file) => backup::info(&file, format),
         Plan::Export(file, prefix) => recipes::export_file(&file, &prefix),
     });
-    ended.unwrap_or_else(|failure| output::failure(&failure, format))
+    ended.unwrap_or_else(|failure| output::print_failure(&failure, format))
 }
 
 /// What to do.
@@ -150,7 +150,7 @@ fn answer_here(verb: &Verb) -> Result<Option<Answer>, Failure> {
             return Ok(Some(Answer::Text { name: "help", text }));
         }
         Verb::Config(ConfigVerb::Explain { key }) => {
-            return Ok(Some(Answer::SettingHelp(Box::new(settings::explain(key)?))));
+            return Ok(Some(Answer::SettingHelp(Box::new(settings::help_for(key)?))));
         }
         Verb::Config(ConfigVerb::Check { file }) => {
             let path = PathBuf::from(OsString::from_vec(file.to_vec()));
@@ -366,12 +366,12 @@ fn run_node(words: &[Vec<u8>]) -> u8 {
             "a node needs its settings",
             "write paxos node --config FILE; paxos-ctl deploy writes the file",
         );
-        return output::failure(&failure, Format::Table);
+        return output::print_failure(&failure, Format::Table);
     };
     if supervised && let Err(error) = supervise::end_with_supervisor() {
         let message = format!("cannot be a supervised node: {error}");
         let hint = "leave --supervised to the supervisor";
-        return output::failure(&Failure::new(Code::Internal, message, hint), Format::Table);
+        return output::print_failure(&Failure::new(Code::Internal, message, hint), Format::Table);
     }
     super::daemon::run(Path::new(&OsString::from_vec(config)), waits_for_keys)
 }

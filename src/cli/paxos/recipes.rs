@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::{Ask, from_etcd};
 use crate::wire::client_request::{Request, Response};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::Format;
 use bytes::Bytes;

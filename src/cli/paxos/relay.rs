@@ -18,7 +18,7 @@ use crate::client::endpoint::{
     AskError, ChannelEvent, CommandStream, NodeEndpoint, OpenEndpoint, StreamInput,
 };
 use crate::client::first::{First, first};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::line::Line;
 use crate::wire::words::request::{Format, SnapshotVerb, Verb};
 use bytes::Bytes;
@@ -76,7 +76,7 @@ enum End {
 /// Asks, and answers the exit status.
 pub(crate) fn run(endpoints: &[NodeEndpoint], request: Line, format: Format) -> u8 {
     let result = runtime().and_then(|runtime| runtime.block_on(ask(endpoints, request)));
-    result.unwrap_or_else(|failure| output::failure(&failure, format))
+    result.unwrap_or_else(|failure| output::print_failure(&failure, format))
 }
 
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {

@@ -1,6 +1,6 @@
 //! The signals that the local program takes while it waits or holds a lock.
 
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use rustix::process::Signal;
 use std::task::Poll;
 use tokio::signal::unix::{self, SignalKind};

@@ -8,7 +8,7 @@ pub use coordination::{Lease, Lock, Watch};
 
 use super::error::Error;
 use super::kv::{self, Entry};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Client {
         let runtime = runtime.map_err(|error| {
             let message = format!("cannot start a thread for the connection: {error}");
             let hint = "check the limits on open files and processes";
-            Error::Other(Failure::new(Code::Internal, message, hint))
+            Error::from(Failure::new(Code::Internal, message, hint))
         })?;
         Ok(Client { client, background: Arc::new(Background(Some(runtime))) })
     }

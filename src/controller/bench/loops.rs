@@ -10,7 +10,7 @@
 //! A [`Client`] may speak any protocol: `benches/peers` uses this for other systems too.
 
 use super::latencies::Latencies;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use futures::stream::{FuturesUnordered, StreamExt};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::collections::BTreeMap;
@@ -247,7 +247,7 @@ async fn send_when_due<C: Client + Clone>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::failure::Code;
+    use crate::wire::error::Code;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     /// Answers at once, but nothing between two moments.

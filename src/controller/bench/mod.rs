@@ -1,7 +1,7 @@
 //! `paxos-ctl bench`: loads a cluster with requests and takes the time of each.
 //!
 //! Requests go through the client library, as those of other programs do: each client has a
-//! connection of its own, and goes on at another node when its node goes away. [`load`] sends them,
+//! connection of its own, and goes on at another node when its node goes away. [`loops`] sends them,
 //! [`latencies`] counts them, [`report`] shows the result.
 //!
 //! All keys lie under a prefix of the run, and are deleted at the end, also when the user stops it.
@@ -9,24 +9,27 @@
 //! running.
 
 pub mod latencies;
-pub mod load;
+pub mod loops;
 pub mod report;
 
-use super::cluster::{Cluster, Progress};
+use super::cluster::{Cluster, Say};
 use crate::client::cluster::Cluster as ClusterClient;
 use crate::client::ssh_config::Node;
 use crate::controller::status::observe::Contact;
 use crate::wire::client_request::{At, Attach, Condition, Detail, Request, Response, Scan};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Page;
 use crate::wire::words::request::{Consistency, TIMEOUT_DEFAULT};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use load::{Client, Kind, Load, Measured, closed_loop, open_loop};
+use loops::{Client, Kind, Load, Measured, closed_loop, open_loop};
 use report::{BenchReport, LeftKeys};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
+
+#[doc(hidden)]
+pub use crate::released::controller_calls::bench::*;
 
 /// The prefix of all keys of all runs.
 pub const PREFIX: &str = "_bench/";
@@ -132,12 +135,12 @@ impl Client for BenchClient {
 ///
 /// # Errors
 /// When no client can connect, keys cannot be written, or no request is answered.
-pub fn bench(
+pub(crate) fn run(
     cluster: &Cluster,
     names: &[String],
     options: &BenchOptions,
     is_stopped: fn() -> bool,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<BenchReport, Failure> {
     let prefix = format!("{PREFIX}{:08x}/", rand::random::<u32>());
     let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
@@ -172,7 +175,7 @@ pub fn bench(
 ///
 /// # Errors
 /// When the cluster cannot be reached or does not delete them.
-pub fn clean(cluster: &Cluster, names: &[String], say: Progress<'_>) -> Result<u64, Failure> {
+pub(crate) fn clean_up(cluster: &Cluster, names: &[String], say: Say<'_>) -> Result<u64, Failure> {
     let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
     say(&format!("delete all keys under {PREFIX}"))?;
     let clients = runtime.block_on(connect(&nodes, PREFIX, 1, 0))?;
@@ -189,7 +192,7 @@ fn runtime() -> Result<Runtime, Failure> {
 
 /// The named nodes, or all, with the operator's key.
 fn nodes(cluster: &Cluster, names: &[String]) -> Result<Vec<Node>, Failure> {
-    let named = cluster.named(names)?;
+    let named = cluster.named_nodes(names)?;
     let operator = cluster.node_client()?;
     Ok(named.into_iter().map(|node| operator.node(&Contact::of(node))).collect())
 }

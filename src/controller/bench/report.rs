@@ -3,8 +3,8 @@
 
 use super::BenchOptions;
 use super::latencies::Latencies;
-use super::load::{Counted, Measured};
-use crate::wire::failure::Failure;
+use super::loops::{Counted, Measured};
+use crate::wire::error::Failure;
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -252,7 +252,7 @@ fn readable(seconds: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::failure::Code;
+    use crate::wire::error::Code;
 
     fn report(rate: Option<u32>, took: u64) -> BenchReport {
         let mut measured = Measured { took: Duration::from_secs(took), ..Measured::default() };

@@ -13,7 +13,7 @@ use super::machine::{judge_host, judge_unexamined};
 use super::occupied::{KnownCluster, judge_cluster, judge_port};
 use super::report::{Grade, HostReport, Report, Row};
 use crate::controller::agent::test_listener::LISTEN_LIMIT;
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::homes::elsewhere;
 use crate::controller::host::examine::{Examined, Unexamined};
 use crate::controller::host::probed::{Dial, Disk};
@@ -22,7 +22,7 @@ use crate::controller::inventory::NodeSpec;
 use crate::controller::wait::in_parallel;
 use crate::transport::pki::certify;
 use crate::transport::pki::identity::host_principal;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::time::{Duration, Instant};
 
 /// No dial begins later than this after the test listeners were started: the last one must be
@@ -41,8 +41,8 @@ type TriedFrom<'a> = Vec<(&'a str, Tried)>;
 
 /// Checks every host, and reports what is as it should be and what is not. Fails when the
 /// controller's own files cannot be read. What is wrong with a host is in the report.
-pub fn check(cluster: &Cluster, say: Progress<'_>) -> Result<Report, Failure> {
-    let keys = cluster.keys()?;
+pub fn check(cluster: &Cluster, say: Say<'_>) -> Result<Report, Failure> {
+    let keys = cluster.open_keys()?;
     let state = cluster.state()?;
     let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
     let ca_keys: Vec<String> = ca_keys.map(|key| certify::public_line(&key)).collect();
@@ -70,7 +70,7 @@ fn try_logins<'a>(
     cluster: &Cluster,
     subjects: &[&ExaminedHost<'a>],
     ca_keys: &[String],
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<(Vec<HostError>, TriedFrom<'a>), Failure> {
     let callers = subjects.iter().filter_map(|subject| subject.examined.probed.caller.clone().ok());
     let callers: Vec<String> = callers.collect();
@@ -209,7 +209,7 @@ fn host_report(node: &NodeSpec, subject: Option<&ExaminedHost<'_>>) -> HostRepor
 
 impl Cluster {
     /// Checks whether every host meets the requirements, and the hosts reach each other.
-    pub fn check(&self, say: Progress<'_>) -> Result<Report, Failure> {
+    pub(crate) fn check_hosts(&self, say: Say<'_>) -> Result<Report, Failure> {
         check(self, say)
     }
 }

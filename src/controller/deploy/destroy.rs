@@ -7,7 +7,7 @@
 use super::destroy_check::must_be_meant;
 use super::exclusive::Exclusive;
 use super::stop::halt;
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::homes::{key_names, must_be_here};
 use crate::controller::host::remove::remove_known;
 use crate::controller::host::{Halt, NodePaths};
@@ -17,7 +17,7 @@ use crate::controller::sidecars::removal;
 use crate::controller::state::STATE;
 use crate::transport::pki::identity;
 use crate::transport::pki::no_follow::Confined;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -44,11 +44,7 @@ pub(crate) struct Left {
 /// ours. Can be called again. Fails when the cluster's name was not confirmed, the keys directory
 /// is not the cluster's, the inventory does not describe the cluster of these keys, a process
 /// cannot be ended, or a file cannot be removed.
-pub fn destroy(
-    cluster: &Cluster,
-    confirm: &str,
-    say: Progress<'_>,
-) -> Result<Vec<PathBuf>, Failure> {
+pub fn destroy(cluster: &Cluster, confirm: &str, say: Say<'_>) -> Result<Vec<PathBuf>, Failure> {
     destroy_and_report(cluster, confirm, say).map(|left| left.files)
 }
 
@@ -56,7 +52,7 @@ pub fn destroy(
 pub(crate) fn destroy_and_report(
     cluster: &Cluster,
     confirm: &str,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<Left, Failure> {
     let name = &cluster.inventory.cluster;
     let (confirmed, mark) = confirm.split_once(':').unwrap_or((confirm, ""));
@@ -65,12 +61,12 @@ pub(crate) fn destroy_and_report(
         let hint = format!("to destroy it and all its data: --confirm {name}");
         return Err(Failure::usage(message, hint));
     }
-    let nodes = cluster.named(&[])?;
+    let nodes = cluster.named_nodes(&[])?;
     must_be_here(cluster, &nodes)?;
     must_own_keys(cluster)?;
     let strays = must_be_meant(cluster, mark)?;
-    let _lock = match cluster.keys() {
-        Ok(Some(_)) => Some(cluster.open_or_init_keys()?),
+    let _lock = match cluster.open_keys() {
+        Ok(Some(_)) => Some(cluster.open_or_make_keys()?),
         // Unusable keys are deleted too.
         _ => None,
     };

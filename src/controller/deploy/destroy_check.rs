@@ -15,7 +15,7 @@ use crate::controller::status::whereabouts::{
 };
 use crate::controller::wait::in_parallel;
 use crate::transport::pki::identity;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 

@@ -23,7 +23,7 @@ use crate::controller::homes::must_not_be_elsewhere;
 use crate::controller::host::lock::{Busy, Holder, RENEW_EVERY, TTL};
 use crate::controller::host::{Host, HostError, HostState, NodePaths};
 use crate::controller::wait::in_parallel;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use rand::RngExt;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
@@ -43,7 +43,7 @@ impl Exclusive {
     /// Takes every host of the inventory that can be reached, for `what`. Fails when another run
     /// has one of them, it cannot be taken, or a node is elsewhere.
     pub fn of_all(cluster: &Cluster, what: &str) -> Result<Exclusive, Failure> {
-        must_not_be_elsewhere(cluster, &cluster.named(&[])?)?;
+        must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?)?;
         let mut exclusive = Exclusive::claim(cluster, what, |_found| true);
         exclusive.extend()?;
         exclusive.keep_renewing();
@@ -61,7 +61,7 @@ impl Exclusive {
         what: &str,
         take_over: bool,
     ) -> Result<Exclusive, Failure> {
-        must_not_be_elsewhere(cluster, &cluster.named(&[])?)?;
+        must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?)?;
         Exclusive::of_those_here(cluster, what, take_over)
     }
 

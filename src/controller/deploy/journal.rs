@@ -8,7 +8,7 @@
 use crate::controller::keys::ignored;
 use crate::controller::wait::was_cut_short;
 use crate::wire::build::Build;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::redact::without_private_keys;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions};

@@ -11,7 +11,7 @@ use crate::controller::status::membership::{Membership, newest};
 use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
 use crate::controller::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::paxos::members::change::{MemberChange, RoleSet};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use crate::wire::words::line::Line;
 use crate::wire::words::request::{Format, Verb};
@@ -218,7 +218,7 @@ impl NodeManager<'_> {
             // The node itself need not answer.
             return demote().map(|_restart| ());
         }
-        self.wait_answers(&[node])?;
+        self.wait_for_answers(&[node])?;
         let mut has = self.roles_of(&node.name)?;
         if has == RoleSet::default() && wanted != has {
             self.promote(node, LEARNER)?;

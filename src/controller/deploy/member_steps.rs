@@ -7,7 +7,7 @@
 use super::member_requests::LEARNER;
 use super::stop::stop_node;
 use super::{Deployer, start};
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::host::found::FileState;
 use crate::controller::host::{NodePaths, names};
 use crate::controller::host_notes::{forget_host, left_at, noted_paths};
@@ -21,7 +21,7 @@ use crate::controller::rotation::commands::Signing;
 use crate::controller::status::membership::newest;
 use crate::paxos::ballot::VoterGeneration;
 use crate::paxos::members::change::{MemberChange, RoleSet};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::fs;
 use std::time::SystemTime;
 
@@ -48,7 +48,7 @@ impl Deployer<'_> {
             match &step.action {
                 Action::RemoveMember => self.manager()?.remove(name)?,
                 Action::Retire { purge } => self.retire(name, *purge)?,
-                action => self.change_member(action, self.cluster.known(name)?)?,
+                action => self.change_member(action, self.cluster.known_node(name)?)?,
             }
         }
         self.remember_members()
@@ -70,7 +70,7 @@ impl Deployer<'_> {
             Action::SetRoles(roles) => self.manager()?.set_roles(node, *roles)?,
             Action::Replace => {
                 let manager = self.manager()?;
-                manager.wait_answers(&[node])?;
+                manager.wait_for_answers(&[node])?;
                 manager.wait_for_log(node)?;
                 manager.change(MemberChange::Replace { name })?;
             }
@@ -85,7 +85,7 @@ impl Deployer<'_> {
     pub(super) fn revoke_lost_keys(
         &mut self,
         nodes: &[&NodeSpec],
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<(), Failure> {
         for name in nodes.iter().map(|node| &node.name) {
             let old = self.issuer.keys().node_path(name, NODE_KEY);

@@ -28,7 +28,7 @@ pub(crate) mod revisions;
 pub(crate) mod stop;
 pub(crate) mod upgrade;
 
-use super::cluster::{Cluster, Progress};
+use super::cluster::{Cluster, Say};
 use super::homes::note_directories;
 use super::host::{Layout, NodePaths, names};
 use super::host_notes::note_hosts;
@@ -44,7 +44,7 @@ use crate::controller::plan::gather::facts_for;
 use crate::controller::plan::node_settings::settings;
 use crate::controller::plan::step::SETTINGS;
 use crate::controller::rotation::commands::KeyManager;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use exclusive::Exclusive;
 use rand::RngExt;
 use restore::{can_jump, send_backup};
@@ -79,7 +79,7 @@ pub fn apply(
     what: &str,
     plan: &Plan,
     facts: &Facts,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<PathBuf, Failure> {
     apply_at(cluster, what, plan, facts, None, say)
 }
@@ -91,10 +91,10 @@ pub(crate) fn apply_at(
     plan: &Plan,
     facts: &Facts,
     revision: Option<u64>,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<PathBuf, Failure> {
     if let Some(blocker) = plan.stopper() {
-        return Err(blocker.failure());
+        return Err(blocker.to_failure());
     }
     let (first, mut steps) = (plan.steps.first(), plan.steps.as_slice());
     if let Some(step) = first.filter(|step| step.action == Action::CreateKeys) {
@@ -102,7 +102,7 @@ pub(crate) fn apply_at(
         steps = &steps[1..];
     }
     // The keys are locked until the end, and made if there are none: all other steps need them.
-    let issuer = cluster.open_or_init_keys()?;
+    let issuer = cluster.open_or_make_keys()?;
     if steps.iter().any(|step| matches!(step.action, Action::Certify | Action::IssueOperator)) {
         KeyManager::of(cluster).must_agree_on_time()?;
     }
@@ -119,7 +119,7 @@ pub(crate) fn apply_at(
     let path = deployer.carry_out(steps, exclusive.as_ref(), say);
     // Whatever ended it, nodes that were given up before are reported as well.
     let ended = path.as_ref().err().cloned();
-    let blockers = plan.blockers.iter().map(Blocker::failure);
+    let blockers = plan.blockers.iter().map(Blocker::to_failure);
     let failures = ended.into_iter().chain(blockers).chain(deployer.failed.into_values());
     together(failures.collect()).map_or(path, Err)
 }
@@ -142,7 +142,7 @@ impl<'a> Deployer<'a> {
         &mut self,
         steps: &[Step],
         mut exclusive: Option<&Exclusive>,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<PathBuf, Failure> {
         let mut unprepared = Some(steps);
         for step in steps {
@@ -190,12 +190,12 @@ impl<'a> Deployer<'a> {
 
     /// Takes a step, and gives the nodes that it failed for, where the others can go on. Any other
     /// failure ends everything: after a restart that failed, the next node must not be stopped.
-    fn take(&mut self, step: &Step, say: Progress<'_>) -> Result<Vec<(String, Failure)>, Failure> {
+    fn take(&mut self, step: &Step, say: Say<'_>) -> Result<Vec<(String, Failure)>, Failure> {
         if step.action.changes_members() {
             return self.change_members(step).map(|()| Vec::new());
         }
         let cluster = self.cluster;
-        let nodes = step.nodes.iter().map(|name| cluster.known(name));
+        let nodes = step.nodes.iter().map(|name| cluster.known_node(name));
         let nodes: Vec<&NodeSpec> = nodes.collect::<Result<_, _>>()?;
         let mut outcomes: Vec<Result<(), Failure>> = Vec::new();
         match &step.action {
@@ -243,7 +243,7 @@ impl<'a> Deployer<'a> {
             Action::Raise(version) => {
                 let manager = self.manager()?;
                 // All members are asked, also those that were started before this run.
-                manager.wait(&cluster.named(&[])?)?;
+                manager.wait(&cluster.named_nodes(&[])?)?;
                 manager.raise_up_to(*version)?;
                 self.note_version(Some(*version))?;
             }
@@ -266,7 +266,7 @@ impl<'a> Deployer<'a> {
     }
 
     pub(super) fn manager(&mut self) -> Result<&NodeManager<'a>, Failure> {
-        let manager = self.manager.take().map_or_else(|| NodeManager::new(self.cluster), Ok)?;
+        let manager = self.manager.take().map_or_else(|| NodeManager::of(self.cluster), Ok)?;
         Ok(self.manager.insert(manager))
     }
 

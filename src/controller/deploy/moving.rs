@@ -14,7 +14,7 @@ use crate::controller::plan::step::{Action, Step};
 use crate::controller::wait::{in_parallel, poll_until};
 use crate::paxos::members::change::MemberChange;
 use crate::transport::peers::routes::ADDRESSES;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ impl Deployer<'_> {
         if moving.is_empty() {
             return Ok(());
         }
-        let mut nodes = cluster.named(&[])?;
+        let mut nodes = cluster.named_nodes(&[])?;
         nodes.retain(|node| facts.nodes.get(&node.name).is_some_and(|found| found.log));
         send_addresses(cluster, &nodes);
         nodes.retain(|node| {
@@ -113,7 +113,7 @@ impl Deployer<'_> {
             self.restart_to_move(node)?;
         }
         let manager = self.manager()?;
-        manager.wait_answers(&[node])?;
+        manager.wait_for_answers(&[node])?;
         manager.change(change)?;
         manager.wait(&[node])?;
         manager.wait_caught_up(node)

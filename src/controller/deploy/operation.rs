@@ -7,7 +7,7 @@
 use super::journal::Run;
 use super::revisions::{from_words, to_word};
 use crate::controller::plan::MemberOptions;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 
 /// The hint for a run that cannot be resumed.

@@ -13,7 +13,7 @@ use crate::controller::nodes::NodeManager;
 use crate::controller::status::membership::Membership;
 use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer};
 use crate::controller::told;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub(crate) fn cluster_version(answers: &BTreeMap<String, NodeAnswer>) -> Result<
 /// The cluster version, and whether it is the newest that the nodes support: all answer, and no
 /// node's program supports a newer one.
 pub fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
-    let answers = NodeManager::new(cluster)?.ask_all();
+    let answers = NodeManager::of(cluster)?.ask_all();
     let version = cluster_version(&answers)?;
     let supports_no_newer = |status: &StatusReport| status.cluster_versions.1 <= version;
     let is_newest = answers.values().all(|answer| answer.as_ref().is_ok_and(supports_no_newer));
@@ -44,11 +44,11 @@ pub fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
 /// does not answer, its program does not know the version, or no leader takes it.
 pub fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure> {
     let _exclusive = Exclusive::of_all(cluster, "raise the cluster version")?;
-    NodeManager::new(cluster)?.raise(next)?;
+    NodeManager::of(cluster)?.raise(next)?;
     let mut state = cluster.formed()?;
     if state.is_raised_by(Some(next)) {
         // Keeps another controller from writing the state at the same time.
-        let _lock = cluster.open_or_init_keys()?;
+        let _lock = cluster.open_or_make_keys()?;
         state.save(&cluster.keys_dir)?;
     }
     Ok(())

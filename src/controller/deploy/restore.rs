@@ -17,7 +17,7 @@ use crate::controller::state::{ClusterState, Founder, Handout};
 use crate::files::bounded;
 use crate::settings::{Environment, Loaded};
 use crate::wire::build::{Build, COORDINATION_VERSION};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
@@ -74,7 +74,7 @@ pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
 
 /// The same as the running nodes report it.
 pub(crate) fn reported_limit(cluster: &Cluster) -> Option<u64> {
-    let answers = NodeManager::new(cluster).ok()?.ask_all();
+    let answers = NodeManager::of(cluster).ok()?.ask_all();
     answers.values().flatten().filter_map(|status| Some(status.store.as_ref()?.bytes_max)).min()
 }
 

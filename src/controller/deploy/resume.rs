@@ -11,7 +11,7 @@ use super::upgrade::previous;
 use crate::controller::cluster::Cluster;
 use crate::controller::nodes::restart_step;
 use crate::controller::rotation::operation::{KeyOperation, PREFIX, RENEW, epoch};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 
 /// What is left of an unfinished run.

@@ -5,7 +5,7 @@
 //! microseconds since 2026, which no cluster catches up with. A fixed jump would repeat when one
 //! backup is restored twice.
 
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The beginning of 2026, since 1970.

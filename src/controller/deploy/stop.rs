@@ -6,7 +6,7 @@ use crate::controller::homes::must_not_be_elsewhere;
 use crate::controller::host::{Halt, Halted, NodePaths};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::wait::in_parallel;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 
 /// The result of halting one node.
 #[derive(Debug, Clone, PartialEq, Eq)]

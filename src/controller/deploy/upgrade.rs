@@ -26,7 +26,7 @@ use crate::controller::plan::{Plan, plan};
 use crate::controller::program::Program;
 use crate::controller::release;
 use crate::controller::sidecars::plan::SidecarPlan;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,7 +121,7 @@ pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
         let hint = "name the program instead: paxos-ctl upgrade --binary FILE";
         Failure::new(Code::NotFound, message, hint)
     })?;
-    previous.check(&cluster.keys_dir)?;
+    previous.check_in(&cluster.keys_dir)?;
     must_run(cluster, &previous)?;
     Ok(previous)
 }
@@ -158,7 +158,7 @@ fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
         return Err(Failure::new(Code::BadSettings, message, hint));
     }
     cluster.formed()?;
-    let version = cluster_version(&NodeManager::new(cluster)?.ask_all())?;
+    let version = cluster_version(&NodeManager::of(cluster)?.ask_all())?;
     let (oldest, newest) = program.cluster_versions;
     if (oldest..=newest).contains(&version) {
         return Ok(());
@@ -190,19 +190,19 @@ fn choose(
 ) -> Result<(), Failure> {
     let keys_dir = &cluster.keys_dir;
     // Keeps another controller from doing the same.
-    let _lock = cluster.open_or_init_keys()?;
+    let _lock = cluster.open_or_make_keys()?;
     let mut state = cluster.formed()?;
     if state.program.as_ref() == Some(program) {
-        return program.keep(file, keys_dir);
+        return program.keep_in(file, keys_dir);
     }
-    program.keep(file, keys_dir)?;
+    program.keep_in(file, keys_dir)?;
     state.previous = match state.program.take() {
         Some(program) => Some(program),
         // A cluster that was never upgraded runs the program that deployed it: this one, if all
         // nodes have it.
         None if runs_this_program(facts) => {
             let program = Program::of(&cluster.tool)?;
-            program.keep(&cluster.tool, keys_dir)?;
+            program.keep_in(&cluster.tool, keys_dir)?;
             Some(program)
         }
         None => None,

@@ -24,7 +24,7 @@
 //! [`become_service`]: crate::controller::agent::background::become_service
 
 use super::system::{ACCOUNT, SETTINGS, STATE};
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -6,10 +6,13 @@
 use super::groups::Sources;
 use super::yaml::{Form, Scalar};
 use super::{Inventory, PORT_DEFAULT};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 use std::path::Path;
+
+#[doc(hidden)]
+pub use crate::released::controller_calls::init::*;
 
 /// The cluster's name where none is given.
 pub const CLUSTER_DEFAULT: &str = "main";
@@ -29,7 +32,7 @@ struct TypedHost {
 ///
 /// # Errors
 /// When a word is no host, one is named twice, or the names make no inventory.
-pub fn inventory_text(cluster: &str, words: &[String]) -> Result<String, Failure> {
+pub(crate) fn new_inventory(cluster: &str, words: &[String]) -> Result<String, Failure> {
     let mut targets = Vec::new();
     let mut seen = BTreeSet::new();
     for word in words {
@@ -169,7 +172,7 @@ mod tests {
 
     fn made(words: &[&str]) -> Result<Inventory, String> {
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-        let text = inventory_text("main", &words).map_err(|failure| failure.message)?;
+        let text = new_inventory("main", &words).map_err(|failure| failure.message)?;
         let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
         Inventory::from_sources(&sources, Path::new("/state")).map_err(|error| error.to_string())
     }
@@ -231,6 +234,6 @@ mod tests {
         let error = made(&["db1", "ops@DB1"]).unwrap_err();
         assert_eq!(error, "\"ops@DB1\" is there twice");
         let words = ["db1".to_owned()];
-        assert!(inventory_text("No Name", &words).is_err());
+        assert!(new_inventory("No Name", &words).is_err());
     }
 }

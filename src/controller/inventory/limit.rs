@@ -7,7 +7,7 @@
 
 use super::sidecars::SidecarSpec;
 use super::{Inventory, load_sidecars};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 /// The group that every node is in.
@@ -17,7 +17,7 @@ impl Inventory {
     /// The names of the nodes that a pattern fits.
     ///
     /// When a part fits no node, or no node is left.
-    pub fn matching(&self, pattern: &str) -> Result<BTreeSet<String>, Failure> {
+    pub(crate) fn hosts_matching(&self, pattern: &str) -> Result<BTreeSet<String>, Failure> {
         self.matching_with(&[], pattern)
     }
 
@@ -115,11 +115,11 @@ mod tests {
             ("all", &["db1", "db2", "db3", "web1"]),
         ];
         for (pattern, expected) in table {
-            let found = inventory.matching(pattern).unwrap();
+            let found = inventory.hosts_matching(pattern).unwrap();
             assert_eq!(found.iter().map(String::as_str).collect::<Vec<_>>(), expected, "{pattern}");
         }
         for slip in ["db9", "db1,eats", "east,&west", "!db9", "db1*1"] {
-            assert_eq!(inventory.matching(slip).unwrap_err().code, Code::NotFound, "{slip}");
+            assert_eq!(inventory.hosts_matching(slip).unwrap_err().code, Code::NotFound, "{slip}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::files::yaml::YamlFault;
 use crate::paxos::quorum::QuorumError;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::fmt;
 use std::path::PathBuf;
 use thiserror::Error;

@@ -4,7 +4,7 @@
 use super::KeysError;
 use super::ca_stages::Phase;
 use super::issuer::Issuer;
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::host::HostError;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::plan::step::{Action, Step};
@@ -12,7 +12,7 @@ use crate::controller::rotation::commands::KeyManager;
 use crate::controller::rotation::delivery::{Missed, RESUME, unfinished};
 use crate::controller::wait::in_parallel;
 use crate::transport::pki::bundle::CaRole;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::time::SystemTime;
 
 /// What the current CAs signed, and the reasons for what is missing.
@@ -64,7 +64,7 @@ impl KeyManager<'_> {
         let now = SystemTime::now();
         let key_of = |node: &NodeSpec| self.key_of(node);
         let sign = |node: &NodeSpec, line: &str| issuer.renew_if_due(node, line, now);
-        let mut certified = self.certify_nodes(&self.cluster.named(&[])?, key_of, sign)?;
+        let mut certified = self.certify_nodes(&self.cluster.named_nodes(&[])?, key_of, sign)?;
         certified.people = certified.signed(issuer.recertify_people(now))?.unwrap_or_default();
         certified.signed(issuer.ensure_operator(now))?;
         Ok(certified)
@@ -119,7 +119,7 @@ impl Certified {
     pub(crate) fn end_with_operator(
         &mut self,
         issuer: &Issuer,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<(), Failure> {
         for name in self.nodes.iter().chain(&self.people) {
             say(&format!("{name}: certified anew"))?;

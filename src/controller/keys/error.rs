@@ -6,7 +6,7 @@ use crate::transport::client::config_text::Unwritable;
 use crate::transport::pki::bundle::{BundleError, CaRole};
 use crate::transport::pki::certify::IssueError;
 use crate::transport::pki::identity::TrustError;
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl KeysError {
     }
 
     /// The kind of failure, for the exit status.
-    pub fn code(&self) -> Code {
+    pub(crate) fn failure_code(&self) -> Code {
         match self {
             KeysError::Busy { .. } => Code::Busy,
             KeysError::Lifetime(_)

@@ -18,7 +18,7 @@ use crate::controller::host::{Host, HostError, NodePaths};
 use crate::controller::keys::KeysError;
 use crate::controller::keys::files::{list, make_directory, write_text};
 use crate::transport::pki::certify::write_file;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -14,10 +14,14 @@ mod workload;
 
 use super::inventory::tuning::put;
 use super::inventory::{Inventory, NodeSpec};
-pub use secret::{ApplicationSecret, secret};
+pub use secret::ApplicationSecret;
+pub(crate) use secret::secret_for;
 use serde_json::{Map, Value, json};
 pub use workload::Misfit;
 use workload::Workload;
+
+#[doc(hidden)]
+pub use crate::released::controller_calls::kubernetes::*;
 
 /// Each holds one object.
 const BASE: [&str; 6] = [

@@ -12,7 +12,7 @@ use crate::controller::rotation::commands::KeyManager;
 use crate::controller::wait::poll_until;
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::fs;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};

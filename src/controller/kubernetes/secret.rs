@@ -7,7 +7,7 @@ use crate::controller::host::pod::{is_label, is_pod_name};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::{ClusterKeys, ConfigFiles, SshTarget};
 use crate::files::encoding;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::fmt;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub const FOLDER: &str = "/etc/paxos-client";
 /// # Errors
 /// When the application has no certificate, or a name that no file of a Secret can have, or its
 /// private key is not in the keys directory.
-pub fn secret(
+pub(crate) fn secret_for(
     keys: &ClusterKeys,
     nodes: &[NodeSpec],
     application: &str,
@@ -80,7 +80,7 @@ impl ApplicationSecret {
     /// Writes the newest key and certificate to this Secret. Sidecars load them as soon as the
     /// kubelet has replaced the files.
     pub(crate) fn put(&self, keys: &ClusterKeys, nodes: &[NodeSpec]) -> Result<(), Failure> {
-        let object = secret(keys, nodes, &self.application, &self.name)?;
+        let object = secret_for(keys, nodes, &self.application, &self.name)?;
         let pod = nodes.first().and_then(|node| node.connection.pod());
         let holds_cas = |(namespace, name): (Option<String>, String)| {
             name == self.name && (self.namespace.is_none() || self.namespace == namespace)

@@ -3,7 +3,7 @@
 use crate::controller::host::pod::{CONTAINER, VOLUME};
 use crate::controller::inventory::tuning::Tuning;
 use crate::controller::inventory::{Inventory, NodeSpec};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::net::SocketAddr;
 use thiserror::Error;
 

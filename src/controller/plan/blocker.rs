@@ -8,7 +8,7 @@ use crate::controller::homes::Elsewhere;
 use crate::controller::host::found::PortHolder;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::newer::Newer;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::fmt;
 
 /// The hint for a formed cluster whose files are lost.
@@ -97,7 +97,7 @@ impl Blocker {
     }
 
     /// What kind of failure it is. That a host cannot be reached does not make the inventory wrong.
-    pub fn code(&self) -> Code {
+    pub(crate) fn failure_code(&self) -> Code {
         match self {
             Blocker::OutOfReach { .. } => Code::Internal,
             Blocker::Refused(failure) => failure.code,
@@ -106,8 +106,8 @@ impl Blocker {
     }
 
     /// The same as a failure.
-    pub fn failure(&self) -> Failure {
-        Failure::new(self.code(), self.to_string(), self.hint())
+    pub(crate) fn to_failure(&self) -> Failure {
+        Failure::new(self.failure_code(), self.to_string(), self.hint())
     }
 
     /// The node that it is about, if it is about one.

@@ -20,7 +20,7 @@ use crate::controller::status::whereabouts::{Evidence, Owner, found_elsewhere, l
 use crate::controller::wait::in_parallel;
 use crate::settings::{Environment, Loaded, overlaps};
 use crate::wire::build::Build;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -32,9 +32,9 @@ pub fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
 
 /// Like [`facts`], for a deployment that does more than the inventory says.
 pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
-    let keys = cluster.keys().or_else(|failure| {
+    let keys = cluster.open_keys().or_else(|failure| {
         // A user who may not read them may be the wrong one, and then looks in another home.
-        must_not_be_elsewhere(cluster, &cluster.named(&[])?).and(Err(failure))
+        must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?).and(Err(failure))
     })?;
     let state = cluster.state()?;
     must_not_run_elsewhere(cluster, &options.replace)?;

@@ -12,7 +12,7 @@ use crate::controller::inventory::{Inventory, NodeSpec};
 use crate::controller::status::membership::{MemberRoles, Membership};
 use crate::paxos::members::change::RoleSet;
 use crate::paxos::quorum::QuorumSystem;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 impl NodeSpec {

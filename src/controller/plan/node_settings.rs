@@ -9,7 +9,7 @@ use crate::controller::inventory::settings::settings_text;
 use crate::controller::state::ClusterState;
 use crate::settings::{Environment, Loaded};
 use crate::wire::build::{Capabilities, Capability};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::path::Path;
 
 /// The top-level keys that programs of the first release know. They refuse a file with any other.

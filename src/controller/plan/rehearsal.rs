@@ -14,7 +14,7 @@ use crate::controller::status::membership::{MemberRoles, Membership};
 use crate::controller::status::observe::ASK_LIMIT;
 use crate::controller::wait::in_parallel;
 use crate::paxos::members::change::{MemberChange, RoleSet};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
 use std::time::Duration;
@@ -67,7 +67,7 @@ fn down(cluster: &Cluster, facts: &Facts, plan: &Plan) -> BTreeSet<String> {
     }
     // Nodes that could not reach each other say nothing about the others.
     if let Some(leader) = facts.leader.as_ref().filter(|_| !unknown.is_empty())
-        && let (Ok(client), Ok(node)) = (cluster.node_client(), cluster.known(leader))
+        && let (Ok(client), Ok(node)) = (cluster.node_client(), cluster.known_node(leader))
     {
         let seen = client.ask(&[node], ASK_LIMIT).into_values().flatten();
         let dead = seen.flat_map(|status| status.members).filter(|it| it.state == "down");

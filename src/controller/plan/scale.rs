@@ -12,7 +12,7 @@ use crate::controller::state::ClusterState;
 use crate::controller::status::membership::Membership;
 use crate::controller::status::observe::{ASK_LIMIT, NodeClient};
 use crate::paxos::quorum::QuorumSystem;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::borrow::Cow;
 
 /// Refuses a number of voters that cannot be.
@@ -49,7 +49,7 @@ pub fn set_voters(state: &mut ClusterState, inventory: &Inventory, voters: usize
 /// Writes down how many nodes vote.
 pub fn save_voters(cluster: &Cluster, voters: usize) -> Result<(), Failure> {
     // Keeps another controller from writing the state at the same time.
-    let _lock = cluster.open_or_init_keys()?;
+    let _lock = cluster.open_or_make_keys()?;
     let mut state = cluster.formed()?;
     set_voters(&mut state, &cluster.inventory, voters);
     Ok(state.save(&cluster.keys_dir)?)

@@ -6,7 +6,7 @@ use super::look::{Survivors, decide};
 use super::roles::{Extent, Grants, with_store};
 use super::survivors::{Decision, as_logged, by_progress, newest_logged};
 use super::{Begun, Recovery};
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::deploy::restore::is_current;
 use crate::controller::deploy::revisions::next_revision;
 use crate::controller::deploy::stop::halt;
@@ -23,7 +23,7 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::members::unsafe_recovery::known_chosen;
 use crate::paxos::message::{Entry, Payload};
 use crate::wire::build::{COORDINATION_VERSION, SNAPSHOTS_VERSION};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::log::marks::revision_jump;
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
@@ -54,7 +54,7 @@ impl<'a> Recovery<'a> {
         begun: Option<&Begun>,
         seen: &Survivors<'a>,
         mut from: &'a NodeSpec,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Option<Decided<'a>>, Failure> {
         let open = begun.filter(|begun| begun.goes_on).map(|begun| &begun.recovery);
         let waits = self.waiting_recovery(from)?;
@@ -83,7 +83,7 @@ impl<'a> Recovery<'a> {
         if decided.is_err() && is_checked && begun.is_none() {
             // The operator chose by what was known before; the survivors went on until they
             // stopped.
-            from = self.cluster.known(&by_progress(&state, &held)[0])?;
+            from = self.cluster.known_node(&by_progress(&state, &held)[0])?;
             decided = decide(&state, &held, &extents, &from.name, self.lost);
         }
         let (mut decision, grants) = decided?;
@@ -105,7 +105,7 @@ impl<'a> Recovery<'a> {
     fn stop_and_read(
         &self,
         nodes: &[&NodeSpec],
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<BTreeMap<String, Remains>, Failure> {
         let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
         say(&format!("stop the survivors: {}", names.join(", ")))?;
@@ -117,21 +117,21 @@ impl<'a> Recovery<'a> {
 
     /// Asks the most advanced store, if a survivor has one. Only a running node knows its store, so
     /// a stopped one is started for that, unless it would apply a recovery file.
-    fn stored(&self, seen: &Survivors<'a>, say: Progress<'_>) -> Result<Option<Stored>, Failure> {
+    fn stored(&self, seen: &Survivors<'a>, say: Say<'_>) -> Result<Option<Stored>, Failure> {
         let of = |status: &StatusReport| {
             Some(Stored { version: status.cluster_version?, revision: status.revision? })
         };
         let stores = with_store(&seen.state, &seen.extents);
         let best = stores.max_by_key(|(name, store)| (store.chosen, seen.running.contains(name)));
         let Some((name, _)) = best else { return Ok(None) };
-        let node = self.cluster.known(name)?;
+        let node = self.cluster.known_node(name)?;
         if seen.running.contains(name) || self.waiting_recovery(node)?.is_some() {
             return Ok(seen.answers.get(name).and_then(|answer| of(answer.as_ref().ok()?)));
         }
         say(&format!("{name}: start, to read the revision of its store"))?;
         self.start(node)?;
-        let manager = NodeManager::new(self.cluster)?;
-        manager.wait_answers(&[node])?;
+        let manager = NodeManager::of(self.cluster)?;
+        manager.wait_for_answers(&[node])?;
         Ok(manager.client.ask(&[node], ASK_LIMIT).values().flatten().find_map(of))
     }
 
@@ -164,7 +164,7 @@ impl<'a> Recovery<'a> {
         node: &NodeSpec,
         stored: Option<Stored>,
         seen: &Survivors<'_>,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
         let program = cluster.executable(Some(&self.state), node);

@@ -20,7 +20,7 @@ use crate::controller::status::whereabouts::{found_elsewhere, listed};
 use crate::controller::wait::in_parallel;
 use crate::paxos::ballot::VoterGeneration;
 use crate::wire::build::COORDINATION_VERSION;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 
 /// The survivors, and what is known of them before anything is touched.
@@ -184,7 +184,7 @@ impl<'a> Recovery<'a> {
                            needed once they all run";
             return refuse(message, format!("start them: paxos-ctl start {}", stopped.join(" ")));
         }
-        if !NodeManager::new(self.cluster)?.comes_to_serve() {
+        if !NodeManager::of(self.cluster)?.comes_to_serve() {
             let message = "the remaining nodes are a quorum and have the data, but they do not \
                            serve; a recovery would not help them reach each other";
             return refuse(message, "see why: paxos-ctl status".to_owned());
@@ -205,7 +205,7 @@ impl<'a> Recovery<'a> {
             let hint = format!("its nodes are {}", members.join(", "));
             return Err(Failure::new(Code::NotFound, message, hint));
         }
-        must_be_here(cluster, &cluster.named(&[])?)?;
+        must_be_here(cluster, &cluster.named_nodes(&[])?)?;
         self.must_be_gone()?;
         let (nodes, found) = self.survivors()?;
         let running = nodes.iter().zip(&found).filter(|(_, found)| found.running.is_some());

@@ -29,7 +29,7 @@ pub mod survivors;
 #[doc(hidden)]
 pub use crate::released::controller_recover::*;
 
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::deploy::install_settings;
 use crate::controller::deploy::moving::send_addresses;
@@ -45,7 +45,7 @@ use crate::controller::status::membership::Membership;
 use crate::controller::status::observe::ASK_LIMIT;
 use crate::controller::wait::STOP_GRACE;
 use crate::wire::build::COORDINATION_VERSION;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
 use decision::Decided;
 pub(crate) use look::look_at_survivors;
@@ -131,9 +131,9 @@ pub(crate) fn recover(
     from: &str,
     lost: &[String],
     revision: Option<u64>,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<Recovered, Failure> {
-    let from = cluster.known(from)?;
+    let from = cluster.known_node(from)?;
     if lost.contains(&from.name) {
         let message = format!("{} is in --lost, so the cluster cannot continue from it", from.name);
         return Err(Failure::usage(message, "name a survivor: --from NODE"));
@@ -163,7 +163,7 @@ impl<'a> Recovery<'a> {
         &mut self,
         from: &'a NodeSpec,
         issuer: &mut Issuer,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Recovered, Failure> {
         let (cluster, lost) = (self.cluster, self.lost);
         let begun = begun(&mut self.state, &from.name, lost)?;
@@ -225,7 +225,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// No survivor lets the lost in any more. Gives those of which no key is here.
-    fn revoke_lost(&self, issuer: &mut Issuer, say: Progress<'_>) -> Result<Vec<String>, Failure> {
+    fn revoke_lost(&self, issuer: &mut Issuer, say: Say<'_>) -> Result<Vec<String>, Failure> {
         let mut unrevoked = Vec::new();
         for name in self.state.recoveries.iter().flat_map(|recovery| &recovery.lost) {
             let key = issuer.keys().node_path(name, "node_key.pub");
@@ -273,17 +273,17 @@ impl<'a> Recovery<'a> {
         &self,
         from: &NodeSpec,
         survivors: &[&NodeSpec],
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Option<u64>, Failure> {
         let mut order = survivors.to_vec();
         order.sort_by_key(|node| node.name != from.name);
-        let manager = NodeManager::new(self.cluster)?;
+        let manager = NodeManager::of(self.cluster)?;
         for node in &order {
             if !self.cluster.runs(node)? {
                 say(&format!("{}: start", node.name))?;
                 self.start(node)?;
             }
-            manager.wait_answers(&[node])?;
+            manager.wait_for_answers(&[node])?;
         }
         say("wait until they serve")?;
         manager.wait_leader(&order, STOP_GRACE)?;

@@ -16,7 +16,7 @@ use crate::controller::keys::ClusterKeys;
 use crate::controller::wait::in_parallel;
 use crate::transport::pki::certify::Certificate;
 use crate::transport::pki::identity::HOST_CERTIFICATE;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The clocks of most nodes differ from that of this machine.
@@ -51,7 +51,7 @@ impl KeyManager<'_> {
     }
 
     fn disagreement(&self) -> Option<Disagreement> {
-        let (keys, nodes) = (self.cluster.keys().ok()??, &self.cluster.inventory.nodes);
+        let (keys, nodes) = (self.cluster.open_keys().ok()??, &self.cluster.inventory.nodes);
         let offsets =
             in_parallel(nodes, |node| Some((self.offset(&keys, node)?, node.name.clone())));
         let mut offsets: Vec<(i64, String)> = offsets.into_iter().flatten().collect();

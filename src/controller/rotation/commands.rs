@@ -11,7 +11,7 @@ use crate::controller::keys::KeysError;
 use crate::controller::keys::issuer::Issuer;
 use crate::controller::plan::{Action, Plan};
 use crate::transport::pki::bundle::CaRole::{self, Host, Operator, Peer, Root};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::time::SystemTime;
 
 /// Signs with the keys of a cluster, and brings its nodes what was signed.
@@ -30,7 +30,7 @@ impl<'a> KeyManager<'a> {
 
     /// Does not wait for these nodes. An error if one is not in the inventory.
     pub(crate) fn leaving_out(self, left_out: &'a [String]) -> Result<KeyManager<'a>, Failure> {
-        self.cluster.named(left_out)?;
+        self.cluster.named_nodes(left_out)?;
         Ok(KeyManager { left_out, ..self })
     }
 
@@ -46,7 +46,7 @@ impl<'a> KeyManager<'a> {
     pub(in crate::controller) fn bundle_issuer(&self) -> Result<Issuer, Failure> {
         // Missing keys are an error here, and are not made.
         self.cluster.existing_keys()?;
-        self.cluster.open_or_init_keys()
+        self.cluster.open_or_make_keys()
     }
 
     pub(super) fn nodes_not_left_out(&self) -> Vec<&'a NodeSpec> {

@@ -10,13 +10,13 @@
 //! What must never happen: a node that did not get the keys counts as updated.
 
 use super::commands::KeyManager;
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::plan::step::{CaAction, Step};
 use crate::controller::status::whereabouts::found_elsewhere;
 use crate::controller::wait::in_parallel;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 
 /// The last hint of a command that [`KeyManager::resume`] continues.
 pub(crate) const RESUME: &str = "then continue: paxos-ctl keys resume";
@@ -67,7 +67,7 @@ impl<'a> KeyManager<'a> {
     pub(in crate::controller) fn deliver(
         &self,
         keys: &ClusterKeys,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
         say(&Step::from(CaAction::Deliver(keys.bundle().epoch)).to_string())?;
         self.bring(keys, say)
@@ -77,7 +77,7 @@ impl<'a> KeyManager<'a> {
     pub(super) fn bring(
         &self,
         keys: &ClusterKeys,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
         let (delivered, missed) = self.bring_where_possible(keys, say)?;
         if missed.is_empty() {
@@ -92,7 +92,7 @@ impl<'a> KeyManager<'a> {
     pub(super) fn bring_where_possible(
         &self,
         keys: &ClusterKeys,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<(Vec<Delivered>, Vec<Missed>), Failure> {
         let inventory = &self.cluster.inventory;
         let outcomes =

@@ -12,7 +12,7 @@ use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::newer::Newer;
 use crate::controller::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::controller::wait::poll_until;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::report::StatusReport;
 use std::time::{Duration, SystemTime};
 

@@ -16,7 +16,7 @@ use crate::controller::wait::in_parallel;
 use crate::transport::pki::bundle::Bundle;
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 
 pub use crate::controller::keys::newer::Newer;
 

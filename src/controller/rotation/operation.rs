@@ -7,7 +7,7 @@ use super::rotate::Goal;
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::journal::Run;
 use crate::transport::pki::bundle::CaRole;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 
 /// How the verbs of these operations begin.
 pub(in crate::controller) const PREFIX: &str = "keys ";

@@ -15,7 +15,7 @@ use crate::controller::wait::{STOP_GRACE, in_parallel, poll_unless_stopped};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify;
 use crate::transport::pki::identity::host_principal;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

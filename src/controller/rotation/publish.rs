@@ -12,11 +12,11 @@
 
 use super::commands::KeyManager;
 use super::delivery::Delivered;
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::status::observe::{ASK_LIMIT, NodeClient, leader};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 
 impl KeyManager<'_> {
     /// Makes a node put its active bundle into the log, if it is not there.
@@ -24,7 +24,7 @@ impl KeyManager<'_> {
         &self,
         keys: &ClusterKeys,
         delivered: &[Delivered],
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<(), Failure> {
         let nodes = self.active(delivered);
         if nodes.is_empty() {

@@ -10,7 +10,7 @@
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::certified::Certified;
@@ -19,7 +19,7 @@ use crate::controller::kubernetes::ApplicationSecret;
 use crate::controller::plan::step::{CaAction, Step};
 use crate::controller::sidecars;
 use crate::transport::pki::bundle::CaRole;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
@@ -95,12 +95,8 @@ impl ClusterKeys {
 impl KeyManager<'_> {
     /// Renews certificates, and the operator's if it is due. Works with everything expired. Fails
     /// only if it cannot begin or is interrupted; [`Renewal::missed`] has the rest.
-    pub(crate) fn renew(
-        &self,
-        wanted: &RenewalRequest,
-        say: Progress<'_>,
-    ) -> Result<Renewal, Failure> {
-        let nodes = self.cluster.named(&wanted.nodes)?;
+    pub(crate) fn renew(&self, wanted: &RenewalRequest, say: Say<'_>) -> Result<Renewal, Failure> {
+        let nodes = self.cluster.named_nodes(&wanted.nodes)?;
         let is_scheduled = wanted.nodes.is_empty();
         let issuer = self.issuer()?;
         issuer.prepare(if is_scheduled { Signing::Operator } else { Signing::Nodes })?;
@@ -148,7 +144,7 @@ impl KeyManager<'_> {
     }
 
     /// Delivers to the sidecars what a command has changed for them, once the nodes have it.
-    pub(crate) fn deliver_to_sidecars(&self, say: Progress<'_>) -> Result<(), Failure> {
+    pub(crate) fn deliver_to_sidecars(&self, say: Say<'_>) -> Result<(), Failure> {
         if !sidecars::renewal::are_deployed(self.cluster) {
             return Ok(());
         }
@@ -168,7 +164,7 @@ impl KeyManager<'_> {
         &self,
         keys: &ClusterKeys,
         secrets: &[ApplicationSecret],
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Vec<Missed>, Failure> {
         let mut missed = Vec::new();
         for secret in secrets {
@@ -182,7 +178,7 @@ impl KeyManager<'_> {
 
     /// Renews every certificate of a kind: the host or peer certificates of all nodes, or the valid
     /// certificates of people in the keys directory. Revoked ones stay revoked.
-    pub(crate) fn renew_all(&self, role: CaRole, say: Progress<'_>) -> Result<Renewed, Failure> {
+    pub(crate) fn renew_all(&self, role: CaRole, say: Say<'_>) -> Result<Renewed, Failure> {
         let issuer = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
         let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
@@ -201,7 +197,7 @@ impl KeyManager<'_> {
                 }
                 issuer.certify_node(Some(role), &node.name, node.id, line, now).map(|()| true)
             };
-            let nodes = self.cluster.named(&[])?;
+            let nodes = self.cluster.named_nodes(&[])?;
             let certified = self.certify_nodes(&nodes, |node| self.key_of(node), sign)?;
             for node in revoked {
                 say(&format!("{node}: its key is revoked, and stays so"))?;
@@ -220,7 +216,7 @@ mod tests {
     use super::super::test_cluster::{TestCluster, file, silent};
     use super::*;
     use crate::transport::pki::identity;
-    use crate::wire::failure::Code;
+    use crate::wire::error::Code;
 
     #[test]
     fn a_revoked_key_does_not_block_other_renewals() {

@@ -3,9 +3,9 @@
 use super::commands::KeyManager;
 use super::delivery::Delivered;
 use super::rotate::{Goal, Rotated};
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::plan::step::{CaAction, Step};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 
 impl KeyManager<'_> {
     /// Delivers the newest bundle and certificates to every node, which completes an interrupted
@@ -14,7 +14,7 @@ impl KeyManager<'_> {
         &self,
         goal: Goal,
         take_over: bool,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<(Option<Rotated>, Vec<Delivered>), Failure> {
         let mut issuer = self.issuer()?;
         issuer.prepare_to_resume()?;

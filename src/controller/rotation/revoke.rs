@@ -2,10 +2,10 @@
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::Delivered;
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::keys::certified::Certified;
 use crate::controller::keys::issued::{Revoked, Target};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::time::SystemTime;
 
 impl KeyManager<'_> {
@@ -18,7 +18,7 @@ impl KeyManager<'_> {
         target: &Target,
         reason: &str,
         take_over: bool,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
         let mut issuer = self.bundle_issuer()?;
         let now = self.time_of_nodes();

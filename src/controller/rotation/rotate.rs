@@ -23,7 +23,7 @@
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Reached, not_all};
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::ca_stages::Phase;
@@ -33,7 +33,7 @@ use crate::controller::plan::step::{CaAction, Step};
 use crate::controller::sidecars;
 use crate::controller::status::observe::{ASK_LIMIT, leader};
 use crate::transport::pki::bundle::CaRole;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
 
 /// The limit for the read that proves a quorum before a CA is dropped: a few elections, on an
@@ -170,7 +170,7 @@ impl KeyManager<'_> {
         &self,
         role: CaRole,
         goal: Goal,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Rotated, Failure> {
         let mut issuer = self.issuer()?;
         let under_way = issuer.keys().rotating()?;
@@ -192,7 +192,7 @@ impl KeyManager<'_> {
     }
 
     /// Returns to the old CA, unless a node may have dropped it already.
-    pub(crate) fn roll_back(&self, say: Progress<'_>) -> Result<Rotated, Failure> {
+    pub(crate) fn roll_back(&self, say: Say<'_>) -> Result<Rotated, Failure> {
         let mut issuer = self.issuer()?;
         let under_way = issuer.keys().rotating()?;
         if under_way.is_some() {
@@ -219,7 +219,7 @@ impl KeyManager<'_> {
         issuer: &mut Issuer,
         role: CaRole,
         goal: Goal,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Rotated, Failure> {
         let (mut people, mut delivered) = (Vec::new(), Vec::new());
         let mut certified = Certified::default();
@@ -319,7 +319,7 @@ impl KeyManager<'_> {
     /// Makes a node drop the CA that the bundle no longer names, and waits until it has
     /// reconnected.
     fn drop_at(&self, keys: &ClusterKeys, names: &[String]) -> Result<(), Failure> {
-        for node in self.cluster.named(names)? {
+        for node in self.cluster.named_nodes(names)? {
             // A node that got the bundle but does not report it may be cut off now. Stop here, so
             // that it is the only one.
             let reached = self.deliver_to(keys, node, None, false).map_err(|error| {

@@ -22,7 +22,7 @@
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Reached};
-use crate::controller::cluster::Progress;
+use crate::controller::cluster::Say;
 use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::host::NodePaths;
 use crate::controller::inventory::NodeSpec;
@@ -32,7 +32,7 @@ use crate::controller::keys::issued::{Revoked, Target};
 use crate::controller::keys::issuer::Issuer;
 use crate::controller::keys::{ClusterKeys, KeysError};
 use crate::transport::pki::certify::{self, PublicKey};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Instant, SystemTime};
@@ -67,8 +67,8 @@ impl KeyManager<'_> {
     /// Replaces the key of the named node: makes a new one on its host, where it stays, and then
     /// revokes the old one. Continues a replacement that was begun. If a step fails,
     /// [`KeyManager::resume`] continues from there.
-    pub(crate) fn rotate_node(&self, name: &str, say: Progress<'_>) -> Result<Replaced, Failure> {
-        let node = self.cluster.known(name)?;
+    pub(crate) fn rotate_node(&self, name: &str, say: Say<'_>) -> Result<Replaced, Failure> {
+        let node = self.cluster.known_node(name)?;
         let mut issuer = self.issuer()?;
         let under_way = issuer.keys().rotating()?;
         if let Some((role, _)) = under_way.filter(|(_, phase)| *phase != Phase::DroppingNew) {
@@ -92,7 +92,7 @@ impl KeyManager<'_> {
     pub(super) fn go_on_replacing(
         &self,
         issuer: &mut Issuer,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Vec<Replaced>, Failure> {
         let mut replaced = Vec::new();
         for node in self.nodes_not_left_out() {
@@ -116,7 +116,7 @@ impl KeyManager<'_> {
         &self,
         issuer: &mut Issuer,
         node: &NodeSpec,
-        say: Progress<'_>,
+        say: Say<'_>,
     ) -> Result<Replaced, Failure> {
         let (name, paths, host) = (&node.name, NodePaths::of(node), &self.cluster.host);
         let record = issuer.keys().replaced_path(name);
@@ -139,7 +139,8 @@ impl KeyManager<'_> {
         let is_running = reached == Reached::Active;
         if is_running {
             say(&format!("{name}: make new logins with it"))?;
-            let (client, others) = (self.strict_client(issuer.keys())?, self.cluster.named(&[])?);
+            let (client, others) =
+                (self.strict_client(issuer.keys())?, self.cluster.named_nodes(&[])?);
             let proven = self.prove_logins(&client, issuer.keys(), &[node], &others);
             proven.map_err(|why| {
                 let message = format!("{why}; its key before is not revoked");
@@ -168,7 +169,7 @@ mod tests {
 
     /// Runs a controller that is killed at the step of this number. Returns whether it got that
     /// far.
-    fn killed_at(step: usize, work: impl FnOnce(Progress<'_>)) -> bool {
+    fn killed_at(step: usize, work: impl FnOnce(Say<'_>)) -> bool {
         let mut steps = 0;
         let mut say = |_: &str| {
             steps += 1;

@@ -15,7 +15,7 @@ use crate::controller::keys::signers::nobody;
 use crate::controller::keys::tests::{issuer, key_line};
 use crate::controller::plan::tests::three_nodes;
 use crate::transport::pki::{certify, identity};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::report::tests::sample;
 use crate::wire::show::report::{
     BundleReport, CertificateReport, CertificatesReport, JsonId, StatusReport,

@@ -19,7 +19,7 @@ use crate::transport::pki::certify;
 use crate::transport::pki::no_follow::Confined;
 use crate::wire::agent_frame::{read_frame, write_frame};
 use crate::wire::build::Build;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use rustix::fs::Mode;
 use std::fs;
 use std::io::{self, Read, Write};

@@ -9,7 +9,7 @@ use super::link::Link;
 use super::plan::{SidecarPlan, Step, Work};
 use super::record::Sidecar;
 use super::removal::remove_from_host;
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::deploy::together;
 use crate::controller::inventory::sidecars::SidecarSpec;
@@ -17,17 +17,12 @@ use crate::controller::keys::Issuer;
 use crate::controller::keys::issued::Target;
 use crate::controller::rotation::commands::{KeyManager, Signing};
 use crate::transport::pki::bundle::CaRole;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::fs;
 
 impl SidecarPlan {
     /// Carries out the plan for the command `verb`. The error has all failures and blockers.
-    pub(crate) fn apply(
-        &self,
-        cluster: &Cluster,
-        verb: &str,
-        say: Progress<'_>,
-    ) -> Result<(), Failure> {
+    pub(crate) fn apply(&self, cluster: &Cluster, verb: &str, say: Say<'_>) -> Result<(), Failure> {
         let (wanted, leaving): (Vec<&Work>, Vec<&Work>) =
             self.work.iter().partition(|work| work.sidecar.spec.is_some());
         let mut failures = self.blockers.clone();
@@ -55,7 +50,7 @@ fn deploy_all(
     verb: &str,
     wanted: &[&Work],
     failures: &mut Vec<Failure>,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<(), Failure> {
     if wanted.is_empty() {
         return Ok(());
@@ -88,12 +83,7 @@ struct Deployer<'a> {
 }
 
 impl Deployer<'_> {
-    fn deploy(
-        &mut self,
-        work: &Work,
-        spec: &SidecarSpec,
-        say: Progress<'_>,
-    ) -> Result<(), Failure> {
+    fn deploy(&mut self, work: &Work, spec: &SidecarSpec, say: Say<'_>) -> Result<(), Failure> {
         let (cluster, keys) = (self.cluster, self.issuer.keys());
         let mut sidecar = work.sidecar.clone();
         sidecar.save(cluster, keys, |_record| {})?;
@@ -148,7 +138,7 @@ impl Deployer<'_> {
 
 /// Removes a sidecar that the inventory no longer names. Its certificates are revoked even if its
 /// host fails.
-fn remove(cluster: &Cluster, work: &Work, say: Progress<'_>) -> Result<(), Failure> {
+fn remove(cluster: &Cluster, work: &Work, say: Say<'_>) -> Result<(), Failure> {
     let (sidecar, keys) = (&work.sidecar, cluster.existing_keys()?);
     let mut removed = None;
     if work.steps.contains(&Step::Remove) {

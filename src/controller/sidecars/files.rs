@@ -14,7 +14,7 @@ use crate::controller::release::for_architecture;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant};
 use crate::transport::pki::rights::Rights;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::path::PathBuf;

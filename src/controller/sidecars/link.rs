@@ -12,7 +12,7 @@ use crate::controller::keys::ClusterKeys;
 use crate::controller::reach::session::Session;
 use crate::controller::wait::in_parallel;
 use crate::controller::watch::Watched;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;

@@ -7,7 +7,7 @@ use crate::controller::host::connection::Connection;
 use crate::controller::host::process::Identity;
 use crate::controller::host::unit::{FILES_MAX, HARDENING, MARK, STOP_TIMEOUT};
 use crate::controller::host::{Layout, NodePaths, names};
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 

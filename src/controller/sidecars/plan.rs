@@ -11,7 +11,7 @@ use crate::controller::keys::{ClusterKeys, KeysError};
 use crate::controller::program::Program;
 use crate::transport::pki::certify::{Certificate, PersonGrant, PublicKey};
 use crate::wire::build::COORDINATION_VERSION;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -77,7 +77,7 @@ impl SidecarPlan {
         if all.is_empty() {
             return Ok(plan);
         }
-        let keys = cluster.keys()?;
+        let keys = cluster.open_keys()?;
         let looks = for_each(&all, |sidecar| {
             let setup = sidecar.spec.as_ref().map(|spec| files::setup(&sidecar.place, spec));
             let mut link = Link::open(sidecar, keys.as_ref())?;

@@ -12,7 +12,7 @@ use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::files::{list, make_directory};
 use crate::paxos::members::change::is_node_name;
 use crate::transport::pki::certify;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -5,9 +5,9 @@ use super::call::Action;
 use super::files;
 use super::link::Link;
 use super::record::{self, Sidecar};
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::keys::ClusterKeys;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::path::PathBuf;
 
 /// What `destroy` left of the sidecars.
@@ -36,10 +36,10 @@ pub(super) fn remove_from_host(
 }
 
 /// Removes all sidecars of a cluster that is destroyed. Fails only if it is interrupted.
-pub(crate) fn destroy(cluster: &Cluster, say: Progress<'_>) -> Result<LeftOfSidecars, Failure> {
+pub(crate) fn destroy(cluster: &Cluster, say: Say<'_>) -> Result<LeftOfSidecars, Failure> {
     let mut left = LeftOfSidecars::default();
     // Unusable keys prove nothing; the records may.
-    let keys = cluster.keys().ok().flatten();
+    let keys = cluster.open_keys().ok().flatten();
     let all = Sidecar::all(cluster).unwrap_or_else(|failure| {
         left.failures.push(failure);
         Vec::new()

@@ -7,10 +7,10 @@ use super::call::Action;
 use super::files::{RENEW_LEFT, checksum, is_due, is_revoked};
 use super::link::{Link, for_each};
 use super::record::{self, Sidecar};
-use crate::controller::cluster::{Cluster, Progress};
+use crate::controller::cluster::{Cluster, Say};
 use crate::controller::keys::{ClusterKeys, Issuer, time_with_left};
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::time::SystemTime;
 
 /// Sidecars by the names in their certificates, each with its failure.
@@ -56,7 +56,7 @@ fn certified(
 pub(crate) fn renew(
     cluster: &Cluster,
     issuer: &Issuer,
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<RenewedSidecars, Failure> {
     let (keys, mut result) = (issuer.keys(), RenewedSidecars::default());
     for (sidecar, old) in certified(cluster, keys, &mut result.missed) {
@@ -81,7 +81,7 @@ pub(crate) fn deliver(
     cluster: &Cluster,
     issuer: &Issuer,
     left_out: &[String],
-    say: Progress<'_>,
+    say: Say<'_>,
 ) -> Result<Failures, Failure> {
     let (keys, mut missed, mut outdated) = (issuer.keys(), Vec::new(), Vec::new());
     for (sidecar, _) in certified(cluster, keys, &mut missed) {

@@ -6,7 +6,7 @@ use super::link::{Link, for_each};
 use super::record::Sidecar;
 use crate::controller::cluster::Cluster;
 use crate::controller::keys::ClusterKeys;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::report::table;
 use serde::Serialize;
 use std::time::{Duration, UNIX_EPOCH};
@@ -32,7 +32,7 @@ pub(crate) struct SidecarStatus {
 /// Asks the hosts of all sidecars.
 pub(crate) fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
     let all = Sidecar::all(cluster)?;
-    let keys = cluster.keys().ok().flatten();
+    let keys = cluster.open_keys().ok().flatten();
     Ok(for_each(&all, |sidecar| {
         let link = Link::open(sidecar, keys.as_ref());
         describe(sidecar, keys.as_ref(), link.and_then(|mut link| link.ask(Action::Look(None))))

@@ -11,7 +11,7 @@ use crate::controller::cluster::Cluster;
 use crate::controller::homes::must_be_here;
 use crate::controller::host::NodePaths;
 use crate::controller::inventory::NodeSpec;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::event::{Moment, ProtocolEvent};
 use crate::wire::words::logs::LOG_LINES_MAX;
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ pub fn last_lines(
     names: &[String],
     lines: usize,
 ) -> Result<Vec<(String, Vec<String>)>, Failure> {
-    let nodes = cluster.named(names)?;
+    let nodes = cluster.named_nodes(names)?;
     let read = |node: &&NodeSpec| {
         Ok((node.name.clone(), cluster.host.log_tail(&NodePaths::of(node), lines)?))
     };
@@ -111,7 +111,7 @@ pub fn merged_logs(
     request: LogRequest,
     show: &mut dyn FnMut(Shown) -> bool,
 ) -> Result<LogsEnd, Failure> {
-    let nodes = cluster.named(names)?;
+    let nodes = cluster.named_nodes(names)?;
     let node_client = cluster.node_client()?;
     let (sender, queue) = mpsc::channel(QUEUE_LINES);
     let source = |node: &&NodeSpec| Source {

@@ -22,7 +22,7 @@ use super::state::KnownMember;
 use super::wait::in_parallel;
 use crate::controller::plan::facts::{Facts, NodeFacts};
 use crate::controller::plan::scale::scaled;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use differences::Difference;
 use membership::Membership;
 use observe::ASK_LIMIT;
@@ -30,6 +30,9 @@ use overview::{Observed, Overview, overview};
 use starting::{LINES, progress};
 use std::collections::BTreeMap;
 use whereabouts::remembered_members;
+
+#[doc(hidden)]
+pub use crate::released::controller_calls::status::*;
 
 /// What was found on each host, or why nothing is known of it.
 type HostStates = BTreeMap<String, Result<HostState, String>>;
@@ -41,13 +44,13 @@ fn runs(found: &Result<HostState, String>) -> bool {
 /// How the hosts and nodes are, in five seconds at most. Works with everything down. Fails when the
 /// inventory's hosts cannot be looked at from here, or nodes run and cannot be asked for want of
 /// keys: then nothing is known of their health.
-pub fn status(cluster: &Cluster) -> Result<Overview, Failure> {
+pub(crate) fn look_at(cluster: &Cluster) -> Result<Overview, Failure> {
     with_differences(cluster).map(|(overview, _)| overview)
 }
 
 /// The same, and where the cluster's members differ from the inventory.
 pub(crate) fn with_differences(cluster: &Cluster) -> Result<(Overview, Vec<Difference>), Failure> {
-    let nodes = cluster.named(&[])?;
+    let nodes = cluster.named_nodes(&[])?;
     let mut seen = Observed { found: look(cluster), ..Observed::default() };
     let client = cluster.node_client();
     if let Ok(client) = &client {
@@ -149,12 +152,12 @@ fn exists(cluster: &Cluster, found: &HostStates) -> bool {
     };
     found.values().any(|found| found.as_ref().map_or(true, is_on))
         || !matches!(cluster.state(), Ok(None))
-        || !matches!(cluster.keys(), Ok(None))
+        || !matches!(cluster.open_keys(), Ok(None))
 }
 
 /// Why nodes that run cannot be asked how they are.
 fn unable_to_ask(cluster: &Cluster, failure: Failure) -> Failure {
-    if !matches!(cluster.keys(), Ok(None)) {
+    if !matches!(cluster.open_keys(), Ok(None)) {
         return Failure { code: Code::BadSettings, ..failure };
     }
     let (name, directory) = (&cluster.inventory.cluster, cluster.keys_dir.display());
@@ -165,7 +168,7 @@ fn unable_to_ask(cluster: &Cluster, failure: Failure) -> Failure {
 
 /// What a deployment would find on these hosts.
 fn facts(cluster: &Cluster, seen: &Observed) -> Result<Facts, Failure> {
-    let (state, keys) = (cluster.state()?, cluster.keys()?.is_some());
+    let (state, keys) = (cluster.state()?, cluster.open_keys()?.is_some());
     let nodes = seen.found.iter().map(|(name, found)| {
         let unknown = |why: &String| {
             let hint = "paxos-ctl plan shows what to do about its host".to_owned();

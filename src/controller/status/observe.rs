@@ -11,7 +11,7 @@ use crate::controller::keys::{ClusterKeys, OPERATOR};
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::host_principal;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::sync::Arc;

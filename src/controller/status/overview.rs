@@ -7,7 +7,7 @@ use crate::controller::homes::Elsewhere;
 use crate::controller::host::HostState;
 use crate::controller::inventory::{Inventory, NodeSpec};
 use crate::controller::plan::Blocker;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::report::{JsonId, StatusReport, status_exit, table};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -405,7 +405,7 @@ mod tests {
         let lost = || Blocker::LogLost("n2".to_owned());
         let changed = Blocker::Changed("n1".to_owned(), "address");
         let damaged =
-            Failure::new(crate::wire::failure::Code::BadSettings, "it is damaged", "mend it");
+            Failure::new(crate::wire::error::Code::BadSettings, "it is damaged", "mend it");
         let table = [
             (&["n1", "n3"][..], Ok(vec![lost()]), lost().hint()),
             (&["n1", "n3"], Ok(vec![]), "start what is stopped: paxos-ctl start".to_owned()),

@@ -51,7 +51,7 @@ pub(crate) fn owner(cluster: &Cluster, paths: &NodePaths) -> Result<(HostState, 
 fn knows_root(cluster: &Cluster, line: &[u8]) -> bool {
     let there = std::str::from_utf8(line).ok();
     let there = there.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
-    match (there, cluster.keys()) {
+    match (there, cluster.open_keys()) {
         (Some(there), Ok(Some(keys))) => keys.had_root(&there),
         // Keys that are damaged, or a node's that are: what the controller remembers decides.
         _ => matches!(cluster.state(), Ok(Some(_))),

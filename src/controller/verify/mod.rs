@@ -14,7 +14,7 @@ mod traces;
 pub mod transfer;
 pub mod verdict;
 
-pub use streams::verify_cluster;
+pub(crate) use streams::verify_running;
 
 use crate::controller::status::membership::Membership;
 use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
@@ -30,6 +30,9 @@ use verdict::{
     Check, Counted, Exchange, Findings, LeaderWatch, NodeCommand, ProposerAnswers, Verdict,
     client_request, leader_knows, proposer_reachable,
 };
+
+#[doc(hidden)]
+pub use crate::released::controller_calls::verify::*;
 
 /// The prefix of all keys that `verify` writes.
 pub const PREFIX: &str = "_verify/";

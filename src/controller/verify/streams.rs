@@ -15,7 +15,7 @@ use crate::controller::host::node_command::say;
 use crate::controller::host::run::CommandOutput;
 use crate::controller::plan::scale::wanted_members;
 use crate::controller::status::observe::{Contact, NodeClient, ROUND_TRIP};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use rand::RngExt;
 use serde::Deserialize;
 use std::cell::{Cell, RefCell};
@@ -52,7 +52,7 @@ const TOP_LIMIT: Duration = Duration::from_secs(1);
 /// The eight checks of the roles of a cluster, in their order; with `passive` only those that leave
 /// the leader where it is. Fails when no node can be asked for want of keys, and when the user
 /// stops it.
-pub fn verify_cluster(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
+pub(crate) fn verify_running(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
     let contacts = cluster.inventory.nodes.iter().map(Contact::of);
     let client = cluster.node_client()?;
     let wanted = wanted_members(cluster, &client)?;

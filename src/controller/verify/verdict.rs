@@ -6,7 +6,7 @@
 
 use crate::controller::status::membership::{MemberRoles, Membership};
 use crate::controller::status::observe::NodeAnswer;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::{StatusReport, table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

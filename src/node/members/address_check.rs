@@ -10,7 +10,7 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::{Configuration, Member};
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::peer::member_call::ChangeProgress;
 
 /// Why the change waits or is refused, if it does or is.

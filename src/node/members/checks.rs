@@ -8,7 +8,7 @@ use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::{Configuration, Member, Roles};
 use crate::paxos::message::DiskHealth;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 
 /// What speaks against the next configuration, if anything does.
 pub(super) fn objection(

@@ -27,7 +27,7 @@ use crate::paxos::depths::Depth;
 use crate::paxos::leadership_transfer::Stays;
 use crate::paxos::members::change::{ChangeError, MemberChange};
 use crate::wire::build::SNAPSHOTS_VERSION;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::member_call::{ChangeProgress, MemberMessage, MembersChanged};
 use crate::wire::words::member_words::refusal;

@@ -11,7 +11,7 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis};
 use crate::paxos::replica::Replica;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// See the module's documentation.

@@ -38,7 +38,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::pki::keyring::{Keyring, SignedBundle};
 use crate::wire::client_request::ClientRequest;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -337,7 +337,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// When the node cannot say so before the deadline.
-    pub async fn change_members(
+    pub(crate) async fn request_change(
         &self,
         change: MemberChange,
         deadline: Instant,

@@ -12,7 +12,7 @@ use crate::disk::{Log, LogEvent};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::unsafe_recovery::UnsafeRecoveryError;
 use crate::paxos::record::{Record, Recovered};
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use crate::wire::log::genesis::{BACKUP_FILE, GenesisError, decode_genesis_at};
 use crate::wire::log::recovery_file::RecoveryFileError;
 use bytes::Bytes;
@@ -107,7 +107,7 @@ pub enum FoundingError {
 impl FoundingError {
     /// The exit code of the node's process. [`Code::BadSettings`] is final and needs an operator;
     /// after any other code the process is restarted.
-    pub fn code(&self) -> Code {
+    pub(crate) fn failure_code(&self) -> Code {
         match self {
             FoundingError::Io { source, .. }
             | FoundingError::Backup(SnapshotError::Io { source, .. })
@@ -209,7 +209,8 @@ mod tests {
     #[test]
     fn only_errors_that_need_an_operator_stop_a_node_permanently() {
         let failed = |source: io::Error| {
-            FoundingError::Io { action: "read", path: PathBuf::from(GENESIS_FILE), source }.code()
+            FoundingError::Io { action: "read", path: PathBuf::from(GENESIS_FILE), source }
+                .failure_code()
         };
         for kind in [
             io::ErrorKind::StorageFull,
@@ -221,10 +222,10 @@ mod tests {
         }
         let broken_disk = rustix::io::Errno::IO;
         assert_eq!(failed(broken_disk.into()), Code::Internal);
-        assert_eq!(FoundingError::Slow(FIRST_SYNC_MAX).code(), Code::Internal);
+        assert_eq!(FoundingError::Slow(FIRST_SYNC_MAX).failure_code(), Code::Internal);
         assert_eq!(failed(io::ErrorKind::PermissionDenied.into()), Code::BadSettings);
         let path = PathBuf::from(GENESIS_FILE);
         let source = decode_genesis_at("no genesis").unwrap_err();
-        assert_eq!(FoundingError::Genesis { path, source }.code(), Code::BadSettings);
+        assert_eq!(FoundingError::Genesis { path, source }.failure_code(), Code::BadSettings);
     }
 }

@@ -17,7 +17,7 @@ use crate::settings::autopilot::AutopilotSettings;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Request, Response};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MembersChanged};
 use crate::wire::peer::snapshot_call::SnapshotMessage;

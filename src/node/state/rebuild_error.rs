@@ -3,7 +3,7 @@
 use crate::disk::LogError;
 use crate::node::start::genesis::may_pass;
 use crate::paxos::ballot::Slot;
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 
 /// The store cannot be rebuilt from the log.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +63,7 @@ impl RebuildError {
 
     /// How the node's process ends: after [`Code::Corrupt`] and [`Code::BadSettings`] it is not
     /// started again without a person.
-    pub fn code(&self) -> Code {
+    pub(crate) fn failure_code(&self) -> Code {
         match self {
             RebuildError::Log(_) | RebuildError::NoSnapshot { .. } => Code::Corrupt,
             RebuildError::Unread { .. } => Code::Internal,
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_does_not_answer_is_no_damaged_log() {
-        let code = |error: LogError| RebuildError::unread(Slot(3), error).code();
+        let code = |error: LogError| RebuildError::unread(Slot(3), error).failure_code();
         let io = |kind: std::io::ErrorKind| {
             code(LogError::Io { action: "read", path: "log".into(), source: kind.into() })
         };

@@ -1,8 +1,8 @@
 //! The service Lease.
 
+use super::Etcd;
 use super::bodies::{Input, Sink};
 use super::server::{Connection, InUse};
-use super::{Etcd, is_no_lease};
 use crate::etcd::messages::{
     Done, Empty, GrantRequest, Lease, LeasesResponse, Renewed, TimeToLiveRequest,
     TimeToLiveResponse,
@@ -12,7 +12,7 @@ use crate::recipes::Ask;
 use crate::store::leases::{LeaseInfo, TTL_SECONDS_MAX};
 use crate::store::range::LeaseId;
 use crate::store::request::{Request, Response};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use futures::stream::{FuturesOrdered, StreamExt};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ fn lease_in(answer: Result<Response, Failure>) -> Result<Option<LeaseInfo>, Fail
     match answer {
         Ok(Response::Lease(lease)) => Ok(Some(lease)),
         Ok(_) => Err(mismatch()),
-        Err(failure) if is_no_lease(&failure) => Ok(None),
+        Err(failure) if failure.code == Code::NoLease => Ok(None),
         Err(failure) => Err(failure),
     }
 }

@@ -1,9 +1,9 @@
 //! The services Lock and Election. They use the keys and the recipe of `paxos lock`.
 
+use super::Etcd;
 use super::bodies::Sink;
 use super::memory::Charge;
 use super::requests::{key_value, positive};
-use super::{Etcd, is_no_lease};
 use crate::etcd::messages::{
     AsLeader, CampaignResponse, Contend, Done, GrantRequest, LeaderKey, LeaderRequest,
     LeaderResponse, LockResponse, UnlockRequest,
@@ -14,7 +14,7 @@ use crate::store::locks::first_of;
 use crate::store::range::{KeyRange, LeaseId};
 use crate::store::request::Consistency;
 use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Txn, TxnResult};
-use crate::wire::failure::{Failure, NewCode};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::words::recipe::LockPlan;
 use bytes::Bytes;
@@ -31,9 +31,9 @@ const NO_LEADER_KEY: Status = Status::fixed(UNKNOWN, "\"leader\" field must be p
 
 /// etcd's services are clients of its keys, and pass their errors on with this code.
 fn refusal(failure: Failure) -> Status {
-    match failure.new_code() {
-        Some(NewCode::Lost) => EXPIRED,
-        _ if is_no_lease(&failure) => Status { code: UNKNOWN, ..Status::NO_LEASE },
+    match failure.code {
+        Code::Lost => EXPIRED,
+        Code::NoLease => Status { code: UNKNOWN, ..Status::NO_LEASE },
         _ => failure.into(),
     }
 }

@@ -35,7 +35,7 @@ use super::room::Room;
 use crate::etcd::messages::Header;
 use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
 use crate::wire::client_request::{Consistency, Effect, Request, Response, Txn, TxnResult};
-use crate::wire::failure::{Code, Failure, NO_LEASE, NewCode};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use memory::Account;
 use std::sync::Arc;
@@ -205,10 +205,6 @@ async fn in_time<T>(waiting: impl Future<Output = T>) -> Result<T, Status> {
     tokio::time::timeout(ROOM_WAIT_MAX, waiting).await.map_err(|_| Status::TOO_MANY_REQUESTS)
 }
 
-fn is_no_lease(failure: &Failure) -> bool {
-    failure.code == Code::NotFound && failure.message.starts_with(NO_LEASE)
-}
-
 /// etcd's error for a failure. Its text is fixed, so the cause and the hint go to the log.
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Status {
@@ -218,20 +214,20 @@ impl From<Failure> for Status {
             _ => debug!("{message}; {hint}"),
         }
         let own = |code| Status::new(code, format!("paxos: {message}; {hint}"));
-        match (failure.new_code(), code) {
-            (Some(NewCode::Compacted), _) => Status::COMPACTED,
-            (Some(NewCode::FutureRevision), _) => Status::FUTURE_REVISION,
-            _ if is_no_lease(&failure) => Status::NO_LEASE,
-            (_, Code::NotFound) => Status::NO_KEY,
-            (_, Code::NoQuorum | Code::SessionExpired | Code::Interrupted) => Status::NO_LEADER,
-            (_, Code::UnknownOutcome) => Status::TIMED_OUT,
-            (_, Code::Busy) => Status::TOO_MANY_REQUESTS,
-            (_, Code::Denied) => Status::DENIED,
-            (_, Code::NoSpace) => Status::NO_SPACE,
-            (_, Code::TooLarge) => Status::TOO_LARGE,
-            (_, Code::Usage) => own(INVALID_ARGUMENT),
-            (_, Code::ConditionFailed | Code::NotAcquired) => own(FAILED_PRECONDITION),
-            (_, Code::Internal | Code::Corrupt | Code::BadSettings) => own(INTERNAL),
+        match code {
+            Code::Compacted => Status::COMPACTED,
+            Code::FutureRevision => Status::FUTURE_REVISION,
+            Code::NoLease => Status::NO_LEASE,
+            Code::NotFound => Status::NO_KEY,
+            Code::NoQuorum | Code::SessionExpired | Code::Interrupted => Status::NO_LEADER,
+            Code::UnknownOutcome => Status::TIMED_OUT,
+            Code::Busy | Code::Lost => Status::TOO_MANY_REQUESTS,
+            Code::Denied => Status::DENIED,
+            Code::NoSpace => Status::NO_SPACE,
+            Code::TooLarge => Status::TOO_LARGE,
+            Code::Usage => own(INVALID_ARGUMENT),
+            Code::ConditionFailed | Code::NotAcquired => own(FAILED_PRECONDITION),
+            Code::Internal | Code::Corrupt | Code::BadSettings => own(INTERNAL),
         }
     }
 }

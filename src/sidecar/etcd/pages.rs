@@ -9,7 +9,7 @@ use crate::store::past::sort;
 use crate::store::range::{Detail, Item, Items, KeyRange, RangeRead, SortBy};
 use crate::store::request::Consistency;
 use crate::store::txn::{Op, OpResult, Txn};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use crate::api::connections::{Connections, HttpPermit};
 use crate::api::http::peer::{Filler, Peer};
 use crate::api::http::{Grace, Listener, UNBUFFERED, with_header};
 use crate::sidecar::waits::{WaitPermit, Waits};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
 use hyper::service::service_fn;

@@ -19,7 +19,7 @@ use crate::store::events::{Events, Position};
 use crate::store::range::{Detail, KeyRange, RangeRead};
 use crate::store::request::{Consistency, Request};
 use crate::store::txn::{Op, Txn};
-use crate::wire::failure::{Failure, NewCode};
+use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
 use futures::future::{Abortable, BoxFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -241,7 +241,7 @@ impl Stream<'_> {
     }
 
     async fn failed(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
-        if failure.new_code() != Some(NewCode::Compacted) {
+        if failure.code != Code::Compacted {
             // The whole stream ends: some clients never look whether one watch was cancelled.
             return Err(failure.into());
         }

@@ -8,7 +8,7 @@ use crate::sidecar::keys::Through;
 use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::range::KeyRange;
 use crate::store::request::{Request, Response};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::rpc::mismatch;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
 use prost::Message;

@@ -4,21 +4,22 @@
 //! failure never claims more than is known: `no_quorum` means certainly not applied,
 //! `unknown_outcome` means perhaps.
 
+pub(crate) mod general;
+
 use super::show::redact::without_private_keys;
 use serde::ser::SerializeStruct;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
 
 /// What kind of failure it is, in the words that programs compare.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum Code {
     /// A defect, or something that no other code names.
     Internal,
     /// There is no such key, member or file.
     NotFound,
     /// The condition of a write did not hold; nothing was written.
-    #[serde(alias = "compacted", alias = "future_revision")]
     ConditionFailed,
     /// Another client holds it.
     NotAcquired,
@@ -33,7 +34,6 @@ pub enum Code {
     /// The request may have been applied.
     UnknownOutcome,
     /// Too much at once; certainly not applied, try again.
-    #[serde(alias = "lost")]
     Busy,
     /// No space for more data; certainly not applied. Deletions work.
     NoSpace,
@@ -45,11 +45,19 @@ pub enum Code {
     BadSettings,
     /// The user stopped it.
     Interrupted,
+    /// The history no longer has the revision.
+    Compacted,
+    /// The cluster has not reached the revision.
+    FutureRevision,
+    /// A lock or a lease ended while it was held.
+    Lost,
+    /// There is no such lease.
+    NoLease,
 }
 
 impl Code {
-    /// Every code, in the order of their exit statuses.
-    pub const ALL: [Code; 15] = [
+    /// The codes that are no special case of another, in the order of their exit statuses.
+    pub const GENERAL: [Code; 15] = [
         Code::Internal,
         Code::NotFound,
         Code::ConditionFailed,
@@ -67,11 +75,24 @@ impl Code {
         Code::Interrupted,
     ];
 
-    /// The code as programs see it.
+    /// The others.
+    const EXACT: [Code; 4] = [Code::Compacted, Code::FutureRevision, Code::Lost, Code::NoLease];
+
+    /// The code of which this one is a special case, or itself. Metrics count by it.
+    pub fn general(self) -> Code {
+        match self {
+            Code::Compacted | Code::FutureRevision => Code::ConditionFailed,
+            Code::Lost => Code::Busy,
+            Code::NoLease => Code::NotFound,
+            general => general,
+        }
+    }
+
+    /// The code in JSON and in text. Scripts expect `not_found` for a lease too.
     pub fn name(self) -> &'static str {
         match self {
             Code::Internal => "internal",
-            Code::NotFound => "not_found",
+            Code::NotFound | Code::NoLease => "not_found",
             Code::ConditionFailed => "condition_failed",
             Code::NotAcquired => "not_acquired",
             Code::Usage => "usage",
@@ -85,24 +106,28 @@ impl Code {
             Code::SessionExpired => "session_expired",
             Code::BadSettings => "bad_settings",
             Code::Interrupted => "interrupted",
+            Code::Compacted => "compacted",
+            Code::FutureRevision => "future_revision",
+            Code::Lost => "lost",
         }
     }
 
     /// The code of that name.
     pub fn from_name(name: &str) -> Option<Code> {
-        Code::ALL.into_iter().find(|code| code.name() == name)
+        Code::GENERAL.into_iter().chain(Code::EXACT).find(|code| code.name() == name)
     }
 
     /// The exit status that goes with the code. Never 255, which is ssh's own.
     pub fn exit(self) -> u8 {
         match self {
             Code::Internal => 1,
-            Code::NotFound | Code::ConditionFailed | Code::NotAcquired => 3,
+            Code::NotFound | Code::NoLease | Code::NotAcquired => 3,
+            Code::ConditionFailed | Code::Compacted | Code::FutureRevision => 3,
             Code::Usage | Code::TooLarge => 64,
             Code::Corrupt => 65,
             Code::NoQuorum => 69,
             Code::UnknownOutcome => 74,
-            Code::Busy | Code::NoSpace => 75,
+            Code::Busy | Code::Lost | Code::NoSpace => 75,
             Code::Denied | Code::SessionExpired => 77,
             Code::BadSettings => 78,
             Code::Interrupted => 130,
@@ -111,7 +136,8 @@ impl Code {
 }
 
 /// A request that was not granted.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Failure {
     /// What kind.
     pub code: Code,
@@ -120,7 +146,6 @@ pub struct Failure {
     /// What to do next; never empty.
     pub hint: String,
     /// The key's revision now, for a condition that did not hold on a key that exists.
-    #[serde(default)]
     pub revision: Option<u64>,
 }
 
@@ -128,7 +153,7 @@ impl Serialize for Failure {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let count = 3 + usize::from(self.revision.is_some());
         let mut fields = serializer.serialize_struct("Failure", count)?;
-        fields.serialize_field("code", self.name())?;
+        fields.serialize_field("code", self.code.name())?;
         fields.serialize_field("message", &self.message)?;
         fields.serialize_field("hint", &self.hint)?;
         if let Some(revision) = self.revision {
@@ -138,40 +163,22 @@ impl Serialize for Failure {
     }
 }
 
-/// A code of cluster version 4. [`Code`] is released and gets no new variants, so a failure has
-/// the released code with the same exit status, and its message begins with fixed words.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NewCode {
-    /// The history no longer has the revision.
-    Compacted,
-    /// The cluster has not reached the revision.
-    FutureRevision,
-    /// A lock or a lease ended while it was held.
-    Lost,
-}
-
-impl NewCode {
-    const ALL: [NewCode; 3] = [NewCode::Compacted, NewCode::FutureRevision, NewCode::Lost];
-
-    /// Its name, its released code, and how its messages begin.
-    fn row(self) -> (&'static str, Code, &'static str) {
-        match self {
-            NewCode::Compacted => ("compacted", Code::ConditionFailed, "the history is compacted"),
-            NewCode::FutureRevision => {
-                ("future_revision", Code::ConditionFailed, "the revision is in the future")
-            }
-            NewCode::Lost => ("lost", Code::Busy, "the lease or lock is lost"),
+impl<'de> Deserialize<'de> for Failure {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Failure, D::Error> {
+        #[derive(Deserialize)]
+        struct Fields {
+            code: String,
+            message: String,
+            hint: String,
+            #[serde(default)]
+            revision: Option<u64>,
         }
-    }
-
-    pub(crate) fn failure(self, details: &str, hint: impl Into<String>) -> Failure {
-        let (_, code, start) = self.row();
-        Failure::new(code, format!("{start}: {details}"), hint)
+        let Fields { code, message, hint, revision } = Fields::deserialize(deserializer)?;
+        let unknown = || de::Error::custom(format!("unknown error code {code}"));
+        let code = general::exact(Code::from_name(&code).ok_or_else(unknown)?, &message);
+        Ok(Failure { code, message, hint, revision })
     }
 }
-
-/// How a message of `not_found` begins that is about a lease.
-pub(crate) const NO_LEASE: &str = "there is no lease";
 
 /// How the text of a failure begins.
 const START: &str = "paxos: ";
@@ -205,21 +212,9 @@ impl Failure {
         Failure::new(Code::Usage, message, hint)
     }
 
-    pub(crate) fn new_code(&self) -> Option<NewCode> {
-        NewCode::ALL.into_iter().find(|new| {
-            let (_, code, start) = new.row();
-            self.code == code && self.message.starts_with(start)
-        })
-    }
-
-    /// The code as programs see it.
-    fn name(&self) -> &'static str {
-        self.new_code().map_or(self.code.name(), |new| new.row().0)
-    }
-
     /// Two lines for a person: the message, and the hint below it.
     pub fn to_text(&self) -> String {
-        format!("{START}{} ({})\n{HINT}{}\n", self.message, self.name(), self.hint)
+        format!("{START}{} ({})\n{HINT}{}\n", self.message, self.code.name(), self.hint)
     }
 
     /// The failure with which a text ends, as [`Failure::to_text`] writes it; none if it ends
@@ -231,7 +226,7 @@ impl Failure {
         let (head, hint) = text[at + START.len()..].split_once(&format!("\n{HINT}"))?;
         let (message, code) = head.strip_suffix(')')?.rsplit_once(" (")?;
         let hint = hint.trim_end();
-        let code = Code::from_name(code)?;
+        let code = general::exact(Code::from_name(code)?, message);
         (!hint.is_empty()).then(|| Failure::new(code, message, hint))
     }
 }
@@ -264,11 +259,13 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_the_json_form_and_lead_back() {
-        for code in Code::ALL {
-            let json = serde_json::to_string(&code).unwrap();
-            assert_eq!(json, format!("\"{}\"", code.name()));
-            assert_eq!(Code::from_name(code.name()), Some(code));
+    fn a_failure_comes_back_from_json_and_from_text() {
+        for code in Code::GENERAL.into_iter().chain(Code::EXACT) {
+            let failure = Failure::new(code, "there is no lease 7", "go on");
+            let code = if code == Code::NotFound { Code::NoLease } else { code };
+            let read = Some(Failure { code, ..failure.clone() });
+            assert_eq!(serde_json::from_str(&serde_json::to_string(&failure).unwrap()).ok(), read);
+            assert_eq!(Failure::from_text(&failure.to_text()), read);
         }
     }
 
@@ -300,7 +297,7 @@ mod tests {
 
     #[test]
     fn exit_statuses_are_the_contract() {
-        let table: Vec<(&str, u8)> = Code::ALL.iter().map(|c| (c.name(), c.exit())).collect();
+        let table: Vec<(&str, u8)> = Code::GENERAL.iter().map(|c| (c.name(), c.exit())).collect();
         assert_eq!(
             table,
             [

@@ -6,7 +6,7 @@
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::members::change::{MemberChange, RoleSet};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::{DecodeError, decode, encode, split};
 use serde::{Deserialize, Serialize};
 

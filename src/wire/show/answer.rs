@@ -14,7 +14,7 @@ use super::snapshot_file::SnapshotFileReport;
 use super::trace::TraceReport;
 pub use crate::store::request::{Page, Record};
 use crate::store::request::{Request, Response};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::words::request::Format;
 use bytes::Bytes;

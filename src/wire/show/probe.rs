@@ -2,7 +2,7 @@
 //! ssh and over the node's own socket.
 
 use super::escape::one_line;
-use crate::wire::failure::Code;
+use crate::wire::error::Code;
 use serde::{Deserialize, Serialize};
 
 /// A kind of probe.

@@ -8,7 +8,7 @@ use super::escape::{harmless, one_line};
 pub use super::members_table::members_table;
 use super::table::span;
 pub use super::table::{mebibytes, table};
-pub use crate::wire::failure::{health_exit, status_exit};
+pub use crate::wire::error::{health_exit, status_exit};
 use serde::{Deserialize, Serialize};
 
 /// An id as JSON can hold it: text, because many readers keep integers exactly only up to 2⁵³, and

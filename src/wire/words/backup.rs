@@ -3,7 +3,7 @@
 use super::grammar::Sorted;
 use super::operands::{parse_consistency, parse_number};
 use super::verb::Consistency;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;

@@ -10,7 +10,7 @@ use super::recipe::{EtcdSource, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::KeyRange;
 use crate::store::request::Request;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use bytes::Bytes;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -7,7 +7,7 @@ use super::grammar::{Sorted, VerbSpec};
 use super::recipe::Meaning;
 use super::{coordination, keys, txn};
 use crate::store::request::Kind;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 
 /// The words of one kind of request.
 pub(crate) struct DataVerb {

@@ -7,7 +7,7 @@ use super::recipe::Meaning;
 use super::txn::{TXN_TEXT_BYTES_MAX, text_too_large};
 use crate::store::command::LARGE_VALUE_BYTES_MAX;
 use crate::wire::client_request::{ClientRequest, Detail, Kind, Request, Scan};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use bytes::Bytes;
 
 /// The operand that stands for standard input.

@@ -8,7 +8,7 @@
 
 use super::{data, other_tools};
 use crate::store::request::Kind;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 
 /// A flag.

@@ -2,7 +2,7 @@
 //! over or given twice is a mistake.
 
 use super::txn::TXN_TEXT_BYTES_MAX;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};

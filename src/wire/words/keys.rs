@@ -9,7 +9,7 @@ use crate::store::command::Condition;
 use crate::store::range::{Detail, KeyRange};
 use crate::store::request::{At, Request, Scan};
 use crate::store::txn::Attach;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 
 const IF_VALUE: FlagSpec = option("--if-value", "V", "only if the key holds exactly V");
 const IF_REVISION: FlagSpec = option(

@@ -12,7 +12,7 @@ use super::request::{TIMEOUT_DEFAULT, parse_format, parse_timeout, parse_verb, s
 use super::verb::{Format, Verb};
 use super::{WORDS_MAX, WordsError, backup, data, spelling, top};
 use crate::wire::client_request::Kind;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::grammar::Sorted;
 use super::request::parse_number;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 
 /// Lines of the node's log shown if no number is given: a few screens.
 pub const LOG_LINES_DEFAULT: usize = 100;

@@ -5,7 +5,7 @@ use super::request::{not_so, number};
 use super::verb::Verb;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 
 /// All flags of the verb, of which each form takes some.

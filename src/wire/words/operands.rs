@@ -6,7 +6,7 @@ use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::store::leases::TTL_SECONDS_MAX;
 use crate::store::range::LeaseId;
 use crate::store::request::Consistency;
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::operands::{check_key_length, parse_key};
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::{KeyRange, LeaseId};
 use crate::store::request::Request;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use bytes::Bytes;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -9,7 +9,7 @@ pub(crate) use super::operands::{number, parse_id};
 pub(crate) use super::verb::Verb;
 pub use super::verb::{ConfigVerb, Consistency, Format, MetricsFormat, SnapshotVerb};
 use crate::store::command::{REQUEST_ID_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 use crate::wire::show::probe::Probe;
 use bytes::Bytes;

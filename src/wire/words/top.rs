@@ -2,7 +2,7 @@
 
 use super::grammar::Sorted;
 use super::operands::check_key_length;
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 
 /// A page of the view.

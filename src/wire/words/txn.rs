@@ -10,7 +10,7 @@ use crate::files::encoding;
 use crate::store::range::{KeyRange, LeaseId, RangeRead};
 use crate::store::request::{At, Request, TXN_BYTES_MAX};
 use crate::store::txn::{Compare, Op, TXN_OPERATIONS_MAX, Target, Txn};
-use crate::wire::failure::{Code, Failure};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use std::borrow::Cow;
 use std::sync::Arc;

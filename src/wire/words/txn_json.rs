@@ -4,7 +4,7 @@ use super::json::{Object, mistake, needed};
 use super::operands::{parse_key, parse_lease, parse_prefix, parse_value};
 use crate::store::range::{Detail, KeyRange, LeaseId, RangeRead};
 use crate::store::txn::{Attach, Compare, Op, Relation, Target, Txn};
-use crate::wire::failure::Failure;
+use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 
 pub(super) fn parse(text: &[u8]) -> Result<Txn, Failure> {

@@ -5,9 +5,10 @@
 use super::fields;
 use clap::{Arg, ArgAction, Command};
 use paxos_ssh::wire::answer::Answer;
+use paxos_ssh::wire::answer::render_failure;
 use paxos_ssh::wire::failure::Code;
 use paxos_ssh::wire::request::{self, Format};
-use paxos_ssh::wire::show::answer::{Page, Record, render_failure};
+use paxos_ssh::wire::show::answer::{Page, Record};
 use paxos_ssh::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, VerbSpec, forms};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -24,8 +24,9 @@ use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
 use paxos_ssh::wire::command::encode_command;
+use paxos_ssh::wire::member_call::MemberMessage;
 use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::peer::member_call::{MemberMessage, MemberSpace};
+use paxos_ssh::wire::peer::member_call::MemberSpace;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

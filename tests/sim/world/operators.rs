@@ -4,8 +4,8 @@
 use crate::checks::Machine;
 use crate::world::shape::Changes;
 use crate::world::{Action, World};
+use paxos_ssh::node::event::ChangeMembers;
 use paxos_ssh::node::event::Event;
-use paxos_ssh::node::state::event::ChangeMembers;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::store::Store;

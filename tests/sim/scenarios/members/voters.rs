@@ -11,7 +11,7 @@ use crate::world::shape::{Mix, Shape};
 use paxos_ssh::node::event::Event;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::wire::peer::member_call::MemberMessage;
+use paxos_ssh::wire::member_call::MemberMessage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

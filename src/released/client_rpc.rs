@@ -1,0 +1,29 @@
+//! `client::rpc::CallError` as it was released.
+
+use super::wire_failure::Failure;
+use crate::client::rpc::RpcError;
+use thiserror::Error;
+
+/// Why a call has no answer of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum CallError {
+    /// The cluster answered no.
+    #[error("{} ({})", .0.message, .0.code.name())]
+    Failed(Failure),
+    /// The channel broke, or the node fell silent; the call may have been heard.
+    #[error("the node may have received the call, but did not answer: {0}")]
+    Lost(String),
+    /// The channel was broken already; the call was never heard.
+    #[error("the call was not sent: {0}")]
+    NotSent(String),
+}
+
+impl From<RpcError> for CallError {
+    fn from(error: RpcError) -> CallError {
+        match error {
+            RpcError::Failed(failure) => CallError::Failed(failure.into()),
+            RpcError::Lost(why) => CallError::Lost(why),
+            RpcError::NotSent(why) => CallError::NotSent(why),
+        }
+    }
+}

@@ -9,8 +9,6 @@
 //! The cost: a read takes one hop more, and a list that is read page by page ends with an error if
 //! its upstream goes away.
 
-mod probes;
-
 use super::job::Job;
 use super::pools::{Place, Pool, RENEWALS_MAX, with_reserve};
 use super::removal;
@@ -21,6 +19,7 @@ use crate::node::state::caller::Caller;
 use crate::node::state::event::{Lookup, Reply, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
+use crate::node::state::probes::{PROBE_EVERY, Probes};
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
@@ -30,7 +29,6 @@ use crate::store::request::Request;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
-use probes::{PROBE_EVERY, Probes};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

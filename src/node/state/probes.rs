@@ -10,33 +10,33 @@ use crate::store::txn::Txn;
 use std::time::Duration;
 
 /// Between two probes: several fit into the time after which an upstream counts as stuck.
-pub(super) const PROBE_EVERY: Duration = Duration::from_millis(500);
+pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(500);
 
 /// Tokens of probes count up from here, far from those of lists and of other questions.
 const FIRST_TOKEN: u64 = 1 << 61;
 
 #[derive(Default)]
-pub(super) struct Probes {
+pub(crate) struct Probes {
     count: u64,
     sent: Duration,
     /// When the upstream last answered one.
-    pub(super) answered: Duration,
+    pub(crate) answered: Duration,
 }
 
 impl Probes {
-    pub(super) fn is_due(&self, now: Duration) -> bool {
+    pub(crate) fn is_due(&self, now: Duration) -> bool {
         now >= self.sent + PROBE_EVERY
     }
 
     /// The token and the question of the next probe. None is repeated.
-    pub(super) fn next(&mut self, now: Duration) -> (u64, Question) {
+    pub(crate) fn next(&mut self, now: Duration) -> (u64, Question) {
         (self.count, self.sent) = (self.count + 1, now);
         let (request, requester) = (Request::txn(Txn::default()), Requester::default());
         (FIRST_TOKEN + self.count, Question { request, purpose: Purpose::Respond, requester })
     }
 
     /// The upstream has answered under this token, which may be that of a probe.
-    pub(super) fn on_answer(&mut self, token: u64, now: Duration) {
+    pub(crate) fn on_answer(&mut self, token: u64, now: Duration) {
         if (1..=self.count).contains(&token.wrapping_sub(FIRST_TOKEN)) {
             self.answered = now;
         }

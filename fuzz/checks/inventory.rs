@@ -7,8 +7,8 @@
 use super::scratch;
 use paxos_ssh::controller::inventory::groups::Sources;
 use paxos_ssh::controller::inventory::problem::InventoryError;
-use paxos_ssh::controller::inventory::settings::settings_text;
 use paxos_ssh::controller::inventory::{Inventory, NodeSpec};
+use paxos_ssh::controller::settings_file::settings_text;
 use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::files::encoding::decode_lossy;
 use paxos_ssh::files::home_path;

@@ -1,6 +1,7 @@
 //! What all requests at a node share: the node itself, the pools and the counters.
 //!
-//! [`data`](super::data) runs requests about keys with it, and [`execute`](super::execute) the others.
+//! [`data`](super::data) runs requests about keys with it, and [`execute`](super::execute) the
+//! others.
 
 use super::last_backup::LastBackup;
 use super::load::places::Places;

@@ -14,8 +14,8 @@
 //! * [`local`] is the socket that only root and the node's owner can open; [`socket`] binds it.
 //! * [`connections`] limits how many there are, for both, and [`memory`] what they hold.
 //! * [`load`] keeps large requests and answers from stopping the others.
-//! * [`server`] takes sessions, and [`node`] is all that a node is to this folder, so that tests can put something simpler
-//!   there.
+//! * [`server`] takes sessions, and [`node`] is all that a node is to this folder, so that tests
+//!   can put something simpler there.
 //!
 //! Nothing here decides anything about the cluster, keeps state between requests, or waits without
 //! a bound: requests end by their deadline, and a client that does not read its answer is cut off.

@@ -7,7 +7,7 @@ use super::paxos::signals::Signals;
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint, OpenEndpoint};
 use crate::client::first::{First, first};
 use crate::controller::cluster::Cluster;
-use crate::controller::status::observe::Contact;
+use crate::controller::observe::client::Contact;
 use crate::top::report::Report;
 use crate::top::{self, Input, Screen, Source};
 use crate::wire::error::{Code, Failure};

@@ -6,8 +6,8 @@
 use super::cluster::Cluster;
 use super::host::node_command::say;
 use super::inventory::NodeSpec;
+use super::observe::client::{ASK_LIMIT, Contact, NodeClient};
 use super::rotation::commands::KeyManager;
-use super::status::observe::{ASK_LIMIT, Contact, NodeClient};
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;

@@ -10,10 +10,12 @@
 
 use super::inventory::{Inventory, NodeSpec};
 use super::program::Program;
+use super::told;
 use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use crate::paxos::quorum::QuorumSystem;
 use crate::transport::pki::certify;
+use crate::wire::error::{Code, Failure};
 use crate::wire::log::genesis::{GenesisFile, Restored, encode_genesis_at};
 use crate::wire::show::report::{MemberReport, StatusReport};
 use serde::{Deserialize, Serialize};
@@ -562,6 +564,16 @@ pub struct Backup {
     pub file: PathBuf,
     /// The description of it that goes into the genesis.
     pub holds: Restored,
+}
+
+impl From<StateError> for Failure {
+    fn from(error: StateError) -> Failure {
+        let code = match &error {
+            StateError::File { .. } => Code::Internal,
+            _ => Code::BadSettings,
+        };
+        told(code, &error.to_string())
+    }
 }
 
 #[cfg(test)]

@@ -116,7 +116,8 @@ impl Watching {
         let from = plan.from.unwrap_or(next);
         if from > next {
             let why = format!(
-                "the revision is in the future: the cluster is at revision {}, and {from} is not next",
+                "the revision is in the future: the cluster is at revision {}, and {from} is not \
+                 next",
                 next - 1
             );
             return Err(Failure::new(

@@ -51,8 +51,8 @@ pub mod bench {
 
     pub use crate::released::bench_load as load;
 
-    /// Loads a cluster by way of these nodes, or of all, and reports how it answered. `is_stopped` ends
-    /// the load early, and the report has what was measured until then.
+    /// Loads a cluster by way of these nodes, or of all, and reports how it answered. `is_stopped`
+    /// ends the load early, and the report has what was measured until then.
     pub fn bench(
         cluster: &Cluster,
         names: &[String],
@@ -73,10 +73,10 @@ pub mod bench {
 pub mod destroy {
     use super::*;
 
-    /// Ends the cluster: its processes, its data and its keys. Gives what was left because it is not
-    /// ours. Can be called again. Fails when the cluster's name was not confirmed, the keys directory
-    /// is not the cluster's, the inventory does not describe the cluster of these keys, a process
-    /// cannot be ended, or a file cannot be removed.
+    /// Ends the cluster: its processes, its data and its keys. Gives what was left because it is
+    /// not ours. Can be called again. Fails when the cluster's name was not confirmed, the keys
+    /// directory is not the cluster's, the inventory does not describe the cluster of these keys, a
+    /// process cannot be ended, or a file cannot be removed.
     pub fn destroy(
         cluster: &Cluster,
         confirm: &str,
@@ -90,7 +90,8 @@ pub mod destroy {
 pub mod gather {
     use super::*;
 
-    /// Looks at everything that a plan depends on. Fails when something is there and cannot be read.
+    /// Looks at everything that a plan depends on. Fails when something is there and cannot be
+    /// read.
     pub fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
         Ok(current::plan::gather::facts(cluster)?)
     }
@@ -127,8 +128,8 @@ pub mod kubernetes {
 pub mod nodes {
     use super::*;
 
-    /// Restarts nodes one at a time, each only when the one before takes part again, the leader last.
-    /// The first that fails ends it; those after it are left alone.
+    /// Restarts nodes one at a time, each only when the one before takes part again, the leader
+    /// last. The first that fails ends it; those after it are left alone.
     pub fn restart(
         cluster: &Cluster,
         names: &[String],
@@ -138,8 +139,8 @@ pub mod nodes {
         Ok(current::nodes::restart_in_turn(cluster, names, force, &mut saying(say))?)
     }
 
-    /// Waits until the nodes that run answer and have a leader: a deployment that was killed may have
-    /// left no more to do than that.
+    /// Waits until the nodes that run answer and have a leader: a deployment that was killed may
+    /// have left no more to do than that.
     pub fn wait_until_it_serves(cluster: &Cluster) -> Result<(), Failure> {
         Ok(current::nodes::wait_until_serving(cluster)?)
     }
@@ -166,9 +167,9 @@ pub mod restore {
 pub mod status {
     use super::*;
 
-    /// How the hosts and nodes are, in five seconds at most. Works with everything down. Fails when the
-    /// inventory's hosts cannot be looked at from here, or nodes run and cannot be asked for want of
-    /// keys: then nothing is known of their health.
+    /// How the hosts and nodes are, in five seconds at most. Works with everything down. Fails when
+    /// the inventory's hosts cannot be looked at from here, or nodes run and cannot be asked for
+    /// want of keys: then nothing is known of their health.
     pub fn status(cluster: &Cluster) -> Result<Overview, Failure> {
         Ok(current::status::look_at(cluster)?)
     }
@@ -177,11 +178,11 @@ pub mod status {
 pub mod verify {
     use super::*;
 
-    /// The eight checks of the roles of a cluster, in their order; with `passive` only those that leave
-    /// the leader where it is. Fails when no node can be asked for want of keys, and when the user
-    /// stops it.
+    /// The eight checks of the roles of a cluster, in their order; with `passive` only those that
+    /// leave the leader where it is. Fails when no node can be asked for want of keys, and when the
+    /// user stops it.
     pub fn verify_cluster(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
-        Ok(current::verify::verify_running(cluster, passive)?)
+        Ok(current::verify::streams::verify_running(cluster, passive)?)
     }
 }
 

@@ -40,13 +40,17 @@ pub mod api_paths {
 
 pub mod controller {
     pub use super::controller_calls::{destroy, gather, restore};
-    pub use crate::controller::status::membership;
+    pub use crate::controller::observe::membership;
 }
 
 pub mod controller_host {
     pub use crate::controller::agent;
     pub use crate::controller::agent::{background, lifecycle, local, systemd};
     pub use crate::controller::reach::{bootstrap, host_pool, pod_host, remote};
+}
+
+pub mod controller_inventory {
+    pub use crate::controller::settings_file as settings;
 }
 
 pub mod controller_keys {

@@ -37,7 +37,8 @@ const APART: [(&str, &str); 9] = [
 ];
 
 /// `verify` rightly fails if the leader changes while it is watched, and beside other tests a disk
-/// or a processor can stand still for the default election timeout. The watch outlasts this one too.
+/// or a processor can stand still for the default election timeout. The watch outlasts this one
+/// too.
 fn found(nodes: &[(&'static str, &str)]) -> Cluster {
     let settings = "  vars:\n    paxos_settings: {election_timeout: {min: 1s}}\n";
     let cluster = Cluster::planned(nodes.iter().map(|(name, _)| *name).collect());

@@ -6,7 +6,7 @@ use super::words::Whole;
 use crate::cli::keys::renew::renew_into;
 use crate::cli::{exit, output};
 use crate::controller::cluster::Cluster;
-use crate::controller::kubernetes::reconcile::{Application, options, wait_for_pods};
+use crate::controller::deploy::reconcile::{Application, options, wait_for_pods};
 use crate::controller::kubernetes::{ApplicationSecret, manifests, resize, secret_for, yaml};
 use crate::wire::error::{Code, Failure};
 use clap::Subcommand;

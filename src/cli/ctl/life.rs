@@ -7,13 +7,14 @@ use crate::cli::exit;
 use crate::controller::cluster::{Cluster, Say};
 use crate::controller::deploy::destroy;
 use crate::controller::deploy::operation::Operation;
-use crate::controller::deploy::stop::{self, Halting, stop};
 use crate::controller::host::Halt;
+use crate::controller::nodes::stop;
+use crate::controller::nodes::stop::{Halting, stop};
 use crate::controller::nodes::{self, NodeManager};
 use crate::controller::sidecars;
 use crate::controller::status::{self, is_known};
+use crate::controller::verify::streams::verify_running;
 use crate::controller::verify::verdict::report;
-use crate::controller::verify::verify_running;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::{Value, json};
@@ -23,7 +24,8 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
     let mut json = json!(overview);
     json["ok"] = json!(true);
     json["differences"] = json!(differences);
-    let mut text = overview.to_table() + &status::differences::to_table(&differences);
+    let mut text =
+        overview.to_table() + &crate::controller::observe::differences::to_table(&differences);
     // The exit status stays that of the cluster.
     match sidecars::status::status(cluster) {
         Ok(all) if all.is_empty() => {}

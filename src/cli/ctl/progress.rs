@@ -11,7 +11,7 @@
 
 use crate::cli::output;
 use crate::cli::progress_view::{self, Foot};
-use crate::controller::deploy::journal::short;
+use crate::controller::journal::short;
 use crate::controller::wait::was_cut_short;
 use crate::controller::watch::Watch;
 use crate::wire::error::{Code, Failure};

@@ -1,8 +1,8 @@
 //! `paxos-ctl bench`: loads a cluster with requests and takes the time of each.
 //!
 //! Requests go through the client library, as those of other programs do: each client has a
-//! connection of its own, and goes on at another node when its node goes away. [`loops`] sends them,
-//! [`latencies`] counts them, [`report`] shows the result.
+//! connection of its own, and goes on at another node when its node goes away. [`loops`] sends
+//! them, [`latencies`] counts them, [`report`] shows the result.
 //!
 //! All keys lie under a prefix of the run, and are deleted at the end, also when the user stops it.
 //! What a killed run leaves is deleted by [`clean`], and by nothing else: another bench may be
@@ -13,9 +13,9 @@ pub mod loops;
 pub mod report;
 
 use super::cluster::{Cluster, Say};
+use super::observe::client::Contact;
 use crate::client::cluster::Cluster as ClusterClient;
 use crate::client::ssh_config::Node;
-use crate::controller::status::observe::Contact;
 use crate::wire::client_request::{At, Attach, Condition, Detail, Request, Response, Scan};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Page;

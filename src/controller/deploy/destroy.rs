@@ -5,14 +5,14 @@
 //! this cluster is refused, and so is an inventory that does not describe it; see `destroy_check`.
 
 use super::destroy_check::must_be_meant;
-use super::exclusive::Exclusive;
-use super::stop::halt;
 use crate::controller::cluster::{Cluster, Say};
-use crate::controller::homes::{key_names, must_be_here};
 use crate::controller::host::remove::remove_known;
 use crate::controller::host::{Halt, NodePaths};
 use crate::controller::inventory::{Connection, NodeSpec};
 use crate::controller::keys::{self, KeysError};
+use crate::controller::nodes::exclusive::Exclusive;
+use crate::controller::nodes::stop::halt;
+use crate::controller::placement::homes::{key_names, must_be_here};
 use crate::controller::sidecars::removal;
 use crate::controller::state::STATE;
 use crate::transport::pki::identity;

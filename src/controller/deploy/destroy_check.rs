@@ -6,13 +6,13 @@
 
 use crate::controller::cluster::Cluster;
 use crate::controller::host::NodePaths;
-use crate::controller::host_notes::noted_nodes;
-use crate::controller::state::{KnownMember, KnownMembers};
-use crate::controller::status::membership::newest;
-use crate::controller::status::observe::ASK_LIMIT;
-use crate::controller::status::whereabouts::{
+use crate::controller::observe::client::ASK_LIMIT;
+use crate::controller::observe::membership::newest;
+use crate::controller::placement::host_notes::noted_nodes;
+use crate::controller::placement::whereabouts::{
     Owner, Stray, listed, owner, remembered_members, stray,
 };
+use crate::controller::state::{KnownMember, KnownMembers};
 use crate::controller::wait::in_parallel;
 use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};

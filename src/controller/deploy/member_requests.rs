@@ -7,8 +7,8 @@ use crate::controller::host::node_command::say;
 use crate::controller::host::run::CommandOutput;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::nodes::NodeManager;
-use crate::controller::status::membership::{Membership, newest};
-use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
+use crate::controller::observe::client::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
+use crate::controller::observe::membership::{Membership, newest};
 use crate::controller::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::error::{Code, Failure};
@@ -373,7 +373,7 @@ impl NodeManager<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::status::membership::MemberRoles;
+    use crate::controller::observe::membership::MemberRoles;
     use crate::wire::show::report::tests::sample;
 
     #[test]

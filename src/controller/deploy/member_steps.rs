@@ -5,20 +5,20 @@
 //! that should have joined is missing.
 
 use super::member_requests::LEARNER;
-use super::stop::stop_node;
 use super::{Deployer, start};
 use crate::controller::cluster::Say;
 use crate::controller::host::found::FileState;
 use crate::controller::host::{NodePaths, names};
-use crate::controller::host_notes::{forget_host, left_at, noted_paths};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::files::write_text;
 use crate::controller::keys::issued::Target;
 use crate::controller::keys::nodes::NODE_KEY;
+use crate::controller::nodes::stop::stop_node;
+use crate::controller::observe::membership::newest;
+use crate::controller::placement::host_notes::{forget_host, left_at, noted_paths};
 use crate::controller::plan::facts::NodeFacts;
 use crate::controller::plan::step::{Action, Step};
 use crate::controller::rotation::commands::Signing;
-use crate::controller::status::membership::newest;
 use crate::paxos::ballot::VoterGeneration;
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::error::{Code, Failure};

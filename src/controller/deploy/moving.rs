@@ -4,11 +4,11 @@
 //! the new ones, at which its node dials a peer that does not answer at the old one. With that the
 //! cluster comes up wherever its nodes listen, and then each address is changed in the log.
 
-use super::stop::stop_node;
 use super::{Deployer, install_settings};
 use crate::controller::cluster::Cluster;
 use crate::controller::host::{NodePaths, in_keys};
 use crate::controller::inventory::NodeSpec;
+use crate::controller::nodes::stop::stop_node;
 use crate::controller::nodes::{NodeManager, takes_part};
 use crate::controller::plan::step::{Action, Step};
 use crate::controller::wait::{in_parallel, poll_until};

@@ -4,8 +4,8 @@
 //! stay readable, so the words keep their order and spelling. Operations on keys are in
 //! [`rotation::operation`](crate::controller::rotation::operation).
 
-use super::journal::Run;
 use super::revisions::{from_words, to_word};
+use crate::controller::journal::Run;
 use crate::controller::plan::MemberOptions;
 use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;

@@ -7,11 +7,11 @@
 //!
 //! What must never happen: a version is raised that a member does not know.
 
-use super::exclusive::Exclusive;
 use crate::controller::cluster::Cluster;
 use crate::controller::nodes::NodeManager;
-use crate::controller::status::membership::Membership;
-use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer};
+use crate::controller::nodes::exclusive::Exclusive;
+use crate::controller::observe::client::{ASK_LIMIT, NodeAnswer};
+use crate::controller::observe::membership::Membership;
 use crate::controller::told;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;

@@ -10,9 +10,9 @@
 use super::destroy_check::must_be_meant;
 use crate::controller::cluster::Cluster;
 use crate::controller::host::{NodePaths, names};
-use crate::controller::inventory::settings::settings_text;
 use crate::controller::inventory::{Connection, NodeSpec};
 use crate::controller::nodes::NodeManager;
+use crate::controller::settings_file::settings_text;
 use crate::controller::state::{ClusterState, Founder, Handout};
 use crate::files::bounded;
 use crate::settings::{Environment, Loaded};

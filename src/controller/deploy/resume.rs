@@ -4,11 +4,12 @@
 //! operation, which skips what is done. Only the progress of a restart is read from the journal,
 //! because no host records it.
 
-use super::journal::{self, Run};
 use super::operation::{DeployOptions, Operation, REPEAT};
 use super::restore::is_begun;
 use super::upgrade::previous;
 use crate::controller::cluster::Cluster;
+use crate::controller::journal;
+use crate::controller::journal::Run;
 use crate::controller::nodes::restart_step;
 use crate::controller::rotation::operation::{KeyOperation, PREFIX, RENEW, epoch};
 use crate::wire::error::{Code, Failure};

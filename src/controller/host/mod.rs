@@ -48,6 +48,7 @@ pub use operations::Host;
 
 use crate::files::home_path;
 use crate::transport::pki::no_follow::{self, Confined};
+use crate::wire::error::{Code, Failure};
 use connection::Connection;
 use found::{FileState, PortHolder};
 use process::Identity;
@@ -336,4 +337,10 @@ impl HostError {
 /// The path of a key file, relative to the node's directory.
 pub(in crate::controller) fn in_keys(name: &str) -> String {
     format!("{}/{name}", names::KEYS)
+}
+
+impl From<HostError> for Failure {
+    fn from(error: HostError) -> Failure {
+        Failure::new(Code::Internal, error.to_string(), error.hint)
+    }
 }

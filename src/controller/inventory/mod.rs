@@ -25,7 +25,6 @@ mod people;
 mod pods;
 pub mod problem;
 pub mod scalars;
-pub mod settings;
 pub(crate) mod sidecars;
 pub mod tuning;
 mod values;
@@ -35,7 +34,6 @@ use super::host::NodePaths;
 use crate::controller::host::Layout;
 pub use crate::controller::host::connection::Connection;
 use crate::controller::host::system::settings_path;
-use crate::controller::keys::PlainKey;
 use crate::paxos::ballot::{NodeId, ProposerId};
 use crate::paxos::members::change::is_node_name;
 use crate::paxos::quorum::QuorumSystem;
@@ -44,12 +42,16 @@ use addresses::host_port;
 use groups::{Host, Sources, Tree};
 use names::{OURS, misspelt, nearest};
 use people::PEOPLE;
+pub use people::PlainKey;
 use problem::{Fault, InventoryError, Problem};
 use sidecars::{SIDECARS, SidecarSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tuning::{SETTINGS, Tuning};
 use values::At;
+
+#[doc(hidden)]
+pub use crate::released::controller_inventory::*;
 
 /// The port of a node's SSH server where the inventory says nothing.
 pub const PORT_DEFAULT: u16 = 7022;

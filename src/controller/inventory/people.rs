@@ -18,9 +18,19 @@ use super::groups::{Host, Setting};
 use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::{Entry, Node, Value};
-use crate::controller::keys::PlainKey;
 use crate::transport::pki::identity::ListedKey;
 use std::path::{Path, PathBuf};
+
+/// A person or application that logs in with a plain key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlainKey {
+    /// Their name.
+    pub name: String,
+    /// What they may do, in words separated by commas.
+    pub rights: String,
+    /// The key, as in a `.pub` file.
+    pub key: String,
+}
 
 /// The variable that lists people.
 pub(super) const PEOPLE: &str = "paxos_people";

@@ -2,11 +2,12 @@
 //!
 //! What must never happen: a message that shows a key or a passphrase.
 
+use crate::controller::told;
 use crate::transport::client::config_text::Unwritable;
 use crate::transport::pki::bundle::{BundleError, CaRole};
 use crate::transport::pki::certify::IssueError;
 use crate::transport::pki::identity::TrustError;
-use crate::wire::error::Code;
+use crate::wire::error::{Code, Failure};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -124,5 +125,11 @@ impl KeysError {
     pub(crate) fn file(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeysError {
         let path = path.to_owned();
         move |source| KeysError::File { what, path, source }
+    }
+}
+
+impl From<KeysError> for Failure {
+    fn from(error: KeysError) -> Failure {
+        told(error.failure_code(), &error.to_string())
     }
 }

@@ -29,7 +29,6 @@
 //! [`rotation`](super::rotation) changes the keys of a running cluster.
 
 pub mod ca_stages;
-pub(super) mod certified;
 mod error;
 pub(super) mod files;
 pub(super) mod ignored;
@@ -45,6 +44,7 @@ pub mod signers;
 #[doc(hidden)]
 pub use crate::released::controller_keys::*;
 
+pub use super::inventory::PlainKey;
 use crate::paxos::ballot::ClusterId;
 use crate::transport::pki::bundle::{Bundle, CaRole, Revocation};
 use crate::transport::pki::certify::{self, Certificate, PublicKey};
@@ -108,17 +108,6 @@ pub struct KeyFile {
     pub mode: u32,
     /// Its content.
     pub text: String,
-}
-
-/// A person or application that logs in with a plain key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlainKey {
-    /// Their name.
-    pub name: String,
-    /// What they may do, in words separated by commas.
-    pub rights: String,
-    /// The key, as in a `.pub` file.
-    pub key: String,
 }
 
 /// The keys of one cluster, for reading.

@@ -1,5 +1,10 @@
 //! Evidence from a host that the keys directory on this machine is an old copy.
 
+use super::ClusterKeys;
+use crate::controller::host::{HostState, names};
+use crate::transport::pki::bundle::Bundle;
+use crate::transport::pki::certify::PublicKey;
+use crate::transport::pki::identity;
 use std::fmt;
 
 /// How a host's keys are newer than those here.
@@ -35,5 +40,37 @@ impl fmt::Display for Newer {
                  cluster's"
             ),
         }
+    }
+}
+
+/// The content of one of the key files on a host.
+pub(in crate::controller) fn file_in<'a>(found: &'a HostState, name: &str) -> Option<&'a [u8]> {
+    let at = names::KEY_FILES.iter().position(|file| *file == name)?;
+    found.files.get(at)?.as_deref()
+}
+
+/// What a host has that is newer than these keys.
+pub(in crate::controller) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
+    let text = |name| std::str::from_utf8(file_in(found, name)?).ok();
+    // The files on a host with neither a log nor a running node are leftovers.
+    let is_node = found.log || found.running.is_some();
+    let root = text(identity::ROOT).and_then(|line| PublicKey::from_openssh(line.trim()).ok());
+    if is_node && root.is_some_and(|root| !keys.had_root(&root)) {
+        return Some(Newer::Root);
+    }
+    let ours = keys.bundle();
+    let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
+    // Two bundles of one epoch mean that two copies of the keys were used to sign.
+    let is_other = there.epoch == ours.epoch && there != *ours;
+    let (there, here) = (there.epoch, ours.epoch);
+    (there > here || is_other).then_some(Newer::Bundle { there, here })
+}
+
+/// Ignores an unknown root key unless more than half of the nodes report one.
+pub(in crate::controller) fn discount<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
+    let nodes: Vec<_> = nodes.collect();
+    let claims = nodes.iter().filter(|newer| ***newer == Some(Newer::Root)).count();
+    if claims * 2 <= nodes.len() {
+        nodes.into_iter().filter(|newer| **newer == Some(Newer::Root)).for_each(|n| *n = None);
     }
 }

@@ -32,7 +32,7 @@ const REASON_LINES: usize = 3;
 /// Creates the Secret, or changes it to this, and returns what the server stored. `pod` says which
 /// cluster of Kubernetes is meant, and the namespace if none is given. Fails with the reason that
 /// kubectl gave.
-pub(super) fn apply(
+pub(in crate::controller) fn apply(
     object: &Value,
     pod: Option<&Pod>,
     namespace: Option<&str>,
@@ -45,7 +45,7 @@ pub(super) fn apply(
 }
 
 /// The Secret of this name in the pod's namespace, if there is one.
-pub(super) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
+pub(in crate::controller) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
     let mut command = deaf(KUBECTL);
     command.args(["get", "--ignore-not-found", "--output=json"]).args(place(Some(pod), None));
     let said = feed(command.arg(format!("secret/{name}")), Vec::new(), APPLY_LIMIT)?;
@@ -53,7 +53,7 @@ pub(super) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
 }
 
 /// Why the node's program cannot be run in this pod; none if it can.
-pub(super) fn why_not_running(pod: &Pod) -> Option<String> {
+pub(in crate::controller) fn why_not_running(pod: &Pod) -> Option<String> {
     let mut command = deaf(KUBECTL);
     feed(command.args(pod.exec(&[PROGRAM, "--version"])), Vec::new(), APPLY_LIMIT).err()
 }

@@ -10,11 +10,11 @@
 
 use super::apply::{apply, get, why_not_running};
 use crate::controller::cluster::Cluster;
-use crate::controller::deploy::journal::RUNS;
 use crate::controller::host::agent_call::{Answer, Call};
 use crate::controller::host::examine::{Examined, Unexamined};
 use crate::controller::host::pod::{Pod, is_pod_name};
 use crate::controller::host::{Host, HostError, NodePaths};
+use crate::controller::journal::RUNS;
 use crate::controller::keys::KeysError;
 use crate::controller::keys::files::{list, make_directory, write_text};
 use crate::transport::pki::certify::write_file;

@@ -6,11 +6,10 @@
 //! controller's own keys in a Secret, and `reconcile` has what the chart's Job adds to a
 //! deployment.
 
-mod apply;
+pub(super) mod apply;
 pub(crate) mod keys_secret;
-pub(crate) mod reconcile;
 mod secret;
-mod workload;
+pub(super) mod workload;
 
 use super::inventory::tuning::put;
 use super::inventory::{Inventory, NodeSpec};

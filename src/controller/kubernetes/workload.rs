@@ -61,30 +61,30 @@ impl From<Misfit> for Failure {
 }
 
 /// The nodes of an inventory as the pods of one StatefulSet.
-pub(super) struct Workload<'i> {
+pub(in crate::controller) struct Workload<'i> {
     /// The cluster's inventory.
-    pub(super) inventory: &'i Inventory,
+    pub(in crate::controller) inventory: &'i Inventory,
     /// The name of the StatefulSet and of all other objects.
-    pub(super) name: &'i str,
+    pub(in crate::controller) name: &'i str,
     /// Without one, the objects go where `kubectl apply` puts them.
-    pub(super) namespace: Option<&'i str>,
+    pub(in crate::controller) namespace: Option<&'i str>,
     /// The nodes in the order of their pods.
-    pub(super) nodes: Vec<&'i NodeSpec>,
+    pub(in crate::controller) nodes: Vec<&'i NodeSpec>,
     /// The port of the nodes' SSH servers.
-    pub(super) port: u16,
+    pub(in crate::controller) port: u16,
     /// Where the nodes serve health and metrics.
-    pub(super) http: SocketAddr,
+    pub(in crate::controller) http: SocketAddr,
     /// The addresses that the nodes' SSH servers bind.
-    pub(super) listen: &'i [String],
+    pub(in crate::controller) listen: &'i [String],
     /// SSH connections at a time, where the inventory limits them.
-    pub(super) connections_max: Option<u64>,
+    pub(in crate::controller) connections_max: Option<u64>,
     /// Further settings.
-    pub(super) tuning: &'i Tuning,
+    pub(in crate::controller) tuning: &'i Tuning,
 }
 
 impl<'i> Workload<'i> {
     /// Checks that the inventory's nodes can be one StatefulSet.
-    pub(super) fn of(inventory: &'i Inventory) -> Result<Workload<'i>, Misfit> {
+    pub(in crate::controller) fn of(inventory: &'i Inventory) -> Result<Workload<'i>, Misfit> {
         let first = &inventory.nodes[0];
         let pod = first.connection.pod().ok_or_else(|| Misfit::NoPod(first.name.clone()))?;
         let name = first.name.rsplit_once('-').map_or(first.name.as_str(), |(name, _)| name);

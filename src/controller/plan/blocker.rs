@@ -4,10 +4,10 @@
 
 use super::drift::changed;
 use super::facts::{Facts, NodeFacts};
-use crate::controller::homes::Elsewhere;
 use crate::controller::host::found::PortHolder;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::newer::Newer;
+use crate::controller::placement::homes::Elsewhere;
 use crate::wire::error::{Code, Failure};
 use std::fmt;
 

@@ -11,8 +11,8 @@
 use super::blocker::Blocker;
 use super::facts::Facts;
 use crate::controller::inventory::{Inventory, NodeSpec};
+use crate::controller::observe::membership::Membership;
 use crate::controller::state::ClusterState;
-use crate::controller::status::membership::Membership;
 
 /// A difference between the inventory and the cluster for this node that a deployment cannot
 /// resolve.

@@ -1,11 +1,11 @@
 //! The input of a plan: the files and processes on the hosts, and the controller's state.
 
-use crate::controller::homes::Elsewhere;
 use crate::controller::host::HostState;
 use crate::controller::host::found::{FileState, PortHolder};
 use crate::controller::keys::newer::Newer;
+use crate::controller::observe::membership::Membership;
+use crate::controller::placement::homes::Elsewhere;
 use crate::controller::state::{ClusterState, Handout};
-use crate::controller::status::membership::Membership;
 use crate::paxos::ballot::NodeId;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use std::collections::BTreeMap;

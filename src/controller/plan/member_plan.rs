@@ -9,7 +9,7 @@ use super::blocker::Blocker;
 use super::facts::{Facts, MemberOptions, NodeFacts};
 use super::step::{Action, Step};
 use crate::controller::inventory::{Inventory, NodeSpec};
-use crate::controller::status::membership::{MemberRoles, Membership};
+use crate::controller::observe::membership::{MemberRoles, Membership};
 use crate::paxos::members::change::RoleSet;
 use crate::paxos::quorum::QuorumSystem;
 use crate::wire::error::{Code, Failure};

@@ -200,9 +200,9 @@ fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::controller::homes::{Elsewhere, Location};
     use crate::controller::inventory::groups::Sources;
     use crate::controller::keys::newer::Newer;
+    use crate::controller::placement::homes::{Elsewhere, Location};
     use crate::controller::state::ClusterState;
     use crate::paxos::ballot::ClusterId;
     use crate::wire::build::Build;

@@ -5,7 +5,7 @@ use crate::controller::cluster::Cluster;
 use crate::controller::host::HostState;
 use crate::controller::host::found::FileState;
 use crate::controller::inventory::NodeSpec;
-use crate::controller::inventory::settings::settings_text;
+use crate::controller::settings_file::settings_text;
 use crate::controller::state::ClusterState;
 use crate::settings::{Environment, Loaded};
 use crate::wire::build::{Capabilities, Capability};

@@ -8,9 +8,9 @@
 use super::facts::Facts;
 use crate::controller::cluster::Cluster;
 use crate::controller::inventory::{Inventory, NodeSpec};
+use crate::controller::observe::client::{ASK_LIMIT, NodeClient};
+use crate::controller::observe::membership::Membership;
 use crate::controller::state::ClusterState;
-use crate::controller::status::membership::Membership;
-use crate::controller::status::observe::{ASK_LIMIT, NodeClient};
 use crate::paxos::quorum::QuorumSystem;
 use crate::wire::error::{Code, Failure};
 use std::borrow::Cow;

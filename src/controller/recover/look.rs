@@ -7,16 +7,16 @@ use super::survivors::{
 };
 use super::{Recovery, Survivor, SurvivorReport, undecided};
 use crate::controller::cluster::Cluster;
-use crate::controller::homes::must_be_here;
 use crate::controller::host::HostState;
 use crate::controller::host::remains::Remains;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::nodes::{NodeManager, takes_part};
+use crate::controller::observe::client::{ASK_LIMIT, NodeAnswer};
+use crate::controller::observe::membership::newest;
+use crate::controller::placement::homes::must_be_here;
+use crate::controller::placement::whereabouts::{found_elsewhere, listed};
 use crate::controller::plan::blocker::from_backup;
 use crate::controller::state::ClusterState;
-use crate::controller::status::membership::newest;
-use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer};
-use crate::controller::status::whereabouts::{found_elsewhere, listed};
 use crate::controller::wait::in_parallel;
 use crate::paxos::ballot::VoterGeneration;
 use crate::wire::build::COORDINATION_VERSION;
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 
 /// The survivors, and what is known of them before anything is touched.
 #[derive(Clone)]
-pub(super) struct Survivors<'a> {
+pub(in crate::controller) struct Survivors<'a> {
     pub(super) nodes: Vec<&'a NodeSpec>,
     pub(super) running: Vec<String>,
     /// The nodes that run but do not answer.
@@ -122,7 +122,7 @@ fn is_there(found: &HostState) -> bool {
 
 impl Survivors<'_> {
     /// Whether the survivors are all that a cluster needs to serve.
-    pub(super) fn are_enough(&self) -> bool {
+    pub(in crate::controller) fn are_enough(&self) -> bool {
         let state = &self.state;
         is_quorum(state, &self.held)
             && self.held.keys().any(|name| is_proposer(state, name))
@@ -130,7 +130,7 @@ impl Survivors<'_> {
     }
 
     /// Refuses if no survivor can have a current store.
-    pub(super) fn must_have_data(&self) -> Result<(), Failure> {
+    pub(in crate::controller) fn must_have_data(&self) -> Result<(), Failure> {
         if !self.silent.is_empty() || !able_to_serve(&self.state, &self.extents).is_empty() {
             return Ok(());
         }
@@ -194,7 +194,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// Inspects the nodes that are not lost.
-    pub(super) fn see(&self) -> Result<Survivors<'a>, Failure> {
+    pub(in crate::controller) fn see(&self) -> Result<Survivors<'a>, Failure> {
         let (cluster, state) = (self.cluster, &self.state);
         let members: Vec<String> = state.known().members.into_iter().map(|m| m.name).collect();
         let is_known = |name: &String| {

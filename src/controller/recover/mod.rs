@@ -20,7 +20,6 @@
 //! chooses the log to continue from, `roles` their new roles, and `decision` builds the recovery
 //! file. `advice` decides when `paxos-ctl status` suggests a recovery.
 
-pub(super) mod advice;
 mod decision;
 mod look;
 mod roles;
@@ -29,8 +28,10 @@ pub mod survivors;
 #[doc(hidden)]
 pub use crate::released::controller_recover::*;
 
+use super::nodes::exclusive::Exclusive;
+use super::observe::client::ASK_LIMIT;
+use super::observe::membership::Membership;
 use crate::controller::cluster::{Cluster, Say};
-use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::deploy::install_settings;
 use crate::controller::deploy::moving::send_addresses;
 use crate::controller::host::remains::Remains;
@@ -41,8 +42,6 @@ use crate::controller::keys::issued::Target;
 use crate::controller::nodes::NodeManager;
 use crate::controller::rotation::commands::{KeyManager, Signing};
 use crate::controller::state::{ClusterState, RecoveryRecord};
-use crate::controller::status::membership::Membership;
-use crate::controller::status::observe::ASK_LIMIT;
 use crate::controller::wait::STOP_GRACE;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure};
@@ -115,12 +114,12 @@ pub(crate) struct Carried {
 }
 
 /// An unsafe recovery, without the nodes that are lost.
-struct Recovery<'a> {
-    cluster: &'a Cluster,
-    lost: &'a [String],
-    state: ClusterState,
+pub(super) struct Recovery<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) lost: &'a [String],
+    pub(super) state: ClusterState,
     /// At which revision the operator wants it to continue.
-    revision: Option<u64>,
+    pub(super) revision: Option<u64>,
 }
 
 /// Continues the cluster from the log of `from`, without the `lost` nodes. It can be repeated.

@@ -8,11 +8,11 @@
 //! The hosts and the nodes check once more what they get, for no node may run to be asked.
 
 use super::commands::KeyManager;
-use super::install::file_in;
 use crate::controller::check::clocks::CLOCK_FAIL;
 use crate::controller::host::NodePaths;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
+use crate::controller::keys::newer::file_in;
 use crate::controller::wait::in_parallel;
 use crate::transport::pki::certify::Certificate;
 use crate::transport::pki::identity::HOST_CERTIFICATE;

@@ -5,10 +5,10 @@
 
 use super::rotate_node::REPLACED;
 use crate::controller::cluster::Cluster;
-use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::KeysError;
 use crate::controller::keys::issuer::Issuer;
+use crate::controller::nodes::exclusive::Exclusive;
 use crate::controller::plan::{Action, Plan};
 use crate::transport::pki::bundle::CaRole::{self, Host, Operator, Peer, Root};
 use crate::wire::error::{Code, Failure};

@@ -13,8 +13,8 @@ use super::commands::KeyManager;
 use crate::controller::cluster::Say;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
+use crate::controller::placement::whereabouts::found_elsewhere;
 use crate::controller::plan::step::{CaAction, Step};
-use crate::controller::status::whereabouts::found_elsewhere;
 use crate::controller::wait::in_parallel;
 use crate::wire::error::{Code, Failure};
 

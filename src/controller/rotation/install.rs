@@ -6,10 +6,12 @@
 
 use super::commands::KeyManager;
 use super::delivery::Reached;
-use super::newest::{NEWEST_COPY, newer};
+use super::newest::NEWEST_COPY;
 use crate::controller::host::{HostError, HostState, NodePaths, Wanted, in_keys, names};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::newer::Newer;
+use crate::controller::keys::newer::file_in;
+use crate::controller::keys::newer::newer;
 use crate::controller::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::controller::wait::poll_until;
 use crate::wire::error::Failure;
@@ -170,12 +172,6 @@ impl KeyFile {
     pub(in crate::controller) fn is_in(&self, found: &HostState) -> bool {
         file_in(found, self.name) == Some(self.text.as_bytes())
     }
-}
-
-/// The content of one of the key files on a host.
-pub(super) fn file_in<'a>(found: &'a HostState, name: &str) -> Option<&'a [u8]> {
-    let at = names::KEY_FILES.iter().position(|file| *file == name)?;
-    found.files.get(at)?.as_deref()
 }
 
 /// As [`KeyManager::key_of`]. A node that is installed but whose key is gone is an error: it must

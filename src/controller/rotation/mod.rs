@@ -8,6 +8,7 @@
 //! CA, [`rotate_node`] for the key of a node, and `resume`. `proof` checks that no node needs a CA
 //! before it is dropped. `test_cluster` is a simulated cluster for their tests.
 
+pub(crate) mod certified;
 mod clock;
 pub mod commands;
 pub mod delivery;

@@ -9,36 +9,16 @@
 //! newer ones.
 
 use super::commands::KeyManager;
-use super::install::file_in;
-use crate::controller::host::{HostState, NodePaths};
+use crate::controller::host::NodePaths;
 use crate::controller::keys::ClusterKeys;
+use crate::controller::keys::newer::newer;
 use crate::controller::wait::in_parallel;
-use crate::transport::pki::bundle::Bundle;
-use crate::transport::pki::certify::PublicKey;
-use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};
 
 pub use crate::controller::keys::newer::Newer;
 
 /// The hint for an old copy of the keys.
 pub(super) const NEWEST_COPY: &str = "use the newest copy of the keys directory (--keys-dir)";
-
-/// What a host has that is newer than these keys.
-pub(in crate::controller) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
-    let text = |name| std::str::from_utf8(file_in(found, name)?).ok();
-    // The files on a host with neither a log nor a running node are leftovers.
-    let is_node = found.log || found.running.is_some();
-    let root = text(identity::ROOT).and_then(|line| PublicKey::from_openssh(line.trim()).ok());
-    if is_node && root.is_some_and(|root| !keys.had_root(&root)) {
-        return Some(Newer::Root);
-    }
-    let ours = keys.bundle();
-    let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
-    // Two bundles of one epoch mean that two copies of the keys were used to sign.
-    let is_other = there.epoch == ours.epoch && there != *ours;
-    let (there, here) = (there.epoch, ours.epoch);
-    (there > here || is_other).then_some(Newer::Bundle { there, here })
-}
 
 /// What is newer on one host, and whether a bundle signed by a known root key proves it. Anything
 /// else is only a claim, and a compromised node can claim anything.
@@ -52,15 +32,6 @@ fn judge<T>(looks: Vec<(T, Look)>) -> Option<(T, Newer)> {
     let mut found = looks.into_iter().filter_map(|(of, look)| Some((of, look?)));
     let (of, (newer, _)) = found.find(|(_, (_, is_proven))| *is_proven || is_agreed)?;
     Some((of, newer))
-}
-
-/// Ignores an unknown root key unless more than half of the nodes report one.
-pub(in crate::controller) fn discount<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
-    let nodes: Vec<_> = nodes.collect();
-    let claims = nodes.iter().filter(|newer| ***newer == Some(Newer::Root)).count();
-    if claims * 2 <= nodes.len() {
-        nodes.into_iter().filter(|newer| **newer == Some(Newer::Root)).for_each(|n| *n = None);
-    }
 }
 
 impl KeyManager<'_> {
@@ -89,6 +60,7 @@ impl KeyManager<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::controller::keys::newer::discount;
 
     #[test]
     fn newer_keys_need_one_proof_or_claims_from_a_majority() {

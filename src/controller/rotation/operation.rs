@@ -5,7 +5,7 @@
 
 use super::rotate::Goal;
 use crate::controller::cluster::Cluster;
-use crate::controller::deploy::journal::Run;
+use crate::controller::journal::Run;
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 

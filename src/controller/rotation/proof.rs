@@ -10,7 +10,7 @@ use crate::controller::host::NodePaths;
 use crate::controller::host::probed::{Dial, Outcome};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
-use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, NodeClient, leader};
+use crate::controller::observe::client::{ASK_LIMIT, NodeAnswer, NodeClient, leader};
 use crate::controller::wait::{STOP_GRACE, in_parallel, poll_unless_stopped};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify;

@@ -15,7 +15,7 @@ use super::delivery::Delivered;
 use crate::controller::cluster::Say;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
-use crate::controller::status::observe::{ASK_LIMIT, NodeClient, leader};
+use crate::controller::observe::client::{ASK_LIMIT, NodeClient, leader};
 use crate::wire::error::Failure;
 
 impl KeyManager<'_> {

@@ -8,14 +8,14 @@
 //! Secret that cannot be reached does not keep it from the others. The next run delivers what this
 //! one could not.
 
+use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
 use crate::controller::cluster::Say;
-use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::inventory::NodeSpec;
-use crate::controller::keys::certified::Certified;
 use crate::controller::keys::{ClusterKeys, KeysError, OPERATOR};
 use crate::controller::kubernetes::ApplicationSecret;
+use crate::controller::nodes::exclusive::Exclusive;
 use crate::controller::plan::step::{CaAction, Step};
 use crate::controller::sidecars;
 use crate::transport::pki::bundle::CaRole;

@@ -1,9 +1,9 @@
 //! Revokes a certificate or key on every node.
 
+use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::Delivered;
 use crate::controller::cluster::Say;
-use crate::controller::keys::certified::Certified;
 use crate::controller::keys::issued::{Revoked, Target};
 use crate::wire::error::Failure;
 use std::time::SystemTime;

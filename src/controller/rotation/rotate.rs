@@ -21,17 +21,17 @@
 //! cut off at once. So logins without that CA are proven before each step (see
 //! [`proof`](super::proof)).
 
+use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Reached, not_all};
 use crate::controller::cluster::Say;
-use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::ca_stages::Phase;
-use crate::controller::keys::certified::Certified;
 use crate::controller::keys::issuer::Issuer;
+use crate::controller::nodes::exclusive::Exclusive;
+use crate::controller::observe::client::{ASK_LIMIT, leader};
 use crate::controller::plan::step::{CaAction, Step};
 use crate::controller::sidecars;
-use crate::controller::status::observe::{ASK_LIMIT, leader};
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};

@@ -23,7 +23,6 @@
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Reached};
 use crate::controller::cluster::Say;
-use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::host::NodePaths;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ca_stages::Phase;
@@ -31,6 +30,7 @@ use crate::controller::keys::files::{parse_public, read_key, write_text};
 use crate::controller::keys::issued::{Revoked, Target};
 use crate::controller::keys::issuer::Issuer;
 use crate::controller::keys::{ClusterKeys, KeysError};
+use crate::controller::nodes::exclusive::Exclusive;
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::wire::error::{Code, Failure};
 use std::fs;

@@ -50,7 +50,9 @@ pub(crate) fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<
     }
 }
 
-pub(super) fn answer(Call { place, owners, action }: &Call) -> Result<Found, Failure> {
+pub(in crate::controller) fn answer(
+    Call { place, owners, action }: &Call,
+) -> Result<Found, Failure> {
     must_be_ours(place, owners)?;
     let unable = |what: &'static str| move |error| failure(place, what, &error);
     match action {

@@ -14,19 +14,19 @@ pub(crate) const AGENT: &str = "become-sidecar-agent";
 pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
 
 /// Texts by the names of their files.
-pub(super) type Files = BTreeMap<String, String>;
+pub(in crate::controller) type Files = BTreeMap<String, String>;
 
 /// A request. Its answer is a [`Found`] or a failure.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Call {
-    pub(super) place: Place,
+pub(in crate::controller) struct Call {
+    pub(in crate::controller) place: Place,
     /// A sidecar that has another owner than one of these is left alone.
-    pub(super) owners: Vec<String>,
-    pub(super) action: Action,
+    pub(in crate::controller) owners: Vec<String>,
+    pub(in crate::controller) action: Action,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Action {
+pub(in crate::controller) enum Action {
     /// Changes nothing. With a setup, also compares that and the program.
     Look(Option<Setup>),
     /// Makes the account, the directories and the key, unless they are there.
@@ -41,29 +41,29 @@ pub(super) enum Action {
 
 /// All that changes only with a restart.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Setup {
+pub(in crate::controller) struct Setup {
     /// The text of the settings file.
-    pub(super) settings: String,
+    pub(in crate::controller) settings: String,
     /// The group of the sockets and the token, if not the sidecar's own.
-    pub(super) group: Option<String>,
-    pub(super) needs_token: bool,
+    pub(in crate::controller) group: Option<String>,
+    pub(in crate::controller) needs_token: bool,
 }
 
 /// What is on the host. An action fills in only the fields that it is about.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Found {
+pub(in crate::controller) struct Found {
     /// The public line of its key.
-    pub(super) key: Option<String>,
+    pub(in crate::controller) key: Option<String>,
     /// Its ssh_config, known_hosts and certificate.
-    pub(super) files: Files,
+    pub(in crate::controller) files: Files,
     /// SHA-256 of the installed program, in hexadecimal.
-    pub(super) program: Option<String>,
-    pub(super) pid: Option<u32>,
+    pub(in crate::controller) program: Option<String>,
+    pub(in crate::controller) pid: Option<u32>,
     /// Whether it runs the installed program with the setup that was asked about.
-    pub(super) is_current: bool,
+    pub(in crate::controller) is_current: bool,
     /// None if it does not answer.
-    pub(super) report: Option<Report>,
+    pub(in crate::controller) report: Option<Report>,
     /// Files that a removal left, because paxos-ctl did not create them.
-    pub(super) left: Vec<String>,
+    pub(in crate::controller) left: Vec<String>,
 }

@@ -24,26 +24,26 @@ use std::time::{Duration, SystemTime};
 const LIFETIME: Duration = DAY.saturating_mul(90);
 
 /// It is renewed with less than this left.
-pub(super) const RENEW_LEFT: Duration = DAY.saturating_mul(30);
+pub(in crate::controller) const RENEW_LEFT: Duration = DAY.saturating_mul(30);
 
 /// Whether a certificate expires soon, or is not of the CA that signs now.
-pub(super) fn is_due(keys: &ClusterKeys, certificate: &Certificate) -> bool {
+pub(in crate::controller) fn is_due(keys: &ClusterKeys, certificate: &Certificate) -> bool {
     !keys.serves(CaRole::Operator, certificate)
         || !is_valid_for(certificate, SystemTime::now(), RENEW_LEFT)
 }
 
-pub(super) fn is_revoked(keys: &ClusterKeys, certificate: &Certificate) -> bool {
+pub(in crate::controller) fn is_revoked(keys: &ClusterKeys, certificate: &Certificate) -> bool {
     keys.revocation(CaRole::Operator, certificate).is_some()
 }
 
 /// A checksum of [`Sidecar::key_files`].
-pub(super) fn checksum(files: &Files) -> String {
+pub(in crate::controller) fn checksum(files: &Files) -> String {
     let texts = [KNOWN_HOSTS, CERTIFICATE].into_iter().filter_map(|name| files.get(name));
     hex(&texts.fold(Sha256::new(), Sha256::chain_update).finalize())
 }
 
 /// The program that the nodes run, unless the inventory names another for this host.
-pub(super) fn program(
+pub(in crate::controller) fn program(
     cluster: &Cluster,
     sidecar: &Sidecar,
     architecture: Option<String>,
@@ -57,12 +57,15 @@ pub(super) fn program(
 
 impl Sidecar {
     /// Its newest certificate in the keys directory.
-    pub(super) fn certificate(&self, keys: &ClusterKeys) -> Result<Option<Certificate>, Failure> {
+    pub(in crate::controller) fn certificate(
+        &self,
+        keys: &ClusterKeys,
+    ) -> Result<Option<Certificate>, Failure> {
         Ok(read_certificate(&keys.config_files(&self.key_name()).certificate)?)
     }
 
     /// Signs a certificate for the key of this public line.
-    pub(super) fn certify(
+    pub(in crate::controller) fn certify(
         &self,
         issuer: &Issuer,
         key: &str,
@@ -75,7 +78,7 @@ impl Sidecar {
     }
 
     /// The files that change with the cluster's keys.
-    pub(super) fn key_files(&self, keys: &ClusterKeys) -> Result<Files, Failure> {
+    pub(in crate::controller) fn key_files(&self, keys: &ClusterKeys) -> Result<Files, Failure> {
         let mut files = Files::from([(KNOWN_HOSTS.to_owned(), keys.known_hosts()?)]);
         let certificate = self.certificate(keys)?;
         files.extend(certificate.map(|one| (CERTIFICATE.into(), certify::certificate_line(&one))));
@@ -83,7 +86,11 @@ impl Sidecar {
     }
 
     /// Those, and an ssh_config with all nodes of the inventory.
-    pub(super) fn files(&self, cluster: &Cluster, keys: &ClusterKeys) -> Result<Files, Failure> {
+    pub(in crate::controller) fn files(
+        &self,
+        cluster: &Cluster,
+        keys: &ClusterKeys,
+    ) -> Result<Files, Failure> {
         let paths = ConfigFiles {
             known_hosts: self.place.file(KNOWN_HOSTS),
             key: self.place.file(KEY),
@@ -99,7 +106,7 @@ impl Sidecar {
     }
 }
 
-pub(super) fn setup(place: &Place, spec: &SidecarSpec) -> Setup {
+pub(in crate::controller) fn setup(place: &Place, spec: &SidecarSpec) -> Setup {
     let needs_token = spec.etcd_port.is_some() && !spec.is_open;
     let mut settings =
         "# Written by paxos-ctl from the inventory; deploy replaces it.\n".to_owned();

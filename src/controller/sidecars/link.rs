@@ -24,7 +24,7 @@ const LOOK_LIMIT: Duration = Duration::from_secs(15);
 /// The limit for other calls: a restart waits for the stop, for systemd and for a node.
 const CALL_LIMIT: Duration = Duration::from_secs(120);
 
-pub(super) struct Link {
+pub(in crate::controller) struct Link {
     sidecar: Sidecar,
     owners: Vec<String>,
     /// None on this machine.
@@ -32,7 +32,10 @@ pub(super) struct Link {
 }
 
 /// Calls a function for each sidecar: for several hosts at a time, and in turn on one host.
-pub(super) fn for_each<R: Send>(all: &[Sidecar], work: impl Fn(&Sidecar) -> R + Sync) -> Vec<R> {
+pub(in crate::controller) fn for_each<R: Send>(
+    all: &[Sidecar],
+    work: impl Fn(&Sidecar) -> R + Sync,
+) -> Vec<R> {
     let turns: BTreeMap<_, _> = all.iter().map(|one| (&one.connection, Mutex::new(()))).collect();
     in_parallel(all, |sidecar| {
         let _turn = turns[&sidecar.connection].lock();
@@ -46,7 +49,10 @@ fn failure(sidecar: &Sidecar, what: &str, error: ConnectError) -> Failure {
 
 impl Link {
     /// Logs in, and changes nothing.
-    pub(super) fn open(sidecar: &Sidecar, keys: Option<&ClusterKeys>) -> Result<Link, Failure> {
+    pub(in crate::controller) fn open(
+        sidecar: &Sidecar,
+        keys: Option<&ClusterKeys>,
+    ) -> Result<Link, Failure> {
         let (private, program) = (!sidecar.place.is_system_wide(), sidecar.place.program());
         let login = sidecar.connection.login();
         let session = login.map(|login| Session::over_ssh(login, private, &[program], AGENT));
@@ -55,7 +61,7 @@ impl Link {
     }
 
     /// Whether the host has settings of the sidecar, and no program to answer for them.
-    pub(super) fn lacks_program(&mut self) -> Result<bool, Failure> {
+    pub(in crate::controller) fn lacks_program(&mut self) -> Result<bool, Failure> {
         let Some(Session::Bare(bootstrap)) = &mut self.session else { return Ok(false) };
         let looked = bootstrap.look(&self.sidecar.place.settings_directory());
         let (is_there, _log) = looked.map_err(|e| failure(&self.sidecar, "inspect it", e))?;
@@ -63,12 +69,12 @@ impl Link {
     }
 
     /// The host's `uname -m`, if it is reached over ssh.
-    pub(super) fn architecture(&self) -> Option<String> {
+    pub(in crate::controller) fn architecture(&self) -> Option<String> {
         self.session.as_ref()?.architecture().map(str::to_owned)
     }
 
     /// Installs the program. A running sidecar keeps the old one until its next start.
-    pub(super) fn send_program(&mut self, source: &Path) -> Result<(), Failure> {
+    pub(in crate::controller) fn send_program(&mut self, source: &Path) -> Result<(), Failure> {
         let place = &self.sidecar.place;
         let Some(login) = self.sidecar.connection.login() else {
             return Ok(receive_executable(&place.as_node(), source, &Watched::default())?);
@@ -78,7 +84,7 @@ impl Link {
             .map_err(|error| failure(&self.sidecar, "install the program", error))
     }
 
-    pub(super) fn ask(&mut self, action: Action) -> Result<Found, Failure> {
+    pub(in crate::controller) fn ask(&mut self, action: Action) -> Result<Found, Failure> {
         let limit = if matches!(action, Action::Look(_)) { LOOK_LIMIT } else { CALL_LIMIT };
         let call = Call { place: self.sidecar.place.clone(), owners: self.owners.clone(), action };
         let error = match &mut self.session {

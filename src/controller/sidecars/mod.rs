@@ -16,12 +16,11 @@
 
 pub(crate) mod agent;
 pub(crate) mod call;
-pub(crate) mod deploy;
-mod files;
-mod link;
-mod place;
+pub(super) mod files;
+pub(super) mod link;
+pub(super) mod place;
 pub(crate) mod plan;
-mod record;
+pub(super) mod record;
 pub(crate) mod removal;
 pub(crate) mod renewal;
 mod report;

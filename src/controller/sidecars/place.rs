@@ -12,26 +12,26 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
 /// The account that runs sidecars, its group, and the name of their directories.
-pub(super) const ACCOUNT: &str = "paxos-sidecar";
+pub(in crate::controller) const ACCOUNT: &str = "paxos-sidecar";
 
-pub(super) const SETTINGS: &str = "sidecar.yaml";
-pub(super) const SSH_CONFIG: &str = "ssh_config";
-pub(super) const KNOWN_HOSTS: &str = "known_hosts";
-pub(super) const KEY: &str = "key";
-pub(super) const CERTIFICATE: &str = "key-cert.pub";
-pub(super) const TOKEN: &str = "token";
+pub(in crate::controller) const SETTINGS: &str = "sidecar.yaml";
+pub(in crate::controller) const SSH_CONFIG: &str = "ssh_config";
+pub(in crate::controller) const KNOWN_HOSTS: &str = "known_hosts";
+pub(in crate::controller) const KEY: &str = "key";
+pub(in crate::controller) const CERTIFICATE: &str = "key-cert.pub";
+pub(in crate::controller) const TOKEN: &str = "token";
 /// Names the cluster and the host that the sidecar belongs to.
-pub(super) const OWNER: &str = "owner";
-pub(super) const SOCKET: &str = "paxos.sock";
-pub(super) const HTTP_SOCKET: &str = "http.sock";
-pub(super) const ETCD_SOCKET: &str = "etcd.sock";
+pub(in crate::controller) const OWNER: &str = "owner";
+pub(in crate::controller) const SOCKET: &str = "paxos.sock";
+pub(in crate::controller) const HTTP_SOCKET: &str = "http.sock";
+pub(in crate::controller) const ETCD_SOCKET: &str = "etcd.sock";
 /// The output of a sidecar that systemd does not run.
-pub(super) const LOG: &str = crate::telemetry::log_file::OF_SIDECAR;
-pub(super) const PID: &str = "sidecar.pid";
+pub(in crate::controller) const LOG: &str = crate::telemetry::log_file::OF_SIDECAR;
+pub(in crate::controller) const PID: &str = "sidecar.pid";
 
 /// All that a sidecar has in its directories, in the order of removal. The program is the agent, so
 /// an interrupted removal can be repeated.
-pub(super) const ALL: [&str; 13] = [
+pub(in crate::controller) const ALL: [&str; 13] = [
     SOCKET,
     HTTP_SOCKET,
     ETCD_SOCKET,
@@ -49,18 +49,18 @@ pub(super) const ALL: [&str; 13] = [
 
 /// A sidecar on its host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(in crate::controller) struct Place {
     /// The name of its host in the inventory.
-    pub(super) name: String,
-    pub(super) cluster: String,
+    pub(in crate::controller) name: String,
+    pub(in crate::controller) cluster: String,
     /// The directory with all its files; none where root installs it.
-    pub(super) directory: Option<PathBuf>,
+    pub(in crate::controller) directory: Option<PathBuf>,
     /// Whether it is restarted after a crash.
-    pub(super) supervised: bool,
+    pub(in crate::controller) supervised: bool,
 }
 
 impl Place {
-    pub(super) fn is_system_wide(&self) -> bool {
+    pub(in crate::controller) fn is_system_wide(&self) -> bool {
         self.directory.is_none()
     }
 
@@ -69,29 +69,29 @@ impl Place {
     }
 
     /// The directory with its settings, keys and token.
-    pub(super) fn settings_directory(&self) -> PathBuf {
+    pub(in crate::controller) fn settings_directory(&self) -> PathBuf {
         self.below("/etc")
     }
 
     /// The directory with its sockets, the only one that it writes to.
-    pub(super) fn run_directory(&self) -> PathBuf {
+    pub(in crate::controller) fn run_directory(&self) -> PathBuf {
         self.below("/run")
     }
 
-    pub(super) fn program_directory(&self) -> PathBuf {
+    pub(in crate::controller) fn program_directory(&self) -> PathBuf {
         self.below("/opt")
     }
 
     /// A file in the directory of its settings.
-    pub(super) fn file(&self, name: &str) -> PathBuf {
+    pub(in crate::controller) fn file(&self, name: &str) -> PathBuf {
         self.settings_directory().join(name)
     }
 
-    pub(super) fn program(&self) -> PathBuf {
+    pub(in crate::controller) fn program(&self) -> PathBuf {
         self.program_directory().join(names::EXECUTABLE)
     }
 
-    pub(super) fn identity(&self) -> Identity {
+    pub(in crate::controller) fn identity(&self) -> Identity {
         Identity {
             executable: self.program(),
             any_version: false,
@@ -101,7 +101,7 @@ impl Place {
     }
 
     /// For the code that copies programs and describes errors, which is written for nodes.
-    pub(super) fn as_node(&self) -> NodePaths {
+    pub(in crate::controller) fn as_node(&self) -> NodePaths {
         NodePaths {
             node: format!("sidecar {}", self.name),
             directory: self.program_directory(),
@@ -112,12 +112,12 @@ impl Place {
         }
     }
 
-    pub(super) fn unit_name(&self) -> String {
+    pub(in crate::controller) fn unit_name(&self) -> String {
         format!("{ACCOUNT}@{}.service", self.cluster)
     }
 
     /// The unit of a sidecar whose sockets belong to this group.
-    pub(super) fn unit(&self, group: &str) -> String {
+    pub(in crate::controller) fn unit(&self, group: &str) -> String {
         let (cluster, name) = (&self.cluster, self.unit_name());
         let (program, settings) = (self.program(), self.file(SETTINGS));
         let (program, settings) = (program.display(), settings.display());

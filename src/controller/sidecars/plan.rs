@@ -19,7 +19,7 @@ use std::time::SystemTime;
 
 /// Each can be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(in crate::controller) enum Step {
     SendProgram,
     Certify,
     Install,
@@ -30,24 +30,24 @@ pub(super) enum Step {
 }
 
 /// The steps for one sidecar, in order.
-pub(super) struct Work {
-    pub(super) sidecar: Sidecar,
-    pub(super) steps: Vec<Step>,
+pub(in crate::controller) struct Work {
+    pub(in crate::controller) sidecar: Sidecar,
+    pub(in crate::controller) steps: Vec<Step>,
     /// The file of the program that it is to run.
-    pub(super) program: PathBuf,
+    pub(in crate::controller) program: PathBuf,
 }
 
 /// What to do for the sidecars, and what cannot be done.
 #[derive(Default)]
 pub(crate) struct SidecarPlan {
-    pub(super) work: Vec<Work>,
+    pub(in crate::controller) work: Vec<Work>,
     /// Each concerns one sidecar, and stops nothing else.
     pub(crate) blockers: Vec<Failure>,
     pub(crate) notes: Vec<String>,
 }
 
 impl Work {
-    pub(super) fn describe(&self, step: Step) -> String {
+    pub(in crate::controller) fn describe(&self, step: Step) -> String {
         let what = match (step, &self.sidecar.spec) {
             (Step::SendProgram, _) => "send the program",
             (Step::Certify, Some(spec)) => &format!("certify its key for {}", spec.rights),
@@ -114,7 +114,10 @@ impl SidecarPlan {
 }
 
 /// Whether a sidecar has a certificate that nodes may still accept.
-pub(super) fn needs_revocation(keys: &ClusterKeys, sidecar: &Sidecar) -> Result<bool, Failure> {
+pub(in crate::controller) fn needs_revocation(
+    keys: &ClusterKeys,
+    sidecar: &Sidecar,
+) -> Result<bool, Failure> {
     match keys.may_revoke(&Target::Name(sidecar.key_name()), SystemTime::now()) {
         Err(KeysError::NotIssued(_) | KeysError::RanOut(_)) => Ok(false),
         needed => Ok(needed?),

@@ -19,28 +19,28 @@ use std::path::{Path, PathBuf};
 
 /// Where a sidecar was installed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
-    pub(super) connection: Connection,
-    pub(super) place: Place,
+pub(in crate::controller) struct Record {
+    pub(in crate::controller) connection: Connection,
+    pub(in crate::controller) place: Place,
     /// The text of its `owner` file.
-    pub(super) owner: String,
+    pub(in crate::controller) owner: String,
     /// A checksum of the certificate and known_hosts that it got last.
-    pub(super) delivered: Option<String>,
+    pub(in crate::controller) delivered: Option<String>,
 }
 
 /// A sidecar that is wanted, installed or both.
 #[derive(Debug, Clone)]
-pub(super) struct Sidecar {
+pub(in crate::controller) struct Sidecar {
     /// As the inventory has it, else as it was recorded.
-    pub(super) connection: Connection,
+    pub(in crate::controller) connection: Connection,
     /// As it was recorded, else as the inventory has it.
-    pub(super) place: Place,
-    pub(super) spec: Option<SidecarSpec>,
-    pub(super) record: Option<Record>,
+    pub(in crate::controller) place: Place,
+    pub(in crate::controller) spec: Option<SidecarSpec>,
+    pub(in crate::controller) record: Option<Record>,
 }
 
 /// The directory of the records.
-pub(super) fn folder(cluster: &Cluster) -> PathBuf {
+pub(in crate::controller) fn folder(cluster: &Cluster) -> PathBuf {
     cluster.keys_dir.join("sidecars")
 }
 
@@ -72,7 +72,7 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
 
 impl Sidecar {
     /// Those of the inventory in its order, then those that it no longer names.
-    pub(super) fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
+    pub(in crate::controller) fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
         let mut records = records(cluster)?;
         let mut all = Vec::new();
         for spec in load_sidecars(&cluster.inventory)? {
@@ -98,38 +98,38 @@ impl Sidecar {
     }
 
     /// Those with a record.
-    pub(super) fn installed(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
+    pub(in crate::controller) fn installed(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
         let mut all = if folder(cluster).is_dir() { Sidecar::all(cluster)? } else { Vec::new() };
         all.retain(|sidecar| sidecar.record.is_some());
         Ok(all)
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(in crate::controller) fn name(&self) -> &str {
         &self.place.name
     }
 
     /// The name in its certificate.
-    pub(super) fn key_name(&self) -> String {
+    pub(in crate::controller) fn key_name(&self) -> String {
         key_name(self.name())
     }
 
     /// The text of its `owner` file, if it is deployed with these keys.
-    pub(super) fn owner(&self, keys: &ClusterKeys) -> String {
+    pub(in crate::controller) fn owner(&self, keys: &ClusterKeys) -> String {
         format!("host {} of cluster {}\n", self.name(), keys.cluster_id())
     }
 
     /// The owners that show a sidecar on its host to be this one.
-    pub(super) fn owners(&self, keys: Option<&ClusterKeys>) -> Vec<String> {
+    pub(in crate::controller) fn owners(&self, keys: Option<&ClusterKeys>) -> Vec<String> {
         let recorded = self.record.as_ref().map(|record| record.owner.clone());
         keys.map(|keys| self.owner(keys)).into_iter().chain(recorded).collect()
     }
 
-    pub(super) fn record_path(&self, cluster: &Cluster) -> PathBuf {
+    pub(in crate::controller) fn record_path(&self, cluster: &Cluster) -> PathBuf {
         folder(cluster).join(format!("{}.yaml", self.name()))
     }
 
     /// Writes its record, after `change` has edited it.
-    pub(super) fn save(
+    pub(in crate::controller) fn save(
         &mut self,
         cluster: &Cluster,
         keys: &ClusterKeys,
@@ -152,7 +152,7 @@ impl Sidecar {
     }
 
     /// Deletes its record.
-    pub(super) fn forget(&self, cluster: &Cluster) -> Result<(), Failure> {
+    pub(in crate::controller) fn forget(&self, cluster: &Cluster) -> Result<(), Failure> {
         let path = self.record_path(cluster);
         if self.record.is_some() {
             fs::remove_file(&path).map_err(|error| unusable(&path, &error))?;

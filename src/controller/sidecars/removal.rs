@@ -22,7 +22,7 @@ pub(crate) struct LeftOfSidecars {
 }
 
 /// Stops a sidecar and deletes its files. Returns those that it left.
-pub(super) fn remove_from_host(
+pub(in crate::controller) fn remove_from_host(
     cluster: &Cluster,
     sidecar: &Sidecar,
     keys: Option<&ClusterKeys>,

@@ -16,23 +16,23 @@ const PAGE_BYTES_MAX: u64 = 1 << 20;
 /// What a sidecar reports of itself.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Report {
-    pub(super) version: Option<String>,
+pub(in crate::controller) struct Report {
+    pub(in crate::controller) version: Option<String>,
     /// Whether it reaches a node.
-    pub(super) is_connected: bool,
+    pub(in crate::controller) is_connected: bool,
     /// Why it serves no requests, if it does not.
-    pub(super) trouble: Option<String>,
+    pub(in crate::controller) trouble: Option<String>,
     /// The end of the certificate in use, as Unix time.
-    pub(super) expiry: Option<u64>,
+    pub(in crate::controller) expiry: Option<u64>,
     /// How often it has loaded new keys.
-    pub(super) reloads: u64,
+    pub(in crate::controller) reloads: u64,
     /// Whether it has new key files that it cannot use.
-    pub(super) refuses_keys: bool,
+    pub(in crate::controller) refuses_keys: bool,
 }
 
 impl Report {
     /// None if the sidecar does not answer.
-    pub(super) fn of(place: &Place) -> Option<Report> {
+    pub(in crate::controller) fn of(place: &Place) -> Option<Report> {
         let metrics = page(place, "/metrics").ok()?;
         let readiness = page(place, "/readyz?verbose").ok()?;
         let after = |name: &str| {

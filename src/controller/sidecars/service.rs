@@ -38,7 +38,7 @@ fn account(place: &Place, setup: &Setup) -> io::Result<Option<Account>> {
 
 /// Whether the settings, the token and the unit are those of this setup. They are written only
 /// while the sidecar is stopped, so a running one uses them.
-pub(super) fn has_setup(place: &Place, setup: &Setup) -> io::Result<bool> {
+pub(in crate::controller) fn has_setup(place: &Place, setup: &Setup) -> io::Result<bool> {
     let has_unit = match systemd(place) {
         Some(systemd) => {
             systemd.unit_text(&place.unit_name())? == Some(place.unit(group_name(setup)))
@@ -52,7 +52,7 @@ pub(super) fn has_setup(place: &Place, setup: &Setup) -> io::Result<bool> {
 }
 
 /// Starts the sidecar with this setup, and first stops it if it runs.
-pub(super) fn restart(place: &Place, setup: &Setup) -> io::Result<()> {
+pub(in crate::controller) fn restart(place: &Place, setup: &Setup) -> io::Result<()> {
     // Before the stop: a wrong group must not end a sidecar that works.
     let account = account(place, setup)?;
     stop(place)?;
@@ -111,7 +111,7 @@ fn stop(place: &Place) -> io::Result<()> {
 }
 
 /// Ends the sidecar for good.
-pub(super) fn remove(place: &Place) -> io::Result<()> {
+pub(in crate::controller) fn remove(place: &Place) -> io::Result<()> {
     if let Some(systemd) = systemd(place) {
         systemd.remove_unit(&place.unit_name())?;
     }
@@ -119,7 +119,7 @@ pub(super) fn remove(place: &Place) -> io::Result<()> {
 }
 
 /// The hint that leads to the sidecar's output.
-pub(super) fn log_hint(place: &Place) -> String {
+pub(in crate::controller) fn log_hint(place: &Place) -> String {
     let command = match systemd(place) {
         Some(_) => format!("sudo journalctl -u {}", place.unit_name()),
         None => {

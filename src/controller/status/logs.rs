@@ -5,12 +5,12 @@
 //! because nodes report at different times what happened at one, and a node that goes away is asked
 //! again until it is back. Wall clocks put lines in order and decide nothing.
 
-use super::observe::{ASK_LIMIT, Contact};
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use crate::controller::cluster::Cluster;
-use crate::controller::homes::must_be_here;
 use crate::controller::host::NodePaths;
 use crate::controller::inventory::NodeSpec;
+use crate::controller::observe::client::{ASK_LIMIT, Contact};
+use crate::controller::placement::homes::must_be_here;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::event::{Moment, ProtocolEvent};
 use crate::wire::words::logs::LOG_LINES_MAX;

@@ -4,32 +4,29 @@
 //! finds nodes that are not where the inventory says, and `starting` describes a node that is still
 //! reading its log. `overview` shows the result. `logs` merges the logs of all nodes.
 
-pub(crate) mod differences;
+pub(crate) mod advice;
 pub(crate) mod logs;
-pub mod membership;
-pub(crate) mod observe;
 pub(crate) mod overview;
-pub(crate) mod starting;
-pub(crate) mod whereabouts;
 
 use super::cluster::Cluster;
-use super::homes::elsewhere;
 use super::host::{HostState, NodePaths};
 use super::inventory::NodeSpec;
+use super::observe::client::ASK_LIMIT;
+use super::observe::differences::Difference;
+use super::observe::membership::Membership;
+use super::observe::starting::{LINES, progress};
+use super::placement::homes::elsewhere;
+use super::placement::whereabouts::remembered_members;
 use super::plan::plan;
-use super::recover::advice::advise;
 use super::state::KnownMember;
+use super::status::advice::advise;
 use super::wait::in_parallel;
+use crate::controller::observe::differences;
 use crate::controller::plan::facts::{Facts, NodeFacts};
 use crate::controller::plan::scale::scaled;
 use crate::wire::error::{Code, Failure};
-use differences::Difference;
-use membership::Membership;
-use observe::ASK_LIMIT;
 use overview::{Observed, Overview, overview};
-use starting::{LINES, progress};
 use std::collections::BTreeMap;
-use whereabouts::remembered_members;
 
 #[doc(hidden)]
 pub use crate::released::controller_calls::status::*;

@@ -2,10 +2,10 @@
 //!
 //! The field names are a contract; fields may be added, none changes its meaning.
 
-use super::observe::{NodeAnswer, leader};
-use crate::controller::homes::Elsewhere;
 use crate::controller::host::HostState;
 use crate::controller::inventory::{Inventory, NodeSpec};
+use crate::controller::observe::client::{NodeAnswer, leader};
+use crate::controller::placement::homes::Elsewhere;
 use crate::controller::plan::Blocker;
 use crate::wire::error::Failure;
 use crate::wire::show::report::{JsonId, StatusReport, status_exit, table};
@@ -348,8 +348,8 @@ impl Overview {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::homes::Location;
     use crate::controller::host::found::{OtherNode, PortHolder};
+    use crate::controller::placement::homes::Location;
     use crate::controller::plan::tests::three_nodes;
     use crate::wire::show::report::tests::sample;
 

@@ -9,15 +9,13 @@
 //! from the protocol events that nodes `recorded`.
 
 mod recorded;
-mod streams;
+pub(crate) mod streams;
 mod traces;
 pub mod transfer;
 pub mod verdict;
 
-pub(crate) use streams::verify_running;
-
-use crate::controller::status::membership::Membership;
-use crate::controller::status::observe::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
+use super::observe::client::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
+use super::observe::membership::Membership;
 use crate::controller::wait::poll_until;
 use crate::wire::words::logs::LOG_LINES_MAX;
 use recorded::{Mark, Recording, after, mark, reaches, read};

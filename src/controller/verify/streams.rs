@@ -13,8 +13,8 @@ use crate::client::endpoint::{
 use crate::controller::cluster::Cluster;
 use crate::controller::host::node_command::say;
 use crate::controller::host::run::CommandOutput;
+use crate::controller::observe::client::{Contact, NodeClient, ROUND_TRIP};
 use crate::controller::plan::scale::wanted_members;
-use crate::controller::status::observe::{Contact, NodeClient, ROUND_TRIP};
 use crate::wire::error::{Code, Failure};
 use rand::RngExt;
 use serde::Deserialize;

@@ -7,8 +7,8 @@
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
-use crate::controller::status::membership::Membership;
-use crate::controller::status::observe::NodeAnswer;
+use crate::controller::observe::client::NodeAnswer;
+use crate::controller::observe::membership::Membership;
 use crate::wire::show::event::{Direction, ProtocolEvent, What};
 use crate::wire::show::report::JsonId;
 use std::collections::{BTreeMap, BTreeSet};

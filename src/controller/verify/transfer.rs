@@ -6,7 +6,7 @@
 //! throughout that time. All times are from this program's clock.
 
 use super::verdict::{Check, FAILED_SHOWN, Findings, NodeCommand, Verdict, ms};
-use crate::controller::status::membership::Membership;
+use crate::controller::observe::membership::Membership;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //! A line of evidence says what was seen and at which node; one that speaks against the cluster
 //! begins with "wrong: ". A check passes when no line does.
 
-use crate::controller::status::membership::{MemberRoles, Membership};
-use crate::controller::status::observe::NodeAnswer;
+use crate::controller::observe::client::NodeAnswer;
+use crate::controller::observe::membership::{MemberRoles, Membership};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::{StatusReport, table};
 use serde::{Deserialize, Serialize};

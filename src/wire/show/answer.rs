@@ -112,7 +112,8 @@ impl Answer {
         }
     }
 
-    /// The exit status: 0, unless the answer is about health, changes to come, or a failed condition.
+    /// The exit status: 0, unless the answer is about health, changes to come, or a failed
+    /// condition.
     pub(crate) fn exit(&self) -> u8 {
         match self {
             Answer::Status(report, _) => report::status_exit(&report.health),

@@ -17,11 +17,11 @@
 //! hosts over SSH; see [`lock`](crate::controller::host::lock) for the remaining race. On this
 //! machine nothing enforces it: a controller that was suspended beyond the lock's TTL continues.
 
-use super::journal::whoever_it_is;
 use crate::controller::cluster::Cluster;
-use crate::controller::homes::must_not_be_elsewhere;
 use crate::controller::host::lock::{Busy, Holder, RENEW_EVERY, TTL};
 use crate::controller::host::{Host, HostError, HostState, NodePaths};
+use crate::controller::journal::whoever_it_is;
+use crate::controller::placement::homes::must_not_be_elsewhere;
 use crate::controller::wait::in_parallel;
 use crate::wire::error::{Code, Failure};
 use rand::RngExt;
@@ -66,7 +66,7 @@ impl Exclusive {
     }
 
     /// Like [`Exclusive::of_installed`], but accepts that some nodes are elsewhere.
-    pub(super) fn of_those_here(
+    pub(in crate::controller) fn of_those_here(
         cluster: &Cluster,
         what: &str,
         take_over: bool,

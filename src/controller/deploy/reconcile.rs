@@ -1,12 +1,12 @@
 //! What `paxos-ctl k8s reconcile` does beside a deployment, so that it can run unattended.
 
-use super::ApplicationSecret;
-use super::apply::why_not_running;
-use super::workload::Workload;
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::operation::DeployOptions;
 use crate::controller::keys::files::write_text;
 use crate::controller::keys::{DAY, OPERATOR};
+use crate::controller::kubernetes::ApplicationSecret;
+use crate::controller::kubernetes::apply::why_not_running;
+use crate::controller::kubernetes::workload::Workload;
 use crate::controller::plan::MemberOptions;
 use crate::controller::rotation::commands::KeyManager;
 use crate::controller::wait::poll_until;

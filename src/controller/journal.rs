@@ -284,7 +284,7 @@ fn time(at: SystemTime) -> String {
 }
 
 /// The user who runs this program and the host, as far as the system says.
-pub(super) fn whoever_it_is() -> String {
+pub(in crate::controller) fn whoever_it_is() -> String {
     let user = std::env::var("SUDO_USER").or_else(|_| std::env::var("USER"));
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{}@{host}", user.unwrap_or_else(|_| "unknown".to_owned()))

@@ -1,12 +1,12 @@
 //! How the host of each node is reached: a note beside the node's certificates, for a node that has
 //! to be stopped after the inventory stopped naming it.
 
-use super::cluster::Cluster;
 use super::homes::noted_directory;
-use super::host::connection::Connection;
-use super::host::{HostError, HostState, Layout, NodePaths};
-use super::inventory::NodeSpec;
-use super::status::whereabouts::{Owner, owner};
+use super::whereabouts::{Owner, owner};
+use crate::controller::cluster::Cluster;
+use crate::controller::host::connection::Connection;
+use crate::controller::host::{HostError, HostState, Layout, NodePaths};
+use crate::controller::inventory::NodeSpec;
 use crate::transport::pki::certify;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -41,7 +41,7 @@ fn note_path(cluster: &Cluster, node: &str) -> PathBuf {
 
 /// Notes where the nodes of the inventory are. Without a note a node that leaves is stopped by
 /// hand.
-pub(super) fn note_hosts(cluster: &Cluster) {
+pub(in crate::controller) fn note_hosts(cluster: &Cluster) {
     for node in &cluster.inventory.nodes {
         let path = note_path(cluster, &node.name);
         if path.parent().is_some_and(|folder| folder.is_dir()) {
@@ -62,7 +62,7 @@ fn note(node: &NodeSpec, path: &std::path::Path, is_there: impl FnOnce() -> bool
 }
 
 /// Where a node was when it was deployed last, if that is known.
-pub(super) fn noted_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
+pub(in crate::controller) fn noted_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
     let text = fs::read_to_string(note_path(cluster, node)).ok();
     let note = text.and_then(|text| serde_saphyr::from_str::<HostNote>(&text).ok());
     if let Some(note) = note {
@@ -82,7 +82,7 @@ pub(super) fn noted_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
 
 /// What is on the host of a node that leaves; none if another node, of this cluster or another
 /// one, has its place by now: its process and data must be left alone.
-pub(super) fn left_at(
+pub(in crate::controller) fn left_at(
     cluster: &Cluster,
     paths: &NodePaths,
 ) -> Result<Option<HostState>, HostError> {
@@ -91,7 +91,7 @@ pub(super) fn left_at(
 }
 
 /// The nodes that have a folder beside the keys, members or not.
-pub(super) fn noted_nodes(cluster: &Cluster) -> Vec<String> {
+pub(in crate::controller) fn noted_nodes(cluster: &Cluster) -> Vec<String> {
     let entries = fs::read_dir(cluster.keys_dir.join("nodes")).into_iter().flatten().flatten();
     let mut names: Vec<String> =
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
@@ -100,7 +100,7 @@ pub(super) fn noted_nodes(cluster: &Cluster) -> Vec<String> {
 }
 
 /// Forgets a node whose data is gone.
-pub(super) fn forget_host(cluster: &Cluster, node: &str) {
+pub(in crate::controller) fn forget_host(cluster: &Cluster, node: &str) {
     let _gone_already = fs::remove_file(note_path(cluster, node));
 }
 

@@ -1,10 +1,10 @@
 //! Whether a node that runs would start again from the files that it has now.
 
-use super::host::node_command::say;
-use super::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
-use super::inventory::NodeSpec;
-use super::nodes::NodeManager;
-use super::status::observe::{ASK_LIMIT, Contact};
+use super::NodeManager;
+use crate::controller::host::node_command::say;
+use crate::controller::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
+use crate::controller::inventory::NodeSpec;
+use crate::controller::observe::client::{ASK_LIMIT, Contact};
 use crate::settings::{Environment, Loaded, SettingsError};
 use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};
@@ -18,7 +18,7 @@ const DEPLOY: &str = "correct it, or have it written anew: paxos-ctl deploy";
 
 impl NodeManager<'_> {
     /// Refuses to stop a node that would stay down.
-    pub(super) fn must_start_again(&self, node: &NodeSpec) -> Result<(), Failure> {
+    pub(in crate::controller) fn must_start_again(&self, node: &NodeSpec) -> Result<(), Failure> {
         let mut files: Vec<String> = CREDENTIALS.map(in_keys).into();
         files.push(names::SETTINGS.to_owned());
         let paths = NodePaths::of(node);

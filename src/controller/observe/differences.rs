@@ -12,7 +12,7 @@ pub(crate) struct Difference {
     in_inventory: Option<String>,
 }
 
-pub(super) fn between(running: &Membership, wanted: &Membership) -> Vec<Difference> {
+pub(in crate::controller) fn between(running: &Membership, wanted: &Membership) -> Vec<Difference> {
     let text = |member: &MemberRoles| format!("{} at {}", member.roles_text(","), member.address);
     let difference = |(wanted, running): (Option<&MemberRoles>, Option<&MemberRoles>)| {
         let name = wanted.or(running)?.name.clone();

@@ -3,19 +3,20 @@
 //! A sidecar that fails is reported at the end, and the others are deployed. But after a restart
 //! that failed no other sidecar is restarted or gets another program: the cause may be the same.
 
-use super::call::Action;
-use super::files::{self, checksum};
-use super::link::Link;
-use super::plan::{SidecarPlan, Step, Work};
-use super::record::Sidecar;
-use super::removal::remove_from_host;
 use crate::controller::cluster::{Cluster, Say};
-use crate::controller::deploy::exclusive::Exclusive;
 use crate::controller::deploy::together;
 use crate::controller::inventory::sidecars::SidecarSpec;
 use crate::controller::keys::Issuer;
 use crate::controller::keys::issued::Target;
+use crate::controller::nodes::exclusive::Exclusive;
 use crate::controller::rotation::commands::{KeyManager, Signing};
+use crate::controller::sidecars::call::Action;
+use crate::controller::sidecars::files;
+use crate::controller::sidecars::files::checksum;
+use crate::controller::sidecars::link::Link;
+use crate::controller::sidecars::plan::{SidecarPlan, Step, Work};
+use crate::controller::sidecars::record::Sidecar;
+use crate::controller::sidecars::removal::remove_from_host;
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 use std::fs;

@@ -1,7 +1,7 @@
 //! The settings file of a node, as the inventory would have it.
 
-use super::tuning::put;
-use super::{Inventory, NodeSpec};
+use super::inventory::tuning::put;
+use super::inventory::{Inventory, NodeSpec};
 use crate::controller::host::{NodePaths, names};
 use crate::controller::state::{ClusterState, Founder};
 use serde::Serialize;

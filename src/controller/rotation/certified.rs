@@ -1,12 +1,12 @@
 //! Certifies nodes and people, and notes what could not be signed: commands deliver what was signed
 //! first, since a revocation must not wait for another certificate, and report the rest at the end.
 
-use super::KeysError;
-use super::ca_stages::Phase;
-use super::issuer::Issuer;
 use crate::controller::cluster::Say;
 use crate::controller::host::HostError;
 use crate::controller::inventory::NodeSpec;
+use crate::controller::keys::KeysError;
+use crate::controller::keys::ca_stages::Phase;
+use crate::controller::keys::issuer::Issuer;
 use crate::controller::plan::step::{Action, Step};
 use crate::controller::rotation::commands::KeyManager;
 use crate::controller::rotation::delivery::{Missed, RESUME, unfinished};
@@ -27,7 +27,7 @@ pub(in crate::controller) struct Certified {
     /// The first reason why a certificate could not be signed.
     pub(in crate::controller) unsigned: Option<Failure>,
     /// The nodes without new certificates for this reason.
-    pub(super) unsigned_nodes: Vec<String>,
+    pub(in crate::controller) unsigned_nodes: Vec<String>,
 }
 
 impl KeyManager<'_> {

@@ -3,7 +3,7 @@
 
 /// How many of its last lines are looked at. While it reads it adds one every ten seconds, so these
 /// reach back for an hour.
-pub(super) const LINES: usize = 400;
+pub(in crate::controller) const LINES: usize = 400;
 
 /// The first line of a start, and the line of a node that listens, as far as they are always the
 /// same.

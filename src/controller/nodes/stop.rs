@@ -2,9 +2,9 @@
 
 use super::exclusive::Exclusive;
 use crate::controller::cluster::Cluster;
-use crate::controller::homes::must_not_be_elsewhere;
 use crate::controller::host::{Halt, Halted, NodePaths};
 use crate::controller::inventory::NodeSpec;
+use crate::controller::placement::homes::must_not_be_elsewhere;
 use crate::controller::wait::in_parallel;
 use crate::wire::error::{Code, Failure};
 

@@ -1,7 +1,7 @@
 //! The members of a cluster, as the nodes report them, the controller remembers them, or an
 //! inventory wants them; and whether the cluster can do without one of them for a while.
 
-use super::observe::NodeAnswer;
+use super::client::NodeAnswer;
 use crate::controller::inventory::{Inventory, NodeSpec};
 use crate::controller::state::{ClusterState, KnownMember, KnownMembers};
 use crate::paxos::members::change::RoleSet;

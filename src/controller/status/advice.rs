@@ -1,12 +1,12 @@
 //! What `paxos-ctl status` advises when lost nodes keep the cluster from serving. Nothing else
 //! helps then: a deployment waits in vain for a leader, and a replacement needs a quorum.
 
-use super::Recovery;
 use crate::controller::cluster::Cluster;
 use crate::controller::host::HostState;
-use crate::controller::status::membership::Membership;
+use crate::controller::observe::membership::Membership;
+use crate::controller::placement::whereabouts::remembered_members;
+use crate::controller::recover::Recovery;
 use crate::controller::status::overview::{Observed, Overview};
-use crate::controller::status::whereabouts::remembered_members;
 
 /// Corrects what an overview advises, if a recovery or a backup is needed.
 pub(in crate::controller) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview) {

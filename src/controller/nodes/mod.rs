@@ -1,16 +1,20 @@
 //! Asks the nodes of a cluster and restarts them, one at a time: nothing more is restarted until
 //! the one before takes part again, and nothing at all while the others cannot do without it.
 
+pub(crate) mod exclusive;
+pub(crate) mod restart_check;
+pub(crate) mod stop;
+
 use super::cluster::{Cluster, Say};
-use super::deploy::exclusive::Exclusive;
-use super::deploy::stop::stop_node;
-use super::homes::must_be_here;
 use super::host::unit;
 use super::host::{Layout, NodePaths, names};
 use super::inventory::{Connection, NodeSpec};
-use super::status::membership::Membership;
-use super::status::observe::{ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader};
-use super::status::starting::is_progress;
+use super::nodes::exclusive::Exclusive;
+use super::nodes::stop::stop_node;
+use super::observe::client::{ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader};
+use super::observe::membership::Membership;
+use super::observe::starting::is_progress;
+use super::placement::homes::must_be_here;
 use super::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
@@ -38,14 +42,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const LAST_WORDS: usize = 10;
 
 /// The step of a run that restarts a node.
-pub(super) fn restart_step(node: &str) -> String {
+pub(in crate::controller) fn restart_step(node: &str) -> String {
     format!("{node}: restart")
 }
 
 /// The nodes of a cluster and the means to ask them.
 pub struct NodeManager<'a> {
-    pub(super) cluster: &'a Cluster,
-    pub(super) client: NodeClient,
+    pub(in crate::controller) cluster: &'a Cluster,
+    pub(in crate::controller) client: NodeClient,
 }
 
 /// Restarts nodes one at a time, each only when the one before takes part again, the leader last.
@@ -87,7 +91,7 @@ pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// Whether a node reports a leader and a quorum.
-pub(super) fn takes_part(status: &StatusReport) -> bool {
+pub(in crate::controller) fn takes_part(status: &StatusReport) -> bool {
     status.leader.is_some() && status.health != "no_quorum"
 }
 
@@ -98,7 +102,7 @@ impl<'a> NodeManager<'a> {
     }
 
     /// The status of every node.
-    pub(super) fn ask_all(&self) -> BTreeMap<String, NodeAnswer> {
+    pub(in crate::controller) fn ask_all(&self) -> BTreeMap<String, NodeAnswer> {
         self.client.ask_all(&self.cluster.contacts(), ASK_LIMIT)
     }
 
@@ -113,7 +117,11 @@ impl<'a> NodeManager<'a> {
 
     /// Stops a node, starts it, and waits until it takes part again. Refuses to take a quorum away
     /// unless it is forced to.
-    pub(super) fn restart(&self, node: &NodeSpec, force: bool) -> Result<(), Failure> {
+    pub(in crate::controller) fn restart(
+        &self,
+        node: &NodeSpec,
+        force: bool,
+    ) -> Result<(), Failure> {
         if !force {
             self.can_spare(node)?;
         }
@@ -125,7 +133,7 @@ impl<'a> NodeManager<'a> {
     }
 
     /// Asks a node to reload its settings file, and checks that it did.
-    pub(super) fn reload_settings(&self, node: &NodeSpec) -> Result<(), Failure> {
+    pub(in crate::controller) fn reload_settings(&self, node: &NodeSpec) -> Result<(), Failure> {
         self.client.tell(node, "paxos config reload", ASK_LIMIT).map_err(|why| {
             let message = format!("{} did not confirm its new settings: {why}", node.name);
             let hint = format!(
@@ -139,7 +147,7 @@ impl<'a> NodeManager<'a> {
 
     /// Waits until a node has applied all that was chosen by now: the next one is not stopped while
     /// this one could not take its place. One without a store applies nothing.
-    pub(super) fn wait_caught_up(&self, node: &NodeSpec) -> Result<(), Failure> {
+    pub(in crate::controller) fn wait_caught_up(&self, node: &NodeSpec) -> Result<(), Failure> {
         if !node.learner {
             return Ok(());
         }
@@ -169,7 +177,7 @@ impl<'a> NodeManager<'a> {
 
     /// The members, and what they answer: also those that the inventory does not name, as far as
     /// they are reached from here.
-    pub(super) fn ask_members(
+    pub(in crate::controller) fn ask_members(
         &self,
     ) -> Result<(Option<Membership>, BTreeMap<String, NodeAnswer>), Failure> {
         let state = self.cluster.state()?;
@@ -188,7 +196,7 @@ impl<'a> NodeManager<'a> {
 
     /// Whether the cluster can do without this node for a while. The nodes report which members
     /// there are; the inventory does not count, for it may have been edited since.
-    pub(super) fn can_spare(&self, node: &NodeSpec) -> Result<(), Failure> {
+    pub(in crate::controller) fn can_spare(&self, node: &NodeSpec) -> Result<(), Failure> {
         let (membership, answers) = self.ask_members()?;
         let Some(membership) = membership else {
             let message = format!(
@@ -211,12 +219,12 @@ impl<'a> NodeManager<'a> {
     }
 
     /// Waits until each of the nodes answers, and one of them has a leader.
-    pub(super) fn wait(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
+    pub(in crate::controller) fn wait(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         self.wait_with_grace(nodes, STOP_GRACE)
     }
 
     /// The same, for no longer than `grace` after a signal.
-    pub(super) fn wait_with_grace(
+    pub(in crate::controller) fn wait_with_grace(
         &self,
         nodes: &[&NodeSpec],
         grace: Duration,
@@ -306,7 +314,11 @@ impl<'a> NodeManager<'a> {
 
     /// Waits until one of the nodes knows a leader and has a quorum, and for no longer than `grace`
     /// after a signal.
-    pub(super) fn wait_leader(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
+    pub(in crate::controller) fn wait_leader(
+        &self,
+        nodes: &[&NodeSpec],
+        grace: Duration,
+    ) -> Result<(), Failure> {
         let mut answers = BTreeMap::new();
         let look = || -> Result<Option<()>, Failure> {
             answers = self.client.ask(nodes, ASK_LIMIT);

@@ -8,18 +8,19 @@
 //! What must never happen: something is changed or deleted because a node was looked for in the
 //! wrong place.
 
-use super::agent::ownership;
-use super::cluster::Cluster;
-use super::deploy::journal;
-use super::host::found::OtherNode;
-use super::host::{HostState, names};
-use super::inventory::{Connection, NodeSpec};
-use super::keys::ca_stages::new_ca_file;
-use super::keys::{self, issued, issuer};
-use super::program;
-use super::state::{REMOVED, STATE};
-use super::status::observe::NodeClient;
-use super::wait::in_parallel;
+use crate::controller::agent::ownership;
+use crate::controller::cluster::Cluster;
+use crate::controller::host::found::OtherNode;
+use crate::controller::host::{HostState, names};
+use crate::controller::inventory::{Connection, NodeSpec};
+use crate::controller::journal;
+use crate::controller::keys;
+use crate::controller::keys::ca_stages::new_ca_file;
+use crate::controller::keys::{issued, issuer};
+use crate::controller::observe::client::NodeClient;
+use crate::controller::program;
+use crate::controller::state::{REMOVED, STATE};
+use crate::controller::wait::in_parallel;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::transport::pki::{identity, no_follow};
@@ -61,12 +62,18 @@ pub enum Location {
 
 /// Fails unless these nodes are where this program expects them, and may be accessed. An unreadable
 /// directory is not an error here: the caller reports it later.
-pub(super) fn must_be_here(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
+pub(in crate::controller) fn must_be_here(
+    cluster: &Cluster,
+    nodes: &[&NodeSpec],
+) -> Result<(), Failure> {
     must_be_found(cluster, nodes, |_found| true)
 }
 
 /// Like [`must_be_here`], but accepts nodes that are here and belong to another user.
-pub(super) fn must_not_be_elsewhere(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
+pub(in crate::controller) fn must_not_be_elsewhere(
+    cluster: &Cluster,
+    nodes: &[&NodeSpec],
+) -> Result<(), Failure> {
     must_be_found(cluster, nodes, |found| found.other_user.is_none())
 }
 
@@ -84,7 +91,10 @@ fn must_be_found(
 }
 
 /// The local nodes that are not where they were expected; `seen` is what was found there.
-pub(super) fn elsewhere(cluster: &Cluster, seen: &[(&NodeSpec, &HostState)]) -> Vec<Elsewhere> {
+pub(in crate::controller) fn elsewhere(
+    cluster: &Cluster,
+    seen: &[(&NodeSpec, &HostState)],
+) -> Vec<Elsewhere> {
     let mut all: Vec<Elsewhere> = Vec::new();
     let mut add = |node: &NodeSpec, place: Location| match all
         .iter_mut()
@@ -149,7 +159,7 @@ fn note_path(cluster: &Cluster, node: &str) -> PathBuf {
 }
 
 /// Where a node of this machine was deployed, if that was noted.
-pub(super) fn noted_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
+pub(in crate::controller) fn noted_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
     let text = fs::read_to_string(note_path(cluster, node)).ok()?;
     Some(PathBuf::from(text.trim_end_matches('\n')))
 }
@@ -173,7 +183,7 @@ fn usual_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
 }
 
 /// Notes where the nodes of this machine are, for runs that look for them from another home.
-pub(super) fn note_directories(cluster: &Cluster) {
+pub(in crate::controller) fn note_directories(cluster: &Cluster) {
     let nodes = cluster.inventory.nodes.iter();
     for node in nodes.filter(|node| node.connection == Connection::Local) {
         let path = note_path(cluster, &node.name);
@@ -256,7 +266,7 @@ impl Elsewhere {
         }
     }
 
-    pub(super) fn failure(&self) -> Failure {
+    pub(in crate::controller) fn failure(&self) -> Failure {
         let message = format!("{self}; nothing was changed");
         Failure::new(Code::BadSettings, message, self.hint())
     }
@@ -304,7 +314,7 @@ pub(crate) fn key_names() -> Vec<String> {
         issued::REVOKED,
         keys::SERIAL,
         REMOVED,
-        super::state::UNPACKED_BACKUP,
+        crate::controller::state::UNPACKED_BACKUP,
     ]
     .map(str::to_owned)
     .into();

@@ -4,12 +4,12 @@
 //! that deletes or gives up something asks the cluster and the keys directory: which nodes are
 //! members, where each was deployed, and whose data lies in a directory.
 
-use super::observe::{ASK_LIMIT, Contact};
+use super::host_notes::noted_paths;
 use crate::controller::agent::ports::SettingsOwner;
 use crate::controller::cluster::Cluster;
 use crate::controller::host::{HostError, HostState, NodePaths, Wanted, in_keys, names};
-use crate::controller::host_notes::noted_paths;
 use crate::controller::inventory::Connection;
+use crate::controller::observe::client::{ASK_LIMIT, Contact};
 use crate::controller::state::{Handout, KnownMember};
 use crate::controller::wait::in_parallel;
 use crate::transport::pki::certify::PublicKey;

@@ -8,8 +8,12 @@
 mod arrows;
 #[path = "tidy/cycles.rs"]
 mod cycles;
+#[path = "tidy/layers.rs"]
+mod layers;
 #[path = "tidy/limits.rs"]
 mod limits;
+#[path = "tidy/released.rs"]
+mod released;
 #[path = "tidy/source.rs"]
 mod source;
 #[path = "tidy/suites.rs"]
@@ -69,6 +73,7 @@ const TABLE: &[(&str, &[&str])] = &[
         "released",
         &[
             "api",
+            "cli",
             "client",
             "controller",
             "disk",
@@ -77,12 +82,40 @@ const TABLE: &[(&str, &[&str])] = &[
             "settings",
             "sidecar",
             "store",
+            "telemetry",
             "transport",
             "wire",
         ],
     ),
     ("bin", &["cli"]),
 ];
+
+/// The modules of the controller, from the bottom up.
+const CONTROLLER_LAYERS: &[&[&str]] = &[
+    &["wait", "watch"],
+    &["host", "release"],
+    &["agent", "program"],
+    &["reach"],
+    &["inventory"],
+    &["state"],
+    &["keys", "settings_file"],
+    &["journal", "observe"],
+    &["cluster"],
+    &["placement"],
+    &["nodes"],
+    &["kubernetes", "plan", "sidecars"],
+    &["bench", "check", "verify"],
+    &["rotation"],
+    &["backup", "deploy"],
+    &["left_to_kubernetes", "recover"],
+    &["status"],
+];
+
+/// The two of them that import each other: the program for a host is chosen when it is compared.
+const TOGETHER: &[&str] = &["host", "release"];
+
+/// Files that may name released items. The errors of the Rust client hold the released `Failure`.
+const NAMES_RELEASED: &[&str] = &["src/client/error.rs"];
 
 /// Folders whose code must be deterministic, and the container crates that they may still use.
 const PURE: &[(&str, &[&str])] =
@@ -241,6 +274,41 @@ mod arrow_rules {
         assert!(lines(rule, "src/disk/x.rs", "use crate::{paxos, store::Engine};").is_empty());
         let words = "// crate::cli\n/* crate::cli /* */ */ const A: &str = r#\"crate::cli\"#;";
         assert!(lines(rule, "src/paxos/x.rs", words).is_empty());
+    }
+
+    #[test]
+    fn the_controller_imports_only_downwards() {
+        demand_none(&layers::controller(tree()));
+    }
+
+    #[test]
+    fn an_upward_import_in_the_controller_is_seen() {
+        let rule = layers::controller;
+        assert_eq!(lines(rule, "src/controller/cluster.rs", "use super::status::Overview;"), [1]);
+        assert_eq!(
+            lines(rule, "src/controller/plan/x.rs", "use crate::controller::sidecars;"),
+            [1]
+        );
+        assert_eq!(lines(rule, "src/controller/new.rs", ""), [1]);
+        let down = "use super::step::Step; use crate::controller::{cluster::Cluster, told};";
+        assert!(lines(rule, "src/controller/plan/x.rs", down).is_empty());
+    }
+
+    #[test]
+    fn the_product_names_nothing_released() {
+        demand_none(&released::names(tree()));
+    }
+
+    #[test]
+    fn the_name_of_a_released_item_is_seen() {
+        let host = "pub mod error;\npub use crate::released::wire::*;\npub use error::Code;";
+        let offences = |text: &str| {
+            let files = [Source::new("src/wire/mod.rs", host), Source::new("src/api/x.rs", text)];
+            released::names(&files).len()
+        };
+        assert_eq!(offences("use crate::wire::failure::Failure;"), 1);
+        assert_eq!(offences("fn f() { crate::released::wire::g() }"), 1);
+        assert_eq!(offences("use crate::wire::{Code, error::Failure};"), 0);
     }
 
     #[test]

@@ -47,18 +47,9 @@ fn graph(files: &[&Source]) -> Graph {
     files.iter().map(imports).collect()
 }
 
-/// The file to which a path leads. A path that starts with an imported name stays in its own
-/// file: the `use` of that name is what counts.
+/// The file to which a path leads.
 fn imported(mention: &Mention, modules: &BTreeMap<Vec<String>, usize>) -> Option<usize> {
-    let mut path = mention.module.clone();
-    for part in &mention.path {
-        match part.as_str() {
-            "crate" => path.clear(),
-            "super" => _ = path.pop(),
-            "self" => {}
-            _ => path.push(part.clone()),
-        }
-    }
+    let path = mention.resolved();
     (1..=path.len()).rev().find_map(|length| modules.get(&path[..length]).copied())
 }
 

@@ -42,6 +42,23 @@ pub struct Mention {
     pub module: Vec<String>,
 }
 
+impl Mention {
+    /// The path from the crate's root. One that starts with an imported name stays in its own
+    /// module: the `use` of that name is what counts.
+    pub fn resolved(&self) -> Vec<String> {
+        let mut path = self.module.clone();
+        for part in &self.path {
+            match part.as_str() {
+                "crate" => path.clear(),
+                "super" => _ = path.pop(),
+                "self" => {}
+                _ => path.push(part.clone()),
+            }
+        }
+        path
+    }
+}
+
 /// One text file of the project.
 #[derive(Debug, Clone)]
 pub struct Source {

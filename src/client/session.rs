@@ -33,7 +33,7 @@ struct Open {
     used: Instant,
 }
 
-/// See the module's documentation.
+/// Numbers the writes of one client.
 #[derive(Debug, Default)]
 pub(super) struct Session(Mutex<State>);
 

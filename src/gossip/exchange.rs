@@ -37,7 +37,7 @@ pub struct Seen {
     pub age: u64,
 }
 
-/// See the module's documentation.
+/// The gossip state of one node.
 #[derive(Debug, Clone)]
 pub struct Gossip {
     id: NodeId,

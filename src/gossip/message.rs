@@ -70,7 +70,7 @@ pub struct AgedRecord {
     pub age: u32,
 }
 
-/// See the module's documentation.
+/// One message of an exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GossipMessage {
     /// Begins an exchange.

@@ -31,7 +31,7 @@ struct Partner {
     asked: Option<u64>,
 }
 
-/// See the module's documentation.
+/// The nodes that this one gossips with.
 #[derive(Debug, Clone)]
 pub(super) struct Partners {
     jitter: Jitter,

@@ -25,7 +25,7 @@ struct Bucket {
     records: BTreeMap<NodeId, Known>,
 }
 
-/// See the module's documentation.
+/// The newest record of each node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
     buckets: [Bucket; BUCKETS],

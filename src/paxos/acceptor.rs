@@ -31,7 +31,7 @@ const VOTE_BYTES_MAX: usize = 256 << 20;
 /// Bytes of votes in one part of a promise, so that a promise never becomes one enormous frame.
 const PROMISE_PART_BYTES: usize = 1 << 20;
 
-/// See the module's documentation.
+/// The promise and the votes of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Acceptor<V> {
     generation: VoterGeneration,

@@ -68,7 +68,7 @@ struct Open {
     is_learned: bool,
 }
 
-/// See the module's documentation.
+/// Sums up records into a checkpoint.
 #[derive(Debug, Clone, Default)]
 pub struct Summary {
     checkpoint: Option<Checkpoint>,

@@ -56,7 +56,7 @@ pub(super) enum Call {
     Campaign,
 }
 
-/// See the module's documentation.
+/// Decides when this node campaigns.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Election {
     timing: Timing,

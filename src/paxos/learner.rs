@@ -68,7 +68,7 @@ fn deciding(configurations: &Configurations, slot: Slot) -> &Configuration {
     configurations.governing(Slot(slot.0.saturating_sub(late)))
 }
 
-/// See the module's documentation.
+/// What one node knows to be chosen.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Learner<V> {
     chosen: Slot,

@@ -74,7 +74,7 @@ pub struct Status {
     pub fenced: bool,
 }
 
-/// See the module's documentation.
+/// The roles of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Replica<V> {
     pub(super) id: NodeId,

@@ -4,7 +4,7 @@
 use super::ballot::Slot;
 use super::configuration::Configuration;
 
-/// See the module's documentation.
+/// A snapshot's slot, and the configurations after it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SnapshotPoint {
     /// The last slot that the snapshot includes.

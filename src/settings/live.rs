@@ -74,7 +74,7 @@ struct Turn {
     unsettled: Option<Content>,
 }
 
-/// See the module's documentation.
+/// The settings in force at a running node.
 pub struct LiveSettings {
     path: PathBuf,
     environment: Environment,

@@ -65,7 +65,7 @@ impl KeyChange {
 /// A change, and the bytes of all that this list took in before it.
 type Counted = (u64, KeyChange);
 
-/// See the module's documentation. A clone is cheap, and never changes.
+/// The changes since the last compaction. A clone is cheap, and never changes.
 #[derive(Debug, Clone)]
 pub(crate) struct History {
     chunks: Arc<VecDeque<Arc<Vec<Counted>>>>,

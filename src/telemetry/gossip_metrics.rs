@@ -6,7 +6,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// See the module's documentation. Cloning gives other handles to the same numbers.
+/// The metrics of gossip. Cloning gives other handles to the same numbers.
 #[derive(Debug, Clone)]
 pub struct GossipMetrics {
     /// Nodes without a vote that have a record, by state.

@@ -5,7 +5,7 @@ use super::metrics::register;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// See the module's documentation.
+/// The metrics of each peer.
 #[derive(Debug)]
 pub struct PeerMetrics {
     up: Labelled<Gauge>,

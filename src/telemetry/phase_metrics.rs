@@ -46,7 +46,7 @@ impl CampaignCause {
     }
 }
 
-/// See the module's documentation. Cloning gives other handles to the same numbers.
+/// The metrics of phase 1 and phase 2. Cloning gives other handles to the same numbers.
 #[derive(Debug, Clone)]
 pub struct PhaseMetrics {
     /// From `Prepare` until a quorum promised and the node leads.

@@ -10,7 +10,7 @@ use std::fmt;
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// See the module's documentation.
+/// Collects the metrics of this process.
 #[derive(Debug)]
 pub(super) struct Process {
     /// The start time since 1970, on the machine's clock.

@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// See the module's documentation. Cloning gives other handles to the same numbers.
+/// The metrics of snapshots and their transfers. Cloning gives other handles to the same numbers.
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotMetrics {
     /// The last slot that the newest snapshot includes; 0 before there is one.

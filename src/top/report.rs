@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Rows of one list in a report: several screens.
 pub(crate) const ROWS_MAX: usize = 200;
 
-/// See the module's documentation.
+/// The data of one frame of `paxos top`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// By the clock of the node that answers.

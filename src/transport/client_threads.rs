@@ -28,7 +28,7 @@ thread_local! {
     static TURN: RefCell<Option<Turn>> = const { RefCell::new(None) };
 }
 
-/// See the module's documentation. The threads end when this is dropped.
+/// The threads that serve client connections. The threads end when this is dropped.
 pub(crate) struct ClientThreads {
     node: Handle,
     runtimes: Vec<Handle>,

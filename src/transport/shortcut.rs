@@ -18,7 +18,7 @@ pub(crate) const SHORTCUT_BYTES_MAX: usize = 16 << 10;
 
 type Writing = BoxFuture<'static, ()>;
 
-/// See the module's documentation.
+/// A direct way into the queue of one channel.
 pub(crate) struct Shortcut {
     write: Box<dyn Fn(Bytes) -> Writing + Send + Sync>,
     state: Mutex<State>,

@@ -37,7 +37,7 @@ struct Gathered {
     last: Option<(Instant, Sample, Vec<Sample>)>,
 }
 
-/// See the module's documentation.
+/// Gathers the figures of the members for all views.
 pub(in crate::api) struct Samples {
     metrics: Arc<Metrics>,
     started: Instant,

@@ -11,7 +11,7 @@ use arc_swap::ArcSwapOption;
 use std::sync::Arc;
 use tracing::warn;
 
-/// See the module's documentation.
+/// A node's metrics, health and HTTP listener.
 #[derive(Clone)]
 pub(crate) struct Instruments {
     pub(crate) metrics: Arc<Metrics>,

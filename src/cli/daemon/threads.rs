@@ -24,7 +24,7 @@ const BUSY_PROCESSORS: usize = 2;
 /// the largest number.
 const CLIENT_THREADS: (usize, usize) = (2, 16);
 
-/// See the module's documentation.
+/// The threads of a node's process.
 pub(crate) struct Threads {
     node: Runtime,
     workers: Runtime,

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// to be chosen above its prefix is one answer to a node that caught up, 1 MiB at most.
 pub const VOTES_BYTES_MAX: usize = 8 << 20;
 
-/// See the module's documentation.
+/// What a stopped node's log holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Remains {
     /// The cluster that the log is of, 32 hexadecimal digits; none if it never began.

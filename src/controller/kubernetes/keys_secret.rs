@@ -65,7 +65,7 @@ pub(crate) fn secret_of(directory: &Path) -> Option<(Option<String>, String)> {
     origin_of(directory).map(|origin| (origin.namespace, origin.name))
 }
 
-/// See the module's documentation.
+/// The Secret that holds a keys directory.
 pub(crate) struct KeysSecret {
     directory: PathBuf,
     pod: Pod,

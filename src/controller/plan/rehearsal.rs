@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-/// A resolver that is slower than this is not waited for, and the name is given the benefit.
+/// The longest wait for a resolver. After it the name is assumed to be valid.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(3);
 
 /// Stops the plan if one of its steps would be refused. Adds a note if clients need new files.

@@ -5,7 +5,7 @@
 //! their hosts, which need no certificate. A node reports how long its certificate has left, and
 //! that gives its time of day.
 //!
-//! The hosts and the nodes check once more what they get, for no node may run to be asked.
+//! Hosts and nodes check the certificates again when they get them, in case no node was running.
 
 use super::commands::KeyManager;
 use crate::controller::check::clocks::CLOCK_FAIL;

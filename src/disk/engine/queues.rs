@@ -19,7 +19,7 @@ type Ring = VecDeque<(Short, Short)>;
 /// A ring with room for more rows than this gives back what it no longer needs.
 const KEPT_CAPACITY: usize = 64;
 
-/// See the module's documentation. No ring is empty.
+/// An ordered map for rows that are added and removed in key order. No ring is empty.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Queues(Arc<BTreeMap<u64, Arc<Ring>>>);
 

@@ -21,7 +21,7 @@ const CACHE_LINE_BYTES: usize = 64;
 
 pub(crate) type Value = Arc<[u8]>;
 
-/// See the module's documentation.
+/// An ordered map whose clones share memory.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tree(Arc<TreeNode>);
 

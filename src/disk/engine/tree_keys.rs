@@ -14,10 +14,10 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// See the module's documentation.
+/// The end of a prefix or suffix, and its first four bytes.
 type Mark = [u8; 8];
 
-/// See the module's documentation.
+/// The keys of one tree node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TreeKeys(Arc<[u8]>);
 

@@ -24,7 +24,7 @@ const READ_SLOTS_MAX: usize = 16 * 1024;
 /// A short read looks up fewer locations: one per this many bytes.
 const ENTRY_BYTES: usize = 64;
 
-/// See the module's documentation.
+/// Reads the entries of an open log.
 pub(crate) struct Entries {
     shared: Arc<Shared>,
     directory: PathBuf,

@@ -56,7 +56,7 @@ impl From<&SegmentHeader> for Held {
     }
 }
 
-/// See the module's documentation.
+/// Tracks which segments may be deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// All files, oldest first.

@@ -52,7 +52,7 @@ impl Read for Sequential {
     }
 }
 
-/// See the module's documentation.
+/// Reads the blocks of one segment in order.
 pub(crate) struct SegmentReader {
     pub path: PathBuf,
     input: BufReader<Sequential>,

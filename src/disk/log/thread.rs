@@ -128,7 +128,7 @@ fn die(failure: &Failure) -> ! {
     std::process::abort();
 }
 
-/// See the module's documentation. Held by each thread that shares the log's state.
+/// Ends the process if its thread panics. Held by each thread that shares the log's state.
 pub(crate) struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {

@@ -32,7 +32,7 @@ const DAMAGED: &str = "damaged";
 /// The last snapshot of a discarded store. It stays until a snapshot needs its room.
 pub(super) const DISCARDED: &str = "discarded";
 
-/// See the module's documentation.
+/// The directory with a node's snapshots.
 #[derive(Clone)]
 pub(crate) struct SnapshotFolder {
     pub(crate) directory: PathBuf,

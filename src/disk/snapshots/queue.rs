@@ -54,7 +54,7 @@ impl SnapshotQueueState {
     }
 }
 
-/// See the module's documentation.
+/// The queue of the snapshot thread.
 #[derive(Default)]
 pub(crate) struct Requests {
     state: Mutex<SnapshotQueueState>,

@@ -128,7 +128,7 @@ pub(crate) struct Contents {
     pub(crate) taken: Option<u64>,
 }
 
-/// See the module's documentation.
+/// Reads and checks a snapshot's file.
 pub(crate) struct SnapshotReader {
     path: PathBuf,
     file: Arc<dyn Handle>,

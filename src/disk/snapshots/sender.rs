@@ -24,7 +24,7 @@ const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// have passed, or the snapshot that was to replace the file may have failed.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// See the module's documentation.
+/// Reads pieces of snapshots for peers.
 pub(crate) struct SnapshotSender {
     folder: SnapshotFolder,
     /// In the order of their slots.

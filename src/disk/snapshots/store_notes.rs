@@ -27,7 +27,7 @@ const FILE_BYTES_MAX: u64 = 128 << 10;
 /// In a peer's slot: see [`StoreNotes::originals`].
 const ORIGINAL: u64 = 1 << 63;
 
-/// See the module's documentation.
+/// The origin of a store, and the stores from which it differs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreNotes {
     /// The slot of the snapshot that was copied, and the peer that it came from.

@@ -66,7 +66,7 @@ use tokio::sync::watch;
 /// A request handed out longer ago than this many election timeouts is handed out again.
 const RETRY_ELECTIONS: u32 = 2;
 
-/// See the module's documentation. Each part owns its state; what one needs of another it is given.
+/// A node's whole state. Each part owns its state; what one needs of another it is given.
 pub struct Driver<L, P, W> {
     node: Node<W>,
     /// Dropped before the log, whose lock stands for the snapshots' directory as well.

@@ -36,7 +36,7 @@ const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
 /// the cluster was without a quorum: then nodes are only starting again.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
-/// See the module's documentation.
+/// Watches the acceptors, and decides when to replace one.
 pub(crate) struct Autopilot {
     settings: AutopilotSettings,
     numbers: AutopilotMetrics,

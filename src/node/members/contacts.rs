@@ -43,7 +43,7 @@ pub struct Contacts {
     pub members: BTreeMap<NodeId, String>,
 }
 
-/// See the module's documentation.
+/// The nodes to keep links to.
 pub(crate) struct ContactList {
     published: watch::Sender<Contacts>,
     /// The newest configuration in the log when the list was published.

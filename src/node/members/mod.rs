@@ -65,7 +65,7 @@ impl Waits for Waiting {
     }
 }
 
-/// See the module's documentation.
+/// The changes of the members that wait at this node.
 pub(crate) struct Members {
     contacts: ContactList,
     removed: RemovedIds,

@@ -14,7 +14,7 @@ struct Batch {
     voters: Vec<NodeId>,
 }
 
-/// See the module's documentation.
+/// When the batches in flight were proposed.
 #[derive(Debug)]
 pub(crate) struct BatchTimes {
     numbers: ConsensusMetrics,

@@ -4,7 +4,7 @@
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::telemetry::phase_metrics::CampaignCause;
 
-/// See the module's documentation.
+/// The cause of the next campaign.
 #[derive(Debug)]
 pub(crate) struct Campaigns {
     /// The leader that this node follows.

@@ -20,7 +20,7 @@ const TRAILS_BY: Duration = Duration::from_secs(1);
 /// How often the end of the log is noted.
 const NOTE_EVERY: Duration = Duration::from_millis(500);
 
-/// See the module's documentation.
+/// The nodes that are behind, and since when.
 #[derive(Default)]
 pub(crate) struct Lag {
     /// The highest slot that this node or its leader knew chosen, over the last [`LAGS_AFTER`].

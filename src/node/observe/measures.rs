@@ -25,7 +25,7 @@ const NOTES_MAX: usize = 1024;
 /// runs, or one that waits to be a voter, is refused several times a second.
 const REFUSED_EVERY: Duration = Duration::from_secs(60);
 
-/// See the module's documentation.
+/// Counts what the driver does.
 #[derive(Debug)]
 pub(crate) struct Measures {
     id: NodeId,

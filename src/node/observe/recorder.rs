@@ -116,7 +116,7 @@ impl Recalled {
     }
 }
 
-/// See the module's documentation.
+/// The ring of recent protocol events.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     ring: VecDeque<Recorded>,

@@ -50,7 +50,7 @@ impl Waits for Pending {
     }
 }
 
-/// See the module's documentation.
+/// The traces that wait for answers.
 #[derive(Default)]
 pub(crate) struct Traces {
     pending: Table<Pending>,

@@ -102,7 +102,7 @@ struct Awaited {
     allowed: Result<(), RequestError>,
 }
 
-/// See the module's documentation.
+/// The nodes without a store that this one serves.
 #[derive(Default)]
 pub(crate) struct Downstreams {
     /// The cluster's name; with its id it makes the principal of a node's session.

@@ -41,7 +41,7 @@ impl Waits for Waiting {
     }
 }
 
-/// See the module's documentation.
+/// The transfers of leadership that were asked for at this node.
 #[derive(Default)]
 pub(crate) struct Transfers {
     waiting: Table<Waiting>,

@@ -14,7 +14,7 @@ use crate::paxos::replica::Replica;
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 
-/// See the module's documentation.
+/// Whether this node knows that it was removed, and since when.
 #[derive(Debug)]
 pub(crate) enum Removal {
     /// It joins, and may not know the configuration that names it yet.

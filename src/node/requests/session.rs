@@ -26,7 +26,7 @@ enum SessionState {
     Open { nonce: u128, id: SessionId },
 }
 
-/// See the module's documentation.
+/// This node's session and its sequence numbers.
 #[derive(Debug)]
 pub(crate) struct NodeSession {
     principal: String,

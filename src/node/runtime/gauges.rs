@@ -11,7 +11,7 @@ use crate::telemetry::peer_metrics::OnePeer;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// See the module's documentation.
+/// Sets the metrics that describe the node's present state.
 pub(crate) struct Gauges {
     metrics: Arc<Metrics>,
     /// The other members by name, in the order of the status; none before any were known. Until

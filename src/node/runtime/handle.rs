@@ -52,7 +52,7 @@ use tokio::sync::oneshot;
 /// not answer for this much longer is it taken for stuck, so that the caller never waits for ever.
 const STUCK_AFTER: Duration = Duration::from_millis(500);
 
-/// See the module's documentation.
+/// A running node, as other tasks reach it.
 #[derive(Clone)]
 pub struct NodeHandle {
     inbox: Arc<Inbox>,

@@ -59,7 +59,7 @@ fn wake(mut lanes: MutexGuard<'_, Lanes>) {
     }
 }
 
-/// See the module's documentation.
+/// The events that wait for the driver.
 #[derive(Default)]
 pub struct Inbox {
     lanes: Mutex<Lanes>,

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// What a key holds, if it exists.
 pub(crate) type Stored = Result<Option<KeyValue>, RequestError>;
 
-/// See the module's documentation.
+/// The reads of one key that wait for their round.
 pub(super) struct KeyReads {
     inbox: Arc<Inbox>,
     views: Arc<ArcSwapOption<StoreView>>,

@@ -87,7 +87,7 @@ fn is_heartbeat(event: &Event) -> bool {
     matches!(statement, Statement::Heartbeat { .. } | Statement::HeartbeatAck { .. })
 }
 
-/// See the module's documentation.
+/// Runs a driver until its inbox is closed.
 pub struct Runner<L, P, W> {
     /// Does the work.
     pub driver: Driver<L, P, W>,

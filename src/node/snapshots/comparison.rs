@@ -29,7 +29,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
 /// slot in question. A large snapshot takes so long.
 const COMPARE_IN_DISPUTE_EVERY: Duration = Duration::from_secs(60);
 
-/// See the module's documentation.
+/// The reports about stores that this node sends, and its requests to compare them.
 #[derive(Debug)]
 pub(super) struct Comparison {
     held: HeldSnapshots,

@@ -22,7 +22,7 @@ pub(super) const TELL_EVERY: Duration = Duration::from_secs(10);
 /// slowly.
 const OWN_REMEMBERED: usize = 8;
 
-/// See the module's documentation.
+/// The snapshots that each store has reported, with their digests.
 #[derive(Debug)]
 pub(crate) struct HeldSnapshots {
     me: NodeId,

@@ -19,7 +19,7 @@ const GRACE: Duration = TELL_EVERY;
 /// may get lost. Older programs do not say when they have given up a store.
 const DIGEST_COUNTS: Duration = TELL_EVERY.saturating_mul(3);
 
-/// See the module's documentation.
+/// The state of a dispute between stores.
 #[derive(Debug, Default)]
 pub(crate) struct Dispute {
     /// When each peer last told what it holds.

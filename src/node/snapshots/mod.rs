@@ -51,7 +51,7 @@ use store_changes::{RoleChange, StoreChanges};
 use store_rebuild::StoreRebuild;
 use tracing::{error, info, warn};
 
-/// See the module's documentation.
+/// All snapshot work of a node.
 pub(crate) struct NodeSnapshots {
     disk: Box<dyn Snapshots>,
     own: OwnSnapshots,

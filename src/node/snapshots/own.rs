@@ -73,7 +73,7 @@ struct Truncation {
     is_overdue: bool,
 }
 
-/// See the module's documentation.
+/// The snapshots that this node writes and keeps.
 pub(super) struct OwnSnapshots {
     /// They wait until the log is durable up to the position. A start removes a snapshot of slots
     /// that its log does not know, and other nodes might have dropped them by then.

@@ -70,7 +70,7 @@ pub(crate) struct Progress {
     pub(crate) bytes: u64,
 }
 
-/// See the module's documentation.
+/// This node's download of a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTransfer {
     current: Option<Incoming>,

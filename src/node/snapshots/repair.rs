@@ -40,7 +40,7 @@ impl Damaged {
     }
 }
 
-/// See the module's documentation.
+/// The state of the repair of damaged files.
 #[derive(Debug, Default)]
 pub(super) struct LogRepair(Option<Damaged>);
 

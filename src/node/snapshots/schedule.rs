@@ -44,7 +44,7 @@ pub(crate) struct Due {
     pub(crate) covers: Slot,
 }
 
-/// See the module's documentation.
+/// Counts the entries until the next snapshot is due.
 pub(crate) struct DueSnapshots {
     genesis: Genesis,
     configurations: Configurations,

@@ -30,7 +30,7 @@ const PIECES_WAITING_MAX: usize = 64;
 /// entries that follow.
 const READS_FOR: Duration = Duration::from_secs(60);
 
-/// See the module's documentation.
+/// The peers that download a snapshot from this node.
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
     /// By nodes with a role.

@@ -40,7 +40,7 @@ pub(super) enum RoleChange {
     NeedsNone,
 }
 
-/// See the module's documentation.
+/// Decides when this node drops or builds a store.
 pub(super) struct StoreChanges {
     /// While this node is a learner without a store.
     rebuild: Option<StoreRebuild>,

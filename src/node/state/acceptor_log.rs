@@ -32,7 +32,7 @@ struct Learned {
     is_synced: bool,
 }
 
-/// See the module's documentation.
+/// The log, and the pledges that wait for it.
 pub(crate) struct AcceptorLog<L> {
     log: L,
     durable: LogPosition,

@@ -10,7 +10,7 @@
 use crate::paxos::ballot::ClusterTime;
 use std::time::Duration;
 
-/// See the module's documentation.
+/// The last stamp, and when it was applied here.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClusterClock {
     time: ClusterTime,

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// Silence for so many election timeouts means something.
 pub(crate) const SILENT_ELECTIONS: u32 = 2;
 
-/// See the module's documentation.
+/// This node's peers, and the way to them.
 pub(crate) struct Network<P> {
     links: P,
     pub(crate) outlook: PeerTable,

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// costs a message to each peer, and a busy leader casts thousands a second.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// When this node last reported its own vote.
 #[derive(Debug, Default)]
 pub(crate) struct OwnVotes {
     /// The newest one, if it was not told yet.

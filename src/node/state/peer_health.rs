@@ -121,7 +121,7 @@ impl Peer {
     }
 }
 
-/// See the module's documentation.
+/// What this node knows of each peer.
 #[derive(Debug, Default)]
 pub(crate) struct PeerTable {
     peers: BTreeMap<NodeId, Peer>,

@@ -7,7 +7,7 @@ use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::Configuration;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module's documentation.
+/// How far each learner's store is durable.
 #[derive(Debug, Default)]
 pub(crate) struct StoreCopies {
     /// The last slot that a log may have dropped, or is about to.

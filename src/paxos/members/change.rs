@@ -69,7 +69,7 @@ impl fmt::Display for RoleSet {
     }
 }
 
-/// See the module's documentation. A member is called by its name or its id.
+/// A change that an operator asks for. A member is called by its name or its id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum MemberChange {
     /// Registers a node, without any role.

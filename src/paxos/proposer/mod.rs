@@ -113,7 +113,7 @@ pub(super) enum Phase<V> {
     Leading(Box<Leading<V>>),
 }
 
-/// See the module's documentation.
+/// The proposer of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Proposer<V> {
     pub(super) id: ProposerId,

@@ -34,7 +34,7 @@ struct Round {
     readers: Vec<Reader>,
 }
 
-/// See the module's documentation.
+/// The reads that wait for a round of heartbeats.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Reads {
     waiting: Vec<Reader>,

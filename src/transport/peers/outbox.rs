@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 /// each.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// See the module's documentation.
+/// The messages that wait for one lane to one peer.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     state: Mutex<OutboxState>,

@@ -47,7 +47,7 @@ pub enum Reach {
 
 type Trials = BTreeMap<(NodeId, String), Option<(Instant, bool)>>;
 
-/// See the module's documentation.
+/// The known addresses of a peer.
 #[derive(Default)]
 pub(crate) struct Routes {
     /// The peers of the settings, and the path of [`ADDRESSES`].

@@ -32,7 +32,7 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 type Answer = Option<(Instant, Bytes)>;
 
-/// See the module's documentation.
+/// The connections to peers for `paxos top`.
 pub(crate) struct SampleLinks {
     context: Arc<LinkContext>,
     runtime: Handle,

@@ -123,7 +123,7 @@ pub struct SignedBundle {
 /// Numbers for metrics, with name and help text.
 pub type Numbers<T> = Vec<(&'static str, &'static str, T)>;
 
-/// See the module's documentation.
+/// The credentials of a running node.
 #[derive(Debug)]
 pub struct Keyring {
     directory: PathBuf,

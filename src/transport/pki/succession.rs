@@ -35,7 +35,7 @@ pub(crate) struct Seen {
     pub(crate) refused: AtomicU64,
 }
 
-/// See the module's documentation.
+/// The newest verified trust bundle of the log.
 #[derive(Debug)]
 pub struct Succession {
     trust: Arc<LiveTrust>,

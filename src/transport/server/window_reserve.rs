@@ -31,7 +31,7 @@ pub(super) fn is_needed_for(version_line: &[u8]) -> bool {
     version_line.starts_with(b"SSH-2.0-OpenSSH")
 }
 
-/// See the module's documentation.
+/// The part of a channel's window that is kept back for a probe.
 pub(super) struct WindowReserve {
     granted: Arc<Notify>,
     /// The client's largest packet; 0 before the first write.

@@ -112,7 +112,7 @@ pub enum ChangeProgress {
     Refused(Failure),
 }
 
-/// See the module's documentation.
+/// A message about the members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberMessage {
     /// The members that the sender knows.

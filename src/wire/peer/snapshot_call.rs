@@ -22,7 +22,7 @@ const HELD: u8 = 58;
 pub(super) const FIRST_KIND: u8 = ASK;
 pub(super) const LAST_KIND: u8 = HELD;
 
-/// See the module's documentation.
+/// A message about snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotMessage {
     /// Requests a part of a snapshot.

@@ -23,7 +23,7 @@ pub(crate) struct Holding {
     pub(crate) is_disputed: bool,
 }
 
-/// See the module's documentation.
+/// What a node reports about its store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreClaim {
     /// The sender no longer has the store that it may have reported earlier.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
-/// See the module's documentation.
+/// The fields of a JSON object, in order.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Fields(Vec<(&'static str, Field)>);
 

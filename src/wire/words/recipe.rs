@@ -28,7 +28,7 @@ impl From<Recipe> for Meaning {
     }
 }
 
-/// See the module's documentation.
+/// A command that takes several requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Recipe {
     Watch(WatchPlan),

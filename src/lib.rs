@@ -36,7 +36,7 @@
 //! people write. [`recipes`] has what takes several requests, such as watches and locks, for
 //! [`api`] and [`client`] alike. [`etcd`] has the messages of etcd's API, which the sidecar
 //! serves. [`top`] is the live view, in a node and in the local programs. `released` keeps
-//! the paths of modules that have moved.
+//! the paths, types and functions of released versions; nothing else depends on it.
 //!
 //! # Arrows
 //!
@@ -57,7 +57,7 @@
 //!        ┌─┴────────┐    │        │
 //!        ▼          ▼    ▼        │
 //!       disk      transport ◀─────┘
-//!        └────┬─────┘          (settings: beside disk; node, api, controller and cli import it)
+//!        └────┬─────┘
 //!             ▼
 //!            wire
 //!          ┌──┴────┐
@@ -65,7 +65,15 @@
 //!        store   gossip
 //!          └──┬────┘
 //!             ▼
-//!           paxos            (telemetry: beside them, imports nothing)
+//!           paxos
+//!
+//!       beside them   imports        imported by
+//!       settings      wire           node, api, controller
+//!       recipes       wire, etcd     api, client, sidecar
+//!       top           wire           api
+//!       etcd          nothing        recipes, sidecar
+//!       telemetry     nothing        disk, transport, settings and above
+//!       files         nothing        all
 //! ```
 //!
 //! `docs/architecture.md` follows a write through these modules, and says how to add a verb.
@@ -93,8 +101,10 @@
 //! * No safety rests on the transport. It may drop, repeat and reorder.
 //! * No answer to a client is "I am not the leader": a request waits or is passed on until its
 //!   deadline.
-//! * No queue is without a bound, and no retry without a limit or a deadline.
-//! * No failed sync is tried again. The process ends, and the log is read anew.
+//! * No queue is without a bound, and no retry without a limit or a deadline. The exceptions are a
+//!   watch, a waiter for a lock and the renewals of a lease: they last until their client ends
+//!   them.
+//! * No failed sync is tried again. The process ends, and the log is read again.
 //! * No wall clock decides anything about data, except the first revision after a restore or a
 //!   recovery. Replicated time is carried by entries.
 //! * There is no `unsafe` code, and no second SSH implementation. TLS is spoken only to an etcd

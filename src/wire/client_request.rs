@@ -62,16 +62,16 @@ impl ClientRequest {
 }
 
 fn too_long(error: LimitError) -> Failure {
-    let known = match error {
-        LimitError::EmptyKey => return empty_key(),
-        LimitError::TooLong { what: "key", bytes, .. } => check_key_length(bytes),
-        LimitError::TooLong { what: "request", .. } => Ok(()),
-        LimitError::TooLong { bytes, .. } => Err(large_value(&bytes.to_string())),
+    let LimitError::TooLong { what, bytes, bytes_max } = error else { return empty_key() };
+    let known = match what {
+        "key" => check_key_length(bytes),
+        "request" => Ok(()),
+        _ => Err(large_value(&bytes.to_string())),
     };
     known.err().unwrap_or_else(|| {
+        let message = format!("the {what} has {bytes} bytes, more than {bytes_max}");
         let hint = format!("split it: a transaction holds {TXN_BYTES_MAX} bytes in all");
-        let text = error.to_string();
-        Failure::new(Code::TooLarge, text.replace("; use at most", ", more than"), hint)
+        Failure::new(Code::TooLarge, message, hint)
     })
 }
 

@@ -18,6 +18,7 @@ use crate::transport::client::{self, Connection, DialError};
 use crate::transport::settings::Settings;
 use crate::wire::client_request::{ClientRequest, ClientSequence, Request, Response};
 use crate::wire::error::{Code, Failure};
+use crate::wire::rpc;
 use arc_swap::ArcSwap;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::future::Future;
@@ -419,8 +420,7 @@ impl<N: Opens> Cluster<N> {
 /// Whether a node of a released version has ended the channel because it does not know the request.
 /// While such a node is a member, the cluster is below version 4.
 fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
-    const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
-    call.request.facts().cluster_version > 1 && SAID.iter().any(|said| reason.contains(said))
+    call.request.facts().cluster_version > 1 && rpc::is_unknown_to_node(reason)
 }
 
 /// The part of the time that one node gets for a call: one that takes the call and then says

@@ -144,6 +144,13 @@ fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)
     out[start..start + HEADER_BYTES].copy_from_slice(&header);
 }
 
+/// Whether a node of cluster version 3 or before ended a channel with these words because it does
+/// not know a request. They are frozen in those programs.
+pub(crate) fn is_unknown_to_node(said: &str) -> bool {
+    const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
+    SAID.iter().any(|words| said.contains(words))
+}
+
 /// The failure for an answer that belongs to another kind of request.
 pub(crate) fn mismatch() -> Failure {
     let hint = "use a client of the same version as the node";

@@ -50,7 +50,7 @@ impl Lease {
     /// If the cluster cannot be reached. The lease then ends by its TTL.
     pub async fn revoke(self) -> Result<(), Error> {
         drop(self.stop);
-        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")).into())?)
+        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")))?)
     }
 }
 

@@ -166,11 +166,7 @@ impl Request {
         parts
             + match self {
                 Request::Txn { txn, .. } if parts > LARGE_WORK => {
-                    if txn.work_in(None::<&R>) > 0 {
-                        UNCOUNTED_WORK
-                    } else {
-                        0
-                    }
+                    txn.work_in(None::<&R>).min(1) * UNCOUNTED_WORK
                 }
                 Request::Txn { txn, .. } => txn.work_in(rows),
                 Request::DeleteRange(keys) => range_work(rows, keys),

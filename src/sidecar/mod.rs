@@ -4,9 +4,9 @@
 //! * [`settings`] are flags, variables and a small file, made from one table.
 //! * [`cluster`] keeps the connection, with the newest credentials; [`hangup`] reloads them.
 //! * [`verbs`] answers the program `paxos` on a socket, with [`lists`] and [`calls`].
-//! * [`http`](mod@http) answers HTTP: [`target`] reads the path and the query, [`ask`] makes a verb
-//!   of them, with its [`conditions`], and [`token`] guards TCP. [`pages`] are for probes and
-//!   Prometheus.
+//! * [`http`](mod@http) answers HTTP: [`target`] reads the path and the query, [`key_routes`] makes
+//!   a request of them, with its [`conditions`], and [`token`] guards TCP. [`pages`] are for probes
+//!   and Prometheus.
 //! * [`etcd`] serves etcd's API.
 //! * [`keys`] runs what reads and writes data, for all; [`room`] bounds how many requests run at
 //!   once, [`budget`] their memory, and [`waits`] the connections of waits and streams.

@@ -8,10 +8,9 @@
 //!   changes addresses.
 //! * `upgrade` changes the program and `raise` the cluster version. [`restore`] forms a cluster
 //!   from a backup, and `revisions` says where its revisions continue.
-//! * `stop` stops nodes. [`destroy`] deletes the cluster, after `destroy_check` has confirmed that
-//!   it is the right one.
-//! * `exclusive` locks the hosts. `journal` records each run with its `operation`, and `resume`
-//!   finds what is left of one.
+//! * `sidecars` deploys the sidecars, and `reconcile` has what the chart's Job adds to a run.
+//! * [`destroy`] deletes the cluster, after `destroy_check` has confirmed that it is the right one.
+//! * The journal records each run with its `operation`, and `resume` finds what is left of one.
 
 pub mod destroy;
 pub(crate) mod destroy_check;

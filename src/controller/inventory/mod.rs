@@ -9,8 +9,7 @@
 //!   reached, `addresses` where its node listens, `people` which plain keys may log in, and
 //!   [`tuning`] which settings nodes get, `sidecars` which hosts get a sidecar. `limit` selects
 //!   hosts by a pattern.
-//! * Writing: [`problem`] describes mistakes, [`init`] writes a first inventory, and [`settings`]
-//!   the settings file of a node.
+//! * Writing: [`problem`] describes mistakes, and [`init`] writes a first inventory.
 
 mod access;
 mod addresses;

@@ -20,7 +20,7 @@
 //! What must never happen: a private key that other users can read is used; a node's private key is
 //! copied here; a cluster that has a bundle gets a second one with another cluster id.
 //!
-//! [`issuer`] creates a cluster's keys and signs bundles, `nodes` and `certified` sign certificates
+//! [`issuer`] creates a cluster's keys and signs bundles, `nodes` signs certificates
 //! for nodes, and [`people`] for people, all with the private keys that [`signers`] finds.
 //! [`issued`] lists and revokes certificates, and [`ca_stages`] has the stages of a CA rotation.
 //! `openssh` writes the files for the stock client. `files`, `lock`, `ignored` (the `.gitignore`)

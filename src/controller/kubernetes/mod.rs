@@ -3,8 +3,7 @@
 //! They are those in `k8s/base`, with the names, numbers and settings of the inventory. `workload`
 //! finds what all pods have in common, or says why one StatefulSet cannot run them. `secret` builds
 //! the Secret for an application, and `apply` sends it to Kubernetes. `keys_secret` keeps the
-//! controller's own keys in a Secret, and `reconcile` has what the chart's Job adds to a
-//! deployment.
+//! controller's own keys in a Secret.
 
 pub(super) mod apply;
 pub(crate) mod keys_secret;

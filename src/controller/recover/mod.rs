@@ -18,7 +18,7 @@
 //!
 //! `look` finds the survivors and their `Remains`. [`survivors`]
 //! chooses the log to continue from, `roles` their new roles, and `decision` builds the recovery
-//! file. `advice` decides when `paxos-ctl status` suggests a recovery.
+//! file.
 
 mod decision;
 mod look;

@@ -8,7 +8,7 @@
 //!   starts and stops the process, and `report` asks it for its state.
 //! * Here: `record` remembers where sidecars were installed, `link` reaches their agents, and
 //!   `files` writes what they get.
-//! * Commands: [`plan`] and [`deploy`], [`renewal`], [`status`] and [`removal`].
+//! * Commands: [`plan`], [`renewal`], [`status`] and [`removal`]. `deploy` carries the plan out.
 //!
 //! What must hold: a failure on a sidecar's host never stops the work on nodes; a revoked sidecar
 //! gets no new certificate; the sidecar of another cluster is never touched; without sidecars,

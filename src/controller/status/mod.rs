@@ -1,8 +1,7 @@
 //! `paxos-ctl status`: the state of a cluster's hosts and nodes.
 //!
-//! `observe` asks the nodes, and [`membership`] is the member list that they report. `whereabouts`
-//! finds nodes that are not where the inventory says, and `starting` describes a node that is still
-//! reading its log. `overview` shows the result. `logs` merges the logs of all nodes.
+//! `overview` shows what the nodes answer, and `advice` decides when to suggest a recovery. `logs`
+//! merges the logs of all nodes.
 
 pub(crate) mod advice;
 pub(crate) mod logs;

@@ -1,6 +1,6 @@
 //! What people and programs are shown: answers and reports, as tables and as JSON.
 //!
-//! * `answer` has the released answers to requests, and `shown` all of them; `coordination` shows
+//! * `answer` has the answers to requests; `coordination` shows
 //!   transactions, leases and events.
 //! * Reports: `report` and `members_table` (status), `probe` (health), `settings_report`,
 //!   `snapshot_file`, `event` and `trace`.

@@ -77,7 +77,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn tick_upkeep(&mut self) {
         let budget = self.history_budget();
-        let is_pressing = budget.as_ref().is_some_and(HistoryBudget::is_far_exceeded);
+        let is_pressing = budget.as_ref().is_some_and(HistoryBudget::is_pressing);
         let history = budget.and_then(|budget| budget.upkeep(&self.node));
         let needs_memory_of_ids = self.admission.needs_memory_of_ids(&self.node);
         self.upkeep.tick(Needs { history, is_pressing, needs_memory_of_ids }, &mut self.node);

@@ -29,6 +29,10 @@ const STORE_PART: u64 = 4;
 /// Until the log names a limit, costly writes wait while the history is so far beyond its own.
 const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
+/// From so far beyond it, compactions follow each other without a pause. That must begin well
+/// before writes wait: those on their way, and those of nodes without a store, do not.
+const PRESSING_BYTES: u64 = EXCESS_BYTES_MAX / 4;
+
 /// The default of `history_bytes_max`.
 pub(crate) const HISTORY_BYTES_DEFAULT: u64 = 256 << 20;
 
@@ -67,6 +71,10 @@ impl<'a> HistoryBudget<'a> {
     pub(crate) fn is_short(&self, now: ClusterTime) -> bool {
         let is_full = self.bytes() >= self.bytes_max - 2 * (self.bytes_max / FREED_PART);
         is_full && self.age(now) < SHORT_BELOW
+    }
+
+    pub(crate) fn is_pressing(&self) -> bool {
+        self.bytes() > self.bytes_max.saturating_add(PRESSING_BYTES)
     }
 
     pub(crate) fn is_far_exceeded(&self) -> bool {

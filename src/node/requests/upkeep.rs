@@ -31,7 +31,7 @@ const PROPOSE_EVERY: Duration = Duration::from_millis(100);
 pub(crate) struct Needs {
     /// A compaction, or a new limit.
     pub(crate) history: Option<Upkeep>,
-    /// Whether writes may be waiting for that.
+    /// Whether writes will soon have to wait for that.
     pub(crate) is_pressing: bool,
     pub(crate) needs_memory_of_ids: bool,
 }

@@ -8,7 +8,8 @@ use std::process::{Command, Output, Stdio};
 use std::sync::{PoisonError, RwLock};
 
 /// Inventories get ports that are free when they are made, so two that are made at once have the
-/// same. A test that runs nodes has the ports to itself; one that needs them free waits for it.
+/// same. A test that runs nodes has the ports to itself: the commands of another test would take
+/// these nodes for their own in a wrong place, and refuse to work.
 static PORTS: RwLock<()> = RwLock::new(());
 
 /// `paxos-ctl` in a folder that is its home, without anything of this shell's environment: what is
@@ -22,12 +23,29 @@ fn ctl(home: &Path, line: &str) -> Output {
     command.stdin(Stdio::null()).output().unwrap()
 }
 
-fn home() -> tempfile::TempDir {
-    let home = tempfile::tempdir().unwrap();
-    let made = ctl(home.path(), "init --local --cluster mine");
-    assert_eq!((code(&made), text(&made.stderr)), (0, ""));
-    fs::write(home.path().join("my.yaml"), made.stdout).unwrap();
-    home
+/// A home folder with the inventory `my.yaml`, and the lock on that inventory's ports.
+struct Home<Lock> {
+    folder: tempfile::TempDir,
+    _ports: Lock,
+}
+
+impl<Lock> Home<Lock> {
+    fn new(ports: Lock) -> Home<Lock> {
+        let folder = tempfile::tempdir().unwrap();
+        let made = ctl(folder.path(), "init --local --cluster mine");
+        assert_eq!((code(&made), text(&made.stderr)), (0, ""));
+        fs::write(folder.path().join("my.yaml"), made.stdout).unwrap();
+        Home { folder, _ports: ports }
+    }
+
+    fn path(&self) -> &Path {
+        self.folder.path()
+    }
+}
+
+/// For a test that runs no nodes.
+fn home() -> Home<impl Sized> {
+    Home::new(PORTS.read().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// A cluster of a test, which ends with it.
@@ -54,7 +72,6 @@ fn the_version_is_printed_whatever_arguments_precede_it() {
 
 #[test]
 fn a_first_inventory_needs_no_repository() {
-    let _ports_are_free = PORTS.read().unwrap_or_else(PoisonError::into_inner);
     let home = home();
     let planned = ctl(home.path(), "plan my.yaml");
     assert_eq!(code(&planned), 2, "{}", said(&planned));
@@ -74,8 +91,7 @@ fn a_first_inventory_needs_no_repository() {
 /// What the first page says, without a clone.
 #[test]
 fn a_first_cluster_serves_what_any_editor_saved() {
-    let _alone = PORTS.write().unwrap_or_else(PoisonError::into_inner);
-    let home = home();
+    let home = Home::new(PORTS.write().unwrap_or_else(PoisonError::into_inner));
     let ends = Ends(home.path());
     let deployed = ctl(home.path(), "deploy my.yaml --yes");
     assert_eq!(code(&deployed), 0, "{}", said(&deployed));
@@ -178,7 +194,9 @@ fn a_reason_stays_in_its_row() {
     assert_eq!(code(&ctl(home.path(), "keys init my.yaml")), 0);
     assert_eq!(code(&ctl(home.path(), "keys issue app my.yaml --role read")), 0);
     let reason = "lost\n9  \u{1b}[31m${HOME} \"%s\"";
-    ctl(home.path(), &format!("keys revoke app my.yaml --reason {}", shell_words::quote(reason)));
+    let line = format!("keys revoke app my.yaml --reason {}", shell_words::quote(reason));
+    let revoked = ctl(home.path(), &line);
+    assert_eq!(code(&revoked), 0, "{}", said(&revoked));
     let listed = ctl(home.path(), "keys list my.yaml");
     let row = text(&listed.stdout).lines().find(|line| line.contains("app@mine")).unwrap();
     assert!(row.ends_with("lost\\n9  \\x1B[31m${HOME} \"%s\""), "{row:?}");
@@ -191,7 +209,6 @@ fn a_reason_stays_in_its_row() {
 /// A hint is a command that can be typed.
 #[test]
 fn hints_repeat_the_flags_that_were_given() {
-    let _ports_are_free = PORTS.read().unwrap_or_else(PoisonError::into_inner);
     let home = home();
     let refused = ctl(home.path(), "start my.yaml --keys-dir 'other keys'");
     let program = env!("CARGO_BIN_EXE_paxos-ctl");

@@ -21,7 +21,7 @@
 //!    its beginning, and doubles that lose and tear what was not synced.
 //! 6. [`transport`]: SSH: identities and certificates, the server that listens, the links that
 //!    dial.
-//! 7. [`settings`]: what an operator can set, and where each value comes from.
+//! 7. [`config`]: what an operator can set, and where each value comes from.
 //! 8. [`node`]: the driver. It feeds events to the protocol and carries out what comes back. One
 //!    thread owns all state.
 //! 9. [`api`]: what a client of a node reaches: `ssh node paxos get k`, batches, the local socket,
@@ -68,11 +68,11 @@
 //!           paxos
 //!
 //!       beside them   imports        imported by
-//!       settings      wire           node, api, controller
+//!       config        wire           node, api, controller
 //!       recipes       wire, etcd     api, client, sidecar
 //!       top           wire           api
 //!       etcd          nothing        recipes, sidecar
-//!       telemetry     nothing        disk, transport, settings and above
+//!       telemetry     nothing        disk, transport, config and above
 //!       files         nothing        all
 //! ```
 //!
@@ -121,6 +121,8 @@ pub mod api;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod cli;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
+pub mod config;
+#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod controller;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod disk;
@@ -132,8 +134,6 @@ pub mod gossip;
 pub mod node;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod paxos;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod settings;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod sidecar;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
@@ -149,3 +149,6 @@ mod etcd;
 mod recipes;
 mod released;
 mod top;
+
+#[doc(hidden)]
+pub use crate::released::settings;

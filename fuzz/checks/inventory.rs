@@ -5,6 +5,7 @@
 //! readers take these for what was meant.
 
 use super::scratch;
+use paxos_ssh::config::Settings;
 use paxos_ssh::controller::inventory::groups::Sources;
 use paxos_ssh::controller::inventory::problem::InventoryError;
 use paxos_ssh::controller::inventory::{Inventory, NodeSpec};
@@ -12,7 +13,6 @@ use paxos_ssh::controller::settings_file::settings_text;
 use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::files::encoding::decode_lossy;
 use paxos_ssh::files::home_path;
-use paxos_ssh::node::state::settings::Settings;
 use paxos_ssh::paxos::ballot::ClusterId;
 use paxos_ssh::wire::log::genesis::decode_genesis;
 use std::collections::BTreeSet;

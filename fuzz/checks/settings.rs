@@ -6,8 +6,8 @@
 
 use super::scratch;
 use paxos_ssh::client::ssh_config::SshConfig;
+use paxos_ssh::config::Settings;
 use paxos_ssh::controller::state::{ClusterState, STATE};
-use paxos_ssh::node::state::settings::Settings;
 use paxos_ssh::wire::log::genesis::{decode_genesis, encode_genesis};
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 //! The node implements it; so does the small imitation in the tests, which can be told to be slow,
 //! without a quorum, or full.
 
+use crate::config::live::LiveSettings;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
@@ -12,7 +13,6 @@ use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
-use crate::settings::live::LiveSettings;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::transport::pki::keyring::SignedBundle;
@@ -247,7 +247,7 @@ impl Backend for NodeHandle {
     }
 
     fn settings(&self) -> Option<Arc<LiveSettings>> {
-        NodeHandle::settings(self)
+        self.live_settings()
     }
 }
 

@@ -1,8 +1,8 @@
 //! `paxos config`: what a client learns of the node's settings, and has read again.
 
 use super::access::Access;
-use crate::settings::live::{Change, LiveSettings};
-use crate::settings::{SettingsError, report};
+use crate::config::live::{Change, LiveSettings};
+use crate::config::{SettingsError, report};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::verb::ConfigVerb;
@@ -25,7 +25,7 @@ pub(super) async fn answer(
     let taken_up = match verb {
         ConfigVerb::Show => return Ok(Answer::Settings(Box::new(report::show(&live)))),
         ConfigVerb::Explain { key } => {
-            return Ok(Answer::SettingHelp(Box::new(report::help_for(&key)?)));
+            return Ok(Answer::SettingHelp(Box::new(report::explain(&key)?)));
         }
         ConfigVerb::Check { .. } => {
             let message = "config check reads a file of the machine on which it is typed";

@@ -2,10 +2,10 @@
 //! [`crate::controller::agent::remains`].
 
 use super::{exit, output};
+use crate::config::Settings;
 use crate::controller::host::remains::Remains;
 use crate::disk::LogOwner;
 use crate::disk::log::survey;
-use crate::node::state::settings::Settings;
 use crate::wire::agent_frame::write_frame;
 use crate::wire::error::Code;
 use std::ffi::OsString;

@@ -80,9 +80,9 @@ pub fn settings_text(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Environment, Loaded};
     use crate::controller::plan::tests::three_nodes;
     use crate::paxos::ballot::ClusterId;
-    use crate::settings::{Environment, Loaded};
     use std::time::Duration;
 
     #[test]

@@ -1,10 +1,12 @@
 //! `api::Api` and `api::backend` as they were released.
 
 use super::node_event::newer_than_adapter;
+use super::settings::live::LiveSettings;
 use super::store_command::{Operation, Outcome};
 use crate::api::access::Access;
 use crate::api::node::{self, Reads};
 use crate::api::server;
+use crate::config;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
@@ -14,7 +16,6 @@ use crate::node::state::event::{Answered, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::released::wire_failure::Failure;
-use crate::settings::live::LiveSettings;
 use crate::store::request::Consistency;
 use crate::store::{KeyValue, operation, outcome};
 use crate::telemetry::metrics::Metrics;
@@ -314,8 +315,8 @@ impl<B: Backend> node::Backend for Adapter<B> {
         self.0.bundle()
     }
 
-    fn settings(&self) -> Option<Arc<LiveSettings>> {
-        self.0.settings()
+    fn settings(&self) -> Option<Arc<config::live::LiveSettings>> {
+        self.0.settings().map(|settings| settings.today())
     }
 }
 

@@ -13,7 +13,7 @@ pub mod client_rpc;
 pub mod controller_calls;
 mod node_event;
 mod node_links;
-pub mod settings_calls;
+pub mod settings;
 pub mod sidecar_ask;
 pub mod sidecar_calls;
 mod store_call;
@@ -76,7 +76,15 @@ pub mod node {
     pub use crate::node::runtime::{clock, gossip, handle, inbox, runner};
     pub use crate::node::snapshots::schedule as due_snapshots;
     pub use crate::node::start::{genesis as founding, restored, unsafe_recovery};
-    pub use crate::node::state::{settings, timeouts as estimate};
+    pub use crate::node::state::timeouts as estimate;
+
+    /// The settings as the parts of a node take them.
+    pub mod settings {
+        pub use crate::released::settings::values::transport;
+        pub use crate::released::settings::{
+            PeerHint, Settings, SettingsError, SshSettings, TimeoutBounds, Timeouts,
+        };
+    }
 
     /// The events of a node.
     pub mod event {

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use paxos_ssh::api::Api;
 use paxos_ssh::api::backend::{Backend, Reads};
+use paxos_ssh::config::autopilot::AutopilotMode;
 use paxos_ssh::node::observe::recorder::{Recalled, Recorded};
 use paxos_ssh::node::observe::status::{
     AutopilotStatus, Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName,
@@ -16,7 +17,6 @@ use paxos_ssh::paxos::ballot::{Ballot, ClusterId, Incarnation, NodeId, ProposalN
 use paxos_ssh::paxos::configuration::ConfigurationNumber;
 use paxos_ssh::paxos::members::change::MemberChange;
 use paxos_ssh::paxos::message::DiskHealth;
-use paxos_ssh::settings::autopilot::AutopilotMode;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
 use paxos_ssh::telemetry::metrics::Metrics;
 use paxos_ssh::transport::pki::keyring::SignedBundle;

@@ -5,12 +5,12 @@
 mod rules;
 
 use crate::skip::skip;
+use paxos_ssh::config::{DEFINITIONS, Environment, Loaded};
 use paxos_ssh::controller::inventory::Inventory;
 use paxos_ssh::controller::inventory::groups::Sources;
 use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
 use paxos_ssh::controller::kubernetes::{manifests, secret, yaml};
-use paxos_ssh::settings::{DEFINITIONS, Environment, Loaded};
 use paxos_ssh::transport::pki::certify::PersonGrant;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -22,6 +22,7 @@ mod kubernetes;
 mod monitoring;
 mod node;
 mod released_paths;
+mod released_types;
 mod settings;
 #[path = "../programs/skip.rs"]
 mod skip;

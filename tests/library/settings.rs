@@ -1,7 +1,7 @@
 //! The settings of a node: files of all kinds, the environment, and what is said of mistakes.
 
-use paxos_ssh::settings::autopilot::AutopilotMode;
-use paxos_ssh::settings::{
+use paxos_ssh::config::autopilot::AutopilotMode;
+use paxos_ssh::config::{
     DEFINITIONS, Environment, Loaded, PeerHint, Settings, SettingsError, Source, definitions,
 };
 use std::path::Path;
@@ -200,7 +200,7 @@ fn http_is_served_on_this_machine_and_apart_from_other_nodes() {
         ("['127.0.0.1:7000']\npeers: [{name: m, id: 2, address: 'h:8000'}]", "127.0.0.1:8001"),
     ] {
         let text = format!("cluster: c\nnode: n\nid: 1\ndata_dir: /d\nlisten: {listen}\n");
-        let address = parse(&text).unwrap().http_address();
+        let address = parse(&text).unwrap().http;
         assert_eq!(address, Some(expected.parse().unwrap()), "{listen}");
     }
 }

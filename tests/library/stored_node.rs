@@ -5,6 +5,7 @@
 //! the header, so samples leave it out.
 
 use crate::disk_fixture::SMALL;
+use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::files::Kernel;
 use paxos_ssh::disk::log::writer::{Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, open_stepped};
@@ -15,7 +16,6 @@ use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::node::state::event::Answered;
 use paxos_ssh::node::state::event::{Asked, Reply, RequestError};
-use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{TICK, World};
 use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::NodeId;

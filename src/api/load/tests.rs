@@ -2,6 +2,7 @@
 
 use crate::api::node::{Backend, Reads};
 use crate::api::server::Api;
+use crate::config::live::LiveSettings;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
@@ -10,7 +11,6 @@ use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, Reply, RequestError};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
-use crate::settings::live::LiveSettings;
 use crate::store::KeyValue;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;

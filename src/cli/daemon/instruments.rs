@@ -3,8 +3,8 @@
 use crate::api;
 use crate::api::health::{Health, Stage};
 use crate::api::health_http::{self, Pages};
+use crate::config::Settings;
 use crate::node::observe::status::HttpStatus;
-use crate::node::state::settings::Settings;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::counters::Counters;
 use arc_swap::ArcSwapOption;
@@ -36,7 +36,7 @@ impl Instruments {
         counters.show_peers(peers.iter().copied());
         metrics.peers.show(&peers);
         let (metrics, health) = (Arc::new(metrics), Arc::new(Health::new(stage)));
-        if let Some(address) = settings.http_address() {
+        if let Some(address) = settings.http {
             let pages = Pages { health: Arc::clone(&health), metrics: Arc::clone(&metrics) };
             if let Err(error) = health_http::start(address, pages, Arc::clone(&http)) {
                 warn!(%address, %error, "no thread for health and metrics over HTTP");
@@ -51,7 +51,7 @@ impl Instruments {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::state::settings::PeerHint;
+    use crate::config::PeerHint;
 
     #[test]
     fn verbs_and_peers_are_on_the_page_before_the_log_is_read() {

@@ -1,6 +1,8 @@
 //! Applies changed settings to a running node.
 
 use crate::api::connections::Connections;
+use crate::config::live::LiveSettings;
+use crate::config::{Environment, Settings, SettingsError};
 use crate::disk::log::DiskLog;
 use crate::node::runtime::clock::SystemWorld;
 use crate::node::runtime::handle::NodeHandle;
@@ -8,8 +10,6 @@ use crate::node::runtime::links::Departures;
 use crate::node::runtime::runner::Runner;
 use crate::node::state::event::Event;
 use crate::node::state::settings::transport;
-use crate::settings::live::LiveSettings;
-use crate::settings::{Environment, Settings, SettingsError};
 use crate::telemetry::logging::LogFilter;
 use crate::telemetry::{log_file, log_lines};
 use crate::transport::peers::Peers;
@@ -30,10 +30,10 @@ impl Live {
     pub(crate) fn open(config: &Path, log: LogFilter) -> Result<Live, SettingsError> {
         let file = Arc::new(LiveSettings::open(config, Environment::of_process())?);
         let standing = file.standing();
-        let loaded = &standing.loaded;
-        set_log_level(&log, &loaded.settings);
-        let path = loaded.settings.data_dir.join(log_file::OF_NODE);
-        log_lines::rotate(&path, loaded.log_file_bytes_max());
+        let settings = &standing.loaded.settings;
+        set_log_level(&log, settings);
+        let path = settings.data_dir.join(log_file::OF_NODE);
+        log_lines::rotate(&path, settings.log_file_bytes_max as u64);
         Ok(Live { file, log })
     }
 
@@ -55,19 +55,18 @@ impl Live {
         let (log, inbox) = (self.log.clone(), Arc::clone(&runner.inbox));
         let programs = Arc::clone(programs);
         let transports = [server.settings(), links.settings()].map(Arc::clone);
-        self.file.connect_all(runner.metrics.config.clone(), move |loaded| {
-            let settings = &loaded.settings;
+        self.file.connect(runner.metrics.config.clone(), move |settings| {
             set_log_level(&log, settings);
-            log_lines::set_file_bytes_max(loaded.log_file_bytes_max());
+            log_lines::set_file_bytes_max(settings.log_file_bytes_max as u64);
             let new = Arc::new(transport(settings));
             transports.iter().for_each(|in_force| in_force.store(Arc::clone(&new)));
             programs.set_max(settings.local_connections_max);
             inbox.push_news(Event::Timeouts(settings.timeouts()));
             inbox.push_news(Event::StoreLimit(settings.store_limit()));
-            inbox.push_news(Event::HistoryLimit(loaded.history_bytes_max()));
+            inbox.push_news(Event::HistoryLimit(settings.history_bytes_max as u64));
             inbox.push_news(Event::Autopilot(settings.autopilot.clone()));
         });
-        handle.set_settings(Arc::clone(&self.file));
+        handle.attach_settings(Arc::clone(&self.file));
         if let Err(error) = self.file.watch() {
             warn!(%error, "changed settings are taken up by SIGHUP and `paxos config reload` only");
         }

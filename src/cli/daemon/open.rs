@@ -5,6 +5,7 @@
 
 use super::instruments::Instruments;
 use super::sd_notify::{LogProgress, ObservedDisk};
+use crate::config::Settings;
 use crate::disk::files::Storage;
 use crate::disk::log::{self, DiskLog, LogSettings};
 use crate::disk::snapshots::reader::SnapshotError;
@@ -16,7 +17,6 @@ use crate::node::start::genesis::{self, GENESIS_FILE, may_pass};
 use crate::node::start::restored::SNAPSHOTS;
 use crate::node::start::unsafe_recovery;
 use crate::node::state::event::Event;
-use crate::node::state::settings::Settings;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::Configuration;
 use crate::paxos::record::Recovered;

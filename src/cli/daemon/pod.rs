@@ -6,8 +6,8 @@
 use super::instruments::Instruments;
 use super::internal;
 use crate::api::health::Stage;
+use crate::config::{Environment, Loaded, Settings};
 use crate::files::waiting;
-use crate::settings::{Environment, Loaded, Settings};
 use crate::transport::pki::certify::write_file;
 use crate::transport::pki::identity::NODE_KEY;
 use crate::transport::pki::node_key::NEXT_NODE_KEY;

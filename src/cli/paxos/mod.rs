@@ -25,8 +25,8 @@ use crate::cli::daemon::supervise;
 use crate::client::Client;
 use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::SshConfig;
+use crate::config::report as settings;
 use crate::controller::host::process::SUPERVISED;
-use crate::settings::report as settings;
 use crate::transport::client::config_text::ANY_NODE;
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
@@ -150,7 +150,7 @@ fn answer_here(verb: &Verb) -> Result<Option<Answer>, Failure> {
             return Ok(Some(Answer::Text { name: "help", text }));
         }
         Verb::Config(ConfigVerb::Explain { key }) => {
-            return Ok(Some(Answer::SettingHelp(Box::new(settings::help_for(key)?))));
+            return Ok(Some(Answer::SettingHelp(Box::new(settings::explain(key)?))));
         }
         Verb::Config(ConfigVerb::Check { file }) => {
             let path = PathBuf::from(OsString::from_vec(file.to_vec()));

@@ -4,6 +4,7 @@ use super::local::failed;
 use super::ownership;
 use super::ports::{against_move, held};
 use crate::client::endpoint::NodeEndpoint;
+use crate::config::{Environment, Loaded};
 use crate::controller::host::agent_call::Digest;
 use crate::controller::host::found::{FileState, PortHolder};
 use crate::controller::host::node_command::say;
@@ -12,7 +13,6 @@ use crate::controller::host::started::{self, Outdated, has_log, waits};
 use crate::controller::host::{
     HostError, HostState, Layout, NodePaths, executable, names, unless_missing,
 };
-use crate::settings::{Environment, Loaded};
 use crate::telemetry::log_file::{read_end, rotated_names};
 use crate::transport::pki::node_key;
 use std::collections::VecDeque;

@@ -8,6 +8,7 @@
 //! past, and its nodes would vote for what was decided already.
 
 use super::destroy_check::must_be_meant;
+use crate::config::{Environment, Loaded};
 use crate::controller::cluster::Cluster;
 use crate::controller::host::{NodePaths, names};
 use crate::controller::inventory::{Connection, NodeSpec};
@@ -15,7 +16,6 @@ use crate::controller::nodes::NodeManager;
 use crate::controller::settings_file::settings_text;
 use crate::controller::state::{ClusterState, Founder, Handout};
 use crate::files::bounded;
-use crate::settings::{Environment, Loaded};
 use crate::wire::build::{Build, COORDINATION_VERSION};
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;

@@ -12,7 +12,7 @@
 
 use super::executable::hex;
 use super::{Layout, NodePaths, names};
-use crate::settings::{Environment, Loaded};
+use crate::config::{Environment, Loaded};
 use crate::transport::pki::certify;
 use crate::transport::pki::no_follow::Confined;
 use serde::{Deserialize, Serialize};

@@ -16,7 +16,7 @@ use super::problem::{Fault, Problem};
 use super::values::unusable;
 use super::yaml::Value;
 use super::{Checker, NodeSpec};
-use crate::settings::{Place, read_some};
+use crate::config::{Place, read_some};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,11 +1,11 @@
 //! Whether a node that runs would start again from the files that it has now.
 
 use super::NodeManager;
+use crate::config::{Environment, Loaded, SettingsError};
 use crate::controller::host::node_command::say;
 use crate::controller::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::observe::client::{ASK_LIMIT, Contact};
-use crate::settings::{Environment, Loaded, SettingsError};
 use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};
 use serde_json::Value;

@@ -4,6 +4,7 @@
 use super::blocker::blocker;
 use super::facts::{Facts, MemberOptions, NodeFacts};
 use super::node_settings::{has_fixed_values, knows_settings, settings, settings_wait};
+use crate::config::{Environment, Loaded, overlaps};
 use crate::controller::agent::ports::SettingsOwner;
 use crate::controller::cluster::Cluster;
 use crate::controller::host::found::FileState;
@@ -18,7 +19,6 @@ use crate::controller::placement::host_notes::noted_paths;
 use crate::controller::placement::whereabouts::{Evidence, Owner, found_elsewhere, listed, owner};
 use crate::controller::state::ClusterState;
 use crate::controller::wait::in_parallel;
-use crate::settings::{Environment, Loaded, overlaps};
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;

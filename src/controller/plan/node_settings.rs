@@ -1,13 +1,13 @@
 //! Which settings a node gets. A program refuses a file with a key that it does not know, so newer
 //! settings wait until the node runs a program that knows them.
 
+use crate::config::{Environment, Loaded};
 use crate::controller::cluster::Cluster;
 use crate::controller::host::HostState;
 use crate::controller::host::found::FileState;
 use crate::controller::inventory::NodeSpec;
 use crate::controller::settings_file::settings_text;
 use crate::controller::state::ClusterState;
-use crate::settings::{Environment, Loaded};
 use crate::wire::build::{Capabilities, Capability};
 use crate::wire::error::{Code, Failure};
 use std::path::Path;

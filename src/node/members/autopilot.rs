@@ -7,6 +7,7 @@
 
 use super::Members;
 use super::autopilot_rules::{Idle, Replacement, Seen, View, decide, span};
+use crate::config::autopilot::{AutopilotMode, AutopilotSettings};
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::status::AutopilotStatus;
 use crate::node::state::network::Network;
@@ -15,7 +16,6 @@ use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::Configuration;
 use crate::paxos::replica::Replica;
-use crate::settings::autopilot::{AutopilotMode, AutopilotSettings};
 use crate::telemetry::metrics::AutopilotMetrics;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::peer::member_call::ChangeProgress;

@@ -10,11 +10,11 @@
 //! Nothing is done while several acceptors are missing. That points to the leader's network or a
 //! whole site, not to a dead node; and the cluster could lose its quorum in the middle.
 
+use crate::config::autopilot::AutopilotSettings;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::{Configuration, Member};
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::paxos::quorum::QuorumSystem;
-use crate::settings::autopilot::AutopilotSettings;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -224,9 +224,9 @@ fn successor(view: &View<'_>, dead: NodeId, settings: &AutopilotSettings) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::autopilot::AutopilotMode;
     use crate::paxos::ballot::{ProposerId, VoterGeneration};
     use crate::paxos::configuration::{ConfigurationNumber, Roles};
-    use crate::settings::autopilot::AutopilotMode;
 
     const MINUTE: Duration = Duration::from_secs(60);
     const WINDOW: u64 = 4;

@@ -3,13 +3,13 @@
 //! Made from local knowledge alone, so that it answers when there is no quorum, no leader and no
 //! peer.
 
+use crate::config::autopilot::AutopilotMode;
+use crate::config::{QuorumSizes, live};
 use crate::disk::LOG_WRITER_LOOP;
 pub use crate::gossip::record::Health;
 use crate::gossip::record::Record;
 use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
 use crate::paxos::message::DiskHealth;
-use crate::settings::autopilot::AutopilotMode;
-use crate::settings::{QuorumSizes, live};
 use crate::telemetry::watchdog::Stall;
 use crate::transport::pki::keyring::Standing;
 use crate::wire::build::Build;
@@ -358,7 +358,7 @@ impl NodeStatus {
     }
 
     /// Adds problems with the settings.
-    pub fn with_settings(mut self, settings: &live::Standing) -> NodeStatus {
+    pub(crate) fn with_settings_problems(mut self, settings: &live::Standing) -> NodeStatus {
         if let Some(mistake) = &settings.refused {
             let why = format!("the settings were refused, those before are in force: {mistake}");
             self.ails(&why, "mend the file; \"paxos config diff\" names every mistake");
@@ -496,14 +496,15 @@ mod tests {
 
     #[test]
     fn quorum_sizes_that_differ_from_the_log_are_reported() {
-        use crate::settings::{Environment, Loaded};
+        use crate::config::{Environment, Loaded};
         let with = |quorum: &str| {
             let needed = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:1']\ndata_dir: /d\n";
             let text = format!("{needed}{quorum}");
             let loaded = Loaded::parse(text.as_bytes(), &Environment::default()).unwrap();
             let settings = live::Standing { loaded, waiting: Vec::new(), refused: None };
             let formed = status(Health::Healthy, "", "");
-            NodeStatus { acceptors: 3, phase1: 2, phase2: 2, ..formed }.with_settings(&settings)
+            NodeStatus { acceptors: 3, phase1: 2, phase2: 2, ..formed }
+                .with_settings_problems(&settings)
         };
         assert_eq!(with("").health, Health::Healthy);
         assert_eq!(with("quorum: {phase1: 2, phase2: 2}\n").health, Health::Healthy);

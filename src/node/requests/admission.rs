@@ -33,6 +33,7 @@
 
 use super::id_budget::IdBudget;
 use super::waiting::Requests;
+use crate::config::StoreLimit;
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::event::{RequestError, Write};
 use crate::node::state::network::Network;
@@ -41,7 +42,6 @@ use crate::node::state::peer_health::PeerTable;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
-use crate::settings::StoreLimit;
 use crate::store::Store;
 use crate::store::leases::scope::Requester;
 use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY, holders};

@@ -14,6 +14,7 @@ use super::gossip::GossipView;
 use super::inbox::Inbox;
 use super::key_reads::KeyReads;
 pub(crate) use super::key_reads::Stored;
+use crate::config::live::LiveSettings;
 pub use crate::disk::engine::old_views::ViewOrigin;
 pub(crate) use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 pub use crate::disk::snapshots::backup::SnapshotStream;
@@ -30,7 +31,6 @@ use crate::node::state::event::{
 };
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
-use crate::settings::live::LiveSettings;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::Consistency;
@@ -120,13 +120,13 @@ impl NodeHandle {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Has the status tell of these settings, and clients ask for them, through all handles.
-    pub fn set_settings(&self, settings: Arc<LiveSettings>) {
+    /// Makes these settings known to the status and to clients, through all handles.
+    pub(crate) fn attach_settings(&self, settings: Arc<LiveSettings>) {
         let _first = self.settings.set(settings);
     }
 
     /// The settings; none if there is no file of them.
-    pub fn settings(&self) -> Option<Arc<LiveSettings>> {
+    pub(crate) fn live_settings(&self) -> Option<Arc<LiveSettings>> {
         self.settings.get().cloned()
     }
 
@@ -310,7 +310,7 @@ impl NodeHandle {
             None => status,
         };
         Arc::new(match self.settings.get() {
-            Some(settings) => status.with_settings(&settings.standing()),
+            Some(settings) => status.with_settings_problems(&settings.standing()),
             None => status,
         })
     }

@@ -1,8 +1,8 @@
 //! What a driver is given when its node starts.
 
+use crate::config::TimeoutBounds;
 use crate::disk::snapshots::{Loaded, Snapshots};
 use crate::node::state::applied::Judge;
-use crate::node::state::settings::TimeoutBounds;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::record::Recovered;
 use crate::telemetry::metrics::ConsensusMetrics;

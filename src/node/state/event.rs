@@ -2,7 +2,9 @@
 
 use super::applied::StoreView;
 use super::caller::Caller;
-use super::settings::Timeouts;
+use crate::config::StoreLimit;
+use crate::config::Timeouts;
+use crate::config::autopilot::AutopilotSettings;
 use crate::disk::ReadBack;
 use crate::disk::snapshots::{Snapshot, SnapshotEvent};
 use crate::node::observe::recorder::Recalled;
@@ -12,8 +14,6 @@ use crate::paxos::members::change::MemberChange;
 use crate::paxos::message::Message;
 use crate::paxos::record::LogPosition;
 use crate::paxos::rollback::HighestPledge;
-use crate::settings::StoreLimit;
-use crate::settings::autopilot::AutopilotSettings;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Request, Response};

@@ -14,7 +14,7 @@ pub(crate) mod own_votes;
 pub(crate) mod peer_health;
 pub(crate) mod probes;
 pub(crate) mod rebuild_error;
-pub mod settings;
+pub(crate) mod settings;
 pub(crate) mod store_copies;
 pub mod timeouts;
 mod value;

@@ -3,10 +3,10 @@
 
 use super::node::Node;
 use super::peer_health::{Peer, PeerTable, Silence};
-use super::settings::Timeouts;
 use super::store_copies::StoreCopies;
 use super::timeouts::{self, Measured, Smoothed};
 use super::world::{Peers, TICK, World};
+use crate::config::Timeouts;
 use crate::node::observe::status::PeerState;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::Pledge;

@@ -1,12 +1,10 @@
 //! The settings as the parts of a node take them.
 
-pub use crate::settings::{
-    PeerHint, Settings, SettingsError, SshSettings, TimeoutBounds, Timeouts,
-};
+use crate::config::{Settings, SshSettings};
 use crate::transport::settings::Settings as TransportSettings;
 
 /// What the SSH server and the links to peers take.
-pub fn transport(settings: &Settings) -> TransportSettings {
+pub(crate) fn transport(settings: &Settings) -> TransportSettings {
     let SshSettings {
         login_timeout,
         logins_max,

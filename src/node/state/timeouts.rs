@@ -4,8 +4,8 @@
 //! deviation, each new sample weighing 1/8 and 1/4. A timeout is the time that heartbeats need in a
 //! bad moment (mean plus four deviations), times a margin, between the operator's bounds.
 
-use super::settings::Timeouts;
 use super::world::TICK;
+use crate::config::Timeouts;
 use crate::paxos::timing::Timing;
 use std::time::Duration;
 
@@ -115,8 +115,8 @@ pub fn hung(timeouts: &Timeouts, measured: &Measured) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::settings::Settings;
     use super::*;
+    use crate::config::Settings;
 
     fn timeouts() -> Timeouts {
         Settings::default().timeouts()

@@ -10,9 +10,9 @@ use crate::harness::{
 };
 use crate::skip::skip;
 use paxos_ssh::cli::daemon;
+use paxos_ssh::config::Settings;
 use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::disk::files::Handle;
-use paxos_ssh::node::state::settings::Settings;
 use rustix::process::Signal;
 use std::fmt::Write as _;
 use std::fs;
@@ -82,7 +82,7 @@ pub(super) struct Probed {
 impl Probed {
     pub(super) fn new(cluster: &Cluster, node: &str) -> Probed {
         let settings = Settings::load(&cluster.directory(node).join("config.yaml"));
-        let address = settings.expect("deploy wrote it").http_address();
+        let address = settings.expect("deploy wrote it").http;
         let address = address.expect("it serves HTTP");
         Probed { address, took: Pauses::default(), own_took: Pauses::default() }
     }

@@ -6,6 +6,7 @@ mod autopilot;
 mod rebuild;
 
 use bytes::Bytes;
+use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::files::Kernel;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::Loaded;
@@ -16,7 +17,6 @@ use paxos_ssh::node::driver::{Driver, Parts};
 use paxos_ssh::node::event::ChangeMembers;
 use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::state::event::RequestError;
-use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{TICK, World};
 use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, Slot, VoterGeneration};

@@ -1,7 +1,7 @@
 //! `docs/settings.md`, written from the definitions of the settings.
 
-use paxos_ssh::settings::DEFINITIONS;
-use paxos_ssh::settings::definitions::{Definition, Otherwise, VARIABLE_PREFIX};
+use paxos_ssh::config::DEFINITIONS;
+use paxos_ssh::config::definitions::{Definition, Otherwise, VARIABLE_PREFIX};
 use std::fmt::Write as _;
 
 const INTRODUCTION: &str = "\

@@ -1,10 +1,10 @@
 //! Settings of nodes that an inventory gives: judged as in a node's own file, with the line.
 
 use super::{load, three};
+use paxos_ssh::config::autopilot::AutopilotMode;
+use paxos_ssh::config::{Environment, Loaded};
 use paxos_ssh::controller::inventory::tuning::Tuning;
 use paxos_ssh::controller::settings_file::settings_text;
-use paxos_ssh::settings::autopilot::AutopilotMode;
-use paxos_ssh::settings::{Environment, Loaded};
 use paxos_ssh::wire::failure::{Code, Failure};
 
 #[test]

@@ -2,6 +2,8 @@
 //! acceptor of its cluster, so whatever it proposes is chosen; the test plays the other member.
 
 use bytes::Bytes;
+use paxos_ssh::config::StoreLimit;
+use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
@@ -11,7 +13,6 @@ use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::NodeStatus;
 use paxos_ssh::node::state::event::RequestError;
-use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{TICK, World};
 use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
@@ -19,7 +20,6 @@ use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesi
 use paxos_ssh::paxos::message::{Message, Statement};
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::settings::StoreLimit;
 use paxos_ssh::store::Store;
 use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;

@@ -6,6 +6,7 @@ mod rebuild;
 mod views;
 
 use bytes::Bytes;
+use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
@@ -16,7 +17,6 @@ use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
 use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::state::event::RequestError;
-use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{TICK, World};
 use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{

@@ -2,12 +2,12 @@
 //! them, and for how long.
 
 use bytes::Bytes;
+use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
 use paxos_ssh::node::driver::{Driver, Parts};
 use paxos_ssh::node::event::{Event, Write};
-use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{TICK, World};
 use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};

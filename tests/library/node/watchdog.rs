@@ -4,6 +4,7 @@
 use crate::disk_fixture::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use bytes::Bytes;
 use paxos_ssh::api::Api;
+use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::files::Handle;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::log::open_with;
@@ -17,7 +18,6 @@ use paxos_ssh::node::runtime::handle::NodeHandle;
 use paxos_ssh::node::runtime::inbox::Inbox;
 use paxos_ssh::node::runtime::runner::{self, Runner};
 use paxos_ssh::node::state::event::RequestError;
-use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::message::Entry;

@@ -2,6 +2,7 @@
 //! plays the leader and both learners, and says what time it is.
 
 use bytes::Bytes;
+use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
@@ -10,7 +11,6 @@ use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::node::state::event::{Lookup, RequestError};
-use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{TICK, World};
 use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{

@@ -35,6 +35,7 @@ use crate::world::node::{SimDriver, SimNode, StartError};
 use crate::world::requests::Pending;
 use crate::world::shape::Shape;
 use bytes::Bytes;
+use paxos_ssh::config::StoreLimit;
 use paxos_ssh::node::observe::recorder::Recalled;
 use paxos_ssh::node::runtime::links::lane;
 use paxos_ssh::node::state::event::Event;
@@ -45,7 +46,6 @@ use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesi
 use paxos_ssh::paxos::effects::Note;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::settings::StoreLimit;
 use paxos_ssh::store::command::Outcome;
 use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
 use paxos_ssh::wire::peer::body::{PeerMessage, decode_peer, encode_peer};

@@ -2,6 +2,7 @@
 //! them.
 
 use bytes::Bytes;
+use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::log::reader::Reader;
 use paxos_ssh::disk::log::writer::{Removal, Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
@@ -11,7 +12,6 @@ use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
 use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots};
 use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
-use paxos_ssh::node::state::settings::TimeoutBounds;
 use paxos_ssh::node::state::world::{Peers, SlotTask, World};
 use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
 use paxos_ssh::paxos::record::{Record, Recovered};

@@ -1,6 +1,7 @@
 //! The autopilot: a learner takes the place of an acceptor that died.
 
 use super::{Answer, Cluster, LEARNER, add, name, promote};
+use paxos_ssh::config::autopilot::{AutopilotMode, AutopilotSettings};
 use paxos_ssh::node::event::Event;
 use paxos_ssh::node::observe::recorder::Recalled;
 use paxos_ssh::node::observe::report::Identity;
@@ -8,7 +9,6 @@ use paxos_ssh::node::observe::status::AutopilotStatus;
 use paxos_ssh::node::state::event::Recall;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::RoleSet;
-use paxos_ssh::settings::autopilot::{AutopilotMode, AutopilotSettings};
 use paxos_ssh::wire::show::event::What;
 use std::collections::BTreeMap;
 use std::time::Duration;

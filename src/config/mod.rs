@@ -13,7 +13,7 @@ pub mod kind;
 pub mod live;
 mod loaded;
 mod memory;
-pub mod report;
+pub(crate) mod report;
 
 pub use definitions::DEFINITIONS;
 pub use given::{Environment, Place, Problem, Source};
@@ -142,6 +142,7 @@ pub struct SshSettings {
 
 /// What `config.yaml` and the environment hold together.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Settings {
     /// The cluster's name.
     pub cluster: String,
@@ -165,6 +166,8 @@ pub struct Settings {
     pub quorum: QuorumSizes,
     /// What is logged, in the syntax of `PAXOS_LOG`.
     pub log_level: String,
+    /// The size at which `paxos.log` is rotated.
+    pub log_file_bytes_max: usize,
     /// How long a leader may be silent before an election.
     pub election_timeout: TimeoutBounds,
     /// How often a leader sends heartbeats.
@@ -181,6 +184,8 @@ pub struct Settings {
     pub store_bytes_max: usize,
     /// Whether an operator set `store_bytes_max`.
     pub is_store_limit_given: bool,
+    /// Memory that the history of changes may take, in bytes.
+    pub history_bytes_max: usize,
     /// Replacing dead acceptors.
     pub autopilot: AutopilotSettings,
     /// The SSH server, and the links to peers.
@@ -206,11 +211,6 @@ impl Settings {
     /// How much memory the store may take.
     pub fn store_limit(&self) -> StoreLimit {
         StoreLimit { bytes: self.store_bytes_max as u64, is_default: !self.is_store_limit_given }
-    }
-
-    /// Where health and metrics are served over HTTP; none if nowhere.
-    pub fn http_address(&self) -> Option<SocketAddr> {
-        self.http
     }
 
     /// This node's id.
@@ -241,6 +241,7 @@ impl Settings {
             keys_dir: PathBuf::new(),
             quorum: QuorumSizes { phase1: 0, phase2: 0 },
             log_level: String::new(),
+            log_file_bytes_max: 0,
             election_timeout: TimeoutBounds::ZERO,
             heartbeat_interval: Duration::ZERO,
             request_timeout: TimeoutBounds::ZERO,
@@ -249,6 +250,7 @@ impl Settings {
             log_segment: 0,
             store_bytes_max: 0,
             is_store_limit_given: false,
+            history_bytes_max: 0,
             autopilot: AutopilotSettings::default(),
             ssh: SshSettings {
                 login_timeout: Duration::ZERO,

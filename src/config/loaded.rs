@@ -18,8 +18,6 @@ const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 pub struct Loaded {
     /// The values.
     pub settings: Settings,
-    /// Those of [added](Definition::is_added) settings.
-    pub(super) added: Settings,
     /// The source of each setting that is given.
     pub(super) sources: BTreeMap<&'static str, Source>,
 }
@@ -58,10 +56,10 @@ impl Loaded {
         reader.follow(environment.memory);
         reader.find_itself(environment.host.as_deref());
         reader.compare();
-        let Reader { finder, settings, added } = reader;
+        let Reader { finder, settings } = reader;
         if finder.problems.is_empty() {
             let sources = finder.given.iter().map(|(key, given)| (*key, given.source));
-            Ok(Loaded { settings, added, sources: sources.collect() })
+            Ok(Loaded { settings, sources: sources.collect() })
         } else {
             Err(finder.problems)
         }
@@ -88,18 +86,7 @@ impl Loaded {
 
     /// The value of a setting, as it can be written.
     pub fn value(&self, definition: &Definition) -> String {
-        let settings = if definition.is_added() { &self.added } else { &self.settings };
-        definition.kind.show(&mut settings.clone())
-    }
-
-    /// Memory that the history may take, in bytes.
-    pub(crate) fn history_bytes_max(&self) -> u64 {
-        self.added.store_bytes_max as u64
-    }
-
-    /// The size at which the process's log file is rotated.
-    pub(crate) fn log_file_bytes_max(&self) -> u64 {
-        self.added.log_segment as u64
+        definition.kind.show(&mut self.settings.clone())
     }
 
     /// Where the value of a setting comes from.
@@ -120,17 +107,16 @@ pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Ve
     let _not_among_these = reader.values();
     reader.follow(None);
     reader.compare();
-    let Reader { finder, mut settings, mut added } = reader;
+    let Reader { finder, mut settings } = reader;
     if !finder.problems.is_empty() {
         return Err(finder.problems);
     }
     let mut texts = BTreeMap::new();
     for definition in DEFINITIONS {
         let Some(given) = finder.given.get(definition.key) else { continue };
-        let settings = if definition.is_added() { &mut added } else { &mut settings };
         let text = match &given.node.value {
-            Value::Scalar(scalar) => definition.kind.portable(scalar.text.trim(), settings),
-            _ => definition.kind.show(settings),
+            Value::Scalar(scalar) => definition.kind.portable(scalar.text.trim(), &mut settings),
+            _ => definition.kind.show(&mut settings),
         };
         texts.insert(definition.key, text);
     }
@@ -191,12 +177,11 @@ fn nodes_here(settings: &Settings) -> u64 {
 struct Reader {
     finder: Finder,
     settings: Settings,
-    added: Settings,
 }
 
 impl Reader {
     fn new(finder: Finder) -> Reader {
-        Reader { finder, settings: Settings::blank(), added: Settings::blank() }
+        Reader { finder, settings: Settings::blank() }
     }
 
     fn is_given(&self, key: &str) -> bool {
@@ -214,7 +199,7 @@ impl Reader {
     fn values(&mut self) -> Vec<&'static Definition> {
         let mut missing = Vec::new();
         for definition in DEFINITIONS {
-            let settings = if definition.is_added() { &mut self.added } else { &mut self.settings };
+            let settings = &mut self.settings;
             let read = match (self.finder.given.get(definition.key), definition.otherwise) {
                 (Some(given), _) => definition.kind.read(&given.node, settings),
                 (None, Otherwise::Is(text)) => {

@@ -10,11 +10,8 @@ use crate::wire::show::settings_report::{
 };
 use std::path::Path;
 
-#[doc(hidden)]
-pub use crate::released::settings_calls::explain;
-
 /// The values in force, and differing values in the file.
-pub fn show(live: &LiveSettings) -> SettingsReport {
+pub(crate) fn show(live: &LiveSettings) -> SettingsReport {
     let standing = live.standing();
     let setting = |definition: &Definition| {
         let waiting = standing.waiting.iter().find(|c| c.definition.key == definition.key);
@@ -33,7 +30,7 @@ pub fn show(live: &LiveSettings) -> SettingsReport {
 }
 
 /// The changes that the file would make, or made if it was applied.
-pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
+pub(crate) fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
     let change = |change: &Change| ChangeReport {
         key: change.definition.key.to_owned(),
         before: change.before.clone(),
@@ -55,7 +52,7 @@ pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> Chang
 ///
 /// # Errors
 /// `not_found`, with the setting that may be meant.
-pub(crate) fn help_for(key: &str) -> Result<SettingHelp, Failure> {
+pub(crate) fn explain(key: &str) -> Result<SettingHelp, Failure> {
     let Some(definition) = named(key) else {
         let hint = match meant(key) {
             Some(definition) => format!("did you mean {}?", definition.key),
@@ -89,7 +86,7 @@ pub(crate) fn help_for(key: &str) -> Result<SettingHelp, Failure> {
 ///
 /// # Errors
 /// Names everything that is wrong, and where.
-pub fn check(path: &Path) -> Result<String, SettingsError> {
+pub(crate) fn check(path: &Path) -> Result<String, SettingsError> {
     let settings = Loaded::read(path, &Environment::of_no_host())?.settings;
     let members: Vec<&str> = settings.members.iter().map(|member| member.name.as_str()).collect();
     let nodes = if members.is_empty() { settings.node.clone() } else { members.join(", ") };

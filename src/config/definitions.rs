@@ -21,6 +21,7 @@ pub enum Otherwise {
 
 /// One setting.
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub struct Definition {
     /// Its name, prefixed with its section: `ssh.dial_timeout`.
     pub key: &'static str,
@@ -37,17 +38,7 @@ pub struct Definition {
 /// The prefix of environment variables.
 pub const VARIABLE_PREFIX: &str = "PAXOS_CFG__";
 
-const HISTORY_BYTES_MAX: &str = "history_bytes_max";
-const LOG_FILE_BYTES_MAX: &str = "log_file_bytes_max";
-
 impl Definition {
-    /// Whether the setting is newer than [`Settings`](super::Settings), which is released and gets
-    /// no new fields. Its value then lies in a second instance, in a field of the same type: see
-    /// [`Loaded::value`](super::Loaded::value).
-    pub(super) fn is_added(&self) -> bool {
-        matches!(self.key, HISTORY_BYTES_MAX | LOG_FILE_BYTES_MAX)
-    }
-
     /// The environment variable that overrides the file.
     pub fn variable(&self) -> String {
         format!("{VARIABLE_PREFIX}{}", self.key.replace('.', "__").to_uppercase())
@@ -184,9 +175,9 @@ pub static DEFINITIONS: &[Definition] = &[
         meaning: "What the node logs; PAXOS_LOG wins where it is set.",
     },
     Definition {
-        key: LOG_FILE_BYTES_MAX,
+        key: "log_file_bytes_max",
         kind: Kind::Size(
-            |s| &mut s.log_segment,
+            |s| &mut s.log_file_bytes_max,
             bounds(64 << 10, MEMORY_MOST, "a file should hold the lines of a whole start"),
         ),
         otherwise: Otherwise::Is("8MiB"),
@@ -303,9 +294,9 @@ pub static DEFINITIONS: &[Definition] = &[
                   the cluster is reached, nodes refuse writes that add data.",
     },
     Definition {
-        key: HISTORY_BYTES_MAX,
+        key: "history_bytes_max",
         kind: Kind::Size(
-            |s| &mut s.store_bytes_max,
+            |s| &mut s.history_bytes_max,
             bounds(64 << 10, MEMORY_MOST, "watchers and transactions need the last changes"),
         ),
         otherwise: Otherwise::Is("256MiB"),
@@ -497,16 +488,14 @@ pub static DEFINITIONS: &[Definition] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::Settings;
+    use crate::config::Settings;
     use std::collections::BTreeSet;
 
     #[test]
     fn every_default_parses_and_is_shown_as_written() {
         let mut settings = Settings::default();
         for definition in DEFINITIONS {
-            if let Otherwise::Is(text) = definition.otherwise
-                && !definition.is_added()
-            {
+            if let Otherwise::Is(text) = definition.otherwise {
                 assert_eq!(definition.kind.show(&mut settings), text, "{}", definition.key);
             }
         }

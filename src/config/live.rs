@@ -34,6 +34,7 @@ fn pause(length: Duration) {
 
 /// A setting whose value differs between two readings.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Change {
     /// The setting.
     pub definition: &'static Definition,
@@ -45,6 +46,7 @@ pub struct Change {
 
 /// The values in force, and the file's values that are not.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Standing {
     /// The values in force.
     pub loaded: Loaded,
@@ -57,7 +59,7 @@ pub struct Standing {
 /// The receiver of new settings.
 struct Node {
     /// Applies settings to the parts of the node.
-    apply: Box<dyn Fn(&Loaded) + Send>,
+    apply: Box<dyn Fn(&Settings) + Send>,
     metrics: ConfigMetrics,
 }
 
@@ -118,17 +120,8 @@ impl LiveSettings {
     /// Applies the values in force to the parts of the node, now and after each change, and counts
     /// reloads in the node's metrics.
     pub fn connect(&self, metrics: ConfigMetrics, apply: impl Fn(&Settings) + Send + 'static) {
-        self.connect_all(metrics, move |loaded| apply(&loaded.settings));
-    }
-
-    /// The same with the values that [`Settings`] has no field for.
-    pub(crate) fn connect_all(
-        &self,
-        metrics: ConfigMetrics,
-        apply: impl Fn(&Loaded) + Send + 'static,
-    ) {
         let mut turn = self.turn();
-        apply(&self.standing.load().loaded);
+        apply(&self.standing.load().loaded.settings);
         turn.node = Some(Node { apply: Box::new(apply), metrics });
     }
 
@@ -237,10 +230,10 @@ impl LiveSettings {
         };
         let changes = changes(&before.loaded, &new);
         let loaded = merge(&before.loaded, new);
-        if (&loaded.settings, &loaded.added) != (&before.loaded.settings, &before.loaded.added)
+        if loaded.settings != before.loaded.settings
             && let Some(node) = &turn.node
         {
-            (node.apply)(&loaded);
+            (node.apply)(&loaded.settings);
         }
         let told = |reloads: bool| {
             let told = changes.iter().filter(|change| change.definition.reloads == reloads);
@@ -276,10 +269,7 @@ fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
 fn merge(old: &Loaded, mut new: Loaded) -> Loaded {
     let mut merged = old.clone();
     for definition in DEFINITIONS.iter().filter(|definition| definition.reloads) {
-        match definition.is_added() {
-            true => definition.kind.copy(&mut new.added, &mut merged.added),
-            false => definition.kind.copy(&mut new.settings, &mut merged.settings),
-        }
+        definition.kind.copy(&mut new.settings, &mut merged.settings);
         match new.sources.get(definition.key) {
             Some(source) => merged.sources.insert(definition.key, *source),
             None => merged.sources.remove(definition.key),
@@ -403,7 +393,7 @@ mod tests {
         fs::write(&path, format!("{NEEDED}quorum: {{phase1: 3, phase2: 1}}\n")).unwrap();
         let changes = live.reload_after(|| ()).unwrap();
         for taken_up in [false, true] {
-            let report = crate::settings::report::changes(&live, &changes, taken_up);
+            let report = crate::config::report::changes(&live, &changes, taken_up);
             let said: Vec<&str> = report.changes.iter().map(|one| one.in_force.as_str()).collect();
             assert_eq!(said, ["never: the log decides"; 2]);
         }

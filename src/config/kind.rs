@@ -27,6 +27,7 @@ pub struct Bounds<T> {
 
 /// A setting's type, and the field that holds its value.
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub enum Kind {
     /// A name without blanks.
     Name(Field<String>),

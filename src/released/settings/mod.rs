@@ -1,0 +1,14 @@
+//! The module `settings` as it was released. It does not know the settings that came later.
+
+pub mod definitions;
+pub mod kind;
+pub mod live;
+pub mod report;
+pub(super) mod values;
+
+pub use crate::config::{
+    Environment, FILE_BYTES_MAX, PeerHint, Place, Problem, QuorumSizes, SettingsError, Source,
+    SshSettings, StoreLimit, TimeoutBounds, Timeouts, autopilot, read_some,
+};
+pub use definitions::DEFINITIONS;
+pub use values::{Loaded, Settings};

@@ -81,7 +81,7 @@ pub fn settings_text(
 mod tests {
     use super::*;
     use crate::config::{Environment, Loaded};
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
     use crate::paxos::ballot::ClusterId;
     use std::time::Duration;
 

@@ -579,7 +579,7 @@ impl From<StateError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
     use crate::wire::log::genesis::decode_genesis;
     use std::os::unix::fs::PermissionsExt;
 

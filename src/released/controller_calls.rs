@@ -93,12 +93,12 @@ pub mod gather {
     /// Looks at everything that a plan depends on. Fails when something is there and cannot be
     /// read.
     pub fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
-        Ok(current::plan::gather::facts(cluster)?)
+        Ok(Facts::of(current::plan::gather::facts(cluster)?))
     }
 
     /// Like `facts`, for a deployment that does more than the inventory says.
     pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
-        Ok(current::plan::gather::facts_for(cluster, options)?)
+        Ok(Facts::of(current::plan::gather::facts_for(cluster, options)?))
     }
 }
 

@@ -11,6 +11,7 @@ pub mod bench_load;
 pub mod cli_output;
 pub mod client_rpc;
 pub mod controller_calls;
+pub mod controller_plan;
 mod node_event;
 mod node_links;
 pub mod settings;

@@ -14,7 +14,7 @@ use crate::controller::deploy::operation::Operation;
 use crate::controller::deploy::restore::{self, can_jump, form_from, is_begun};
 use crate::controller::deploy::revisions::next_revision;
 use crate::controller::plan::gather::facts;
-use crate::controller::plan::plan;
+use crate::controller::plan::planner::plan;
 use crate::controller::rotation::schedule::backup_units;
 use crate::controller::sidecars::plan::SidecarPlan;
 use crate::controller::state::{Backup, UNPACKED_BACKUP};

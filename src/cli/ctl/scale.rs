@@ -6,7 +6,7 @@ use super::reply::Reply;
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::operation::Operation;
 use crate::controller::plan::gather::facts;
-use crate::controller::plan::plan;
+use crate::controller::plan::planner::plan;
 use crate::controller::plan::scale::{check_voters, save_voters, set_voters};
 use crate::controller::sidecars::plan::SidecarPlan;
 use crate::wire::error::Failure;

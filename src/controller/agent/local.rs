@@ -74,6 +74,10 @@ impl Host for LocalHost {
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
         install::receive_executable(paths, source, &self.watched)
     }
+
+    fn missing_addresses(&self, paths: &NodePaths) -> Vec<String> {
+        look::missing_addresses(paths)
+    }
 }
 
 /// The answer to what has no other result.

@@ -2,11 +2,11 @@
 
 use super::local::failed;
 use super::ownership;
-use super::ports::{against_move, held};
+use super::ports::{held, held_elsewhere, missing};
 use crate::client::endpoint::NodeEndpoint;
 use crate::config::{Environment, Loaded};
 use crate::controller::host::agent_call::Digest;
-use crate::controller::host::found::{FileState, PortHolder};
+use crate::controller::host::found::FileState;
 use crate::controller::host::node_command::say;
 use crate::controller::host::process::began;
 use crate::controller::host::started::{self, Outdated, has_log, waits};
@@ -59,7 +59,9 @@ pub(in crate::controller) fn find(
     };
     let held = match running {
         None => held(&paths.listen, &paths.node),
-        Some(_) => held_for_move(paths, settings_at.and_then(|at| files[at].as_deref())),
+        // Only if its settings were asked for, as by a plan.
+        Some(_) => listens_on(paths, settings_at.and_then(|at| files[at].as_deref()))
+            .map_or_else(Vec::new, |now| held_elsewhere(&paths.listen, &now, &paths.node)),
     };
     Ok(HostState {
         directory: directory.is_some(),
@@ -77,12 +79,17 @@ pub(in crate::controller) fn find(
     })
 }
 
-/// The addresses that a running node could not bind after a restart. They are looked for only if
-/// its settings were asked for, as by a plan. Kubernetes gives a pod its address.
-fn held_for_move(paths: &NodePaths, settings: Option<&[u8]>) -> Vec<PortHolder> {
-    let settings = settings.filter(|_| paths.layout != Layout::Image);
-    let now = settings.and_then(|bytes| Loaded::parse(bytes, &Environment::default()).ok());
-    now.map_or_else(Vec::new, |now| against_move(&paths.listen, &now.settings.listen, &paths.node))
+/// The addresses that a running node is to listen on after a restart, and this host lacks.
+pub(super) fn missing_addresses(paths: &NodePaths) -> Vec<String> {
+    let settings = paths.read(names::SETTINGS).ok().flatten();
+    let now = listens_on(paths, settings.as_deref()).filter(|_| paths.identity().find().is_some());
+    now.map_or_else(Vec::new, |now| missing(&paths.listen, &now))
+}
+
+/// Where a node with these settings listens. None in a pod, which gets its address from Kubernetes.
+fn listens_on(paths: &NodePaths, settings: Option<&[u8]>) -> Option<Vec<String>> {
+    let settings = settings.filter(|_| paths.layout != Layout::Image)?;
+    Some(Loaded::parse(settings, &Environment::default()).ok()?.settings.listen)
 }
 
 /// Nothing instead of an error, for a file that is hidden because the node runs as another user.

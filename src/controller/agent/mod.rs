@@ -27,7 +27,7 @@ pub mod systemd;
 pub(crate) mod test_listener;
 pub(crate) mod trial_login;
 
-use crate::controller::host::agent_call::{Answer, Call, Hello, PROTOCOL};
+use crate::controller::host::agent_call::{Answer, Call, Hello, PROTOCOL, Reply};
 use crate::controller::host::lock::RENEW_EVERY;
 use crate::controller::host::{Host, HostError};
 use crate::wire::agent_frame::{read_frame, write_frame};
@@ -60,12 +60,14 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
                 Err(error) => return Err(error),
             };
             agent.works.store(true, Ordering::Relaxed);
+            let missing_addresses = Reply::asks_for_addresses(&call)
+                .map_or_else(Vec::new, |paths| agent.host.missing_addresses(paths));
             let answer = agent.answer(call).unwrap_or_else(|error| {
                 let HostError { node: _, what, reason, hint } = error;
                 Answer::Failed { what, reason, hint }
             });
             agent.works.store(false, Ordering::Relaxed);
-            write_frame(&mut output, &answer)?;
+            write_frame(&mut output, &Reply { answer, missing_addresses }.encode())?;
         }
     })
 }

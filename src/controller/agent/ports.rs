@@ -33,19 +33,23 @@ pub(crate) fn held(listen: &[String], node: &str) -> Vec<PortHolder> {
     found.collect()
 }
 
-/// What keeps a running node from moving to these addresses. `now` is where it listens.
-pub(super) fn against_move(listen: &[String], now: &[String], node: &str) -> Vec<PortHolder> {
+/// The held ports among those that a running node is to move to. `now` is where it listens.
+pub(super) fn held_elsewhere(listen: &[String], now: &[String], node: &str) -> Vec<PortHolder> {
     let port = |text: &String| text.rsplit_once(':').map(|(_, port)| port.to_owned());
     // On its present ports the node itself is the holder.
     let other_ports = listen.iter().filter(|it| now.iter().all(|old| port(old) != port(it)));
+    held(&other_ports.cloned().collect::<Vec<_>>(), node)
+}
+
+/// The addresses that a running node is to move to, and that this machine does not have.
+pub(super) fn missing(listen: &[String], now: &[String]) -> Vec<String> {
     let is_missing = |address: &SocketAddr| {
         let bound = TcpListener::bind((address.ip(), 0));
         !address.ip().is_unspecified()
             && bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
     };
     let new = listen.iter().filter(|it| !now.contains(it)).filter_map(|text| address_of(text));
-    let missing = new.filter(is_missing).map(|it| PortHolder::missing_address(it.to_string()));
-    missing.chain(held(&other_ports.cloned().collect::<Vec<_>>(), node)).collect()
+    new.filter(is_missing).map(|address| address.to_string()).collect()
 }
 
 /// No name is looked up but `localhost`, which every machine has: a lookup may take long.

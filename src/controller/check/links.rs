@@ -143,7 +143,7 @@ fn judge_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
 mod tests {
     use super::*;
     use crate::controller::host::NodePaths;
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
 
     fn dialled(node: &str, outcome: Outcome) -> Dialled {
         let from = Some("10.0.0.1".parse().unwrap());

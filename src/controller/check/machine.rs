@@ -179,7 +179,7 @@ pub(super) mod tests {
     use super::*;
     use crate::controller::host::probed::Syncs;
     use crate::controller::host::{HostError, HostState, NodePaths};
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
     use std::path::PathBuf;
 
     pub(in crate::controller::check) fn probed() -> Probed {

@@ -5,8 +5,8 @@ use crate::controller::agent::ports::SettingsOwner;
 use crate::controller::host::{HostError, HostState};
 use crate::controller::inventory::NodeSpec;
 use crate::controller::keys::ClusterKeys;
-use crate::controller::plan::Facts;
 use crate::controller::plan::blocker::{Blocker, blocker};
+use crate::controller::plan::facts::Facts;
 use crate::controller::state::ClusterState;
 use crate::transport::pki::certify::PublicKey;
 
@@ -22,6 +22,12 @@ pub fn judge_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError
         (None, Some(error)) => Row::failed(name, "port", error),
         (None, None) => Row::pass(name, "port", format!("{listen} can be bound")),
     }
+}
+
+/// The row for an address that a node is to move to, and that its host does not have.
+pub(super) fn no_address(node: &NodeSpec, address: String) -> Row {
+    let blocker = Blocker::NoAddress { node: node.name.clone(), address };
+    Row::new(Grade::Fail, &node.name, "port", blocker.to_string(), blocker.hint())
 }
 
 /// What the controller knows of the cluster.
@@ -96,7 +102,7 @@ mod tests {
     use crate::controller::host::found::PortHolder;
     use crate::controller::keys::issuer::Issuer;
     use crate::controller::keys::signers::nobody;
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
     use crate::paxos::ballot::ClusterId;
     use crate::transport::pki::bundle::CaRole;
     use crate::transport::pki::certify;

@@ -10,7 +10,7 @@
 use super::clocks::{Offset, judge_clocks};
 use super::links::{Tried, judge_links};
 use super::machine::{judge_host, judge_unexamined};
-use super::occupied::{KnownCluster, judge_cluster, judge_port};
+use super::occupied::{KnownCluster, judge_cluster, judge_port, no_address};
 use super::report::{Grade, HostReport, Report, Row};
 use crate::controller::agent::test_listener::LISTEN_LIMIT;
 use crate::controller::cluster::{Cluster, Say};
@@ -153,10 +153,13 @@ fn judge(
         let of_node = |row: &&Row| row.node == node.name;
         match examined {
             Err(unexamined) => rows.extend(judge_unexamined(node, unexamined)),
-            Ok(ExaminedHost { examined: Examined { probed, .. }, .. }) => {
+            Ok(ExaminedHost { examined: Examined { probed, .. }, paths, .. }) => {
                 let refused = refused.iter().find(|error| error.node == node.name);
                 rows.extend(judge_host(node, probed));
-                rows.push(judge_port(node, &probed.found, refused));
+                rows.push(match cluster.host.missing_addresses(paths).into_iter().next() {
+                    Some(address) => no_address(node, address),
+                    None => judge_port(node, &probed.found, refused),
+                });
                 rows.push(match elsewhere.iter().find(|e| e.concerns(&node.name)) {
                     Some(elsewhere) => {
                         let (detail, remedy) = (elsewhere.to_string(), elsewhere.hint());

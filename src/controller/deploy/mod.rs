@@ -34,7 +34,8 @@ use super::nodes::NodeManager;
 use super::nodes::exclusive::Exclusive;
 use super::placement::homes::note_directories;
 use super::placement::host_notes::note_hosts;
-use super::plan::{Action, Blocker, Facts, NodeFacts, Plan, Step};
+use super::plan::facts::{Facts, NodeFacts};
+use super::plan::{Action, Blocker, Plan, Step};
 use super::state::ClusterState;
 use super::wait::in_parallel;
 use crate::controller::host::found::FileState;
@@ -72,7 +73,7 @@ pub struct Deployer<'a> {
 /// without a change if another controller holds the hosts, or changed them since the facts were
 /// gathered. Fails at once if a step fails that others depend on. Failures of single nodes are
 /// reported at the end, after the other nodes are done.
-pub fn apply(
+pub(crate) fn apply(
     cluster: &Cluster,
     what: &str,
     plan: &Plan,

@@ -5,10 +5,11 @@
 //! controller does not work with an agent of another protocol version: the two ends are mostly the
 //! same program.
 
+use super::found::PortHolder;
 use super::lock::{Busy, Holder};
 use super::probed::{Dial, Dialled, Probed};
 use super::remains::Remains;
-use super::{Halt, Halted, HostState, NodePaths};
+use super::{Halt, Halted, HostState, NodePaths, names};
 use crate::files::home_path;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -286,6 +287,62 @@ pub enum Answer {
     },
 }
 
+/// All that an agent sends for a call.
+///
+/// Protocol 1 has no field for addresses that the host lacks. They are sent with the state of the
+/// host, as held by a process with the id 0, whose name older controllers print.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Reply {
+    pub(crate) answer: Answer,
+    /// See [`Host::missing_addresses`](super::Host::missing_addresses).
+    pub(crate) missing_addresses: Vec<String>,
+}
+
+impl Reply {
+    /// The call whose reply has the missing addresses.
+    pub(crate) fn asking_for_addresses(paths: &NodePaths) -> Call {
+        let files = vec![names::SETTINGS.to_owned()];
+        Call::Find { paths: paths.clone(), executable: None, files }
+    }
+
+    /// The node whose missing addresses belong into the reply to this call.
+    pub(crate) fn asks_for_addresses(call: &Call) -> Option<&NodePaths> {
+        match call {
+            Call::Find { paths, files, .. } if files.iter().any(|it| it == names::SETTINGS) => {
+                Some(paths)
+            }
+            Call::Probe(paths) => Some(paths),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn encode(self) -> Answer {
+        let Reply { mut answer, missing_addresses } = self;
+        let process = || Some((0, "no such address".to_owned()));
+        let missing = missing_addresses.into_iter();
+        let missing = missing.map(|address| PortHolder { address, process: process(), node: None });
+        if let Some(held) = held_in(&mut answer) {
+            held.splice(..0, missing);
+        }
+        answer
+    }
+
+    pub(crate) fn decode(mut answer: Answer) -> Reply {
+        let is_missing = |holder: &mut PortHolder| matches!(holder.process, Some((0, _)));
+        let missing = held_in(&mut answer).map(|held| held.extract_if(.., is_missing));
+        let missing_addresses = missing.into_iter().flatten().map(|it| it.address).collect();
+        Reply { answer, missing_addresses }
+    }
+}
+
+fn held_in(answer: &mut Answer) -> Option<&mut Vec<PortHolder>> {
+    match answer {
+        Answer::Found(found) => Some(&mut found.held),
+        Answer::Probed(probed) => Some(&mut probed.found.held),
+        _ => None,
+    }
+}
+
 /// The hidden word that makes the program an agent.
 pub const AGENT: &str = "become-agent";
 
@@ -326,6 +383,18 @@ mod tests {
         ] {
             assert_eq!(to_value(&call).unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn a_missing_address_is_sent_as_older_controllers_expect_it() {
+        let taken = PortHolder { address: "[::1]:1".to_owned(), process: None, node: None };
+        let found = HostState { held: vec![taken], ..HostState::default() };
+        let missing_addresses = vec!["192.0.2.1:1".to_owned()];
+        let reply = Reply { answer: Answer::Found(Box::new(found)), missing_addresses };
+        let sent = reply.clone().encode();
+        let first = &to_value(&sent).unwrap()["Found"]["held"][0];
+        assert_eq!(first["process"], json!([0, "no such address"]));
+        assert_eq!(Reply::decode(sent), reply);
     }
 
     #[test]

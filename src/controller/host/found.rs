@@ -27,17 +27,6 @@ pub struct PortHolder {
     pub node: Option<OtherNode>,
 }
 
-impl PortHolder {
-    /// An address that the host does not have. Older controllers show the text as a process.
-    pub(crate) fn missing_address(address: String) -> PortHolder {
-        PortHolder { address, process: Some((0, "no such address".to_owned())), node: None }
-    }
-
-    pub(crate) fn is_missing_address(&self) -> bool {
-        matches!(self.process, Some((0, _)))
-    }
-}
-
 /// A node of paxos that runs on a host, by what its process shows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherNode {

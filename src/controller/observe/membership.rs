@@ -176,7 +176,7 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
     use crate::paxos::ballot::ClusterId;
     use crate::wire::show::report::JsonId;
     use crate::wire::show::report::tests::sample;

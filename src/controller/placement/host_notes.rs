@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn a_note_records_how_to_reach_the_host() {
         let folder = tempfile::tempdir().unwrap();
-        let mut node = crate::controller::plan::tests::three_nodes().nodes.remove(0);
+        let mut node = crate::controller::plan::planner::tests::three_nodes().nodes.remove(0);
         node.connection = Connection::Ssh(Login {
             host: "db1".to_owned(),
             port: Some(2222),

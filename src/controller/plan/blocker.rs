@@ -36,6 +36,8 @@ pub enum Blocker {
     },
     /// Another process has the node's address.
     PortHeld(String, PortHolder),
+    /// A node is to listen on an address that its host does not have.
+    NoAddress { node: String, address: String },
     /// A node's host has something newer than the keys here.
     OldKeys(String, Newer),
     /// The program that a node would get does not know the version that the cluster is at.
@@ -116,6 +118,7 @@ impl Blocker {
             Blocker::OutOfReach { node, .. }
             | Blocker::GivenUp { node, .. }
             | Blocker::Drift { node, .. }
+            | Blocker::NoAddress { node, .. }
             | Blocker::PortHeld(node, _)
             | Blocker::OldKeys(node, _)
             | Blocker::Unfit(node, _)
@@ -155,6 +158,10 @@ impl Blocker {
         match self {
             Blocker::Elsewhere(elsewhere) => (elsewhere.to_string(), elsewhere.hint()),
             Blocker::PortHeld(node, holder) => describe_held_port(node, holder),
+            Blocker::NoAddress { node, address } => (
+                format!("{node} is to listen on {address}, but its host has no such address"),
+                format!("correct paxos_address or paxos_listen of {node}"),
+            ),
             Blocker::OutOfReach { node, why, hint, .. } => {
                 (format!("the host of {node} is unreachable: {why}"), hint.clone())
             }
@@ -373,10 +380,6 @@ fn describe_occupied(node: &str, by: &str) -> (String, String) {
 /// The message and hint for another process that holds a node's address.
 fn describe_held_port(node: &str, holder: &PortHolder) -> (String, String) {
     let PortHolder { address, process, node: other } = holder;
-    if holder.is_missing_address() {
-        let message = format!("{node} is to listen on {address}, but its host has no such address");
-        return (message, format!("correct paxos_address or paxos_listen of {node}"));
-    }
     let by = match (process, other) {
         (Some((pid, _)), Some(other)) => format!(
             " by {} of cluster {} in {} (pid {pid})",

@@ -104,7 +104,7 @@ pub(crate) fn drift(
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::three_nodes;
+    use super::super::planner::tests::three_nodes;
     use super::*;
     use crate::paxos::ballot::ClusterId;
 

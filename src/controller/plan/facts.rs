@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// What was found on a node's host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct NodeFacts {
+pub(crate) struct NodeFacts {
     /// Whether it has a log.
     pub log: bool,
     /// Whether it has a genesis that it has not consumed yet.
@@ -41,6 +41,8 @@ pub struct NodeFacts {
     pub unfit: Option<String>,
     /// Addresses that it needs and that other processes have.
     pub held: Vec<PortHolder>,
+    /// Addresses that it is to move to and that its host does not have.
+    pub missing_addresses: Vec<String>,
     /// Whether its settings file has changes that need a restart.
     pub settings_outdated: bool,
     /// Whether it uses older keys than those installed.
@@ -107,7 +109,7 @@ pub struct MemberOptions {
 
 /// Everything that a plan is made of.
 #[derive(Debug, Clone, Default)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// What the controller remembers, if it formed the cluster.
     pub state: Option<ClusterState>,
     /// Whether the cluster's keys are there.

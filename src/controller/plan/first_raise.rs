@@ -40,8 +40,9 @@ fn is_being_formed(facts: &Facts) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::tests::{at, settled, state, three_nodes};
-    use crate::controller::plan::{Action, Plan, plan};
+    use crate::controller::plan::planner::plan;
+    use crate::controller::plan::planner::tests::{at, settled, state, three_nodes};
+    use crate::controller::plan::{Action, Plan};
 
     fn newest_version() -> u16 {
         Build::own().cluster_versions.1

@@ -26,12 +26,12 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 /// Looks at everything that a plan depends on. Fails when something is there and cannot be read.
-pub fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
+pub(crate) fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
     facts_for(cluster, MemberOptions::default())
 }
 
 /// Like [`facts`], for a deployment that does more than the inventory says.
-pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
+pub(crate) fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
     let keys = cluster.open_keys().or_else(|failure| {
         // A user who may not read them may be the wrong one, and then looks in another home.
         must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?).and(Err(failure))
@@ -66,6 +66,10 @@ pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Fai
                 let there = found.files.last().and_then(Option::as_deref);
                 of_node.occupant = SettingsOwner::other_than(&node.name, there);
                 of_node.settings = compare(found.files.last(), &settings);
+                if of_node.restarts_to_move() {
+                    let paths = NodePaths::of(node);
+                    of_node.missing_addresses = cluster.host.missing_addresses(&paths);
+                }
                 of_node.settings_reload = of_node.settings == FileState::Differs
                     && has_fixed_values(&found, &settings)
                     && found.executable == FileState::Same

@@ -24,7 +24,7 @@ impl NodeSpec {
 }
 
 /// Refuses what cannot be asked for.
-pub fn check_options(inventory: &Inventory, facts: &Facts) -> Result<(), Failure> {
+pub(crate) fn check_options(inventory: &Inventory, facts: &Facts) -> Result<(), Failure> {
     let MemberOptions { remove, replace, is_resumed, .. } = &facts.options;
     let bad = |message: String, hint: &str| Err(Failure::new(Code::BadSettings, message, hint));
     let members = facts.members();
@@ -304,8 +304,8 @@ fn wanted_sizes(
 #[cfg(test)]
 mod tests {
     use super::super::facts::NodeFacts;
-    use super::super::plan;
-    use super::super::tests::{at, running, settled, some_nodes, state, three_nodes};
+    use super::super::planner::plan;
+    use super::super::planner::tests::{at, running, settled, some_nodes, state, three_nodes};
     use super::*;
     use crate::controller::host::HostState;
 

@@ -114,7 +114,7 @@ pub(crate) fn settings(
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::three_nodes;
+    use super::super::planner::tests::three_nodes;
     use super::*;
 
     #[test]

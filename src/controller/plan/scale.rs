@@ -16,7 +16,11 @@ use crate::wire::error::{Code, Failure};
 use std::borrow::Cow;
 
 /// Refuses a number of voters that cannot be.
-pub fn check_voters(inventory: &Inventory, facts: &Facts, voters: usize) -> Result<(), Failure> {
+pub(crate) fn check_voters(
+    inventory: &Inventory,
+    facts: &Facts,
+    voters: usize,
+) -> Result<(), Failure> {
     let bad = |message: String, hint: &str| Err(Failure::new(Code::BadSettings, message, hint));
     let nodes = inventory.nodes.len();
     if facts.state.is_none() {
@@ -132,8 +136,8 @@ pub(crate) fn wanted_members(
 #[cfg(test)]
 mod tests {
     use super::super::facts::NodeFacts;
-    use super::super::plan;
-    use super::super::tests::{running, settled, some_nodes, state};
+    use super::super::planner::plan;
+    use super::super::planner::tests::{running, settled, some_nodes, state};
     use super::*;
 
     const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];

@@ -86,6 +86,10 @@ impl Host for HostPool {
         self.host(paths).architecture(paths)
     }
 
+    fn missing_addresses(&self, paths: &NodePaths) -> Vec<String> {
+        self.host(paths).missing_addresses(paths)
+    }
+
     fn examine(&self, paths: &NodePaths, source: &Path) -> Result<Examined, Unexamined> {
         self.watched.during(&paths.node, "look at it", || self.host(paths).examine(paths, source))
     }

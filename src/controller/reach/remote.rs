@@ -8,7 +8,7 @@
 
 use super::remote_process::Destination;
 use super::session::Session;
-use crate::controller::host::agent_call::{Answer, Call};
+use crate::controller::host::agent_call::{Answer, Call, Reply};
 use crate::controller::host::connect_error::ConnectError;
 use crate::controller::host::examine::{Examined, FailedAt, Unexamined};
 use crate::controller::host::lock::Holder;
@@ -70,6 +70,12 @@ impl Host for RemoteHost {
         // The next call reports a host that cannot be reached.
         let session = self.connected(paths, "look at the host").ok()?;
         session.as_ref()?.architecture().map(str::to_owned)
+    }
+
+    fn missing_addresses(&self, paths: &NodePaths) -> Vec<String> {
+        let Ok(mut session) = self.connected(paths, "look at the host") else { return Vec::new() };
+        let reply = Session::exchange(&mut session, &Reply::asking_for_addresses(paths));
+        reply.ok().flatten().map_or_else(Vec::new, |reply| reply.missing_addresses)
     }
 
     fn examine(&self, paths: &NodePaths, source: &Path) -> Result<Examined, Unexamined> {

@@ -3,7 +3,7 @@
 
 use super::bootstrap::{Bootstrap, unreadable};
 use super::remote_process::{Destination, RemoteProcess};
-use crate::controller::host::agent_call::{AGENT, Answer, Call, Hello, PROTOCOL};
+use crate::controller::host::agent_call::{AGENT, Answer, Call, Hello, PROTOCOL, Reply};
 use crate::controller::host::connect_error::ConnectError;
 use crate::controller::host::executable::checked;
 use crate::controller::host::login::Login;
@@ -145,6 +145,14 @@ impl Session {
         session: &mut Option<Session>,
         call: &Call,
     ) -> Result<Option<Answer>, HostError> {
+        Ok(Session::exchange(session, call)?.map(|reply| reply.answer))
+    }
+
+    /// Like [`Session::ask`], with all that the agent replied.
+    pub(super) fn exchange(
+        session: &mut Option<Session>,
+        call: &Call,
+    ) -> Result<Option<Reply>, HostError> {
         let Some(Session::Agent(agent)) = session else { return Ok(None) };
         let limit = match call {
             Call::Find { .. }
@@ -162,7 +170,7 @@ impl Session {
             Ok(Answer::Failed { what, reason, hint }) => {
                 Err(HostError::new(paths, what, reason, hint))
             }
-            Ok(answer) => Ok(Some(answer)),
+            Ok(answer) => Ok(Some(Reply::decode(answer))),
             Err(error) => {
                 let error = agent.explain(&error).on_host(paths, what);
                 *session = None;

@@ -390,7 +390,7 @@ fn undecided(why: String) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
     use crate::paxos::ballot::ClusterId;
 
     fn names(names: &[&str]) -> Vec<String> {

@@ -152,7 +152,7 @@ impl Grants {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::tests::{state, three_nodes};
+    use crate::controller::plan::planner::tests::{state, three_nodes};
 
     /// n1 and n2 are learners, n3 is a witness.
     fn able(logs: &[(&str, u64, u64)]) -> Vec<String> {

@@ -290,7 +290,7 @@ pub fn is_quorum(state: &ClusterState, survivors: &BTreeMap<String, Remains>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
     use crate::controller::state::RecoveryRecord;
     use crate::paxos::ballot::{Incarnation, ProposalNumber};
     use crate::paxos::members::unsafe_recovery::known_chosen;

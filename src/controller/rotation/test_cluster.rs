@@ -13,7 +13,7 @@ use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::issued::Target;
 use crate::controller::keys::signers::nobody;
 use crate::controller::keys::tests::{issuer, key_line};
-use crate::controller::plan::tests::three_nodes;
+use crate::controller::plan::planner::tests::three_nodes;
 use crate::transport::pki::{certify, identity};
 use crate::wire::error::Failure;
 use crate::wire::show::report::tests::sample;

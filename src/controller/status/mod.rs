@@ -16,7 +16,7 @@ use super::observe::membership::Membership;
 use super::observe::starting::{LINES, progress};
 use super::placement::homes::elsewhere;
 use super::placement::whereabouts::remembered_members;
-use super::plan::plan;
+use super::plan::planner::plan;
 use super::state::KnownMember;
 use super::status::advice::advise;
 use super::wait::in_parallel;

@@ -350,7 +350,7 @@ mod tests {
     use super::*;
     use crate::controller::host::found::{OtherNode, PortHolder};
     use crate::controller::placement::homes::Location;
-    use crate::controller::plan::tests::three_nodes;
+    use crate::controller::plan::planner::tests::three_nodes;
     use crate::wire::show::report::tests::sample;
 
     /// Three nodes with a log each, of which these run.

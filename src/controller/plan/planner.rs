@@ -1,0 +1,521 @@
+//! Makes the plan: the blockers of the cluster and of each node, then the steps in their order.
+
+use super::Plan;
+use super::blocker::{Blocker, blocker, tell_lost_logs_together};
+use super::drift::{drift, other_quorums};
+use super::facts::{Facts, NodeFacts};
+use super::first_raise::first_raise;
+use super::member_plan::{is_moving, member_blockers, member_steps, notes_on_members};
+use super::scale::scaled;
+use super::step::{Action, SETTINGS, Step};
+use crate::controller::host::found::FileState;
+use crate::controller::inventory::{Inventory, NodeSpec};
+use crate::controller::state::Handout;
+
+/// Makes the plan.
+pub(crate) fn plan(inventory: &Inventory, facts: &Facts) -> Plan {
+    let inventory = &*scaled(inventory, facts);
+    let mut plan = Plan { notes: inventory.notes.clone(), ..Plan::default() };
+    let nothing = NodeFacts::default();
+    let (mut usable, mut logs) = (Vec::new(), Vec::new());
+    let members = facts.members();
+    plan.blockers.extend(facts.elsewhere.iter().cloned().map(Blocker::Elsewhere));
+    for node in &inventory.nodes {
+        let found = facts.nodes.get(&node.name).unwrap_or(&nothing);
+        if found.log || found.running.is_some() {
+            logs.push(node.name.clone());
+        }
+        if facts.elsewhere.iter().any(|elsewhere| elsewhere.concerns(&node.name)) {
+            continue;
+        }
+        match blocker(node, found, facts) {
+            Some(blocker) => plan.blockers.push(blocker),
+            None => usable.push(Usable {
+                name: &node.name,
+                found,
+                begins_anew: facts.begins_anew(&node.name, found),
+                moves: members.as_ref().is_some_and(|now| is_moving(node, facts, now))
+                    && found.restarts_to_move(),
+            }),
+        }
+        plan.blockers.extend(beside(node, found));
+        plan.notes.extend(found.settings_wait.then(|| {
+            let name = &node.name;
+            format!(
+                "some settings of {name} wait until it runs a program that knows them; then deploy \
+                 again"
+            )
+        }));
+    }
+    tell_lost_logs_together(&mut plan.blockers, facts);
+    match &facts.state {
+        None if logs.is_empty() => {}
+        None => plan.blockers.push(Blocker::FormedElsewhere(logs)),
+        Some(_) if !facts.keys => plan.blockers.push(Blocker::KeysGone),
+        Some(state) if !facts.members_change() => {
+            plan.blockers.extend(other_quorums(inventory, state));
+            let told = facts.told.iter();
+            plan.blockers.extend(told.flat_map(|told| drift(inventory, state, told)));
+        }
+        Some(_) => plan.blockers.extend(member_blockers(inventory, facts)),
+    }
+    let names: Vec<&str> = usable.iter().map(|node| node.name).collect();
+    plan.notes.extend(notes_on_members(inventory, facts, &names));
+    if plan.stopper().is_none() {
+        let raise = first_raise(inventory, facts).filter(|_| plan.blockers.is_empty());
+        plan.steps = steps(&usable, facts);
+        plan.steps.extend(raise.map(|version| Step::from(Action::Raise(version))));
+        plan.steps.extend(member_steps(inventory, facts, &names));
+    }
+    plan
+}
+
+/// A node without a blocker.
+struct Usable<'a> {
+    name: &'a str,
+    found: &'a NodeFacts,
+    /// Whether [`member_steps`] start it.
+    begins_anew: bool,
+    /// Whether it runs, and gets its settings when its address changes.
+    moves: bool,
+}
+
+/// The steps for the cluster and these nodes, in order.
+fn steps(usable: &[Usable<'_>], facts: &Facts) -> Vec<Step> {
+    let names = |is_wanted: &dyn Fn(&Usable<'_>) -> bool| -> Vec<String> {
+        usable.iter().filter(|node| is_wanted(node)).map(|node| node.name.to_owned()).collect()
+    };
+    let those = |wanted: &dyn Fn(&str, &NodeFacts) -> bool| names(&|n| wanted(n.name, n.found));
+    let established = |wanted: &dyn Fn(&str, &NodeFacts) -> bool| {
+        names(&|node| !node.begins_anew && !node.moves && wanted(node.name, node.found))
+    };
+    let once = |action: Action, is_due: bool| is_due.then(|| Step::from(action));
+    let together =
+        |action: Action, nodes: Vec<String>| (!nodes.is_empty()).then_some(Step { action, nodes });
+    let each = |action: Action, nodes: Vec<String>| {
+        nodes.into_iter().map(move |node| Step { action: action.clone(), nodes: vec![node] })
+    };
+    let mut steps = Vec::new();
+    steps.extend(once(Action::CreateKeys, !facts.keys));
+    let lacks_program = |_: &str, found: &NodeFacts| found.executable != FileState::Same;
+    steps.extend(together(Action::SendProgram, those(&lacks_program)));
+    let lacks_keys = |_: &str, found: &NodeFacts| found.keys != FileState::Same;
+    steps.extend(together(Action::Certify, those(&lacks_keys)));
+    steps.extend(once(Action::IssueOperator, !facts.operator));
+    steps.extend(once(Action::Form, facts.state.is_none()));
+    for Usable { name, found, moves, .. } in usable {
+        let settings = if *moves { FileState::Same } else { found.settings };
+        let parts = [("keys and certificates", found.keys), (SETTINGS, settings)];
+        let missing = parts.into_iter().filter(|(_, state)| *state != FileState::Same);
+        let what: Vec<&'static str> = missing.map(|(what, _)| what).collect();
+        let is_due = !what.is_empty();
+        steps.extend(is_due.then(|| Step::of(Action::Install(what), name)));
+    }
+    let is_new = |name: &str, found: &NodeFacts| {
+        let founder = facts.state.as_ref().and_then(|state| state.node(name));
+        founder.is_none_or(|founder| founder.genesis == Handout::Pending) && !found.log
+    };
+    steps.extend(each(Action::GiveGenesis, established(&is_new)));
+    let stopped = established(&|_, found| found.running.is_none());
+    let startable = established(&|_, found| found.running.is_none() && !found.waits);
+    steps.extend(each(Action::Start, startable));
+    // Keys and most settings are loaded without a restart, and a restart loads everything.
+    steps.extend(each(Action::Reload, established(&|_, found| found.needs_reload())));
+    steps.extend(each(Action::ReloadSettings, established(&|_, found| found.needs_settings())));
+    // No node is stopped before those that were started take part.
+    steps.extend(together(Action::Wait, stopped));
+    let mut restarts = established(&|_, found| found.needs_restart());
+    restarts.sort_by_key(|node| facts.leader.as_ref() == Some(node));
+    steps.extend(each(Action::Restart, restarts));
+    steps
+}
+
+/// A node's blockers that do not depend on the inventory: old keys, an unfit program, a held port.
+fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
+    let name = || node.name.clone();
+    let newer = facts.newer_bundle.map(|newer| Blocker::OldKeys(name(), newer));
+    let unfit = facts.unfit.clone().map(|why| Blocker::Unfit(name(), why));
+    let held = facts.held.iter().map(|holder| Blocker::PortHeld(name(), holder.clone()));
+    let missing = facts.missing_addresses.iter().cloned();
+    let missing = missing.map(|address| Blocker::NoAddress { node: name(), address });
+    newer.into_iter().chain(unfit).chain(missing).chain(held).collect()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::controller::host::found::PortHolder;
+    use crate::controller::inventory::groups::Sources;
+    use crate::controller::keys::newer::Newer;
+    use crate::controller::placement::homes::{Elsewhere, Location};
+    use crate::controller::state::ClusterState;
+    use crate::paxos::ballot::ClusterId;
+    use crate::wire::build::Build;
+    use std::path::Path;
+
+    pub(crate) fn three_nodes() -> Inventory {
+        some_nodes(3, "")
+    }
+
+    /// Nodes n1, n2, … with these variables as well.
+    pub(crate) fn some_nodes(count: usize, vars: &str) -> Inventory {
+        let hosts = (1..=count).map(|n| format!("    n{n}: {{paxos_id: {n}, paxos_port: {n}}}\n"));
+        let text = format!(
+            "all:\n  vars: {{paxos_cluster: c, ansible_connection: local{vars}}}\n  hosts:\n{}",
+            hosts.collect::<String>()
+        );
+        let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
+        Inventory::from_sources(&sources, Path::new("/state")).expect("the inventory is right")
+    }
+
+    pub(crate) fn state(inventory: &Inventory, given: &[&str]) -> ClusterState {
+        let mut state = ClusterState::form(inventory, ClusterId(7), || 9);
+        given.iter().for_each(|name| state.mark_given(name));
+        state
+    }
+
+    pub(crate) fn running(pid: u32) -> NodeFacts {
+        NodeFacts {
+            log: true,
+            running: Some(pid),
+            executable: FileState::Same,
+            settings: FileState::Same,
+            keys: FileState::Same,
+            ..NodeFacts::default()
+        }
+    }
+
+    /// A cluster that runs as it should, with something done to it.
+    pub(crate) fn settled(change: impl FnOnce(&mut Facts)) -> Facts {
+        let nodes = [("n1", 11), ("n2", 12), ("n3", 13)];
+        let mut facts = Facts {
+            state: Some(state(&three_nodes(), &["n1", "n2", "n3"])),
+            keys: true,
+            operator: true,
+            nodes: nodes.map(|(name, pid)| (name.to_owned(), running(pid))).into(),
+            leader: Some("n1".to_owned()),
+            told: None,
+            ..Facts::default()
+        };
+        change(&mut facts);
+        facts
+    }
+
+    pub(crate) fn at<'a>(facts: &'a mut Facts, node: &str) -> &'a mut NodeFacts {
+        facts.nodes.get_mut(node).expect("the node is one of the three")
+    }
+
+    /// One node is stopped.
+    fn start(node: &str) -> [Step; 2] {
+        [Step::of(Action::Start, node), Step::of(Action::Wait, node)]
+    }
+
+    fn steps(facts: &Facts) -> Vec<String> {
+        plan(&three_nodes(), facts).steps.iter().map(Step::to_string).collect()
+    }
+
+    #[test]
+    fn a_blocker_of_one_node_does_not_stop_the_others() {
+        type Change = fn(&mut NodeFacts);
+        let n2 = || "n2".to_owned();
+        let (why, hint) = ("down".to_owned(), "start it".to_owned());
+        let table: [(Change, Blocker); 3] = [
+            (
+                |n2| n2.out_of_reach = Some(("down".to_owned(), "start it".to_owned())),
+                Blocker::OutOfReach { node: n2(), why, hint, formed: true },
+            ),
+            (|n2| (n2.revoked, n2.keys) = (true, FileState::Differs), Blocker::KeyRevoked(n2())),
+            // It never gets a genesis again.
+            (|n2| *n2 = NodeFacts::default(), Blocker::LogLost(n2())),
+        ];
+        for (change, blocker) in table {
+            let plan = plan(
+                &three_nodes(),
+                &settled(|facts| {
+                    change(at(facts, "n2"));
+                    at(facts, "n3").running = None;
+                }),
+            );
+            assert_eq!((plan.stopper(), &plan.steps[..]), (None, &start("n3")[..]));
+            assert_eq!(plan.blockers, [blocker]);
+        }
+    }
+
+    #[test]
+    fn old_keys_and_a_program_that_is_too_old_stop_everything() {
+        let old_keys = settled(|facts| {
+            at(facts, "n2").newer_bundle = Some(Newer::Bundle { there: 3, here: 2 });
+            at(facts, "n3").running = None;
+        });
+        let unfit = settled(|facts| {
+            let why = "runs clusters of version 1 to 1 (0.1.0), and the cluster is at version 2";
+            at(facts, "n1").unfit = Some(why.to_owned());
+            at(facts, "n1").executable = FileState::Differs;
+        });
+        for (facts, part) in [(old_keys, "epoch 3"), (unfit, "at version 2")] {
+            let plan = plan(&three_nodes(), &facts);
+            let stopper = plan.stopper().expect("it stops everything");
+            assert!(stopper.to_string().contains(part), "{stopper}");
+            assert!(stopper.hint().contains("newest copy of the keys"), "{}", stopper.hint());
+            assert_eq!(plan.steps, []);
+        }
+    }
+
+    #[test]
+    fn a_new_cluster_is_formed_before_any_node_gets_a_genesis_or_starts() {
+        let each = |what: &str| ["n1", "n2", "n3"].map(|node| format!("{node}: {what}"));
+        let mut expected = [
+            "make the root key, three CAs and the bundle",
+            "send the program to n1, n2, n3",
+            "certify n1, n2, n3",
+            "issue the operator's certificate",
+            "create the cluster's identity",
+        ]
+        .map(str::to_owned)
+        .to_vec();
+        expected.extend(each("install keys and certificates, settings"));
+        expected.extend(each("install the cluster's identity"));
+        expected.extend(each("start"));
+        expected.push("wait for n1, n2, n3 and a leader".to_owned());
+        expected.push(Step::from(Action::Raise(Build::own().cluster_versions.1)).to_string());
+        assert_eq!(steps(&Facts::default()), expected);
+    }
+
+    #[test]
+    fn steps_follow_from_facts() {
+        type Change = fn(&mut Facts);
+        let raise = Step::from(Action::Raise(Build::own().cluster_versions.1)).to_string();
+        let unfinished = [
+            "n2: install the cluster's identity",
+            "n3: install the cluster's identity",
+            "n1: start",
+            "n2: start",
+            "n3: start",
+            "wait for n1, n2, n3 and a leader",
+            &raise,
+        ];
+        let table: Vec<(&str, Change, &[&str])> = vec![
+            ("nothing", |_| (), &[]),
+            (
+                "after a reboot",
+                |f| f.nodes.values_mut().for_each(|n| n.running = None),
+                &["n1: start", "n2: start", "n3: start", "wait for n1, n2, n3 and a leader"],
+            ),
+            (
+                "one stopped",
+                |f| at(f, "n2").running = None,
+                &["n2: start", "wait for n2 and a leader"],
+            ),
+            (
+                "a new executable: the leader comes last",
+                |f| f.nodes.values_mut().for_each(|n| n.executable = FileState::Differs),
+                &[
+                    "send the program to n1, n2, n3",
+                    "n2: restart with what was installed",
+                    "n3: restart with what was installed",
+                    "n1: restart with what was installed",
+                ],
+            ),
+            (
+                "other settings of a stopped node",
+                |f| {
+                    at(f, "n3").settings = FileState::Differs;
+                    at(f, "n3").running = None;
+                },
+                &["n3: install settings", "n3: start", "wait for n3 and a leader"],
+            ),
+            ("operator", |f| f.operator = false, &["issue the operator's certificate"]),
+            (
+                "other keys of nodes that run: no restart",
+                |f| {
+                    f.nodes.values_mut().for_each(|n| n.keys = FileState::Differs);
+                    at(f, "n1").running = None;
+                    at(f, "n2").settings = FileState::Differs;
+                },
+                &[
+                    "certify n1, n2, n3",
+                    "n1: install keys and certificates",
+                    "n2: install keys and certificates, settings",
+                    "n3: install keys and certificates",
+                    "n1: start",
+                    "n3: load the installed keys",
+                    "wait for n1 and a leader",
+                    "n2: restart with what was installed",
+                ],
+            ),
+            (
+                "other settings that nodes reload: no restart, unless they need one anyway",
+                |f| {
+                    for node in f.nodes.values_mut() {
+                        (node.settings, node.settings_reload) = (FileState::Differs, true);
+                    }
+                    at(f, "n1").running = None;
+                    at(f, "n3").settings_outdated = true;
+                },
+                &[
+                    "n1: install settings",
+                    "n2: install settings",
+                    "n3: install settings",
+                    "n1: start",
+                    "n2: reload settings",
+                    "wait for n1 and a leader",
+                    "n3: restart with what was installed",
+                ],
+            ),
+            (
+                "a node that was not told of the newest bundle on its host",
+                |f| at(f, "n2").behind = true,
+                &["n2: load the installed keys"],
+            ),
+            (
+                "a controller that died before it handed out all",
+                |f| {
+                    f.state = Some(state(&three_nodes(), &["n1"]));
+                    f.nodes.values_mut().for_each(|n| {
+                        n.running = None;
+                        n.log = false;
+                    });
+                    at(f, "n1").genesis_waiting = true;
+                },
+                &unfinished,
+            ),
+        ];
+        for (name, change, expected) in table {
+            let facts = settled(change);
+            assert_eq!(steps(&facts), expected, "{name}");
+            assert_eq!(plan(&three_nodes(), &facts).blockers, [], "{name}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_deployed_when_all_logs_are_lost() {
+        for running in [None, Some(7)] {
+            let facts = settled(|f| {
+                let lost = NodeFacts { running, ..NodeFacts::default() };
+                f.nodes.values_mut().for_each(|node| *node = lost.clone());
+            });
+            let plan = plan(&three_nodes(), &facts);
+            assert_eq!((plan.steps.len(), plan.blockers.len()), (0, 1));
+            let (text, hint) = (plan.blockers[0].to_string(), plan.blockers[0].hint());
+            assert_eq!(text, "the logs of all nodes are gone (n1, n2, n3)");
+            assert!(!hint.contains("works without"), "{hint}");
+            assert_eq!(hint.contains("in memory only"), running.is_some(), "{hint}");
+        }
+    }
+
+    #[test]
+    fn nodes_that_are_elsewhere_stop_everything_and_are_not_called_lost() {
+        let nodes = ["n1", "n2", "n3"].map(str::to_owned).to_vec();
+        let elsewhere = Elsewhere { nodes, place: Location::User("ana".to_owned()) };
+        let facts = settled(|f| {
+            f.nodes.values_mut().for_each(|node| *node = NodeFacts::default());
+            f.elsewhere = vec![elsewhere.clone()];
+        });
+        let plan = plan(&three_nodes(), &facts);
+        assert_eq!((plan.steps.len(), &*plan.blockers), (0, &[Blocker::Elsewhere(elsewhere)][..]));
+    }
+
+    #[test]
+    fn a_global_blocker_leaves_no_steps() {
+        type Change = fn(&mut Facts);
+        let table: Vec<(Change, Blocker, &str)> = vec![
+            (
+                |f| f.state = None,
+                Blocker::FormedElsewhere(vec!["n1".into(), "n2".into(), "n3".into()]),
+                "destroy",
+            ),
+            (|f| f.keys = false, Blocker::KeysGone, "your copy"),
+            (
+                |f| {
+                    f.nodes.values_mut().for_each(|n| n.running = None);
+                    let process = Some((42, "nc".to_owned()));
+                    let address = "127.0.0.1:2".to_owned();
+                    let holder = PortHolder { address, process, node: None };
+                    at(f, "n2").held.push(holder);
+                },
+                Blocker::PortHeld(
+                    "n2".into(),
+                    PortHolder {
+                        address: "127.0.0.1:2".into(),
+                        process: Some((42, "nc".into())),
+                        node: None,
+                    },
+                ),
+                "stop nc (pid 42)",
+            ),
+            (
+                |f| {
+                    f.state.as_mut().unwrap().nodes[1].address = "127.0.0.1:9".to_owned();
+                    f.version = Some(2);
+                },
+                Blocker::Changed("n2".into(), "address"),
+                "put address of n2 back",
+            ),
+            (
+                |f| {
+                    f.state.as_mut().unwrap().nodes[2].learner = false;
+                    f.version = Some(2);
+                },
+                Blocker::Changed("n3".into(), "learner's role"),
+                "upgrade --raise",
+            ),
+            (
+                |f| f.state.as_mut().unwrap().nodes[2].id = 9,
+                Blocker::Changed("n3".into(), "paxos_id"),
+                "never changes",
+            ),
+        ];
+        for (change, blocker, hint) in table {
+            let plan = plan(&three_nodes(), &settled(change));
+            assert_eq!(plan.steps, [], "{blocker}");
+            assert_eq!(plan.stopper(), Some(&blocker));
+            assert!(blocker.hint().contains(hint), "{}", blocker.hint());
+        }
+    }
+
+    #[test]
+    fn other_quorums_need_a_newer_cluster_version_and_a_left_out_acceptor_does_not() {
+        let majority = some_nodes(5, "");
+        let wide = some_nodes(5, ", paxos_quorum_phase1: 4, paxos_quorum_phase2: 2");
+        let facts = |formed: &Inventory| Facts {
+            state: Some(state(formed, &[])),
+            keys: true,
+            operator: true,
+            version: Some(2),
+            ..Facts::default()
+        };
+        let table = [
+            (&majority, &wide, Some(((3, 3), (4, 2)))),
+            (&wide, &majority, Some(((4, 2), (3, 3)))),
+            (&wide, &wide, None),
+            (&wide, &some_nodes(5, ", paxos_quorum_phase1: 4"), Some(((4, 2), (4, 3)))),
+            // Three of five would make other majorities, which the inventory does not ask for.
+            (&majority, &some_nodes(3, ""), None),
+            (&wide, &some_nodes(3, ", paxos_quorum_phase2: 2"), None),
+            (&wide, &some_nodes(3, ", paxos_quorum_phase2: 3"), Some(((4, 2), (4, 3)))),
+        ];
+        for (formed, wanted, expected) in table {
+            let plan = plan(wanted, &facts(formed));
+            let expected = expected.map(|(formed, wanted)| Blocker::Quorums { formed, wanted });
+            assert_eq!(plan.stopper(), expected.as_ref(), "{:?}", wanted.sizes);
+            assert_eq!(plan.steps.is_empty(), expected.is_some());
+        }
+    }
+
+    #[test]
+    fn below_version_3_members_are_neither_added_nor_taken_away() {
+        let facts = settled(|f| {
+            f.state.as_mut().unwrap().nodes.remove(2);
+            f.version = Some(2);
+        });
+        let made = plan(&three_nodes(), &facts);
+        assert_eq!(made.blockers, [Blocker::NotAMember("n3".to_owned())]);
+    }
+
+    #[test]
+    fn deferred_settings_are_reported() {
+        let made = plan(&three_nodes(), &settled(|f| at(f, "n2").settings_wait = true));
+        assert!(made.is_empty() && made.blockers.is_empty());
+        assert!(made.notes[0].contains("some settings of n2 wait"), "{:?}", made.notes);
+    }
+}

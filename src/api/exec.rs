@@ -10,8 +10,9 @@ use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snaps
 use crate::transport::holdings::{Held, Holder};
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
-use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
+use crate::transport::{EXACT_RPC_SUBSYSTEM, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::Codes;
 use crate::wire::show::answer::Answer;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
@@ -29,14 +30,17 @@ const STDIN_STALL_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: ExecSession) {
     let access = Access::of(&session.principal);
     let ExecSession { request, stdin, output, pty, .. } = session;
-    match forced(&session.principal).unwrap_or(request) {
+    let request = forced(&session.principal).unwrap_or(request);
+    let frames = match &request {
         // The local socket knows only commands.
-        ExecRequest::Exec(line)
-            if line == RPC_SUBSYSTEM.as_bytes()
-                && matches!(session.principal, Principal::Local) =>
-        {
-            rpc::serve(Arc::clone(executor), access, stdin, output).await;
-        }
+        ExecRequest::Exec(line) if matches!(session.principal, Principal::Local) => codes_of(line),
+        ExecRequest::Subsystem(name) => codes_of(name.as_bytes()),
+        _ => None,
+    };
+    if let Some(codes) = frames {
+        return rpc::serve(Arc::clone(executor), access, codes, stdin, output).await;
+    }
+    match request {
         ExecRequest::Exec(line) if pty.is_some() && is_backup(&line) => {
             fail(output, &snapshot::with_terminal(), Format::Table).await;
         }
@@ -46,9 +50,6 @@ pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: Exec
         ExecRequest::Shell => {
             let _gone = complain(&output, Bytes::from_static(help::no_shell().as_bytes())).await;
             finish(output, Code::Usage.exit()).await;
-        }
-        ExecRequest::Subsystem(name) if name == RPC_SUBSYSTEM => {
-            rpc::serve(Arc::clone(executor), access, stdin, output).await;
         }
         ExecRequest::Subsystem(name) if name == SAMPLE_SUBSYSTEM => {
             let sample = serde_json::to_vec(&executor.samples.own(executor.backend()));
@@ -61,6 +62,12 @@ pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: Exec
             fail(output, &Failure::usage(message, hint), Format::Table).await;
         }
     }
+}
+
+/// The error codes of the subsystem of frames that has this name.
+pub(crate) fn codes_of(name: &[u8]) -> Option<Codes> {
+    let all = [(RPC_SUBSYSTEM, Codes::General), (EXACT_RPC_SUBSYSTEM, Codes::Exact)];
+    all.into_iter().find(|(known, _)| known.as_bytes() == name).map(|(_, codes)| codes)
 }
 
 fn is_backup(line: &[u8]) -> bool {

@@ -2,9 +2,9 @@
 //! instead of dialling until its deadline.
 
 use super::cluster::{Open, Opens, connect};
-use super::endpoint::{AskError, NodeEndpoint};
+use super::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint};
 use super::rpc::RpcClient;
-use crate::transport::RPC_SUBSYSTEM;
+use crate::transport::{EXACT_RPC_SUBSYSTEM, RPC_SUBSYSTEM};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -26,11 +26,21 @@ impl Login {
     }
 }
 
+/// A channel for frames on a socket, with exact error codes if its server greets.
+async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<CommandStream, AskError> {
+    let mut stream = socket.ask(EXACT_RPC_SUBSYSTEM.as_bytes(), limit).await?;
+    match tokio::time::timeout(limit, stream.output.next()).await {
+        // A server that is only slow has not refused, and its greeting is skipped later.
+        Ok(ChannelEvent::Stdout(_)) | Err(_) => Ok(stream),
+        Ok(_) => socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await,
+    }
+}
+
 impl Opens for Login {
     async fn open(&self, limit: Duration) -> Result<Open, String> {
         let opened = match &self.endpoint {
             NodeEndpoint::Node(node) => connect(node, limit).await,
-            socket => socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await.map(|stream| Open {
+            socket => frames(socket, limit).await.map(|stream| Open {
                 client: RpcClient::start(stream.input, stream.output),
                 connection: None,
             }),

@@ -11,7 +11,7 @@ use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
 use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut, next_queued};
-use crate::transport::{RPC_SUBSYSTEM, client::ChannelError};
+use crate::transport::{EXACT_RPC_SUBSYSTEM, RPC_SUBSYSTEM, client::ChannelError};
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::Failure;
 use crate::wire::frame::{FrameDecoder, FrameKind};
@@ -242,7 +242,10 @@ impl RpcClient {
     /// # Errors
     /// When the node refuses it or the connection is gone.
     pub async fn open(connection: &Connection) -> Result<RpcClient, ChannelError> {
-        let mut channel = connection.direct_subsystem(RPC_SUBSYSTEM).await?;
+        let mut channel = match connection.direct_subsystem(EXACT_RPC_SUBSYSTEM).await {
+            Err(ChannelError::Refused { .. }) => connection.direct_subsystem(RPC_SUBSYSTEM).await?,
+            opened => opened?,
+        };
         let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
         // Weak: the connection's task keeps this closure, and ends only when its channels are gone.
         let (mut decoder, shared) = (FrameDecoder::new(), Arc::downgrade(&client.shared));
@@ -414,8 +417,10 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
 fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<(), String> {
     let mut input = &bytes[..];
     while let Some(frame) = decoder.next(&mut input).map_err(|error| error.to_string())? {
-        if frame.kind != FrameKind::Answer {
-            return Err(format!("the node sent a frame of kind {:?}", frame.kind));
+        match frame.kind {
+            FrameKind::Answer => {}
+            FrameKind::Hello => continue,
+            other => return Err(format!("the node sent a frame of kind {other:?}")),
         }
         let (id, result) = rpc::decode_response(&frame.body).map_err(|error| error.to_string())?;
         // The entry is gone if the caller gave up.

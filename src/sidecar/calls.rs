@@ -17,7 +17,7 @@ use crate::transport::server::session::{Output, Stdin};
 use crate::wire::client_request::{Effect, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::FrameDecoder;
-use crate::wire::rpc::{self, Framed};
+use crate::wire::rpc::{self, Codes, Framed};
 use bytes::{Buf, Bytes};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::sync::Arc;
@@ -68,9 +68,13 @@ impl Requests<'_> {
 pub(super) async fn serve(
     (cluster, room, metrics): (&Cluster, &Room, &Metrics),
     place: Result<WaitPermit, Failure>,
+    codes: Codes,
     stdin: Stdin,
     (output, unread): (&Output, &Arc<Account>),
 ) -> u8 {
+    if let Some(greeting) = codes.greeting() {
+        let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
+    }
     // Each request waits for its own turn to write, so the answers of the others keep counting.
     let (turn, budget) = (&Mutex::new(()), &room.budget);
     let refusal = place.as_ref().err();
@@ -93,7 +97,7 @@ pub(super) async fn serve(
             metrics.count_answer(Way::Socket, result.as_ref().err(), started.elapsed());
         }
         let mut out = Vec::new();
-        rpc::put_response(id, result.as_ref().map(|(response, _)| response), &mut out);
+        rpc::put_response(id, result.as_ref().map(|(response, _)| response), codes, &mut out);
         let pieces = unread.hold_in_pieces(&out.into());
         drop((result, asked, body));
         let _turn = turn.lock().await;

@@ -15,6 +15,7 @@ use super::room::{Room, RoomPermit};
 use super::waits::{WaitPermit, Waits};
 use super::{calls, keys};
 use crate::api::answer_failure;
+use crate::api::exec::codes_of;
 use crate::api::exec::read_value;
 use crate::api::memory::{Account, PIECE_BYTES, SMALL_BYTES};
 use crate::api::{complain, finish, send, send_all};
@@ -22,7 +23,6 @@ use crate::client::TIMEOUT_MAX;
 use crate::client::backoff::Backoff;
 use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
-use crate::transport::RPC_SUBSYSTEM;
 use crate::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
@@ -94,9 +94,10 @@ impl Verbs {
         let ExecSession { request: ExecRequest::Exec(line), stdin, output, .. } = session else {
             return finish(session.output, Code::Usage.exit()).await;
         };
-        if line == RPC_SUBSYSTEM.as_bytes() {
+        if let Some(codes) = codes_of(&line) {
             let parts = (&*self.cluster, &*self.room, &*self.metrics);
-            let exit = calls::serve(parts, self.waits.try_enter(), stdin, (&output, unread)).await;
+            let exit =
+                calls::serve(parts, self.waits.try_enter(), codes, stdin, (&output, unread)).await;
             return finish(output, exit).await;
         }
         let started = Instant::now();

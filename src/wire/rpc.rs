@@ -3,6 +3,9 @@
 //!
 //! Only what programs do often is here: reading and writing keys. Everything else has words, and an
 //! exec channel on the same connection.
+//!
+//! On `paxos-rpc-2` the server begins with an empty frame of the kind `Hello`, and its failures have
+//! their exact codes. Clients ask for it first, and take `paxos-rpc` where it is not offered.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure, general};
@@ -39,6 +42,22 @@ const LISTED: u8 = 3;
 const FAILED: u8 = 4;
 const ANY_RESPONSE: u8 = 5;
 const EVENTS: u8 = 6;
+const FAILED_EXACTLY: u8 = 7;
+
+/// The error codes that the client of a channel knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Codes {
+    /// Those of cluster version 4; see [`general`].
+    General,
+    Exact,
+}
+
+impl Codes {
+    /// What a server sends before its first answer.
+    pub(crate) fn greeting(self) -> Option<Bytes> {
+        (self == Codes::Exact).then(|| Bytes::copy_from_slice(&frame_header(FrameKind::Hello, 0)))
+    }
+}
 
 /// A request on its way.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,8 +151,13 @@ pub(crate) fn put_request(id: u64, timeout: Duration, asked: &ClientRequest, out
 }
 
 /// Appends a whole frame with an answer.
-pub(crate) fn put_response(id: u64, answer: Result<&Response, &Failure>, out: &mut Vec<u8>) {
-    put_frame(FrameKind::Answer, out, |out| encode_response(id, answer, out));
+pub(crate) fn put_response(
+    id: u64,
+    answer: Result<&Response, &Failure>,
+    codes: Codes,
+    out: &mut Vec<u8>,
+) {
+    put_frame(FrameKind::Answer, out, |out| encode_response(id, answer, codes, out));
 }
 
 fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
@@ -240,7 +264,12 @@ fn consistency(local: bool) -> Consistency {
 }
 
 /// Appends an answer's body.
-pub(crate) fn encode_response(id: u64, answer: Result<&Response, &Failure>, out: &mut Vec<u8>) {
+pub(crate) fn encode_response(
+    id: u64,
+    answer: Result<&Response, &Failure>,
+    codes: Codes,
+    out: &mut Vec<u8>,
+) {
     match answer {
         Ok(Response::Written { revision }) => {
             encode(RPC_VERSION, WRITTEN, &WrittenFields(id, *revision), out);
@@ -255,6 +284,10 @@ pub(crate) fn encode_response(id: u64, answer: Result<&Response, &Failure>, out:
         }
         Ok(Response::Events(page)) => {
             encode(RPC_VERSION, EVENTS, &EventsFields::of(id, page), out);
+        }
+        Err(Failure { code, message, hint, revision }) if codes == Codes::Exact => {
+            let fields = FailedFields(id, code.exact_name(), message, hint, *revision);
+            encode(RPC_VERSION, FAILED_EXACTLY, &fields, out);
         }
         Err(failure @ Failure { code, hint, revision, .. }) => {
             let message = general::message(failure);
@@ -301,10 +334,11 @@ pub(crate) fn decode_response(
             let items = items.into_iter().map(item).collect();
             Ok((id, Ok(Response::Listed(Page { revision, items, more }))))
         }
-        FAILED => {
+        FAILED | FAILED_EXACTLY => {
             let FailedFields(id, code, message, hint, revision) = decode(ANSWER, fields)?;
             // A newer node may know codes that this program does not; it is a failure all the same.
-            let code = general::exact(Code::from_name(code).unwrap_or(Code::Internal), message);
+            let code = Code::from_exact_name(code).unwrap_or(Code::Internal);
+            let code = if kind == FAILED { general::exact(code, message) } else { code };
             let (message, hint) = (message.to_owned(), hint.to_owned());
             Ok((id, Err(Failure { code, message, hint, revision })))
         }
@@ -321,6 +355,17 @@ pub(crate) fn decode_response(
 mod tests {
     use super::*;
     use crate::store::command::Condition;
+
+    #[test]
+    fn a_failure_arrives_unchanged_at_a_client_that_knows_all_codes() {
+        let codes = [Code::Compacted, Code::FutureRevision, Code::Lost, Code::NoLease, Code::Busy];
+        for code in codes {
+            let failure = Failure::new(code, "the lease or lock is lost, says a key", "go on");
+            let mut body = Vec::new();
+            encode_response(7, Err(&failure), Codes::Exact, &mut body);
+            assert_eq!(decode_response(&body.into()), Ok((7, Err(failure))));
+        }
+    }
 
     #[test]
     fn any_request_and_response_can_come_in_the_general_layout() {

@@ -117,6 +117,15 @@ impl Code {
         Code::GENERAL.into_iter().chain(Code::EXACT).find(|code| code.name() == name)
     }
 
+    /// A name that no other code has, for frames.
+    pub(crate) fn exact_name(self) -> &'static str {
+        if self == Code::NoLease { "no_lease" } else { self.name() }
+    }
+
+    pub(crate) fn from_exact_name(name: &str) -> Option<Code> {
+        Code::GENERAL.into_iter().chain(Code::EXACT).find(|code| code.exact_name() == name)
+    }
+
     /// The exit status that goes with the code. Never 255, which is ssh's own.
     pub fn exit(self) -> u8 {
         match self {

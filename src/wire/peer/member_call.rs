@@ -219,7 +219,7 @@ fn wire_progress(token: u64, progress: &ChangeProgress) -> WireProgress<'_> {
             WireProgress(token, DONE, configuration.0, restart, "", "")
         }
         ChangeProgress::Refused(Failure { code, message, hint, .. }) => {
-            WireProgress(token, REFUSED, 0, code.name(), message, hint)
+            WireProgress(token, REFUSED, 0, code.general().name(), message, hint)
         }
     }
 }

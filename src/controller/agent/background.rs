@@ -1,8 +1,7 @@
-//! Starts a node in the background: a process of its own session that outlives the controller; and
+//! Starts a service in the background: a process of its own session that outlives the controller; and
 //! how a process becomes one, here or under systemd.
 
-use super::ownership;
-use crate::controller::host::{Layout, NodePaths, names, system};
+use crate::controller::host::names;
 use crate::transport::pki::certify;
 use crate::transport::pki::no_follow::Account;
 use rustix::fs::Mode;
@@ -12,7 +11,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// The hidden word that makes the program start a daemon; see [`become_daemon`].
@@ -21,54 +20,45 @@ pub const DAEMONISE: &str = "become-daemon";
 /// The hidden word that makes the program watch over a node.
 pub const SUPERVISE: &str = "become-supervisor";
 
-/// Starts the node in a session of its own, under a supervisor if it has one.
-pub(super) fn start_in_background(paths: &NodePaths) -> io::Result<u32> {
-    let account = system::account_of(&paths.layout)?.or_else(|| ownership::runs_as(paths));
-    let output = paths.open()?.owned_by(account).append(names::OUTPUT)?;
-    let executable = match paths.layout {
-        Layout::Own | Layout::Image => paths.executable(),
-        // Not the link: a node changes its version when the operator restarts it, and not when its
-        // supervisor does.
-        Layout::System { .. } => system::current()?,
-    };
-    let mut words: Vec<OsString> = Vec::new();
-    if paths.supervised {
-        words.extend([executable.clone().into(), SUPERVISE.into()]);
-    }
-    words.push(executable.clone().into());
-    words.extend(["node".into(), "--config".into()]);
-    words.push(paths.path(names::SETTINGS).into());
-    spawn_daemon(&executable, &paths.path(names::PID), &words, &paths.directory, output, account)
+/// A command of our program that is to run in a session of its own.
+pub(in crate::controller) struct Daemon {
+    pub(in crate::controller) executable: PathBuf,
+    pub(in crate::controller) arguments: Vec<OsString>,
+    /// Whether our small supervisor starts it again when it ends by itself.
+    pub(in crate::controller) is_supervised: bool,
+    pub(in crate::controller) pid_file: PathBuf,
+    pub(in crate::controller) directory: PathBuf,
+    pub(in crate::controller) output: File,
+    pub(in crate::controller) account: Option<Account>,
 }
 
-/// Has our `executable` run the command `words` as a daemon, and returns its pid.
-pub(in crate::controller) fn spawn_daemon(
-    executable: &Path,
-    pid_file: &Path,
-    words: &[OsString],
-    directory: &Path,
-    output: File,
-    account: Option<Account>,
-) -> io::Result<u32> {
-    let mut command = Command::new(executable);
-    command.arg(DAEMONISE).arg(pid_file).arg("--").args(words).current_dir(directory);
-    if let Some(account) = account {
-        command.uid(account.user).gid(account.group);
+impl Daemon {
+    /// Returns the pid.
+    pub(super) fn spawn(self) -> io::Result<u32> {
+        let mut command = Command::new(&self.executable);
+        command.arg(DAEMONISE).arg(self.pid_file).arg("--").arg(&self.executable);
+        if self.is_supervised {
+            command.arg(SUPERVISE).arg(&self.executable);
+        }
+        command.args(self.arguments).current_dir(self.directory);
+        if let Some(account) = self.account {
+            command.uid(account.user).gid(account.group);
+        }
+        command.stdin(Stdio::null()).stdout(self.output.try_clone()?).stderr(self.output);
+        // Until it has a session of its own, an interrupt meant for this program would reach it.
+        command.process_group(0);
+        // Settings in the operator's own environment are not the node's.
+        let foreign = std::env::vars_os().map(|(name, _)| name);
+        let ours = |name: &OsString| name.to_string_lossy().starts_with("PAXOS_");
+        foreign.filter(ours).for_each(|name| {
+            command.env_remove(name);
+        });
+        let mut child = command.spawn()?;
+        let pid = child.id();
+        // Waits for its end, so that it does not stay behind as a zombie.
+        let _reaper = std::thread::spawn(move || child.wait());
+        Ok(pid)
     }
-    command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-    // Until it has a session of its own, an interrupt meant for this program would reach it.
-    command.process_group(0);
-    // Settings in the operator's own environment are not the node's.
-    let foreign = std::env::vars_os().map(|(name, _)| name);
-    let ours = |name: &OsString| name.to_string_lossy().starts_with("PAXOS_");
-    foreign.filter(ours).for_each(|name| {
-        command.env_remove(name);
-    });
-    let mut child = command.spawn()?;
-    let pid = child.id();
-    // Waits for its end, so that it does not stay behind as a zombie.
-    let _reaper = std::thread::spawn(move || child.wait());
-    Ok(pid)
 }
 
 /// Turns this process into `command`, in a session of its own, so that neither a closed terminal

@@ -2,14 +2,16 @@
 //!
 //! The host decides what supervises a node. A local node is a background process of the user who
 //! runs the controller, and is not restarted. On a host over SSH it is a unit if the host has
-//! [`systemd`](super::systemd) and we are root; otherwise it runs under our own small supervisor.
+//! [`systemd`] and we are root; otherwise it runs under our own small supervisor.
 
-use super::background::start_in_background;
+use super::background::Daemon;
 use super::disk::forget_scratch;
 use super::install::must_run;
 use super::local::failed;
 use super::ownership::{self, give_back};
-use super::systemd::{Service, Systemd};
+use super::service::{self, Service};
+use super::systemd::{self, Systemd};
+use crate::controller::host::process::Identity;
 use crate::controller::host::remove::remove_known;
 use crate::controller::host::{
     Halt, Halted, HostError, Layout, NodePaths, names, process, started, system, unit,
@@ -36,44 +38,64 @@ const HANGUP_LIMIT: Duration = Duration::from_secs(2);
 /// How often it is looked at.
 const HANGUP_LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// What restarts a node that exited unexpectedly.
-enum Supervisor<'a> {
-    /// The host's systemd, of which the node is the unit of this cluster.
-    Systemd(Systemd, &'a str),
-    /// The small one of ours.
-    Ours,
-    /// It is not restarted.
-    Nothing,
+impl Service for NodePaths {
+    fn identity(&self) -> Identity {
+        NodePaths::identity(self)
+    }
+
+    fn unit(&self) -> Option<(Systemd, String)> {
+        let name = unit::name(cluster_of(self).filter(|_| self.supervised)?);
+        Some((Systemd::running()?, name))
+    }
+
+    fn install_unit(&self, systemd: &Systemd) -> io::Result<bool> {
+        let Some(cluster) = cluster_of(self) else { return Ok(false) };
+        // Not by the link: see the module `unit`.
+        let (executable, directory, listen) = (&system::current()?, &self.directory, &self.listen);
+        systemd.install(&systemd::Service { cluster, directory, listen, executable })
+    }
+
+    fn remove_unit(&self, systemd: &Systemd) -> io::Result<()> {
+        cluster_of(self).map_or(Ok(()), |cluster| systemd.forget(cluster))
+    }
+
+    fn daemon(&self) -> io::Result<Daemon> {
+        let account = system::account_of(&self.layout)?.or_else(|| ownership::runs_as(self));
+        Ok(Daemon {
+            output: self.open()?.owned_by(account).append(names::OUTPUT)?,
+            executable: match self.layout {
+                Layout::Own | Layout::Image => self.executable(),
+                // Not the link: a node changes its version when the operator restarts it, and not
+                // when its supervisor does.
+                Layout::System { .. } => system::current()?,
+            },
+            arguments: vec!["node".into(), "--config".into(), self.path(names::SETTINGS).into()],
+            is_supervised: self.supervised,
+            pid_file: self.path(names::PID),
+            directory: self.directory.clone(),
+            account,
+        })
+    }
 }
 
-impl Supervisor<'_> {
-    fn of(paths: &NodePaths) -> Supervisor<'_> {
-        match (&paths.layout, paths.supervised) {
-            (Layout::Image, _) | (_, false) => Supervisor::Nothing,
-            (Layout::Own, true) => Supervisor::Ours,
-            (Layout::System { cluster }, true) => match Systemd::running() {
-                Some(systemd) => Supervisor::Systemd(systemd, cluster),
-                None => Supervisor::Ours,
-            },
-        }
-    }
+/// The cluster of a node in the system's directories.
+fn cluster_of(paths: &NodePaths) -> Option<&str> {
+    let Layout::System { cluster } = &paths.layout else { return None };
+    Some(cluster)
 }
 
 /// Whether a node is a unit of this machine's systemd, or will be.
 pub(in crate::controller) fn is_unit(paths: &NodePaths) -> bool {
-    matches!(Supervisor::of(paths), Supervisor::Systemd(..))
+    paths.unit().is_some()
 }
 
-/// Like [`failed`], for errors of systemd.
-fn failed_unit<T>(
-    paths: &NodePaths,
-    what: &str,
-    cluster: &str,
-    result: io::Result<T>,
-) -> Result<T, HostError> {
-    let unit = unit::name(cluster);
-    let hint = format!("on the host, see systemctl status {unit} and journalctl -u {unit}");
-    failed(paths, what, result).map_err(|error| HostError { hint, ..error })
+/// Like [`failed`], with a hint at the unit if the node has one.
+fn failed_unit<T>(paths: &NodePaths, what: &str, result: io::Result<T>) -> Result<T, HostError> {
+    failed(paths, what, result).map_err(|error| {
+        let Some((_, unit)) = paths.unit() else { return error };
+        let hint = format!("on the host, see systemctl status {unit} and journalctl -u {unit}");
+        HostError { hint, ..error }
+    })
 }
 
 /// Starts the node, and gives its pid.
@@ -83,16 +105,7 @@ pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
     if paths.layout == Layout::Own {
         give_back(&paths.directory, &names::ALL);
     }
-    let Supervisor::Systemd(systemd, cluster) = Supervisor::of(paths) else {
-        return failed(paths, "start it", start_in_background(paths));
-    };
-    // Not by the link: see the module `unit`.
-    let started = system::current().and_then(|executable| {
-        let (directory, listen) = (paths.directory.as_path(), paths.listen.as_slice());
-        let service = Service { cluster, directory, listen, executable: &executable };
-        systemd.start(&service, &paths.identity())
-    });
-    failed_unit(paths, "start it", cluster, started)
+    failed_unit(paths, "start it", service::start(paths))
 }
 
 /// Ends the node's process, and waits for that.
@@ -103,14 +116,7 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
         // Like a crash: what supervises the node starts it again.
         Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_LIMIT),
     };
-    // The process may not belong to the unit, and the unit may wait for a restart without a
-    // process.
-    let told = match (how, Supervisor::of(paths)) {
-        (Halt::Gently, Supervisor::Systemd(systemd, cluster)) => {
-            failed_unit(paths, "stop it", cluster, systemd.stop(cluster))?
-        }
-        _ => false,
-    };
+    let told = how == Halt::Gently && failed_unit(paths, "stop it", service::begin_stop(paths))?;
     let Some(pid) = found else {
         return match paths.open() {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -164,22 +170,16 @@ pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
 /// Ends the node and its supervisor, and removes the node's files. Gives what was left because it
 /// is not a node's.
 pub(in crate::controller) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
-    let supervisor = Supervisor::of(paths);
-    if let Supervisor::Systemd(systemd, cluster) = &supervisor {
-        failed_unit(paths, "take its unit away", cluster, systemd.forget(cluster))?;
-    }
-    // This ends a supervisor as well, which would start it again.
-    let ended = paths
-        .identity()
-        .end_all(KILL_LIMIT)
-        .and_then(|gone| if gone { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) });
-    failed(paths, "end what still runs of it", ended)?;
+    failed_unit(paths, "take its unit away", service::remove_unit(paths))?;
+    failed(paths, "end what still runs of it", service::kill(paths, KILL_LIMIT))?;
     if let Ok(directory) = paths.open() {
         forget_scratch(&directory, Duration::ZERO);
     }
     let removed = remove_known(paths.open(), &names::ALL);
     let left = failed(paths, format!("remove {}", paths.directory.display()), removed)?;
-    let Layout::System { cluster } = &paths.layout else { return Ok(left) };
+    if cluster_of(paths).is_none() {
+        return Ok(left);
+    }
     // The settings last: they are what says that the cluster is still there.
     for name in [names::STARTED, names::LOCK, names::SETTINGS] {
         let path = paths.path(name);
@@ -187,8 +187,8 @@ pub(in crate::controller) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, H
         failed(paths, format!("remove {}", path.display()), removed)?;
     }
     let was_last = failed(paths, "remove what no cluster uses any more", system::remove_shared())?;
-    if let (true, Supervisor::Systemd(systemd, _)) = (was_last, &supervisor) {
-        failed_unit(paths, "take its unit away", cluster, systemd.remove_template())?;
+    if let Some((systemd, _)) = paths.unit().filter(|_| was_last) {
+        failed_unit(paths, "take its unit away", systemd.remove_template())?;
     }
     Ok(left)
 }

@@ -8,7 +8,8 @@
 //! * `look` reports what is there, `ports` which process holds a port, and [`remains`] what the log
 //!   of a stopped node contains.
 //! * `install` writes files, and `ownership` gives files that root created to the right user.
-//! * [`lifecycle`] starts and stops a node, under [`systemd`] or in the [`background`].
+//! * [`lifecycle`] starts and stops a node. `service` runs it, like a sidecar, under [`systemd`] or
+//!   in the [`background`].
 //! * For `paxos-ctl check`, `probe` measures the host, with its `directory` and `disk`, and
 //!   `trial_login` logs in at the `test_listener` of other hosts.
 
@@ -23,6 +24,7 @@ pub(in crate::controller) mod ownership;
 pub(in crate::controller) mod ports;
 pub(crate) mod probe;
 pub mod remains;
+pub(in crate::controller) mod service;
 pub mod systemd;
 pub(crate) mod test_listener;
 pub(crate) mod trial_login;
@@ -34,6 +36,8 @@ use crate::wire::agent_frame::{read_frame, write_frame};
 use crate::wire::build::Build;
 use local::LocalHost;
 use rustix::fs::Mode;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -44,21 +48,12 @@ pub use crate::controller::host::agent_call::AGENT;
 ///
 /// # Errors
 /// When the input is not a call, or the output is closed.
-pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
-    // Each file gets the mode that it is made with, whatever umask the login or sudo set.
-    rustix::process::umask(Mode::WGRP | Mode::WOTH);
-    let version = Build::own().version.clone();
-    write_frame(&mut output, &Hello { protocol: PROTOCOL, version })?;
+pub fn serve(input: impl Read, output: impl Write) -> io::Result<()> {
     let agent = Agent::default();
     std::thread::scope(|threads| {
         let (_until_it_ends, ended) = sync_channel::<()>(0);
         threads.spawn(|| agent.keep_renewing(ended));
-        loop {
-            let call = match read_frame(|bytes| input.read_exact(bytes)) {
-                Ok(call) => call,
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-                Err(error) => return Err(error),
-            };
+        answer_calls(input, output, |call| {
             agent.works.store(true, Ordering::Relaxed);
             let missing_addresses = Reply::asks_for_addresses(&call)
                 .map_or_else(Vec::new, |paths| agent.host.missing_addresses(paths));
@@ -67,9 +62,27 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
                 Answer::Failed { what, reason, hint }
             });
             agent.works.store(false, Ordering::Relaxed);
-            write_frame(&mut output, &Reply { answer, missing_addresses }.encode())?;
-        }
+            Reply { answer, missing_addresses }.encode()
+        })
     })
+}
+
+/// The loop of an agent, for nodes or for a sidecar: it greets, and answers until the input ends.
+pub(in crate::controller) fn answer_calls<C: DeserializeOwned, A: Serialize>(
+    mut input: impl Read,
+    mut output: impl Write,
+    mut answer: impl FnMut(C) -> A,
+) -> io::Result<()> {
+    // Each file gets the mode that it is made with, whatever umask the login or sudo set.
+    rustix::process::umask(Mode::WGRP | Mode::WOTH);
+    write_frame(&mut output, &Hello { protocol: PROTOCOL, version: Build::own().version.clone() })?;
+    loop {
+        match read_frame(|bytes| input.read_exact(bytes)) {
+            Ok(call) => write_frame(&mut output, &answer(call))?,
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 #[derive(Default)]

@@ -115,10 +115,9 @@ impl Systemd {
         self.launch(&unit::name(service.cluster), changed, identity)
     }
 
-    /// Like [`Systemd::start`], for a unit that is this one text.
-    pub(crate) fn start_unit(&self, name: &str, text: &str, of: &Identity) -> io::Result<u32> {
-        let changed = write_ours(&self.units.join(name), text)?;
-        self.launch(name, changed, of)
+    /// Installs a unit that is this one text, and says whether it changed.
+    pub(crate) fn install_unit(&self, name: &str, text: &str) -> io::Result<bool> {
+        write_ours(&self.units.join(name), text)
     }
 
     /// The text of such a unit. An error if paxos-ctl did not write it.
@@ -147,7 +146,7 @@ impl Systemd {
         self.ask(&["daemon-reload"]).map(drop)
     }
 
-    fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
+    pub(super) fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
         let before = self.show(name)?;
         if changed || before.stale {
             self.ask(&["daemon-reload"])?;
@@ -180,7 +179,7 @@ impl Systemd {
         self.begin_stop(&unit::name(cluster))
     }
 
-    fn begin_stop(&self, name: &str) -> io::Result<bool> {
+    pub(super) fn begin_stop(&self, name: &str) -> io::Result<bool> {
         if self.show(name)?.is_over() {
             return Ok(false);
         }
@@ -229,7 +228,7 @@ impl Systemd {
 
     /// Installs the unit and the link to the version. Says whether the unit changed; the link does
     /// not count.
-    fn install(&self, service: &Service<'_>) -> io::Result<bool> {
+    pub(super) fn install(&self, service: &Service<'_>) -> io::Result<bool> {
         let mut changed = write_ours(&self.units.join(unit::TEMPLATE), &unit::template())?;
         let folder = self.units.join(unit::drop_in_folder(service.cluster));
         let path = folder.join(unit::DROP_IN);

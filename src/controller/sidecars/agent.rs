@@ -9,7 +9,7 @@ use super::call::{Action, Call, Files, Found, Setup};
 use super::place::{self, ACCOUNT, CERTIFICATE, KEY, KNOWN_HOSTS, OWNER, Place, SSH_CONFIG};
 use super::report::Report;
 use super::service;
-use crate::controller::host::agent_call::{Hello, PROTOCOL};
+use crate::controller::agent::answer_calls;
 use crate::controller::host::executable::{compare, hex, sha256};
 use crate::controller::host::found::FileState;
 use crate::controller::host::remove::remove_known;
@@ -17,10 +17,7 @@ use crate::controller::host::{system, unless_missing};
 use crate::controller::wait::poll_until;
 use crate::transport::pki::certify;
 use crate::transport::pki::no_follow::Confined;
-use crate::wire::agent_frame::{read_frame, write_frame};
-use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
-use rustix::fs::Mode;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{PermissionsExt, lchown};
@@ -37,17 +34,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const SENT: [&str; 3] = [SSH_CONFIG, KNOWN_HOSTS, CERTIFICATE];
 
 /// Answers calls until the input ends.
-pub(crate) fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
-    // Each file gets the mode that it is made with, whatever umask the login or sudo set.
-    rustix::process::umask(Mode::WGRP | Mode::WOTH);
-    write_frame(&mut output, &Hello { protocol: PROTOCOL, version: Build::own().version.clone() })?;
-    loop {
-        match read_frame(|bytes| input.read_exact(bytes)) {
-            Ok(call) => write_frame(&mut output, &answer(&call))?,
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            Err(error) => return Err(error),
-        }
-    }
+pub(crate) fn serve(input: impl Read, output: impl Write) -> io::Result<()> {
+    answer_calls(input, output, |call| answer(&call))
 }
 
 pub(in crate::controller) fn answer(

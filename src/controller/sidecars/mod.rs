@@ -5,7 +5,7 @@
 //! host and never leave it.
 //!
 //! * On the host: `place` says where the files are, and [`agent`] answers each `call`. `service`
-//!   starts and stops the process, and `report` asks it for its state.
+//!   runs the process as nodes are run, and `report` asks it for its state.
 //! * Here: `record` remembers where sidecars were installed, `link` reaches their agents, and
 //!   `files` writes what they get.
 //! * Commands: [`plan`], [`renewal`], [`status`] and [`removal`]. `deploy` carries the plan out.

@@ -1,17 +1,15 @@
-//! Starts and stops the process of a sidecar on this host: under systemd where root installs and
-//! systemd runs, otherwise in the background like a node.
+//! A sidecar as a service of this host: its account, token, unit and command line.
 
 use super::call::{SUPERVISED_SIDECAR, Setup};
 use super::place::{ACCOUNT, LOG, PID, Place, SETTINGS, TOKEN};
-use crate::controller::agent::background::{SUPERVISE, spawn_daemon};
-use crate::controller::agent::lifecycle::STOP_LIMIT;
+use crate::controller::agent::background::Daemon;
+use crate::controller::agent::service::{self, Service};
 use crate::controller::agent::systemd::Systemd;
 use crate::controller::host::executable::hex;
+use crate::controller::host::process::Identity;
 use crate::controller::host::{system, unless_missing};
 use crate::transport::pki::no_follow::{Account, Confined};
 use rand::RngExt;
-use rustix::process::Signal;
-use std::ffi::OsString;
 use std::os::unix::fs::{PermissionsExt, lchown};
 use std::process::Command;
 use std::{fs, io};
@@ -55,7 +53,8 @@ pub(in crate::controller) fn has_setup(place: &Place, setup: &Setup) -> io::Resu
 pub(in crate::controller) fn restart(place: &Place, setup: &Setup) -> io::Result<()> {
     // Before the stop: a wrong group must not end a sidecar that works.
     let account = account(place, setup)?;
-    stop(place)?;
+    let sidecar = Sidecar { place, group: group_name(setup), account };
+    service::stop(&sidecar)?;
     let directory = Confined::open_own(&place.settings_directory())?;
     if setup.needs_token && !directory.has(TOKEN)? {
         let token = hex(&rand::rng().random::<[u8; 32]>());
@@ -68,54 +67,59 @@ pub(in crate::controller) fn restart(place: &Place, setup: &Setup) -> io::Result
         fs::set_permissions(place.file(TOKEN), fs::Permissions::from_mode(0o640))?;
     }
     directory.write(SETTINGS, setup.settings.as_bytes(), 0o644)?;
-    match systemd(place) {
-        Some(systemd) => {
-            let text = place.unit(group_name(setup));
-            systemd.start_unit(&place.unit_name(), &text, &place.identity()).map(drop)
-        }
-        None => start_in_background(place, account),
-    }
-}
-
-fn start_in_background(place: &Place, account: Option<Account>) -> io::Result<()> {
-    let (directory, program) = (place.run_directory(), place.program());
-    if let Some(account) = account {
-        system::make_public(&directory)?;
-        lchown(&directory, Some(account.user), Some(account.group))?;
-        fs::set_permissions(&directory, fs::Permissions::from_mode(0o750))?;
-    }
-    let folder = Confined::open_own(&directory)?.owned_by(account);
-    let mut words: Vec<OsString> = vec![program.clone().into()];
-    if place.supervised {
-        words.extend([SUPERVISE.into(), program.clone().into(), SUPERVISED_SIDECAR.into()]);
-    } else {
-        words.extend(["sidecar".into(), "--config".into()]);
-    }
-    words.push(place.file(SETTINGS).into());
-    let (pid_file, output) = (directory.join(PID), folder.append(LOG)?);
-    spawn_daemon(&program, &pid_file, &words, &directory, output, account).map(drop)
-}
-
-/// Ends the sidecar and its supervisor.
-fn stop(place: &Place) -> io::Result<()> {
-    let identity = place.identity();
-    if let Some(systemd) = systemd(place) {
-        systemd.stop_unit(&place.unit_name())?;
-    }
-    if let Some(pid) = identity.find()
-        && identity.signal(pid, Signal::TERM)?
-    {
-        identity.wait_gone(pid, STOP_LIMIT);
-    }
-    if identity.end_all(STOP_LIMIT)? { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
+    service::start(&sidecar).map(drop)
 }
 
 /// Ends the sidecar for good.
 pub(in crate::controller) fn remove(place: &Place) -> io::Result<()> {
-    if let Some(systemd) = systemd(place) {
-        systemd.remove_unit(&place.unit_name())?;
+    let sidecar = Sidecar { place, group: ACCOUNT, account: None };
+    service::remove_unit(&sidecar)?;
+    service::stop(&sidecar)
+}
+
+struct Sidecar<'a> {
+    place: &'a Place,
+    group: &'a str,
+    account: Option<Account>,
+}
+
+impl Service for Sidecar<'_> {
+    fn identity(&self) -> Identity {
+        self.place.identity()
     }
-    stop(place)
+
+    fn unit(&self) -> Option<(Systemd, String)> {
+        Some((systemd(self.place)?, self.place.unit_name()))
+    }
+
+    fn install_unit(&self, systemd: &Systemd) -> io::Result<bool> {
+        systemd.install_unit(&self.place.unit_name(), &self.place.unit(self.group))
+    }
+
+    fn remove_unit(&self, systemd: &Systemd) -> io::Result<()> {
+        systemd.remove_unit(&self.place.unit_name())
+    }
+
+    fn daemon(&self) -> io::Result<Daemon> {
+        let Sidecar { place, account, .. } = *self;
+        let directory = place.run_directory();
+        if let Some(account) = account {
+            system::make_public(&directory)?;
+            lchown(&directory, Some(account.user), Some(account.group))?;
+            fs::set_permissions(&directory, fs::Permissions::from_mode(0o750))?;
+        }
+        let verb =
+            if place.supervised { &[SUPERVISED_SIDECAR][..] } else { &["sidecar", "--config"] };
+        Ok(Daemon {
+            executable: place.program(),
+            arguments: verb.iter().map(Into::into).chain([place.file(SETTINGS).into()]).collect(),
+            is_supervised: place.supervised,
+            pid_file: directory.join(PID),
+            output: Confined::open_own(&directory)?.owned_by(account).append(LOG)?,
+            directory,
+            account,
+        })
+    }
 }
 
 /// The hint that leads to the sidecar's output.

@@ -12,6 +12,7 @@ use crate::wire::client_request::{ClientRequest, Kind};
 use crate::wire::error::Failure;
 use crate::wire::words::data;
 use crate::wire::words::grammar::Sorted;
+use crate::wire::words::operands::Arguments;
 use crate::wire::words::recipe::{Meaning, Recipe};
 use bytes::Bytes;
 use std::time::Duration;
@@ -184,14 +185,7 @@ fn words(
         sorted.flags.extend(value.map(|value| (flag, value.to_vec())));
     }
     let timeout = limit(&query, parts.timeout)?;
-    let meaning = (verb.parse)(&sorted).map_err(|failure| {
-        let named = |text: String, flag: &(&'static _, _)| {
-            let crate::wire::words::grammar::FlagSpec { long, .. } = flag.0;
-            text.replace(long, &parameter_of(long))
-        };
-        Failure { message: sorted.flags.iter().fold(failure.message, named), ..failure }
-    });
-    Ok(match meaning? {
+    Ok(match (verb.parse)(&Arguments { sorted: &sorted, spelling: parameter_of })? {
         Meaning::Recipe(Recipe::Hold(_)) => return Err(missing("lease")),
         Meaning::Recipe(recipe) => Routed::Recipe(recipe, timeout),
         Meaning::Request(request) => {

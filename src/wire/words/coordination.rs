@@ -1,10 +1,9 @@
 //! The words of `watch`, `lease`, `lock`, `elect`, `export` and `import`.
 
-use super::grammar::{FlagSpec, Sorted, VerbSpec, forms, option, switch};
+use super::grammar::{FlagSpec, VerbSpec, forms, option, switch};
 use super::keys::{REQUEST_ID, REVISION};
 use super::operands::{
-    alone, not_so, operand, parse_duration, parse_key, parse_lease, parse_number, parse_prefix,
-    parse_revision, parse_ttl, parse_value,
+    Arguments, alone, not_so, operand, parse_key, parse_lease, parse_prefix, parse_ttl, parse_value,
 };
 use super::recipe::{EtcdSource, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
 use crate::store::locks::HOLDERS_MAX;
@@ -126,48 +125,48 @@ pub(super) const IMPORT: VerbSpec = VerbSpec {
               leases, and are compared at the end. It needs the right admin.",
 };
 
-pub(super) fn parse_watch(sorted: &Sorted) -> Result<Meaning, Failure> {
-    alone(sorted, "--prefix", &["--before"])?;
-    let start = operand(sorted, 0);
-    let keys = match sorted.value("--before") {
+pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
+    alone(given, "--prefix", &["--before"])?;
+    let start = operand(given, 0);
+    let keys = match given.value("--before") {
         Some(end) if end <= start => {
             return Err(Failure::usage("the range is empty", "name an END that sorts after KEY"));
         }
         Some(end) => KeyRange::Between(parse_prefix(start)?, parse_key(end)?),
-        None if sorted.has("--prefix") => KeyRange::Prefix(parse_prefix(start)?),
+        None if given.has("--prefix") => KeyRange::Prefix(parse_prefix(start)?),
         None => KeyRange::Key(parse_key(start)?),
     };
     let plan = WatchPlan {
         keys,
-        from: parse_revision(sorted, "--from-revision")?,
-        initial: sorted.has("--initial"),
-        previous: sorted.has("--prev"),
-        limit: parse_number(sorted, "--limit", 1, u64::MAX)?,
-        progress: sorted.has("--progress"),
+        from: given.revision("--from-revision")?,
+        initial: given.has("--initial"),
+        previous: given.has("--prev"),
+        limit: given.number("--limit", 1, u64::MAX)?,
+        progress: given.has("--progress"),
     };
     Ok(Recipe::Watch(plan).into())
 }
 
-pub(super) fn parse_lease_verb(sorted: &Sorted) -> Result<Meaning, Failure> {
-    let word = operand(sorted, 0);
-    if sorted.has("--keep") && word != b"renew" {
+pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure> {
+    let word = operand(given, 0);
+    if given.has("--keep") && word != b"renew" {
         return Err(Failure::usage(
             "--keep is for lease renew",
             "write paxos lease renew ID --keep",
         ));
     }
-    if sorted.has("--yes") && word != b"prune" {
+    if given.has("--yes") && word != b"prune" {
         return Err(Failure::usage("--yes is for lease prune", "leave it out"));
     }
-    let request = match (word, sorted.operands.get(1)) {
+    let request = match (word, given.operands.get(1)) {
         (b"prune", Some(ttl)) => {
-            let (ttl_seconds, is_confirmed) = (parse_ttl(ttl, "a lease")?, sorted.has("--yes"));
+            let (ttl_seconds, is_confirmed) = (parse_ttl(ttl, "a lease")?, given.has("--yes"));
             return Ok(Recipe::Prune { ttl_seconds, is_confirmed }.into());
         }
         (b"grant", Some(ttl)) => {
             Request::GrantLease { id: None, ttl_seconds: parse_ttl(ttl, "a lease")? }
         }
-        (b"renew", Some(id)) if sorted.has("--keep") => {
+        (b"renew", Some(id)) if given.has("--keep") => {
             return Ok(Recipe::Keep(parse_lease(id)?).into());
         }
         (b"renew", Some(id)) => Request::RenewLease(parse_lease(id)?),
@@ -179,19 +178,19 @@ pub(super) fn parse_lease_verb(sorted: &Sorted) -> Result<Meaning, Failure> {
     Ok(request.into())
 }
 
-pub(super) fn parse_lock(sorted: &Sorted) -> Result<Meaning, Failure> {
-    parse_hold(sorted, None, sorted.operands.get(1..).unwrap_or_default())
+pub(super) fn parse_lock(given: &Arguments<'_>) -> Result<Meaning, Failure> {
+    parse_hold(given, None, given.operands.get(1..).unwrap_or_default())
 }
 
-pub(super) fn parse_elect(sorted: &Sorted) -> Result<Meaning, Failure> {
-    alone(sorted, "--observe", &["--ttl", "--wait", "--at-least", "--lease"])?;
-    match (&sorted.operands[..], sorted.has("--observe")) {
+pub(super) fn parse_elect(given: &Arguments<'_>) -> Result<Meaning, Failure> {
+    alone(given, "--observe", &["--ttl", "--wait", "--at-least", "--lease"])?;
+    match (&given.operands[..], given.has("--observe")) {
         ([name], true) => {
-            let limit = parse_number(sorted, "--limit", 1, u64::MAX)?;
+            let limit = given.number("--limit", 1, u64::MAX)?;
             Ok(Recipe::Observe { name: parse_key(name)?, limit }.into())
         }
-        ([_, value, command @ ..], false) if !sorted.has("--limit") => {
-            parse_hold(sorted, Some(parse_value(value)?), command)
+        ([_, value, command @ ..], false) if !given.has("--limit") => {
+            parse_hold(given, Some(parse_value(value)?), command)
         }
         _ => Err(Failure::usage(
             "elect takes a value to stand with, or --observe; --limit goes with --observe",
@@ -201,64 +200,63 @@ pub(super) fn parse_elect(sorted: &Sorted) -> Result<Meaning, Failure> {
 }
 
 fn parse_hold(
-    sorted: &Sorted,
+    given: &Arguments<'_>,
     value: Option<Bytes>,
     command: &[Vec<u8>],
 ) -> Result<Meaning, Failure> {
-    let duration = |flag| sorted.value(flag).map(|word| parse_duration(word, flag)).transpose();
     let lock = LockPlan {
-        name: parse_key(operand(sorted, 0))?,
+        name: parse_key(operand(given, 0))?,
         value,
-        holders: parse_number(sorted, "--holders", 1, HOLDERS_MAX)?.unwrap_or(1),
-        wait: duration("--wait")?,
+        holders: given.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1),
+        wait: given.duration("--wait")?,
     };
     lock.check()?;
-    alone(sorted, "--lease", &["--ttl", "--at-least"])?;
-    match sorted.value("--lease") {
+    alone(given, "--lease", &["--ttl", "--at-least"])?;
+    match given.value("--lease") {
         Some(_) if !command.is_empty() => {
             Err(Failure::usage("a command runs under a lease of its own", "leave --lease out"))
         }
         Some(id) => Ok(Recipe::Take(lock, parse_lease(id)?).into()),
         None => {
-            let ttl = sorted.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
+            let ttl = given.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
             let (ttl_seconds, command) = (ttl.unwrap_or(LOCK_TTL_SECONDS), command.to_vec());
-            let at_least = duration("--at-least")?.unwrap_or_default();
+            let at_least = given.duration("--at-least")?.unwrap_or_default();
             Ok(Recipe::Hold(HoldPlan { lock, ttl_seconds, at_least, command }).into())
         }
     }
 }
 
-pub(super) fn parse_export(sorted: &Sorted) -> Result<Meaning, Failure> {
-    alone(sorted, "--from", &["--revision"])?;
-    let prefix = parse_prefix(operand(sorted, 0))?;
-    let file = sorted.value("--from").map(Bytes::copy_from_slice);
-    Ok(Recipe::Export { prefix, revision: parse_revision(sorted, "--revision")?, file }.into())
+pub(super) fn parse_export(given: &Arguments<'_>) -> Result<Meaning, Failure> {
+    alone(given, "--from", &["--revision"])?;
+    let prefix = parse_prefix(operand(given, 0))?;
+    let file = given.value("--from").map(Bytes::copy_from_slice);
+    Ok(Recipe::Export { prefix, revision: given.revision("--revision")?, file }.into())
 }
 
-pub(super) fn parse_import(sorted: &Sorted) -> Result<Meaning, Failure> {
+pub(super) fn parse_import(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     const OF_ETCD: [&str; 5] = ["--cacert", "--cert", "--key", "--user", "--password-file"];
-    alone(sorted, "--from-etcd", &["--with-leased"])?;
+    alone(given, "--from-etcd", &["--with-leased"])?;
     let without = |given: &str, missing: &str| {
         Failure::usage(format!("{given} is given without {missing}"), "give both, or neither")
     };
     let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
-    let Some(endpoint) = sorted.value("--from-etcd").map(text) else {
-        return match OF_ETCD.into_iter().find(|flag| sorted.has(flag)) {
+    let Some(endpoint) = given.value("--from-etcd").map(text) else {
+        return match OF_ETCD.into_iter().find(|flag| given.has(flag)) {
             Some(flag) => Err(without(flag, "--from-etcd")),
-            None if !sorted.operands.is_empty() => Err(without("a prefix", "--from-etcd")),
-            None => Ok(Recipe::Import { with_leased: sorted.has("--with-leased") }.into()),
+            None if !given.operands.is_empty() => Err(without("a prefix", "--from-etcd")),
+            None => Ok(Recipe::Import { with_leased: given.has("--with-leased") }.into()),
         };
     };
     let path = |word: &[u8]| PathBuf::from(OsStr::from_bytes(word));
-    let pair = |one, other| match (sorted.value(one), sorted.value(other)) {
+    let pair = |one, other| match (given.value(one), given.value(other)) {
         (Some(_), None) => Err(without(one, other)),
         (None, Some(_)) => Err(without(other, one)),
         (one, other) => Ok(one.zip(other)),
     };
     let source = EtcdSource {
         endpoint,
-        prefix: parse_prefix(operand(sorted, 0))?,
-        authorities: sorted.value("--cacert").map(path),
+        prefix: parse_prefix(operand(given, 0))?,
+        authorities: given.value("--cacert").map(path),
         identity: pair("--cert", "--key")?.map(|(cert, key)| (path(cert), path(key))),
         login: pair("--user", "--password-file")?.map(|(user, file)| (text(user), path(file))),
     };

@@ -3,7 +3,8 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use super::grammar::{Sorted, VerbSpec};
+use super::grammar::VerbSpec;
+use super::operands::Arguments;
 use super::recipe::Meaning;
 use super::{coordination, keys, txn};
 use crate::store::request::Kind;
@@ -13,7 +14,7 @@ use crate::wire::error::Failure;
 pub(crate) struct DataVerb {
     pub(crate) spec: VerbSpec,
     pub(super) input: Option<Input>,
-    pub(crate) parse: fn(&Sorted) -> Result<Meaning, Failure>,
+    pub(crate) parse: fn(&Arguments<'_>) -> Result<Meaning, Failure>,
 }
 
 /// An operand for which `-` stands for standard input.
@@ -25,7 +26,7 @@ pub(super) struct Input {
 }
 
 pub(crate) const fn verb(kind: Kind) -> DataVerb {
-    const fn of(spec: VerbSpec, parse: fn(&Sorted) -> Result<Meaning, Failure>) -> DataVerb {
+    const fn of(spec: VerbSpec, parse: fn(&Arguments<'_>) -> Result<Meaning, Failure>) -> DataVerb {
         DataVerb { spec, input: None, parse }
     }
     match kind {

@@ -2,7 +2,7 @@
 
 use super::data;
 use super::grammar::Sorted;
-use super::operands::{large_value, parse_id};
+use super::operands::{Arguments, large_value, parse_id};
 use super::recipe::Meaning;
 use super::txn::{TXN_TEXT_BYTES_MAX, text_too_large};
 use crate::store::command::LARGE_VALUE_BYTES_MAX;
@@ -68,7 +68,8 @@ impl DataWords {
         if let Some(operand) = self.value_mut() {
             *operand = value;
         }
-        if let Meaning::Request(request) = (data::verb(self.kind()).parse)(&self.sorted)? {
+        let given = Arguments::of_words(&self.sorted);
+        if let Meaning::Request(request) = (data::verb(self.kind()).parse)(&given)? {
             self.asked.request = request;
         }
         self.reads_stdin = false;

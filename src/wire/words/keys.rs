@@ -1,9 +1,9 @@
 //! The words of `put`, `get`, `delete`, `list` and `compact`.
 
-use super::grammar::{CONSISTENCY, FlagSpec, Sorted, VerbSpec, option, switch};
+use super::grammar::{CONSISTENCY, FlagSpec, VerbSpec, option, switch};
 use super::operands::{
-    LIST_LIMIT_MAX, alone, number, operand, parse_consistency, parse_key, parse_lease,
-    parse_number, parse_prefix, parse_revision, parse_ttl, parse_value,
+    Arguments, LIST_LIMIT_MAX, alone, number, operand, parse_consistency, parse_key, parse_lease,
+    parse_prefix, parse_ttl, parse_value,
 };
 use crate::store::command::Condition;
 use crate::store::range::{Detail, KeyRange};
@@ -97,70 +97,76 @@ pub(super) const COMPACT: VerbSpec = VerbSpec {
               Reads and watches from before REVISION are then refused.",
 };
 
-pub(super) fn parse_put(sorted: &Sorted) -> Result<Request, Failure> {
-    let (key, value) = (parse_key(operand(sorted, 0))?, parse_value(operand(sorted, 1))?);
-    alone(sorted, "--lease", &["--ttl"])?;
-    let lease = match (sorted.value("--lease"), sorted.value("--ttl")) {
+pub(super) fn parse_put(given: &Arguments<'_>) -> Result<Request, Failure> {
+    let (key, value) = (parse_key(operand(given, 0))?, parse_value(operand(given, 1))?);
+    alone(given, "--lease", &["--ttl"])?;
+    let lease = match (given.value("--lease"), given.value("--ttl")) {
         (Some(id), _) => Attach::Lease(parse_lease(id)?),
         (None, Some(ttl)) => Attach::Ttl(parse_ttl(ttl, "--ttl")?),
         (None, None) => Attach::None,
     };
-    Ok(Request::Put { key, value, condition: parse_condition(sorted)?, lease })
+    Ok(Request::Put { key, value, condition: parse_condition(given)?, lease })
 }
 
-pub(super) fn parse_get(sorted: &Sorted) -> Result<Request, Failure> {
-    let (key, at) = (parse_key(operand(sorted, 0))?, parse_at(sorted)?);
-    Ok(Request::Get { key, consistency: parse_consistency(sorted)?, at })
+pub(super) fn parse_get(given: &Arguments<'_>) -> Result<Request, Failure> {
+    let (key, at) = (parse_key(operand(given, 0))?, parse_at(given)?);
+    Ok(Request::Get { key, consistency: parse_consistency(given)?, at })
 }
 
-pub(super) fn parse_delete(sorted: &Sorted) -> Result<Request, Failure> {
-    let word = operand(sorted, 0);
-    alone(sorted, "--prefix", &["--if-value", "--if-revision"])?;
+pub(super) fn parse_delete(given: &Arguments<'_>) -> Result<Request, Failure> {
+    let word = operand(given, 0);
+    alone(given, "--prefix", &["--if-value", "--if-revision"])?;
     let hint = "to delete every key, write: paxos delete --prefix '' --all";
-    match (sorted.has("--prefix"), sorted.has("--all"), word.is_empty()) {
+    match (given.has("--prefix"), given.has("--all"), word.is_empty()) {
         (false, false, _) => {
-            Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(sorted)? })
+            Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(given)? })
         }
         (true, false, true) => Err(Failure::usage("an empty prefix means every key", hint)),
         (true, true, true) | (true, false, false) => {
             Ok(Request::DeleteRange(KeyRange::Prefix(parse_prefix(word)?)))
         }
-        (_, true, _) => Err(Failure::usage("--all goes with an empty prefix", "leave --all out")),
+        (_, true, _) => {
+            let all = (given.spelling)("--all");
+            Err(Failure::usage(
+                format!("{all} goes with an empty prefix"),
+                format!("leave {all} out"),
+            ))
+        }
     }
 }
 
-pub(super) fn parse_list(sorted: &Sorted) -> Result<Request, Failure> {
-    alone(sorted, "--count", &["--limit", "--after", "--keys-only"])?;
-    let detail = Detail::of(sorted.has("--keys-only"));
+pub(super) fn parse_list(given: &Arguments<'_>) -> Result<Request, Failure> {
+    alone(given, "--count", &["--limit", "--after", "--keys-only"])?;
+    let detail = Detail::of(given.has("--keys-only"));
     Ok(Request::List(Scan {
-        prefix: parse_prefix(operand(sorted, 0))?,
-        after: sorted.value("--after").map(parse_key).transpose()?,
-        limit: parse_number(sorted, "--limit", 1, LIST_LIMIT_MAX)?,
-        detail: if sorted.has("--count") { Detail::Count } else { detail },
-        consistency: parse_consistency(sorted)?,
-        at: parse_at(sorted)?,
+        prefix: parse_prefix(operand(given, 0))?,
+        after: given.value("--after").map(parse_key).transpose()?,
+        limit: given.number("--limit", 1, LIST_LIMIT_MAX)?,
+        detail: if given.has("--count") { Detail::Count } else { detail },
+        consistency: parse_consistency(given)?,
+        at: parse_at(given)?,
     }))
 }
 
-pub(super) fn parse_compact(sorted: &Sorted) -> Result<Request, Failure> {
-    number(operand(sorted, 0), "a revision", 1, i64::MAX.cast_unsigned()).map(Request::Compact)
+pub(super) fn parse_compact(given: &Arguments<'_>) -> Result<Request, Failure> {
+    number(operand(given, 0), "a revision", 1, i64::MAX.cast_unsigned()).map(Request::Compact)
 }
 
-fn parse_at(sorted: &Sorted) -> Result<At, Failure> {
-    alone(sorted, "--revision", &["--min-revision"])?;
-    let exactly = parse_revision(sorted, "--revision")?.map(At::Revision);
-    Ok(exactly.or(parse_revision(sorted, "--min-revision")?.map(At::AtLeast)).unwrap_or_default())
+fn parse_at(given: &Arguments<'_>) -> Result<At, Failure> {
+    alone(given, "--revision", &["--min-revision"])?;
+    let exactly = given.revision("--revision")?.map(At::Revision);
+    Ok(exactly.or(given.revision("--min-revision")?.map(At::AtLeast)).unwrap_or_default())
 }
 
-fn parse_condition(sorted: &Sorted) -> Result<Condition, Failure> {
+fn parse_condition(given: &Arguments<'_>) -> Result<Condition, Failure> {
     let mut conditions = Vec::new();
-    if sorted.has("--if-absent") {
+    if given.has("--if-absent") {
         conditions.push(Condition::Absent);
     }
-    if let Some(value) = sorted.value("--if-value") {
+    if let Some(value) = given.value("--if-value") {
         conditions.push(Condition::Value(parse_value(value)?));
     }
-    if let Some(revision) = parse_number(sorted, "--if-revision", 0, u64::MAX)? {
+    if let Some(revision) = given.number("--if-revision", 0, u64::MAX)? {
         conditions.push(Condition::unchanged_since(revision));
     }
     match conditions.len() {

@@ -6,6 +6,7 @@
 
 use super::data_words::{DataWords, STDIN};
 use super::grammar::{self, Sorted};
+use super::operands::Arguments;
 use super::operands::MARK;
 use super::recipe::Meaning;
 use super::request::{TIMEOUT_DEFAULT, parse_format, parse_timeout, parse_verb, split_id};
@@ -41,7 +42,7 @@ pub(crate) fn of_kind(kind: Kind, mut sorted: Sorted) -> Result<Verb, Failure> {
     }
     let stdin = verb.input.filter(|input| sorted.operands[input.operand] == STDIN);
     stdin.iter().for_each(|input| sorted.operands[input.operand] = input.stand_in.to_vec());
-    let meaning = (verb.parse)(&sorted)?;
+    let meaning = (verb.parse)(&Arguments::of_words(&sorted))?;
     stdin.iter().for_each(|input| sorted.operands[input.operand] = STDIN.to_vec());
     Ok(match meaning {
         Meaning::Request(request) => Verb::Data(DataWords::new(request, sorted, stdin.is_some())?),

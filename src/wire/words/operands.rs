@@ -9,6 +9,7 @@ use crate::store::request::Consistency;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
+use std::ops::Deref;
 use std::time::Duration;
 
 /// The most keys that one list may ask for by number. Without `--limit` a list is bounded by bytes
@@ -17,6 +18,39 @@ pub const LIST_LIMIT_MAX: u64 = 1_000_000;
 
 /// UTF-8's byte-order mark.
 pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
+
+/// The flags and operands of a verb, from a command line or from an HTTP request.
+pub(crate) struct Arguments<'a> {
+    pub(crate) sorted: &'a Sorted,
+    /// How the client wrote a flag, for messages.
+    pub(crate) spelling: fn(&str) -> String,
+}
+
+impl<'a> Arguments<'a> {
+    pub(super) fn of_words(sorted: &'a Sorted) -> Arguments<'a> {
+        Arguments { sorted, spelling: str::to_owned }
+    }
+
+    pub(super) fn number(&self, flag: &str, least: u64, most: u64) -> Result<Option<u64>, Failure> {
+        self.value(flag).map(|word| number(word, &(self.spelling)(flag), least, most)).transpose()
+    }
+
+    pub(super) fn revision(&self, flag: &str) -> Result<Option<u64>, Failure> {
+        self.number(flag, 1, i64::MAX.cast_unsigned())
+    }
+
+    pub(super) fn duration(&self, flag: &str) -> Result<Option<Duration>, Failure> {
+        self.value(flag).map(|word| parse_duration(word, &(self.spelling)(flag))).transpose()
+    }
+}
+
+impl Deref for Arguments<'_> {
+    type Target = Sorted;
+
+    fn deref(&self) -> &Sorted {
+        self.sorted
+    }
+}
 
 /// Empty if it is not given.
 pub(super) fn operand(sorted: &Sorted, at: usize) -> &[u8] {
@@ -50,10 +84,6 @@ pub(crate) fn parse_value(word: &[u8]) -> Result<Bytes, Failure> {
 pub(crate) fn large_value(bytes: &str) -> Failure {
     let message = format!("the value has {bytes} bytes, more than {LARGE_VALUE_BYTES_MAX}");
     Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
-}
-
-pub(super) fn parse_revision(sorted: &Sorted, flag: &str) -> Result<Option<u64>, Failure> {
-    parse_number(sorted, flag, 1, i64::MAX.cast_unsigned())
 }
 
 pub(crate) fn parse_lease(word: &[u8]) -> Result<LeaseId, Failure> {

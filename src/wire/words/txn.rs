@@ -2,6 +2,7 @@
 
 use super::grammar::{self, CONSISTENCY, Sorted, VerbSpec};
 use super::keys::{self, REQUEST_ID};
+use super::operands::Arguments;
 use super::operands::{
     MARK, number, operand, parse_consistency, parse_key, parse_lease, parse_value,
 };
@@ -152,11 +153,12 @@ fn parse_operation(words: &[Vec<u8>]) -> Result<Op, Failure> {
         return Err(Failure::usage(format!("{} has no meaning in a line", flag.long), hint));
     }
     let revision = |at| if let At::Revision(revision) = at { Some(revision) } else { None };
+    let given = Arguments::of_words(&sorted);
     let request = match sorted.verb.map(|verb| verb.name) {
-        Some("put") => Some(keys::parse_put(&sorted)?),
-        Some("get") => Some(keys::parse_get(&sorted)?),
-        Some("delete") => Some(keys::parse_delete(&sorted)?),
-        Some("list") => Some(keys::parse_list(&sorted)?),
+        Some("put") => Some(keys::parse_put(&given)?),
+        Some("get") => Some(keys::parse_get(&given)?),
+        Some("delete") => Some(keys::parse_delete(&given)?),
+        Some("list") => Some(keys::parse_list(&given)?),
         _ => None,
     };
     Ok(match request {

@@ -6,6 +6,8 @@ use crate::controller::bench::report::BenchReport;
 use crate::controller::check::report::Report;
 use crate::controller::cluster::Cluster;
 use crate::controller::host::HostError;
+use crate::controller::host::connect_error::{ConnectError, SshEnd};
+use crate::controller::host::login::Login;
 use crate::controller::inventory::problem::InventoryError;
 use crate::controller::inventory::{Inventory, NodeSpec};
 use crate::controller::keys::{ClusterKeys, Issuer, KeysError};
@@ -14,6 +16,7 @@ use crate::controller::nodes::NodeManager;
 use crate::controller::plan::blocker::Blocker;
 use crate::controller::plan::{Facts, MemberOptions};
 use crate::controller::program::Program;
+use crate::controller::reach::bootstrap::Bootstrap;
 use crate::controller::state::StateError;
 use crate::controller::status::overview::Overview;
 use crate::controller::verify::verdict::Verdict;
@@ -267,6 +270,26 @@ impl Blocker {
     /// The same as a failure.
     pub fn failure(&self) -> Failure {
         self.to_failure().into()
+    }
+}
+
+impl Bootstrap {
+    /// Logs in and looks. `candidates` are executables that may be the agent, the best first; with
+    /// `private` only this user may read what is made.
+    pub fn open(
+        login: &Login,
+        private: bool,
+        candidates: &[PathBuf],
+    ) -> Result<Bootstrap, ConnectError> {
+        Ok(Bootstrap::log_in(login, private, candidates)?)
+    }
+}
+
+impl ConnectError {
+    /// Whether an sshd closed the connection before it authenticated us.
+    pub fn is_crowded(&self) -> bool {
+        let said = self.reason.strip_prefix("ssh ended: ");
+        said.is_some_and(|said| SshEnd::of(said, true) == SshEnd::Crowded)
     }
 }
 

@@ -22,6 +22,7 @@ use crate::controller::rotation::commands::KeyManager;
 use crate::controller::rotation::delivery::Delivered;
 use crate::controller::rotation::operation::KeyOperation;
 use crate::controller::rotation::rotate::Goal;
+use crate::transport::pki::bundle::Revocation;
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::{Code, Failure};
@@ -414,11 +415,11 @@ fn target(what: &str) -> Target {
     }
 }
 
-/// A revocation in the trust bundle, for people: `serial operator 8` is certificate 8.
-fn revocation_text(line: &str) -> String {
-    match line.strip_prefix("serial ").and_then(|rest| rest.split_once(' ')) {
-        Some((ca, serial)) => format!("certificate {serial} of the {ca} CA"),
-        None => line.to_owned(),
+/// A revocation in the trust bundle, for people.
+fn revocation_text(revocation: &Revocation) -> String {
+    match revocation {
+        Revocation::Serial(ca, serial) => format!("certificate {serial} of the {ca} CA"),
+        Revocation::KeyId(_) | Revocation::Fingerprint(_) => revocation.to_string(),
     }
 }
 
@@ -435,9 +436,9 @@ impl KeysCommand<'_> {
             self.run(&operation, |keys, say| keys.revoke(&target, reason, take_over, say))?;
         let epoch = revoked.epoch;
         let word = if revoked.changed { "revoked" } else { "was revoked already:" };
-        let lines: Vec<String> = revoked.lines.iter().map(|line| revocation_text(line)).collect();
+        let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();
         let text = format!("{word} {}; trust bundle {epoch}\n", lines.join(", "));
-        let json = json!({"changed": revoked.changed, "revoked": revoked.lines, "epoch": epoch});
+        let json = json!({"changed": revoked.changed, "revoked": revoked.lines(), "epoch": epoch});
         Ok(delivered_reply(text, json, &delivered))
     }
 }

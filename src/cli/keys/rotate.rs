@@ -68,13 +68,13 @@ impl KeysCommand<'_> {
         let work = self.run(&operation, |keys, say| keys.rotate_node(node, say));
         let replaced = work?;
         let (key, revoked) = (&replaced.key, &replaced.revoked);
-        let lines = revoked.lines.join(", ");
+        let lines = revoked.lines().join(", ");
         let epoch = revoked.epoch;
         let text = format!("the key of {node} is {key}; revoked {lines}; trust bundle {epoch}\n");
         let json = json!({
             "node": node,
             "key": key,
-            "revoked": revoked.lines,
+            "revoked": revoked.lines(),
             "epoch": epoch,
         });
         Ok(delivered_reply(text, json, &replaced.delivered))

@@ -410,7 +410,7 @@ async fn converse(
 /// What a node says of a failure, which does not know how it was reached.
 pub(super) fn with_way(said: &[u8]) -> Vec<u8> {
     match std::str::from_utf8(said) {
-        Ok(text) if text.contains("\nhint: ") => advice::complete_way(text).into_bytes(),
+        Ok(text) if Failure::from_text(text).is_some() => advice::complete_way(text).into_bytes(),
         _ => said.to_vec(),
     }
 }

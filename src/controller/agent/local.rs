@@ -11,7 +11,8 @@ use crate::controller::host::agent_call::{Answer, Call};
 use crate::controller::host::lock::{Busy, Holder, Locks};
 use crate::controller::host::{Host, HostError, Layout, NodePaths, names, system};
 use crate::controller::watch::Watched;
-use std::fmt::Display;
+use std::error::Error;
+use std::io;
 use std::path::Path;
 
 /// The host on which this process runs.
@@ -121,18 +122,21 @@ impl LocalHost {
 }
 
 /// The result of something done with files or processes of this machine; its error with what to do.
-pub(crate) fn failed<T, E: Display>(
+pub(crate) fn failed<T, E: Error + 'static>(
     paths: &NodePaths,
     what: impl Into<String>,
     result: Result<T, E>,
 ) -> Result<T, HostError> {
     result.map_err(|error| {
-        let reason = error.to_string();
-        let denied = reason.contains("Permission denied").then(|| ownership::hint(paths)).flatten();
+        let first: &dyn Error = &error;
+        let causes = std::iter::successors(Some(first), |error| (*error).source());
+        let mut kinds = causes.filter_map(|cause| cause.downcast_ref().map(io::Error::kind));
+        let is_denied = kinds.any(|kind| kind == io::ErrorKind::PermissionDenied);
+        let denied = is_denied.then(|| ownership::hint(paths)).flatten();
         let hint = denied.unwrap_or_else(|| {
             "check the owner of the directories and the space on the disk, and try again".to_owned()
         });
-        HostError::new(paths, what, reason, hint)
+        HostError::new(paths, what, error.to_string(), hint)
     })
 }
 

@@ -12,11 +12,54 @@ pub(crate) const NO_CLIENT: &str = "install the OpenSSH client, and see that it 
 /// The hint for a missing `kubectl`.
 pub(crate) const NO_KUBECTL: &str = "install kubectl, and see that it is on the PATH";
 
-/// Begins the reason when ssh printed nothing.
-const ENDED: &str = "the connection ended: ";
+/// Why `ssh` ended, by its error output, which is all that it tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SshEnd {
+    HostKeyChanged,
+    HostKeyRevoked,
+    HostKeyUnknown,
+    NoClient,
+    Denied,
+    UnknownName,
+    Unreachable,
+    /// The sshd closed the connection before it authenticated us, as it does at random while many
+    /// logins are under way (MaxStartups of sshd_config).
+    Crowded,
+    /// It printed nothing.
+    Silent,
+    Other,
+}
 
-/// Begins the reason when ssh's last line is all that is known.
-const SSH_ENDED: &str = "ssh ended: ";
+impl SshEnd {
+    /// After the first answer of the host, which `answered` says, errors come from commands there
+    /// and not from ssh.
+    pub(crate) fn of(said: &str, answered: bool) -> SshEnd {
+        let Some(last) = last_line(said) else { return SshEnd::Silent };
+        let no_client = format!("{}{SSH}", child::NOT_FOUND);
+        let known = [
+            ("HOST IDENTIFICATION HAS CHANGED", SshEnd::HostKeyChanged),
+            ("REVOKED HOST KEY", SshEnd::HostKeyRevoked),
+            ("Host key verification failed", SshEnd::HostKeyUnknown),
+            (no_client.as_str(), SshEnd::NoClient),
+            ("Permission denied", SshEnd::Denied),
+            ("Could not resolve hostname", SshEnd::UnknownName),
+            ("Connection refused", SshEnd::Unreachable),
+            ("timed out", SshEnd::Unreachable),
+            ("No route to host", SshEnd::Unreachable),
+        ];
+        let hung_up =
+            ["Connection closed by", "Connection reset by", "kex_exchange_identification"];
+        match known.into_iter().find(|(words, _)| !answered && said.contains(words)) {
+            Some((_, end)) => end,
+            None if hung_up.iter().any(|words| last.starts_with(words)) => SshEnd::Crowded,
+            None => SshEnd::Other,
+        }
+    }
+}
+
+fn last_line(said: &str) -> Option<&str> {
+    said.lines().rev().find(|line| !line.trim().is_empty())
+}
 
 /// Whether a container runtime says that the image does not have the program. The words of kubectl
 /// about a missing kubeconfig or credential plugin are nearly the same.
@@ -45,54 +88,55 @@ impl ConnectError {
         HostError::new(paths, what, self.reason, self.hint)
     }
 
-    /// From the error output of ssh. After the first answer of the host, which `answered` says,
-    /// errors come from commands there and not from ssh.
+    /// From the error output of ssh; see [`SshEnd::of`].
     pub(crate) fn explain(
         login: &Login,
         said: &str,
         error: &io::Error,
         answered: bool,
     ) -> ConnectError {
-        let last = said.lines().rev().find(|line| !line.trim().is_empty());
-        let has = |words: &str| !answered && said.contains(words);
+        let last = last_line(said).unwrap_or_default();
         let or_try = |hint: &str| format!("{hint}: {}", login.to_command());
-        if has("HOST IDENTIFICATION HAS CHANGED") {
-            let offending = said.lines().find(|line| line.starts_with("Offending"));
-            let offending = offending.map_or(String::new(), |line| format!(" ({})", line.trim()));
-            return ConnectError::new(
-                format!("its host key is not the one that known_hosts has{offending}"),
-                "ask the host's administrator whether it was installed again; only if so, replace \
-                 its line in known_hosts by the key that they give you",
-            );
+        match SshEnd::of(said, answered) {
+            SshEnd::HostKeyChanged => {
+                let line = said.lines().find(|line| line.starts_with("Offending"));
+                let line = line.map_or(String::new(), |line| format!(" ({})", line.trim()));
+                ConnectError::new(
+                    format!("its host key is not the one that known_hosts has{line}"),
+                    "ask the host's administrator whether it was installed again; only if so, \
+                     replace its line in known_hosts by the key that they give you",
+                )
+            }
+            SshEnd::HostKeyRevoked => {
+                let hint = "do not connect; ask the host's administrator about that key";
+                ConnectError::new("its host key is marked as revoked in known_hosts", hint)
+            }
+            SshEnd::HostKeyUnknown => {
+                let hint = "get its host key from whoever runs it, or log in once and compare the \
+                            fingerprint";
+                ConnectError::new("known_hosts has no key of it", or_try(hint))
+            }
+            SshEnd::NoClient => ConnectError::new(format!("cannot run {SSH}"), NO_CLIENT),
+            SshEnd::Denied => {
+                let hint = "see that the user and the key are the right ones (ansible_user, \
+                            ansible_ssh_private_key_file, ssh-add -l), and that this works";
+                ConnectError::new(last, or_try(hint))
+            }
+            SshEnd::UnknownName => {
+                ConnectError::new(last, "mend ansible_host, or the name in ~/.ssh/config")
+            }
+            SshEnd::Unreachable => {
+                let hint = "see that the host is up and its sshd can be reached";
+                ConnectError::new(last, or_try(hint))
+            }
+            SshEnd::Silent => {
+                let reason = format!("the connection ended: {error}");
+                ConnectError::new(reason, or_try("see whether this works"))
+            }
+            SshEnd::Crowded | SshEnd::Other => {
+                ConnectError::new(format!("ssh ended: {last}"), or_try("see whether this works"))
+            }
         }
-        if has("REVOKED HOST KEY") {
-            let hint = "do not connect; ask the host's administrator about that key";
-            return ConnectError::new("its host key is marked as revoked in known_hosts", hint);
-        }
-        if has("Host key verification failed") {
-            let hint = "get its host key from whoever runs it, or log in once and compare the \
-                        fingerprint";
-            return ConnectError::new("known_hosts has no key of it", or_try(hint));
-        }
-        if has(&format!("{}{SSH}", child::NOT_FOUND)) {
-            return ConnectError::new(format!("cannot run {SSH}"), NO_CLIENT);
-        }
-        let Some(last) = last else {
-            return ConnectError::new(format!("{ENDED}{error}"), or_try("see whether this works"));
-        };
-        if has("Permission denied") {
-            let hint = "see that the user and the key are the right ones (ansible_user, \
-                        ansible_ssh_private_key_file, ssh-add -l), and that this works";
-            return ConnectError::new(last, or_try(hint));
-        }
-        if has("Could not resolve hostname") {
-            return ConnectError::new(last, "mend ansible_host, or the name in ~/.ssh/config");
-        }
-        if has("Connection refused") || has("timed out") || has("No route to host") {
-            let hint = "see that the host is up and its sshd can be reached";
-            return ConnectError::new(last, or_try(hint));
-        }
-        ConnectError::new(format!("{SSH_ENDED}{last}"), or_try("see whether this works"))
     }
 
     /// From the error output of `kubectl exec` and `kubectl logs`. Its words come from kubectl, the
@@ -103,9 +147,9 @@ impl ConnectError {
         if has(&[&format!("{}{KUBECTL}", child::NOT_FOUND)]) {
             return ConnectError::new(format!("cannot run {KUBECTL}"), NO_KUBECTL);
         }
-        let Some(last) = said.lines().rev().find(|line| !line.trim().is_empty()) else {
+        let Some(last) = last_line(said) else {
             let hint = format!("see whether the pod runs: {}", pod.to_command("get pod"));
-            return ConnectError::new(format!("{ENDED}{error}"), hint);
+            return ConnectError::new(format!("the connection ended: {error}"), hint);
         };
         let hint = if lacks_program(said) {
             format!(
@@ -132,25 +176,12 @@ impl ConnectError {
         ConnectError::new(format!("{KUBECTL} ended: {last}"), hint)
     }
 
-    /// If ssh reported no error, the account's login shell may have: what it printed last is the
-    /// reason then.
-    pub(crate) fn or_by_login_shell(self, printed: &str) -> ConnectError {
-        if !self.reason.starts_with(ENDED) || printed.is_empty() {
-            return self;
-        }
-        let printed = printed.trim();
+    /// The account's login shell printed this, and ssh reported no error.
+    pub(crate) fn of_login_shell(printed: &str) -> ConnectError {
         ConnectError::new(
-            format!("the account's login shell ran no command and printed \"{printed}\""),
+            format!("the account's login shell ran no command and printed \"{}\"", printed.trim()),
             "give the account a login shell that runs commands (chsh), or use another account",
         )
-    }
-
-    /// Whether an sshd closed the connection before it authenticated us, as it does at random to
-    /// some while many logins are under way (MaxStartups of sshd_config).
-    pub fn is_crowded(&self) -> bool {
-        let hung_up =
-            ["Connection closed by", "Connection reset by", "kex_exchange_identification"];
-        hung_up.iter().any(|words| self.reason.starts_with(&format!("{SSH_ENDED}{words}")))
     }
 }
 
@@ -163,15 +194,10 @@ mod tests {
     }
 
     #[test]
-    fn unexpected_output_of_a_login_shell_is_reported() {
-        let error = io::Error::from(io::ErrorKind::UnexpectedEof);
-        let silent = || ConnectError::explain(&login(), "", &error, false);
-        let told = silent().or_by_login_shell("This account is currently not available.");
-        assert!(told.reason.contains("\"This account is currently not available.\""), "{told:?}");
-        assert_eq!(silent().or_by_login_shell(""), silent());
-        let refused =
-            ConnectError::explain(&login(), "Permission denied (publickey).", &error, false);
-        assert_eq!(refused.clone().or_by_login_shell("welcome"), refused);
+    fn only_an_ssh_that_printed_nothing_leaves_the_reason_to_the_login_shell() {
+        assert_eq!(SshEnd::of(" \n", false), SshEnd::Silent);
+        assert_eq!(SshEnd::of("Permission denied (publickey).", false), SshEnd::Denied);
+        assert_eq!(SshEnd::of("mkdir: Permission denied", true), SshEnd::Other);
     }
 
     #[test]
@@ -253,7 +279,8 @@ mod tests {
             let trouble = ConnectError::explain(&login(), said, &error, false);
             assert!(trouble.reason.contains(reason), "{trouble:?}");
             assert!(trouble.hint.contains(hint), "{trouble:?}");
-            assert_eq!(trouble.is_crowded(), said.contains("Connection closed by"), "{trouble:?}");
+            let is_crowded = SshEnd::of(said, false) == SshEnd::Crowded;
+            assert_eq!(is_crowded, said.contains("Connection closed by"), "{said}");
         }
     }
 }

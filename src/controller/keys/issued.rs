@@ -58,11 +58,18 @@ pub(crate) enum Target {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Revoked {
     /// The lines of the bundle that say so, new or not.
-    pub(crate) lines: Vec<String>,
+    pub(crate) revocations: Vec<Revocation>,
     /// Whether any of them is new.
     pub(crate) changed: bool,
     /// The bundle's epoch.
     pub(crate) epoch: u64,
+}
+
+impl Revoked {
+    /// The revocations as the bundle has them.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        self.revocations.iter().map(Revocation::to_string).collect()
+    }
 }
 
 /// A line of [`REVOKED`].
@@ -247,8 +254,7 @@ impl Issuer {
             }
             self.adopt(&signed)?;
         }
-        let lines = wanted.iter().map(Revocation::to_string).collect();
-        Ok(Revoked { lines, changed, epoch: self.keys.bundle.epoch })
+        Ok(Revoked { revocations: wanted, changed, epoch: self.keys.bundle.epoch })
     }
 
     fn note_revoked(
@@ -294,7 +300,7 @@ mod tests {
         let target = Target::Name("alice".to_owned());
         let revoked = issuer.revoke(&target, "laptop lost", now).unwrap();
         let lines = [format!("serial operator {one}"), format!("serial operator {two}")];
-        assert_eq!(revoked, Revoked { lines: lines.to_vec(), changed: true, epoch: 2 });
+        assert_eq!((revoked.lines(), revoked.changed, revoked.epoch), (lines.to_vec(), true, 2));
         let again = issuer.revoke(&target, "", now).unwrap();
         assert_eq!((again.changed, again.epoch), (false, 2), "twice is fine");
         let reopened = ClusterKeys::open_existing(folder.path(), "c").unwrap();
@@ -308,9 +314,12 @@ mod tests {
         assert_eq!((find(bob), find(old)), ((None, None), (None, None)));
 
         let by_serial = issuer.revoke(&Target::Serial(bob), "", now).unwrap();
-        assert_eq!((by_serial.lines, by_serial.epoch), (vec![format!("serial operator {bob}")], 3));
+        assert_eq!(
+            (by_serial.lines(), by_serial.epoch),
+            (vec![format!("serial operator {bob}")], 3)
+        );
         let host = issuer.revoke(&Target::Serial(1), "", now).unwrap();
-        assert_eq!(host.lines, ["serial host 1"], "the role is known by the serial");
+        assert_eq!(host.lines(), ["serial host 1"], "the role is known by the serial");
     }
 
     #[test]
@@ -345,7 +354,7 @@ mod tests {
         let line = key_line();
         issuer.ensure_node("n1", NodeId(1), &line, now).unwrap();
         let node = issuer.revoke(&Target::Name("n1".to_owned()), "", now).unwrap();
-        assert!(node.lines[0].starts_with("key SHA256:"), "{:?}", node.lines);
+        assert!(node.lines()[0].starts_with("key SHA256:"), "{:?}", node.lines());
         assert!(!issuer.keys().node_is_current("n1", NodeId(1), &line, now).unwrap());
         let error = issuer.ensure_node("n1", NodeId(1), &line, now).unwrap_err();
         assert!(matches!(error, KeysError::RevokedKey { .. }), "{error}");
@@ -359,7 +368,7 @@ mod tests {
         assert_ne!(std::fs::read_to_string(&path).unwrap(), before);
         let certificate = folder.path().join("people/operator-cert.pub");
         let one = issuer.revoke(&Target::File(certificate), "", now).unwrap();
-        assert!(one.lines[0].starts_with("serial operator "), "{:?}", one.lines);
+        assert!(one.lines()[0].starts_with("serial operator "), "{:?}", one.lines());
         let (name, rights) = ("eve".to_owned(), Rights::default());
         let grant = PersonGrant { name, rights, source_addresses: None, force_command: None };
         let refused = issuer.issue(&grant, HOUR, Some(&before), now).unwrap_err();

@@ -11,11 +11,12 @@
 
 use super::remote_process::RemoteProcess;
 use crate::controller::host::agent_call::Digest;
-use crate::controller::host::connect_error::ConnectError;
+use crate::controller::host::connect_error::{ConnectError, SshEnd};
 use crate::controller::host::executable::{ELF_HEADER_BYTES, hex, misfit};
 use crate::controller::host::login::Login;
 use crate::controller::release;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -122,6 +123,25 @@ pub struct Machine {
     pub home: PathBuf,
 }
 
+/// Why a login failed.
+pub(crate) enum LoginError {
+    /// The sshd had too many logins under way; another try may succeed.
+    Crowded(ConnectError),
+    Failed(ConnectError),
+}
+
+impl From<ConnectError> for LoginError {
+    fn from(error: ConnectError) -> LoginError {
+        LoginError::Failed(error)
+    }
+}
+
+impl From<LoginError> for ConnectError {
+    fn from((LoginError::Crowded(error) | LoginError::Failed(error)): LoginError) -> ConnectError {
+        error
+    }
+}
+
 /// A host on which the script waits for a command.
 pub struct Bootstrap {
     ssh: RemoteProcess,
@@ -137,11 +157,11 @@ impl Bootstrap {
     ///
     /// # Errors
     /// When the host cannot be reached, rejects the login, or cannot run nodes.
-    pub fn open(
+    pub(crate) fn log_in(
         login: &Login,
         private: bool,
         candidates: &[PathBuf],
-    ) -> Result<Bootstrap, ConnectError> {
+    ) -> Result<Bootstrap, LoginError> {
         let command = command_line(login.becomes_root, private, candidates);
         let mut ssh = RemoteProcess::over_ssh(login, &command)?;
         let deadline = Instant::now() + GREETING_LIMIT;
@@ -161,8 +181,16 @@ impl Bootstrap {
             Ok((machine, line()?, line()?))
         };
         let greeted = greet();
-        let (machine, fault, found) =
-            greeted.map_err(|error| ssh.explain(&error).or_by_login_shell(&before))?;
+        let (machine, fault, found) = greeted.map_err(|error| {
+            let explained = ssh.explain(&error);
+            match ssh.end() {
+                SshEnd::Crowded => LoginError::Crowded(explained),
+                SshEnd::Silent if !before.is_empty() && error.kind() != ErrorKind::TimedOut => {
+                    ConnectError::of_login_shell(&before).into()
+                }
+                _ => explained.into(),
+            }
+        })?;
         ssh.answered = true;
         let user = &machine.user;
         if !fault.is_empty() {
@@ -170,11 +198,11 @@ impl Bootstrap {
             let hint = format!(
                 "let {user} use sudo without a password on that host, or log in as one who may"
             );
-            return Err(ConnectError::new(reason, hint));
+            return Err(ConnectError::new(reason, hint).into());
         }
         if machine.system != "Linux" {
             let reason = format!("it runs {}, and nodes run on Linux", machine.system);
-            return Err(ConnectError::new(reason, "take the host out of the inventory"));
+            return Err(ConnectError::new(reason, "take the host out of the inventory").into());
         }
         let found = (!found.is_empty()).then(|| PathBuf::from(found));
         Ok(Bootstrap { ssh, machine, found })

@@ -1,6 +1,7 @@
 //! The `ssh` or `kubectl` process of a connection to a host.
 
 use crate::controller::host::child::{self, Tethered};
+use crate::controller::host::connect_error::SshEnd;
 use crate::controller::host::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL};
 use crate::controller::host::login::{Login, SSH};
 use crate::controller::host::pipe::{Complaints, Inlet};
@@ -165,6 +166,11 @@ impl RemoteProcess {
             Destination::Host(login) => ConnectError::explain(login, &said, error, self.answered),
             Destination::Pod(pod) => ConnectError::of_pod(pod, &said, error),
         }
+    }
+
+    /// Why `ssh` ended; to be asked after [`RemoteProcess::explain`].
+    pub(super) fn end(&self) -> SshEnd {
+        SshEnd::of(&self.complaints.text(), self.answered)
     }
 
     /// The last line of its error output.

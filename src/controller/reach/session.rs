@@ -1,6 +1,7 @@
 //! A connection to a host over ssh, which goes as far as what is installed there allows, or to a
 //! pod, where the image has the program.
 
+use super::bootstrap::LoginError;
 use super::bootstrap::{Bootstrap, unreadable};
 use super::remote_process::{Destination, RemoteProcess};
 use crate::controller::host::agent_call::{AGENT, Answer, Call, Hello, PROTOCOL, Reply};
@@ -82,7 +83,7 @@ impl Session {
                 Ok(agent) => return Ok(Session::Agent(agent)),
                 // A file that cannot run, because it is truncated or for another machine, counts as
                 // missing. The next deployment replaces it.
-                Err(_) => bootstrap = Bootstrap::open(login, private, &[])?,
+                Err(_) => bootstrap = Bootstrap::log_in(login, private, &[])?,
             }
         }
         Ok(Session::Bare(Box::new(bootstrap)))
@@ -132,7 +133,7 @@ impl Session {
             older => {
                 // The old connection first: the new one would share it, and end with it.
                 drop(older);
-                Bootstrap::open(login, private, &[])?
+                Bootstrap::log_in(login, private, &[])?
             }
         };
         bootstrap.put(source, &digest, executable, sent)?;
@@ -185,12 +186,12 @@ fn log_in(login: &Login, private: bool, agents: &[PathBuf]) -> Result<Bootstrap,
     let mut rejected = None;
     let pause = CROWD_PAUSE.mul_f64(rand::rng().random_range(0.5..1.5));
     let logged_in =
-        poll_until(CROWD_LIMIT, pause, || match Bootstrap::open(login, private, agents) {
-            Err(error) if error.is_crowded() => {
+        poll_until(CROWD_LIMIT, pause, || match Bootstrap::log_in(login, private, agents) {
+            Err(LoginError::Crowded(error)) => {
                 rejected = Some(error);
                 Ok(None)
             }
-            opened => opened.map(Some),
+            opened => opened.map(Some).map_err(ConnectError::from),
         })?;
     logged_in.ok_or_else(|| rejected.expect("it tried at least once"))
 }

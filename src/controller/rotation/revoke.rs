@@ -45,7 +45,7 @@ impl KeyManager<'_> {
             self.publish(issuer.keys(), &delivered, say)?;
         }
         certified.must_be_all().map_err(|failure| {
-            let (lines, epoch) = (revoked.lines.join(", "), revoked.epoch);
+            let (lines, epoch) = (revoked.lines().join(", "), revoked.epoch);
             let message = format!("revoked {lines}; trust bundle {epoch}; {}", failure.message);
             Failure { message, ..failure }
         })?;

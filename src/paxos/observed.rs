@@ -37,7 +37,7 @@ impl<V: Value> Replica<V> {
     }
 
     /// Whether a round trip to the acceptors is shorter than a sync.
-    pub fn expect_short_links(&mut self, are_short: bool) {
+    pub(crate) fn expect_short_links(&mut self, are_short: bool) {
         if let Some(proposer) = &mut self.proposer {
             proposer.are_links_short = are_short;
         }

@@ -16,7 +16,7 @@ pub const KEY_BYTES_MAX: usize = 4 * 1024;
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The longest value from cluster version 4 on, as in etcd: Kubernetes stores objects above 1 MiB.
-pub const LARGE_VALUE_BYTES_MAX: usize = 1536 * 1024;
+pub(crate) const LARGE_VALUE_BYTES_MAX: usize = 1536 * 1024;
 
 /// The longest name of a principal, in bytes: a user name and a host name, with room.
 pub const PRINCIPAL_BYTES_MAX: usize = 256;

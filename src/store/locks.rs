@@ -9,7 +9,7 @@ use super::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Txn, TxnResu
 use bytes::Bytes;
 
 /// The most holders of a semaphore: each contender reads as many keys.
-pub const HOLDERS_MAX: u64 = 1024;
+pub(crate) const HOLDERS_MAX: u64 = 1024;
 
 /// Milliseconds for which a holder may treat its lease as valid, counted on its own clock from when
 /// it *sent* the grant or its last successful renewal. One percent allows for unequal clock rates.

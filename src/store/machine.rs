@@ -154,7 +154,7 @@ impl<E: Engine> Store<E> {
     /// The same store, whose revisions continue from this one unless they are higher already. Every
     /// lease has its whole time again.
     #[must_use]
-    pub fn continue_at_revision(self, revision: u64) -> Store<E> {
+    pub(crate) fn continue_at_revision(self, revision: u64) -> Store<E> {
         let Store { mut engine, mut meta, leases, mut early_bundles, mut changed_keys, .. } = self;
         meta.revision = meta.revision.max(revision);
         let mut writer =

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 /// Bytes of the keys and values of a transaction: the longest value, and room for keys.
-pub const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
+pub(crate) const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
 
 /// Bytes of a put with the value that it compares, as they could be in the first release.
 const PUT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX;

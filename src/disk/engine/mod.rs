@@ -9,7 +9,7 @@
 //! `tree` is the map and `tree_keys` the layout of its keys. The outcomes of sessions lie in
 //! `queues` instead. [`old_views`] bounds the memory that slow readers keep alive.
 
-pub mod old_views;
+pub(crate) mod old_views;
 mod queues;
 pub(crate) mod tree;
 pub(crate) mod tree_keys;

@@ -20,7 +20,7 @@ mod pace;
 mod queue;
 pub mod reader;
 mod sender;
-pub mod store_notes;
+pub(crate) mod store_notes;
 pub mod thread;
 pub mod worker;
 

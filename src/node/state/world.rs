@@ -12,6 +12,7 @@ use std::time::Duration;
 pub const TICK: Duration = Duration::from_millis(10);
 
 /// A large slot that another thread has applied, and that the driver cannot see yet.
+#[non_exhaustive]
 pub struct AppliedSlot {
     /// What that took: see [`crate::store::cost`].
     pub work: u64,

@@ -32,13 +32,13 @@ use std::ops::Bound;
 const SECOND: u64 = 1_000_000_000;
 
 /// The most that one gap between two stamps takes from a lease, in nanoseconds.
-pub const GAP_MAX: u64 = 2 * SECOND;
+pub(crate) const GAP_MAX: u64 = 2 * SECOND;
 
 /// A shorter lease gets so many seconds: one outage could take all of them.
-pub const TTL_SECONDS_MIN: u64 = 2;
+pub(crate) const TTL_SECONDS_MIN: u64 = 2;
 
 /// The longest lease, as in etcd: its nanoseconds fit into 63 bits.
-pub const TTL_SECONDS_MAX: u64 = 9_000_000_000;
+pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 
 /// One slot ends no more leases once it has changed so many rows: about two milliseconds of work.
 const ROWS_ENDED_MAX: usize = 2048;

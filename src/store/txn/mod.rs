@@ -12,10 +12,10 @@ use std::ops::Bound;
 
 /// Compares, or operations in one branch. A nested transaction has this many less the longest list
 /// of its parent, as in etcd.
-pub const TXN_OPERATIONS_MAX: usize = 128;
+pub(crate) const TXN_OPERATIONS_MAX: usize = 128;
 
 /// Levels of transactions within each other. Decoders and the store recurse.
-pub const TXN_DEPTH_MAX: usize = 16;
+pub(crate) const TXN_DEPTH_MAX: usize = 16;
 
 /// If all compares hold, `then` is executed, and else `otherwise`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -28,7 +28,7 @@ impl World {
             let life = node.life;
             let (kind, work, end) = match offloaded {
                 Offloaded::Slot(apply) => {
-                    let AppliedSlot { work, deliver } = apply();
+                    let AppliedSlot { work, deliver, .. } = apply();
                     ("large slots", work, deliver)
                 }
                 // It runs at the end of its time, so that it can be stopped. It may read all keys.

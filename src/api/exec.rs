@@ -45,7 +45,7 @@ pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: Exec
             fail(output, &snapshot::with_terminal(), Format::Table).await;
         }
         ExecRequest::Exec(line) => {
-            serve_command(executor, &access, &line, (pty, stdin), output).await
+            serve_command(executor, &access, &line, pty, stdin, output).await
         }
         ExecRequest::Shell => {
             let _gone = complain(&output, Bytes::from_static(help::no_shell().as_bytes())).await;
@@ -89,7 +89,8 @@ async fn serve_command<B: Backend>(
     executor: &Arc<Executor<B>>,
     access: &Access,
     line: &[u8],
-    (pty, stdin): (Option<Pty>, Stdin),
+    pty: Option<Pty>,
+    stdin: Stdin,
     output: Output,
 ) {
     let parsed = if line.len() > INLINE_REQUEST_BYTES_MAX {
@@ -111,13 +112,12 @@ async fn serve_command<B: Backend>(
     }
     let ended = if let Verb::Recipe(recipe, _) = &request.verb {
         let asked = (recipe, request.timeout, format);
-        match Box::pin(recipes::serve((executor, access), asked, stdin, &output)).await {
+        match Box::pin(recipes::serve(executor, access, asked, stdin, &output)).await {
             Ok(exit) => Ok(exit),
             Err(failure) => answer_failure(&output, &failure, format).await,
         }
     } else if let Verb::Top(query, _) = &request.verb {
-        match Box::pin(top::serve((executor, access), (query, format), (pty, stdin, &output))).await
-        {
+        match Box::pin(top::serve(executor, access, query, format, pty, stdin, &output)).await {
             Ok(exit) => Ok(exit),
             Err(failure) => answer_failure(&output, &failure, format).await,
         }

@@ -166,7 +166,8 @@ impl Account {
     /// progress, and the memory `is_needed`.
     pub(crate) async fn stalled(
         &self,
-        (held_min, period): (usize, Duration),
+        held_min: usize,
+        period: Duration,
         is_needed: impl Fn() -> bool,
     ) {
         loop {
@@ -192,7 +193,7 @@ impl Account {
     /// Resolves when this [`Account::client`] must be cut off, because others wait for its memory.
     pub(crate) async fn blocks_others(&self) {
         let is_needed = || self.parent.as_ref().is_some_and(|all| all.is_waited_for());
-        self.stalled((SMALL_BYTES, STALL_MAX), is_needed).await;
+        self.stalled(SMALL_BYTES, STALL_MAX, is_needed).await;
         tracing::warn!("cut off a client that reads no answers while others wait for memory");
     }
 

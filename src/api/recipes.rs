@@ -130,7 +130,8 @@ impl Console for Session<'_> {
 
 /// Runs a recipe to its end, and answers the exit status.
 pub(super) async fn serve<B: Backend>(
-    (executor, access): (&Executor<B>, &Access),
+    executor: &Executor<B>,
+    access: &Access,
     (recipe, timeout, format): (&Recipe, Duration, Format),
     stdin: Stdin,
     output: &Output,

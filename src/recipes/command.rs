@@ -53,7 +53,8 @@ impl Style {
     pub(crate) fn write(
         self,
         out: &mut Vec<u8>,
-        (name, id): (&str, Option<u64>),
+        name: &str,
+        id: Option<u64>,
         fields: impl FnOnce() -> Fields,
         row: impl FnOnce() -> String,
     ) {
@@ -197,7 +198,8 @@ async fn watch(
             let id = (is_whole && !is_initial).then_some(event.revision);
             style.write(
                 &mut out,
-                (event_type(event), id),
+                event_type(event),
+                id,
                 || event_fields(event),
                 || event_row(event),
             );
@@ -206,9 +208,8 @@ async fn watch(
         let is_news = events.is_empty() || is_initial;
         if let Some(revision) = reached.filter(|_| plan.progress && is_news && left > 0) {
             let fields = || Fields::default().with("type", "progress").with("revision", revision);
-            style.write(&mut out, ("progress", reached), fields, || {
-                format!("progress\t{revision}\n")
-            });
+            style
+                .write(&mut out, "progress", reached, fields, || format!("progress\t{revision}\n"));
         }
         is_initial &= reached.is_none();
         if !console.print(out.into()).await {
@@ -233,7 +234,7 @@ async fn observe(
                 let named = Fields::default().with("key", leader.key.clone());
                 named.with("value", leader.value.clone()).with("token", leader.create_revision)
             };
-            style.write(&mut out, ("leader", None), fields, || visible_value(&leader.value) + "\n");
+            style.write(&mut out, "leader", None, fields, || visible_value(&leader.value) + "\n");
             left -= 1;
         }
         if !console.print(out.into()).await {

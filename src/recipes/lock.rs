@@ -177,7 +177,8 @@ impl Place {
     /// leaves the queue, through a short outage too, and returns none.
     pub(crate) async fn take_for(
         &mut self,
-        (cluster, plan): (&impl Ask, &LockPlan),
+        cluster: &impl Ask,
+        plan: &LockPlan,
         gone: impl Future<Output = ()>,
     ) -> Option<Result<(), Failure>> {
         // Not cancelled: a join under way could be applied after the contender has left.

@@ -70,7 +70,8 @@ pub(super) async fn serve(
     place: Result<WaitPermit, Failure>,
     codes: Codes,
     stdin: Stdin,
-    (output, unread): (&Output, &Arc<Account>),
+    output: &Output,
+    unread: &Arc<Account>,
 ) -> u8 {
     if let Some(greeting) = codes.greeting() {
         let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;

@@ -131,7 +131,7 @@ pub(crate) async fn run_with_etcd(
     if for_etcd != EtcdSettings::default() {
         let parts = (Arc::clone(&cluster), Arc::clone(&room), Arc::clone(&metrics));
         let etcd = Arc::new(Etcd::new(parts, stop.clone()));
-        serve_etcd(etcd, (&settings, for_etcd), guard.clone(), &mut serving).await?;
+        serve_etcd(etcd, &settings, for_etcd, guard.clone(), &mut serving).await?;
     }
     let socket = settings.socket.as_deref();
     let socket = socket.map(|path| bind(path, |path| LocalSocket::bind_at(path, settings.access)));
@@ -164,7 +164,8 @@ pub(crate) async fn run_with_etcd(
 
 async fn serve_etcd(
     etcd: Arc<Etcd>,
-    (settings, for_etcd): (&Settings, EtcdSettings),
+    settings: &Settings,
+    for_etcd: EtcdSettings,
     guard: Option<Guard>,
     serving: &mut JoinSet<()>,
 ) -> Result<(), Failure> {

@@ -66,17 +66,17 @@ fn routes_of(kind: Kind) -> Vec<Route> {
         Kind::Delete => vec![
             under("DELETE", KEYS, |parts| read_delete(parts).map(Routed::Call)),
             at("DELETE", KEYS, |parts| {
-                words(Kind::Delete, (&[Parameter("prefix")], &["--prefix"]), &["all"], parts)
+                words(Kind::Delete, &[Parameter("prefix")], &["--prefix"], &["all"], parts)
             }),
         ],
         Kind::List => vec![at("GET", KEYS, |parts| read_list(parts).map(Routed::Call))],
         Kind::Txn => {
-            vec![at("POST", "/v1/txn", |parts| words(Kind::Txn, (&[Body], &[]), &[], parts))]
+            vec![at("POST", "/v1/txn", |parts| words(Kind::Txn, &[Body], &[], &[], parts))]
         }
         Kind::Watch => vec![
-            under("GET", "/v1/watch", |parts| words(Kind::Watch, (&[Path], &[]), WATCH, parts)),
+            under("GET", "/v1/watch", |parts| words(Kind::Watch, &[Path], &[], WATCH, parts)),
             at("GET", "/v1/watch", |parts| {
-                words(Kind::Watch, (&[Prefix], &["--prefix"]), WATCH, parts)
+                words(Kind::Watch, &[Prefix], &["--prefix"], WATCH, parts)
             }),
         ],
         Kind::Lease => vec![
@@ -87,24 +87,24 @@ fn routes_of(kind: Kind) -> Vec<Route> {
             under("DELETE", LEASES, |parts| lease(&[Word("revoke"), Path], parts)),
         ],
         Kind::Compact => vec![at("POST", "/v1/compact", |parts| {
-            words(Kind::Compact, (&[Parameter("revision")], &[]), &[], parts)
+            words(Kind::Compact, &[Parameter("revision")], &[], &[], parts)
         })],
         Kind::Lock => vec![under("POST", "/v1/lock", |parts| {
-            words(Kind::Lock, (&[Path], &[]), &["lease", "wait", "holders"], parts)
+            words(Kind::Lock, &[Path], &[], &["lease", "wait", "holders"], parts)
         })],
         Kind::Elect => vec![
             under("POST", "/v1/election", |parts| {
-                words(Kind::Elect, (&[Path, Body], &[]), &["lease", "wait"], parts)
+                words(Kind::Elect, &[Path, Body], &[], &["lease", "wait"], parts)
             }),
             under("GET", "/v1/election", |parts| {
-                words(Kind::Elect, (&[Path], &["--observe"]), &["limit"], parts)
+                words(Kind::Elect, &[Path], &["--observe"], &["limit"], parts)
             }),
         ],
         Kind::Export => vec![at("GET", "/v1/export", |parts| {
-            words(Kind::Export, (&[Prefix], &[]), &["revision"], parts)
+            words(Kind::Export, &[Prefix], &[], &["revision"], parts)
         })],
         Kind::Import => vec![at("POST", "/v1/import", |parts| {
-            words(Kind::Import, (&[], &[]), &["with_leased"], parts)
+            words(Kind::Import, &[], &[], &["with_leased"], parts)
         })],
     }
 }
@@ -145,14 +145,15 @@ pub fn refusals(path: &str, query: &str, body: &[u8]) -> Vec<Failure> {
 }
 
 fn lease(operands: &[Source], parts: Parts<'_>) -> Result<Routed, Failure> {
-    words(Kind::Lease, (operands, &[]), &[], parts)
+    words(Kind::Lease, operands, &[], &[], parts)
 }
 
 /// Reads a request as the words of a verb: these operands, these switches, and a flag for each of
 /// these parameters that is given.
 fn words(
     kind: Kind,
-    (operands, switches): (&[Source], &[&str]),
+    operands: &[Source],
+    switches: &[&str],
     parameters: &[&'static str],
     parts: Parts<'_>,
 ) -> Result<Routed, Failure> {

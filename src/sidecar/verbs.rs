@@ -97,7 +97,7 @@ impl Verbs {
         if let Some(codes) = codes_of(&line) {
             let parts = (&*self.cluster, &*self.room, &*self.metrics);
             let exit =
-                calls::serve(parts, self.waits.try_enter(), codes, stdin, (&output, unread)).await;
+                calls::serve(parts, self.waits.try_enter(), codes, stdin, &output, unread).await;
             return finish(output, exit).await;
         }
         let started = Instant::now();
@@ -120,7 +120,7 @@ impl Verbs {
             (Ok(Line { verb: Verb::Config(_), .. }), _) => Err(settings_of_a_node()),
             (_, Err(busy)) => Err(busy.clone()),
             (Ok(request), Ok(_)) if keys::is_call(&request) => {
-                self.call(request, stdin, (&output, unread)).await
+                self.call(request, stdin, &output, unread).await
             }
             (Ok(request), Ok(_)) => match self.listing(&request, unread) {
                 Some(listing) => tokio::select! {
@@ -152,7 +152,8 @@ impl Verbs {
         &self,
         request: Line,
         stdin: Stdin,
-        (output, unread): (&Output, &Arc<Account>),
+        output: &Output,
+        unread: &Arc<Account>,
     ) -> Result<Option<u8>, Failure> {
         let Line { mut verb, timeout, format } = request;
         let answering = async {

@@ -177,7 +177,7 @@ impl<E: Engine> Writer<'_, E> {
         if let Some(id) = self.peek(Space::Nonces, &nonce_key(nonce, principal), decode_number) {
             let id = SessionId(id);
             let mut session = self.session(id, principal).expect("a nonce goes with its session");
-            self.use_session((id, principal), &mut session, 0);
+            self.use_session(id, principal, &mut session, 0);
             return Outcome::SessionOpened(id);
         }
         if self.meta.sessions >= SESSIONS_MAX {
@@ -207,7 +207,7 @@ impl<E: Engine> Writer<'_, E> {
                 None => execute(writer),
                 Some(id) => match ClientSequence::of(id, writer.meta.cluster_version) {
                     None => writer.once_by_request_id(slot, id, &command.operation, execute),
-                    Some(numbers) => writer.once_for_client(slot, (id, numbers), command, execute),
+                    Some(numbers) => writer.once_for_client(slot, id, numbers, command, execute),
                 },
             }
         })
@@ -225,7 +225,7 @@ impl<E: Engine> Writer<'_, E> {
         let Some(mut session) = self.session(id, principal) else {
             return Outcome::SessionUnknown;
         };
-        self.use_session((id, principal), &mut session, acknowledged_below);
+        self.use_session(id, principal, &mut session, acknowledged_below);
         let Some(ahead) = sequence.checked_sub(session.acknowledged_below) else {
             return Outcome::SequenceAcknowledged;
         };
@@ -253,7 +253,8 @@ impl<E: Engine> Writer<'_, E> {
     fn once_for_client(
         &mut self,
         slot: Slot,
-        (request_id, numbers): (&str, ClientSequence),
+        request_id: &str,
+        numbers: ClientSequence,
         command: &Command,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
@@ -386,7 +387,8 @@ impl<E: Engine> Writer<'_, E> {
     /// Renews the session and forgets the outcomes that the client has seen.
     fn use_session(
         &mut self,
-        (id, principal): (SessionId, &str),
+        id: SessionId,
+        principal: &str,
         session: &mut Session,
         acknowledged_below: u64,
     ) {

@@ -30,9 +30,11 @@ pub(super) enum Later {
 /// Reads a request's body, or answers why it is refused. A client that stops sending counts as
 /// idle after `grace`.
 pub(super) async fn read(
-    (head, mut body): (&Parts, Incoming),
+    head: &Parts,
+    mut body: Incoming,
     (bytes_max, memory): (usize, &Arc<Account>),
-    (place, grace): (&HttpPermit, Duration),
+    place: &HttpPermit,
+    grace: Duration,
 ) -> Result<Bytes, (StatusCode, String)> {
     let too_large =
         || (StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {bytes_max} bytes"));

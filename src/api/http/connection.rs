@@ -141,22 +141,22 @@ async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response
     let Served { service, place, .. } = served;
     let (mut head, body) = request.into_parts();
     let room = (served.limits.body_bytes_max, &served.requests);
-    let (status, why) =
-        match body::read((&head, body), room, (place, served.grace.before_first)).await {
-            Ok(_) if !place.set_used() => {
-                (StatusCode::SERVICE_UNAVAILABLE, "there are too many connections".to_owned())
-            }
-            // It asks only whether there is a server (RFC 9110, 9.3.7).
-            Ok(_) if head.method == Method::OPTIONS && head.uri == "*" => {
-                return text(StatusCode::OK, "");
-            }
-            Ok(body) => {
-                served.peer.waits(Some(Filler::StatusLine));
-                head.extensions.insert(Arc::clone(&served.unread));
-                return service.answer(Request::from_parts(head, body)).await;
-            }
-            Err(refusal) => refusal,
-        };
+    let (status, why) = match body::read(&head, body, room, place, served.grace.before_first).await
+    {
+        Ok(_) if !place.set_used() => {
+            (StatusCode::SERVICE_UNAVAILABLE, "there are too many connections".to_owned())
+        }
+        // It asks only whether there is a server (RFC 9110, 9.3.7).
+        Ok(_) if head.method == Method::OPTIONS && head.uri == "*" => {
+            return text(StatusCode::OK, "");
+        }
+        Ok(body) => {
+            served.peer.waits(Some(Filler::StatusLine));
+            head.extensions.insert(Arc::clone(&served.unread));
+            return service.answer(Request::from_parts(head, body)).await;
+        }
+        Err(refusal) => refusal,
+    };
     // The rest of the body is not read, so no request can follow it.
     let response = with_header(service.refuse(status, why), CONNECTION, "close");
     match status {

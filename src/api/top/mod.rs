@@ -128,9 +128,13 @@ impl Screen for Remote<'_> {
 
 /// Runs the view, or prints one frame. Answers the exit status.
 pub(super) async fn serve<B: Backend>(
-    (executor, access): (&Executor<B>, &Access),
-    (query, format): (&TopQuery, Format),
-    (pty, stdin, output): (Option<Pty>, Stdin, &Output),
+    executor: &Executor<B>,
+    access: &Access,
+    query: &TopQuery,
+    format: Format,
+    pty: Option<Pty>,
+    stdin: Stdin,
+    output: &Output,
 ) -> Result<u8, Failure> {
     let (node, views) = (ForClient { executor, access }, &executor.views);
     if format == Format::Json {

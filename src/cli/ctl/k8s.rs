@@ -115,7 +115,7 @@ pub(super) fn k8s(
             vec![secret_for(&cluster.existing_keys()?, &inventory.nodes, application, name)?]
         }
         K8sVerb::Reconcile { applications, replace, prune, .. } => {
-            return reconcile(cluster, applications, (replace, *prune), given);
+            return reconcile(cluster, applications, replace, *prune, given);
         }
     };
     let text = yaml(&objects).map_err(|error| {
@@ -128,7 +128,8 @@ pub(super) fn k8s(
 fn reconcile(
     cluster: &Cluster,
     applications: &[Application],
-    (replace, prune): (&[String], bool),
+    replace: &[String],
+    prune: bool,
     given: Invocation<'_>,
 ) -> Result<Reply, Failure> {
     wait_for_pods(cluster, &mut |line| output::stderr(format!("{line}\n").as_bytes()))?;

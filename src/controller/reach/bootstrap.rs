@@ -338,7 +338,7 @@ mod tests {
         for shell in ["sh", "bash", "tcsh", "fish", "zsh", "ksh"] {
             let mut login = std::process::Command::new(shell);
             let output = match login.args(["-c", &command]).stdin(Stdio::null()).output() {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && shell != "sh" => continue,
+                Err(error) if error.kind() == ErrorKind::NotFound && shell != "sh" => continue,
                 output => output.unwrap(),
             };
             let said = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -387,12 +387,12 @@ pub fn acceptor_learner(roster: &Membership, probe: &Probe) -> Verdict {
         findings.wrong(format!("slot {last} was accepted by {names}; {needed} are needed"));
     }
     for learner in roster.having("learner") {
-        judge_learner(&mut findings, probe, learner, (first, last));
+        judge_learner(&mut findings, probe, learner, first, last);
     }
     findings.verdict(Check::AcceptorLearner)
 }
 
-fn judge_learner(findings: &mut Findings, probe: &Probe, name: &str, (first, last): (u64, u64)) {
+fn judge_learner(findings: &mut Findings, probe: &Probe, name: &str, first: u64, last: u64) {
     if let Some(events) = findings.read(name, probe.since(name)) {
         let learned = events.iter().filter(|event| is(event, Direction::Local, What::Learned));
         match uncovered(learned, first, last) {

@@ -67,7 +67,7 @@ pub(super) async fn answer(
     let mut input = Input::new(body, format, method.is_stream(), charge);
     if method.is_stream() {
         let (sink, queued) = Sink::new(format, &call.0.answers, method == Method::KeepAlive);
-        tokio::spawn(stream(call, place, (method, needs_leader), input, sink));
+        tokio::spawn(stream(call, place, method, needs_leader, input, sink));
         return Answer::stream(format, queued).await;
     }
     let serving = serve_one(&call.0, method, format, &mut input);
@@ -160,7 +160,8 @@ async fn admit(
 async fn stream(
     call: InUse,
     place: Option<Arc<WaitPermit>>,
-    (method, needs_leader): (Method, bool),
+    method: Method,
+    needs_leader: bool,
     mut input: Input,
     sink: Sink,
 ) {

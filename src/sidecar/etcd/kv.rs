@@ -93,7 +93,8 @@ impl Etcd {
     /// Runs a transaction once its connection has `room`.
     async fn execute(
         &self,
-        (txn, consistency): (Txn, Consistency),
+        txn: Txn,
+        consistency: Consistency,
         room: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
         let (may_write, txn) = (txn.may_write(), Arc::new(txn));
@@ -150,7 +151,7 @@ impl Etcd {
         (operation, consistency): (Op, Consistency),
         room: &Arc<Account>,
     ) -> Result<(Option<Header>, ResponseOp), Status> {
-        let mut done = self.execute((Txn::of(vec![operation]), consistency), room).await?;
+        let mut done = self.execute(Txn::of(vec![operation]), consistency, room).await?;
         Ok((done.header, done.responses.pop().ok_or_else(mismatch)?))
     }
 
@@ -212,7 +213,7 @@ impl Etcd {
             return Err(Status::TOO_MANY_REQUESTS);
         }
         let _parts = memory.charge(bytes_of_parts(&txn));
-        self.execute((txn, consistency), room).await
+        self.execute(txn, consistency, room).await
     }
 
     pub(super) async fn compact(&self, request: AtRevision) -> Result<Done, Status> {

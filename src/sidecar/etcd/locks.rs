@@ -64,7 +64,7 @@ impl Etcd {
         tokio::spawn(async move {
             let _charge = charge;
             let mut place = Place::new(&plan, LeaseId(lease));
-            if let Some(result) = Box::pin(place.take_for((&cluster, &plan), done.closed())).await {
+            if let Some(result) = Box::pin(place.take_for(&cluster, &plan, done.closed())).await {
                 let _client_is_gone =
                     done.send(result.map(|()| (place.key().clone(), place.token)));
             }

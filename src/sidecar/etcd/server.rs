@@ -173,7 +173,7 @@ async fn attend(peer: Peer, connection: Arc<Connection>) {
         biased;
         () = serving => {}
         () = connection.place.lost() => {}
-        () = connection.answers.stalled((RESERVE_BYTES, STALL_MAX), is_needed) => {
+        () = connection.answers.stalled(RESERVE_BYTES, STALL_MAX, is_needed) => {
             tracing::warn!("a client of etcd's API takes no answers, and is cut off");
         }
     }

@@ -172,7 +172,7 @@ impl Stream<'_> {
             id => id,
         };
         let start = positive(plan.start_revision).unwrap_or(revision + 1);
-        self.watchers.insert(id, Watcher::new((keys, start), plan, (place, charge)));
+        self.watchers.insert(id, Watcher::new(keys, start, plan, (place, charge)));
         self.poll(id, POLL_WAIT);
         if !matches!(self.progress, Progress::NotAsked) {
             self.aim();
@@ -193,7 +193,7 @@ impl Stream<'_> {
             matches!(&self.progress, Progress::At { behind, .. } if behind.contains(&id));
         let wait = if is_behind { wait.min(PROGRESS_PAUSE) } else { wait };
         if let Some(watcher) = self.watchers.get_mut(&id) {
-            let poll = watcher.poll((id, wait), self.etcd.through(), &self.etcd.large_answers);
+            let poll = watcher.poll(id, wait, self.etcd.through(), &self.etcd.large_answers);
             self.polls.push(poll);
         }
     }

@@ -60,7 +60,8 @@ impl Drop for Watcher {
 
 impl Watcher {
     pub(super) fn new(
-        (keys, start): (KeyRange, u64),
+        keys: KeyRange,
+        start: u64,
         mut plan: WatchCreate,
         place: (OwnedSemaphorePermit, Charge),
     ) -> Watcher {
@@ -97,7 +98,8 @@ impl Watcher {
     /// Asks for the next page, at whichever node answers, in place of the poll before.
     pub(super) fn poll(
         &mut self,
-        (id, wait): (i64, Duration),
+        id: i64,
+        wait: Duration,
         cluster: Through,
         turns: &Arc<Semaphore>,
     ) -> Abortable<BoxFuture<'static, Polled>> {

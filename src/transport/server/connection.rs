@@ -162,7 +162,7 @@ impl Guest {
         session.channel_success(id)?;
         channel.granted = (words && is_needed_for(session.remote_sshid())).then(Arc::default);
         let reserve = channel.granted.clone().map(WindowReserve::new);
-        tokio::spawn(write_output(write, (shortcut, reserve), output, life, show));
+        tokio::spawn(write_output(write, shortcut, reserve, output, life, show));
         self.context.sessions.start(opened);
         Ok(())
     }

@@ -25,7 +25,8 @@ const STDERR: u32 = 1;
 /// it.
 pub(super) async fn write_output(
     write: Arc<ChannelWriteHalf<Msg>>,
-    (shortcut, mut reserve): (Option<Arc<Shortcut>>, Option<WindowReserve>),
+    shortcut: Option<Arc<Shortcut>>,
+    mut reserve: Option<WindowReserve>,
     mut queue: mpsc::Receiver<OutputEvent>,
     life: Life,
     show: fn(Bytes) -> Bytes,

@@ -139,7 +139,7 @@ fn detail_of(op: &Op) -> Detail {
     if let Op::Get(read) = op { read.detail } else { Detail::Values }
 }
 
-fn result_rows(txn: &Txn, (succeeded, revision): (bool, u64), results: &[OpResult]) -> String {
+fn result_rows(txn: &Txn, succeeded: bool, revision: u64, results: &[OpResult]) -> String {
     let rows = steps(txn, succeeded, results).map(|(op, result)| match (op, result) {
         (_, OpResult::Put { .. }) => format!("revision {revision}\n"),
         (_, OpResult::Delete { count, .. }) => format!("deleted {count}, revision {revision}\n"),
@@ -156,7 +156,7 @@ fn result_rows(txn: &Txn, (succeeded, revision): (bool, u64), results: &[OpResul
             }
         }
         (Op::Txn(nested), OpResult::Txn { succeeded, results }) => {
-            result_rows(nested, (*succeeded, revision), results)
+            result_rows(nested, *succeeded, revision, results)
         }
         (_, OpResult::Txn { .. }) => String::new(),
     });
@@ -205,7 +205,7 @@ pub(super) fn table(request: &Request, response: &Response) -> String {
             format!("deleted {count}, revision {revision}\n")
         }
         (Request::Txn { txn, .. }, Response::Txn(result)) => match &result.results {
-            Some(results) => result_rows(txn, (result.succeeded, result.revision), results),
+            Some(results) => result_rows(txn, result.succeeded, result.revision, results),
             None => format!("applied at revision {}; its answers are compacted\n", result.revision),
         },
         (Request::GrantLease { .. }, Response::Lease(lease)) => format!("{}\n", lease.id),

@@ -131,7 +131,8 @@ impl Object {
 
     fn take<T>(
         &mut self,
-        (name, kind): (&str, &str),
+        name: &str,
+        kind: &str,
         read: impl FnOnce(Value) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
         let wrong = || mistake(format!("\"{name}\" is no {kind}"));
@@ -141,7 +142,7 @@ impl Object {
 
     pub(crate) fn flag(&mut self, name: &str) -> Result<Option<bool>, Failure> {
         let read = |value| if let Value::Flag(flag) = value { Some(flag) } else { None };
-        self.take((name, "true or false"), read)
+        self.take(name, "true or false", read)
     }
 
     pub(crate) fn is_on(&mut self, name: &str) -> Result<bool, Failure> {
@@ -150,12 +151,12 @@ impl Object {
 
     pub(crate) fn number(&mut self, name: &str) -> Result<Option<u64>, Failure> {
         let read = |value| if let Value::Number(number) = value { Some(number) } else { None };
-        self.take((name, "whole number from 0 on"), read)
+        self.take(name, "whole number from 0 on", read)
     }
 
     pub(crate) fn text(&mut self, name: &str) -> Result<Option<String>, Failure> {
         let read = |value| if let Value::Text(text) = value { Some(text) } else { None };
-        self.take((name, "string"), read)
+        self.take(name, "string", read)
     }
 
     /// From `name`, or from `name_base64`.
@@ -167,7 +168,7 @@ impl Object {
             Value::Text(text) => BASE64_STANDARD.decode(text).ok(),
             _ => None,
         };
-        self.take((&format!("{name}_base64"), "string in base64"), decode)
+        self.take(&format!("{name}_base64"), "string in base64", decode)
     }
 
     /// Empty if the field is missing.
@@ -177,7 +178,7 @@ impl Object {
             Value::List(values) => values.into_iter().map(object).collect(),
             _ => None,
         };
-        Ok(self.take((name, "list of objects"), read)?.unwrap_or_default())
+        Ok(self.take(name, "list of objects", read)?.unwrap_or_default())
     }
 
     /// Refuses fields that were not taken.

@@ -4,8 +4,8 @@
 //! Only what programs do often is here: reading and writing keys. Everything else has words, and an
 //! exec channel on the same connection.
 //!
-//! On `paxos-rpc-2` the server begins with an empty frame of the kind `Hello`, and its failures have
-//! their exact codes. Clients ask for it first, and take `paxos-rpc` where it is not offered.
+//! On `paxos-rpc-2` the server begins with an empty frame of the kind `Hello`, and its failures
+//! have their exact codes. Clients ask for it first, and take `paxos-rpc` where it is not offered.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure, general};

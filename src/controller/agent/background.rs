@@ -1,5 +1,5 @@
-//! Starts a service in the background: a process of its own session that outlives the controller; and
-//! how a process becomes one, here or under systemd.
+//! Starts a service in the background, in a session of its own that outlives the controller; and
+//! how a process becomes a daemon, here or under systemd.
 
 use crate::controller::host::names;
 use crate::transport::pki::certify;

@@ -3,10 +3,10 @@
 //! Only [`gather`] touches hosts, and only to read. Two rules come first: a cluster is formed only
 //! once, and a node that the inventory omits is removed only if an operator names it.
 //!
-//! The `planner` makes a `step` for each action and a `blocker` for each obstacle. `drift` finds differences
-//! from the formed cluster, `member_plan` changes members, `scale` chooses voters, `first_raise`
-//! the version of a new cluster, and `node_settings` the settings that a node's program supports.
-//! `rehearsal` finds the steps that the running cluster would refuse.
+//! The `planner` makes a `step` for each action and a `blocker` for each obstacle. `drift` finds
+//! differences from the formed cluster, `member_plan` changes members, `scale` chooses voters,
+//! `first_raise` the version of a new cluster, and `node_settings` the settings that a node's
+//! program supports. `rehearsal` finds the steps that the running cluster would refuse.
 
 pub(crate) mod blocker;
 mod drift;

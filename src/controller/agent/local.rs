@@ -76,8 +76,8 @@ impl Host for LocalHost {
         install::receive_executable(paths, source, &self.watched)
     }
 
-    fn missing_addresses(&self, paths: &NodePaths) -> Vec<String> {
-        look::missing_addresses(paths)
+    fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
+        Ok(look::missing_addresses(paths))
     }
 }
 

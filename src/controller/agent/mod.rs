@@ -55,8 +55,8 @@ pub fn serve(input: impl Read, output: impl Write) -> io::Result<()> {
         threads.spawn(|| agent.keep_renewing(ended));
         answer_calls(input, output, |call| {
             agent.works.store(true, Ordering::Relaxed);
-            let missing_addresses = Reply::asks_for_addresses(&call)
-                .map_or_else(Vec::new, |paths| agent.host.missing_addresses(paths));
+            let missing_addresses =
+                Reply::asks_for_addresses(&call).map_or_else(Vec::new, look::missing_addresses);
             let answer = agent.answer(call).unwrap_or_else(|error| {
                 let HostError { node: _, what, reason, hint } = error;
                 Answer::Failed { what, reason, hint }

@@ -156,9 +156,11 @@ fn judge(
             Ok(ExaminedHost { examined: Examined { probed, .. }, paths, .. }) => {
                 let refused = refused.iter().find(|error| error.node == node.name);
                 rows.extend(judge_host(node, probed));
-                rows.push(match cluster.host.missing_addresses(paths).into_iter().next() {
-                    Some(address) => no_address(node, address),
-                    None => judge_port(node, &probed.found, refused),
+                let missing = probed.found.running.map(|_| cluster.host.missing_addresses(paths));
+                rows.push(match missing.transpose().map(|all| all.into_iter().flatten().next()) {
+                    Ok(Some(address)) => no_address(node, address),
+                    Ok(None) => judge_port(node, &probed.found, refused),
+                    Err(error) => Row::failed(&node.name, "port", &error),
                 });
                 rows.push(match elsewhere.iter().find(|e| e.concerns(&node.name)) {
                     Some(elsewhere) => {

@@ -36,9 +36,12 @@ pub trait Host: Send + Sync {
     }
 
     /// The addresses that a running node is to listen on after a restart, and that its host does
-    /// not have; none for a host that cannot be reached.
-    fn missing_addresses(&self, _paths: &NodePaths) -> Vec<String> {
-        Vec::new()
+    /// not have.
+    ///
+    /// # Errors
+    /// When the host cannot be asked.
+    fn missing_addresses(&self, _paths: &NodePaths) -> Result<Vec<String>, HostError> {
+        Ok(Vec::new())
     }
 
     /// Examines the host for a check. `source` is the program to send if none is there.

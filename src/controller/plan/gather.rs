@@ -68,7 +68,7 @@ pub(crate) fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Fac
                 of_node.settings = compare(found.files.last(), &settings);
                 if of_node.restarts_to_move() {
                     let paths = NodePaths::of(node);
-                    of_node.missing_addresses = cluster.host.missing_addresses(&paths);
+                    of_node.missing_addresses = cluster.host.missing_addresses(&paths)?;
                 }
                 of_node.settings_reload = of_node.settings == FileState::Differs
                     && has_fixed_values(&found, &settings)

@@ -86,7 +86,7 @@ impl Host for HostPool {
         self.host(paths).architecture(paths)
     }
 
-    fn missing_addresses(&self, paths: &NodePaths) -> Vec<String> {
+    fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
         self.host(paths).missing_addresses(paths)
     }
 

@@ -72,10 +72,10 @@ impl Host for RemoteHost {
         session.as_ref()?.architecture().map(str::to_owned)
     }
 
-    fn missing_addresses(&self, paths: &NodePaths) -> Vec<String> {
-        let Ok(mut session) = self.connected(paths, "look at the host") else { return Vec::new() };
-        let reply = Session::exchange(&mut session, &Reply::asking_for_addresses(paths));
-        reply.ok().flatten().map_or_else(Vec::new, |reply| reply.missing_addresses)
+    fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
+        let mut session = self.connected(paths, "look at the host")?;
+        let reply = Session::exchange(&mut session, &Reply::asking_for_addresses(paths))?;
+        Ok(reply.map_or_else(Vec::new, |reply| reply.missing_addresses))
     }
 
     fn examine(&self, paths: &NodePaths, source: &Path) -> Result<Examined, Unexamined> {

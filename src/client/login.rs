@@ -28,12 +28,15 @@ impl Login {
 
 /// A channel for frames on a socket, with exact error codes if its server greets.
 async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<CommandStream, AskError> {
-    let mut stream = socket.ask(EXACT_RPC_SUBSYSTEM.as_bytes(), limit).await?;
-    match tokio::time::timeout(limit, stream.output.next()).await {
-        // A server that is only slow has not refused, and its greeting is skipped later.
-        Ok(ChannelEvent::Stdout(_)) | Err(_) => Ok(stream),
-        Ok(_) => socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await,
-    }
+    let asking = async {
+        let mut stream = socket.ask(EXACT_RPC_SUBSYSTEM.as_bytes(), limit).await?;
+        match stream.output.next().await {
+            ChannelEvent::Stdout(_greeting) => Ok(stream),
+            _ => socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await,
+        }
+    };
+    let late = |_| Err(AskError::Unreachable(format!("it did not answer within {limit:?}")));
+    tokio::time::timeout(limit, asking).await.unwrap_or_else(late)
 }
 
 impl Opens for Login {

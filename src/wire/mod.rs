@@ -26,6 +26,7 @@ pub mod peer;
 pub mod rpc;
 pub(crate) mod rpc_size;
 pub mod show;
+pub(crate) mod start_lines;
 pub mod words;
 
 #[doc(hidden)]

@@ -38,6 +38,7 @@ use crate::transport::pki::keyring::Keyring;
 use crate::transport::server::Server;
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
+use crate::wire::start_lines::{READY, STARTS};
 use crate::wire::words::request::Format;
 use assemble::{Assembled, assemble, follow_members, hints};
 use instruments::Instruments;
@@ -182,7 +183,7 @@ async fn serve(
     // load them. Without a handler it would end the process.
     let hangup = listen_for(SignalKind::hangup())?;
     let stop_signals = StopSignals::listen(threads.workers())?;
-    info!(node = %settings.node, version = Build::own().version, "starts");
+    info!(node = %settings.node, version = Build::own().version, "{STARTS}");
     let notifier = Arc::new(Notifier::from_environment());
     let progress = LogProgress::new(Arc::clone(&notifier), REPORT_EVERY);
     let instruments = begin(&settings, waits_for_keys, &notifier, &progress).await;
@@ -219,7 +220,7 @@ async fn serve(
     // A supervisor may stop the node as soon as it reports ready.
     let told_to_stop = stop_signals.node_runs();
     health.enter(Stage::Runs(handle.clone()));
-    info!(node = %settings.node, addresses = ?listening, version, "ready");
+    info!(node = %settings.node, addresses = ?listening, version, "{READY}");
     notifier.ready(&format!("{} {version} listens on {listening:?}", settings.node));
 
     let _cannot_panic = told_to_stop.await;

@@ -18,6 +18,7 @@
 
 use crate::controller::host::unit::START_TIMEOUT;
 use crate::disk::files::{Handle, Storage};
+use crate::wire::start_lines::STEPS;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -109,9 +110,6 @@ impl Notifier {
 fn flat(text: &str) -> String {
     text.replace(['\n', '\r'], " ")
 }
-
-/// The steps in which a starting node reads its disk, in order.
-const STEPS: [&str; 3] = ["reading the log", "reading the snapshot", "applying the log"];
 
 /// The progress of a starting node. The node reads the log twice: first all records, then the
 /// chosen entries that the snapshot does not include, to apply them.

@@ -1,39 +1,36 @@
 //! How far a node has come that runs and does not answer yet: it reads its log and its newest
 //! snapshot first, and writes to `paxos.log` what share of them.
 
+use crate::wire::start_lines::{READY, STARTS, STEPS};
+
 /// How many of its last lines are looked at. While it reads it adds one every ten seconds, so these
 /// reach back for an hour.
 pub(in crate::controller) const LINES: usize = 400;
 
-/// The first line of a start, and the line of a node that listens, as far as they are always the
-/// same.
-const BEGINS: &str = " starts node=";
-const LISTENS: &str = " ready node=";
+/// For each step of a start, the words that are shown around its percentage.
+const SHOWN: [(&str, &str); 3] =
+    [("", " read"), ("log read, snapshot ", " read"), ("log read, ", " applied")];
 
-/// For each phase of a start: the log text before its percentage, and the words that are shown
-/// around it.
-const PARTS: [(&str, &str, &str); 3] = [
-    ("reading the log, ", "", " read"),
-    ("reading the snapshot, ", "log read, snapshot ", " read"),
-    ("applying the log, ", "log read, ", " applied"),
-];
+fn has_message(line: &str, message: &str) -> bool {
+    line.contains(&format!(" {message} node="))
+}
 
 /// Whether a line says how far a start is.
 pub(crate) fn is_progress(line: &str) -> bool {
-    PARTS.iter().any(|(part, ..)| line.contains(part))
+    STEPS.iter().any(|step| line.contains(&format!("{step}, ")))
 }
 
 /// Describes the progress of a node's last start; none if it finished, or the lines show no start.
 pub(crate) fn progress(lines: &[String]) -> Option<String> {
-    let begun = lines.iter().rposition(|line| line.contains(BEGINS));
+    let begun = lines.iter().rposition(|line| has_message(line, STARTS));
     // A long start may have begun before these lines.
     let since = &lines[begun.or_else(|| lines.iter().position(|line| is_progress(line)))?..];
-    if since.iter().any(|line| line.contains(LISTENS)) {
+    if since.iter().any(|line| has_message(line, READY)) {
         return None;
     }
     let in_words = |line: &String| {
-        PARTS.iter().find_map(|(part, before, after)| {
-            let share = line.split_once(part)?.1.trim();
+        STEPS.iter().zip(SHOWN).find_map(|(step, (before, after))| {
+            let share = line.split_once(&format!("{step}, "))?.1.trim();
             Some(format!("starting, {before}{share}{after}"))
         })
     };

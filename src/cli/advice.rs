@@ -69,7 +69,7 @@ pub(super) fn goes_by(flags: &[Vec<u8>]) {
     let _first = WAY.set(quoted.collect());
 }
 
-/// A hint of `paxos`, or the lines of a failure that a node sent, with the way to the nodes.
+/// A hint of `paxos`, with the way to the nodes.
 pub(super) fn complete_way(text: &str) -> String {
     with_way(text, WAY.get().map_or("", String::as_str))
 }

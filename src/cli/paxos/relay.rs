@@ -409,9 +409,9 @@ async fn converse(
 
 /// What a node says of a failure, which does not know how it was reached.
 pub(super) fn with_way(said: &[u8]) -> Vec<u8> {
-    match std::str::from_utf8(said) {
-        Ok(text) if Failure::from_text(text).is_some() => advice::complete_way(text).into_bytes(),
-        _ => said.to_vec(),
+    match std::str::from_utf8(said).ok().and_then(Failure::split_at_hint) {
+        Some((message, hint)) => [message, &advice::complete_way(hint)].concat().into_bytes(),
+        None => said.to_vec(),
     }
 }
 

@@ -226,6 +226,11 @@ impl Failure {
         format!("{START}{} ({})\n{HINT}{}\n", self.message, self.code.name(), self.hint)
     }
 
+    /// Splits a text that ends with a failure, of any code, where its hint begins.
+    pub(crate) fn split_at_hint(text: &str) -> Option<(&str, &str)> {
+        text.rfind(&format!("\n{HINT}")).map(|at| text.split_at(at))
+    }
+
     /// The failure with which a text ends, as [`Failure::to_text`] writes it; none if it ends
     /// otherwise.
     pub fn from_text(text: &str) -> Option<Failure> {

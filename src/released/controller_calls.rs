@@ -1,6 +1,7 @@
 //! The controller's functions as they were released: with the released [`Failure`].
 
 use super::wire_failure::{Code, Failure};
+use crate::controller::agent::systemd::{Service, Systemd};
 use crate::controller::bench::BenchOptions;
 use crate::controller::bench::report::BenchReport;
 use crate::controller::check::report::Report;
@@ -8,6 +9,8 @@ use crate::controller::cluster::Cluster;
 use crate::controller::host::HostError;
 use crate::controller::host::connect_error::{ConnectError, SshEnd};
 use crate::controller::host::login::Login;
+use crate::controller::host::process::Identity;
+use crate::controller::host::unit;
 use crate::controller::inventory::problem::InventoryError;
 use crate::controller::inventory::{Inventory, NodeSpec};
 use crate::controller::keys::{ClusterKeys, Issuer, KeysError};
@@ -25,6 +28,7 @@ use crate::wire::error;
 use crate::wire::words::verb::Consistency;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Told each step before it is done. A failure ends the run there.
@@ -282,6 +286,28 @@ impl Bootstrap {
         candidates: &[PathBuf],
     ) -> Result<Bootstrap, ConnectError> {
         Ok(Bootstrap::log_in(login, private, candidates)?)
+    }
+}
+
+impl Systemd {
+    /// Installs the unit as far as it differs, has it start with the host from now on, starts it,
+    /// and returns the pid once the process is the node. Also returns that of a process that has
+    /// ended again by then, for its log says why.
+    ///
+    /// # Errors
+    /// When a file cannot be written or is not ours, systemd refuses, or could not run the program.
+    pub fn start(&self, service: &Service<'_>, identity: &Identity) -> io::Result<u32> {
+        let changed = self.install(service)?;
+        self.launch(&unit::name(service.cluster), changed, identity)
+    }
+
+    /// Tells the unit to stop, and does not wait. Says whether there was anything to stop: a
+    /// process, or the wait before the next one.
+    ///
+    /// # Errors
+    /// When systemd cannot be asked or refuses.
+    pub fn stop(&self, cluster: &str) -> io::Result<bool> {
+        self.begin_stop(&unit::name(cluster))
     }
 }
 

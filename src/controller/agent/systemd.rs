@@ -104,17 +104,6 @@ impl Systemd {
         Systemd { systemctl: systemctl.into(), units: units.into(), links: links.into() }
     }
 
-    /// Installs the unit as far as it differs, has it start with the host from now on, starts it,
-    /// and returns the pid once the process is the node. Also returns that of a process that has
-    /// ended again by then, for its log says why.
-    ///
-    /// # Errors
-    /// When a file cannot be written or is not ours, systemd refuses, or could not run the program.
-    pub fn start(&self, service: &Service<'_>, identity: &Identity) -> io::Result<u32> {
-        let changed = self.install(service)?;
-        self.launch(&unit::name(service.cluster), changed, identity)
-    }
-
     /// Installs a unit that is this one text, and says whether it changed.
     pub(crate) fn install_unit(&self, name: &str, text: &str) -> io::Result<bool> {
         write_ours(&self.units.join(name), text)
@@ -146,7 +135,9 @@ impl Systemd {
         self.ask(&["daemon-reload"]).map(drop)
     }
 
-    pub(super) fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
+    /// Has the unit start with the host from now on, starts it, and returns the pid once that
+    /// process is ours. Also that of one that has ended again by then, for its log says why.
+    pub(crate) fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
         let before = self.show(name)?;
         if changed || before.stale {
             self.ask(&["daemon-reload"])?;
@@ -170,16 +161,8 @@ impl Systemd {
         })
     }
 
-    /// Tells the unit to stop, and does not wait. Says whether there was anything to stop: a
-    /// process, or the wait before the next one.
-    ///
-    /// # Errors
-    /// When systemd cannot be asked or refuses.
-    pub fn stop(&self, cluster: &str) -> io::Result<bool> {
-        self.begin_stop(&unit::name(cluster))
-    }
-
-    pub(super) fn begin_stop(&self, name: &str) -> io::Result<bool> {
+    /// Does not wait. Says whether there was a process to stop, or the wait before the next one.
+    pub(crate) fn begin_stop(&self, name: &str) -> io::Result<bool> {
         if self.show(name)?.is_over() {
             return Ok(false);
         }
@@ -228,7 +211,7 @@ impl Systemd {
 
     /// Installs the unit and the link to the version. Says whether the unit changed; the link does
     /// not count.
-    pub(super) fn install(&self, service: &Service<'_>) -> io::Result<bool> {
+    pub(crate) fn install(&self, service: &Service<'_>) -> io::Result<bool> {
         let mut changed = write_ours(&self.units.join(unit::TEMPLATE), &unit::template())?;
         let folder = self.units.join(unit::drop_in_folder(service.cluster));
         let path = folder.join(unit::DROP_IN);

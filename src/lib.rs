@@ -36,7 +36,8 @@
 //! people write. [`recipes`] has what takes several requests, such as watches and locks, for
 //! [`api`] and [`client`] alike. [`etcd`] has the messages of etcd's API, which the sidecar
 //! serves. [`top`] is the live view, in a node and in the local programs. `released` keeps
-//! the paths, types and functions of released versions; nothing else depends on it.
+//! the paths, types and functions of released versions. Only `client::Error`, which is released
+//! itself, depends on it.
 //!
 //! # Arrows
 //!

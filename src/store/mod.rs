@@ -29,6 +29,7 @@ pub mod machine;
 pub(crate) mod operation;
 pub(crate) mod order;
 pub mod outcome;
+mod parts;
 pub(crate) mod past;
 pub mod range;
 pub mod request;

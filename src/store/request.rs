@@ -14,11 +14,14 @@ use super::history::HISTORY_VERSION;
 use super::import::Imported;
 use super::leases::LeaseInfo;
 use super::outcome::TxnOutcome;
+use super::parts::{put_parts, read_parts, txn_parts};
 use super::range::{Detail, Item, KeyRange, LeaseId};
-use super::txn::{Attach, Op, OpResult, Target, Txn, TxnResult};
+use super::txn::{Attach, Op, OpResult, Txn, TxnResult};
 use super::view::KeyValue;
 use bytes::Bytes;
 use std::sync::Arc;
+
+pub(crate) use super::parts::Part;
 
 /// Bytes of the keys and values of a transaction: the longest value, and room for keys.
 pub(crate) const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
@@ -27,7 +30,7 @@ pub(crate) const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
 const PUT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX;
 
 /// What each part of a request counts beside its bytes, so that their number is bounded too.
-const PART_BYTES: usize = 16;
+pub(super) const PART_BYTES: usize = 16;
 
 /// A request about keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -343,117 +346,6 @@ pub(super) fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Resul
         return Err(LimitError::TooLong { what, bytes, bytes_max });
     }
     Ok(())
-}
-
-fn put_parts<'a>(key: &'a [u8], value: &'a [u8], lease: Attach, visit: &mut impl FnMut(Part<'a>)) {
-    visit(Part::Adds(key, value));
-    match lease {
-        Attach::Lease(id) => visit(Part::UsesLease(id)),
-        Attach::Ttl(seconds) => visit(Part::Grants(seconds)),
-        Attach::None | Attach::Keep => {}
-    }
-}
-
-fn read_parts<'a>(keys: KeyRange<&'a [u8]>, at: At, visit: &mut impl FnMut(Part<'a>)) {
-    visit(Part::Reads(keys));
-    match at {
-        At::Revision(revision) | At::AtLeast(revision) => visit(Part::Revision(revision)),
-        At::Newest => {}
-    }
-}
-
-fn txn_parts<'a>(txn: &'a Txn, visit: &mut impl FnMut(Part<'a>)) {
-    visit(Part::Compares(&[]));
-    for compare in &txn.compares {
-        visit(Part::Reads(compare.keys.borrowed()));
-        if let Target::Value(value) = &compare.target {
-            visit(Part::Compares(value));
-        }
-    }
-    for operation in txn.then.iter().chain(&txn.otherwise) {
-        match operation {
-            Op::Put { key, value, lease, .. } => {
-                visit(Part::Writes(KeyRange::Key(key)));
-                put_parts(key, value.as_deref().unwrap_or_default(), *lease, visit);
-            }
-            Op::Delete { keys, .. } => visit(Part::Writes(keys.borrowed())),
-            Op::Get(read) => {
-                let at = read.revision.map_or(At::Newest, At::Revision);
-                read_parts(read.keys.borrowed(), at, visit);
-                read.after.iter().for_each(|after| visit(Part::After(after)));
-            }
-            Op::Txn(nested) => txn_parts(nested, visit),
-        }
-    }
-}
-
-/// See [`Request::parts`].
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Part<'a> {
-    Reads(KeyRange<&'a [u8]>),
-    Writes(KeyRange<&'a [u8]>),
-    /// A key and its new value; they count against the store's limit.
-    Adds(&'a [u8], &'a [u8]),
-    /// A value that a condition holds.
-    Compares(&'a [u8]),
-    /// The key after which a read begins.
-    After(&'a [u8]),
-    /// The store must have reached this revision.
-    Revision(u64),
-    /// A new lease of so many seconds.
-    Grants(u64),
-    /// Renews it, revokes it or attaches a key to it.
-    UsesLease(LeaseId),
-    ReadsLeases,
-    /// Looks for leases of any user, to revoke them.
-    PrunesLeases,
-    Compacts,
-    /// Sets revisions.
-    Imports,
-}
-
-impl Part<'_> {
-    fn bytes(self) -> usize {
-        let of_range = |keys: KeyRange<&[u8]>| match keys {
-            KeyRange::Between(start, end) => start.len() + end.len(),
-            KeyRange::Key(key) | KeyRange::Prefix(key) | KeyRange::From(key) => key.len(),
-        };
-        match self {
-            Part::Reads(keys) | Part::Writes(keys) => PART_BYTES + of_range(keys),
-            Part::Adds(_, bytes) | Part::After(bytes) => bytes.len(),
-            Part::Compares(value) => PART_BYTES + value.len(),
-            Part::Revision(_)
-            | Part::Grants(_)
-            | Part::UsesLease(_)
-            | Part::ReadsLeases
-            | Part::PrunesLeases
-            | Part::Compacts
-            | Part::Imports => 0,
-        }
-    }
-
-    fn check_length(self, value_bytes_max: usize) -> Result<(), LimitError> {
-        let key = |key: &[u8]| limit("key", key.len(), KEY_BYTES_MAX);
-        match self {
-            Part::Reads(keys) | Part::Writes(keys) => match keys {
-                KeyRange::Key([]) => Err(LimitError::EmptyKey),
-                KeyRange::Between(start, end) => key(start).and(key(end)),
-                KeyRange::Key(start) | KeyRange::Prefix(start) | KeyRange::From(start) => {
-                    key(start)
-                }
-            },
-            Part::After(after) => key(after),
-            Part::Adds(_, value) => limit("value", value.len(), value_bytes_max),
-            Part::Compares(value) => limit("value of the condition", value.len(), value_bytes_max),
-            Part::Revision(_)
-            | Part::Grants(_)
-            | Part::UsesLease(_)
-            | Part::ReadsLeases
-            | Part::PrunesLeases
-            | Part::Compacts
-            | Part::Imports => Ok(()),
-        }
-    }
 }
 
 /// See [`Request::facts`].

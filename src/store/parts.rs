@@ -1,0 +1,124 @@
+//! The parts of a request: all that it may touch, with their sizes and limits.
+
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use super::command::{KEY_BYTES_MAX, LimitError};
+use super::range::{KeyRange, LeaseId};
+use super::request::{At, PART_BYTES, limit};
+use super::txn::{Attach, Op, Target, Txn};
+
+pub(super) fn put_parts<'a>(
+    key: &'a [u8],
+    value: &'a [u8],
+    lease: Attach,
+    visit: &mut impl FnMut(Part<'a>),
+) {
+    visit(Part::Adds(key, value));
+    match lease {
+        Attach::Lease(id) => visit(Part::UsesLease(id)),
+        Attach::Ttl(seconds) => visit(Part::Grants(seconds)),
+        Attach::None | Attach::Keep => {}
+    }
+}
+
+pub(super) fn read_parts<'a>(keys: KeyRange<&'a [u8]>, at: At, visit: &mut impl FnMut(Part<'a>)) {
+    visit(Part::Reads(keys));
+    match at {
+        At::Revision(revision) | At::AtLeast(revision) => visit(Part::Revision(revision)),
+        At::Newest => {}
+    }
+}
+
+pub(super) fn txn_parts<'a>(txn: &'a Txn, visit: &mut impl FnMut(Part<'a>)) {
+    visit(Part::Compares(&[]));
+    for compare in &txn.compares {
+        visit(Part::Reads(compare.keys.borrowed()));
+        if let Target::Value(value) = &compare.target {
+            visit(Part::Compares(value));
+        }
+    }
+    for operation in txn.then.iter().chain(&txn.otherwise) {
+        match operation {
+            Op::Put { key, value, lease, .. } => {
+                visit(Part::Writes(KeyRange::Key(key)));
+                put_parts(key, value.as_deref().unwrap_or_default(), *lease, visit);
+            }
+            Op::Delete { keys, .. } => visit(Part::Writes(keys.borrowed())),
+            Op::Get(read) => {
+                let at = read.revision.map_or(At::Newest, At::Revision);
+                read_parts(read.keys.borrowed(), at, visit);
+                read.after.iter().for_each(|after| visit(Part::After(after)));
+            }
+            Op::Txn(nested) => txn_parts(nested, visit),
+        }
+    }
+}
+
+/// See [`Request::parts`](super::request::Request::parts).
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Part<'a> {
+    Reads(KeyRange<&'a [u8]>),
+    Writes(KeyRange<&'a [u8]>),
+    /// A key and its new value; they count against the store's limit.
+    Adds(&'a [u8], &'a [u8]),
+    /// A value that a condition holds.
+    Compares(&'a [u8]),
+    /// The key after which a read begins.
+    After(&'a [u8]),
+    /// The store must have reached this revision.
+    Revision(u64),
+    /// A new lease of so many seconds.
+    Grants(u64),
+    /// Renews it, revokes it or attaches a key to it.
+    UsesLease(LeaseId),
+    ReadsLeases,
+    /// Looks for leases of any user, to revoke them.
+    PrunesLeases,
+    Compacts,
+    /// Sets revisions.
+    Imports,
+}
+
+impl Part<'_> {
+    pub(super) fn bytes(self) -> usize {
+        let of_range = |keys: KeyRange<&[u8]>| match keys {
+            KeyRange::Between(start, end) => start.len() + end.len(),
+            KeyRange::Key(key) | KeyRange::Prefix(key) | KeyRange::From(key) => key.len(),
+        };
+        match self {
+            Part::Reads(keys) | Part::Writes(keys) => PART_BYTES + of_range(keys),
+            Part::Adds(_, bytes) | Part::After(bytes) => bytes.len(),
+            Part::Compares(value) => PART_BYTES + value.len(),
+            Part::Revision(_)
+            | Part::Grants(_)
+            | Part::UsesLease(_)
+            | Part::ReadsLeases
+            | Part::PrunesLeases
+            | Part::Compacts
+            | Part::Imports => 0,
+        }
+    }
+
+    pub(super) fn check_length(self, value_bytes_max: usize) -> Result<(), LimitError> {
+        let key = |key: &[u8]| limit("key", key.len(), KEY_BYTES_MAX);
+        match self {
+            Part::Reads(keys) | Part::Writes(keys) => match keys {
+                KeyRange::Key([]) => Err(LimitError::EmptyKey),
+                KeyRange::Between(start, end) => key(start).and(key(end)),
+                KeyRange::Key(start) | KeyRange::Prefix(start) | KeyRange::From(start) => {
+                    key(start)
+                }
+            },
+            Part::After(after) => key(after),
+            Part::Adds(_, value) => limit("value", value.len(), value_bytes_max),
+            Part::Compares(value) => limit("value of the condition", value.len(), value_bytes_max),
+            Part::Revision(_)
+            | Part::Grants(_)
+            | Part::UsesLease(_)
+            | Part::ReadsLeases
+            | Part::PrunesLeases
+            | Part::Compacts
+            | Part::Imports => Ok(()),
+        }
+    }
+}

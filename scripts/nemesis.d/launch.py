@@ -1,0 +1,108 @@
+"""Starts a run in namespaces of its own, and removes its folder afterwards.
+
+The run has its own process ids, mounts and network. So its names and addresses are invisible to
+other runs, and when its first process ends, the kernel ends all others and drops the namespaces.
+That also holds if this program gets SIGKILL.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+from options import CANNOT_RUN, RIGHT, ROOT, WRONG, Options, parse
+
+PARTS = Path(__file__).resolve().parent
+PACKAGES = {"ip": "iproute2", "nft": "nftables", "ssh": "openssh-client",
+            "unshare": "util-linux", "setpriv": "util-linux", "mount": "mount"}
+ISOLATED = ["setpriv", "--pdeathsig", "KILL",
+            "unshare", "--pid", "--mount", "--net", "--fork", "--kill-child", "--mount-proc"]
+# `ip netns` keeps its names in /run/netns.
+PRIVATE_NAMES = "mkdir -p /run/netns && mount -t tmpfs nemesis /run/netns"
+TRIAL = ("ip netns add trial && ip link add br0 type bridge"
+         " && ip link add trial type veth peer name eth0 netns trial"
+         " && ip netns exec trial nft 'add table ip t; add chain ip t c;"
+         " add rule ip t c numgen random mod 2 < 1 drop'")
+
+
+def blocker(options: Options) -> str | None:
+    """Why this machine cannot run the test, if it cannot."""
+    if os.geteuid() != 0:
+        return "namespaces need root"
+    for tool, package in PACKAGES.items():
+        if not shutil.which(tool):
+            return f"{tool} is missing; install {package}"
+    for program in (options.paxos, options.ctl):
+        if not shutil.which(program):
+            return f"{program} is missing; build it, or use --programs"
+    trial = subprocess.run([*ISOLATED, "sh", "-c", f"{PRIVATE_NAMES} && {TRIAL}"],
+                           capture_output=True, text=True)
+    if trial.returncode != 0:
+        return f"namespaces or packet filters do not work here: {trial.stderr.strip()}"
+    return None
+
+
+def fill(folder: Path, options: Options) -> None:
+    """Copies all that the run executes, so that a build or an edit meanwhile cannot change it."""
+    (folder / "bin").mkdir()
+    shutil.copy(options.paxos, folder / "bin/paxos")
+    shutil.copy(options.ctl, folder / "bin/paxos-ctl")
+    shutil.copytree(PARTS, folder / "lib")
+    shutil.copy(ROOT / "examples/paxos.py", folder / "lib")
+    (folder / "options.pickle").write_bytes(pickle.dumps(options))
+
+
+def run_isolated(folder: Path) -> int:
+    environment = {name: value for name, value in os.environ.items()
+                   if not name.startswith(("PAXOS", "XDG_", "SSH_"))}
+    environment.update(HOME=str(folder), TMPDIR=str(folder), XDG_STATE_HOME=f"{folder}/state")
+    # The shell stays the first process, and reaps orphans.
+    first = ["sh", "-c", f'{PRIVATE_NAMES} && "$@"; exit $?', "nemesis"]
+    run = subprocess.Popen([*ISOLATED, *first, sys.executable, "lib/run.py"], cwd=folder,
+                           env=environment, stdin=subprocess.DEVNULL, start_new_session=True)
+    try:
+        return RIGHT if run.wait() == RIGHT else WRONG
+    finally:
+        run.kill()
+        run.wait()
+
+
+def remove(folder: Path) -> None:
+    """After an interruption, processes may still write for a moment."""
+    for _ in range(50):
+        shutil.rmtree(folder, ignore_errors=True)
+        if not folder.exists():
+            return
+        time.sleep(0.1)
+
+
+def main() -> int:
+    options = parse()
+    if options.self_test:
+        tests = unittest.main("self_test", argv=["nemesis"], exit=False)
+        return RIGHT if tests.result.wasSuccessful() else WRONG
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    reason = blocker(options)
+    if reason:
+        print(f"nemesis: cannot run here: {reason}", file=sys.stderr)
+        return CANNOT_RUN
+    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, lambda number, _frame: sys.exit(128 + number))
+    # Not TMPDIR: the paths of sockets must be short.
+    folder, keep = Path(tempfile.mkdtemp(prefix="nemesis.", dir="/tmp")), options.keep
+    try:
+        fill(folder, options)
+        status = run_isolated(folder)
+        keep = keep or status != RIGHT
+        return status
+    finally:
+        if not keep:
+            remove(folder)

@@ -1,0 +1,77 @@
+"""The command line."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+from faults import FAULTS
+
+ROOT = Path(__file__).resolve().parents[2]
+RIGHT, WRONG, USAGE, CANNOT_RUN = 0, 1, 64, 69
+
+
+@dataclass
+class Options:
+    seconds: int
+    seed: int
+    nodes: int
+    faults: list[str]
+    paxos: Path
+    ctl: Path
+    keep: bool
+    plant: str | None
+    self_test: bool
+
+
+class Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        self.print_usage(sys.stderr)
+        self.exit(USAGE, f"nemesis: {message}\n")
+
+
+def fault_names(text: str) -> list[str]:
+    names = text.split(",")
+    for name in names:
+        if name not in FAULTS:
+            known = ", ".join(FAULTS)
+            raise argparse.ArgumentTypeError(f"no fault is named {name!r}; there are: {known}")
+    return names
+
+
+def parse() -> Options:
+    parser = Parser(
+        prog="scripts/nemesis",
+        description="Runs locks, transfers, watches and leases under faults. Needs root.",
+        epilog="Exit status: 0 right, 1 wrong, 64 wrong usage, 69 cannot run here.",
+    )
+    add = parser.add_argument
+    add("--seconds", type=int, default=60, metavar="N",
+        help="begin new faults for this long (default: 60)")
+    add("--seed", type=int, default=1, metavar="N",
+        help="chooses the faults and their lengths (default: 1)")
+    add("--nodes", type=int, choices=[3, 5], help="default: 3 for an odd seed, else 5")
+    add("--faults", type=fault_names, default=[], metavar="A,B",
+        help="only these, in this order, and each at least once")
+    add("--programs", type=Path, default=ROOT / "target/release", metavar="DIR",
+        help="has paxos and paxos-ctl; PAXOS and PAXOS_CTL override (default: target/release)")
+    add("--keep", action="store_true", help="keep the folder with the logs, as a wrong run does")
+    add("--plant", choices=["renewal", "pinned-client"],
+        help="make a mistake on purpose, which a check must report")
+    add("--self-test", action="store_true", help="only test the checks; needs no root")
+    given = parser.parse_args()
+    return Options(
+        seconds=given.seconds,
+        seed=given.seed,
+        nodes=given.nodes or (3 if given.seed % 2 else 5),
+        faults=given.faults,
+        paxos=Path(os.environ.get("PAXOS") or given.programs / "paxos").absolute(),
+        ctl=Path(os.environ.get("PAXOS_CTL") or given.programs / "paxos-ctl").absolute(),
+        keep=given.keep,
+        plant=given.plant,
+        self_test=given.self_test,
+    )

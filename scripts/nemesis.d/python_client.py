@@ -1,0 +1,117 @@
+"""One client that uses examples/paxos.py: python_client.py watch|bank|lock|lease SEED
+
+It prints its observations as lines of JSON, and works until the file `stop` exists.
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import os
+import random
+import re
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+from bank import transfer
+from processes import now
+
+# The run's copy, which lies beside this file.
+paxos: Any = importlib.import_module("paxos")
+LOCK_TTL = 4
+
+
+def report(observation: object) -> None:
+    print(json.dumps(observation), flush=True)
+
+
+def nodes_in(ssh_config: str) -> set[str]:
+    return set(re.findall(r"(?m)^Host (\S+)", ssh_config))
+
+
+class Connection:
+    """A client that keeps its first ssh_config for as long as it can, removed nodes included."""
+
+    def __init__(self) -> None:
+        self._open()
+
+    def _open(self) -> None:
+        text = Path("ssh_config").read_text()
+        own = Path(f"ssh_config.{os.getpid()}.{time.monotonic_ns()}").absolute()
+        own.write_text(text)
+        self._known = nodes_in(text)
+        self.client = paxos.Client(str(own))
+
+    def refresh(self) -> bool:
+        """The client learns no members, so take the new file before its last node is removed."""
+        if len(self._known & nodes_in(Path("ssh_config").read_text())) > 1:
+            return False
+        self._open()
+        return True
+
+
+def watch(connection: Connection) -> None:
+    revision, reported = 1, 0  # the last revision, and how many of its events were reported
+    while True:
+        repeated = reported
+        for event in connection.client.watch("w/", prefix=True, from_revision=revision):
+            if repeated:
+                repeated -= 1
+                continue
+            reported = reported + 1 if event.revision == revision else 1
+            revision = event.revision
+            report({"type": event.type, "key": event.key.decode(), "revision": revision,
+                    "value": None if event.value is None else event.value.decode()})
+            if connection.refresh():
+                break
+        else:
+            sys.exit("the watch ended")
+
+
+def move_money(client: Any, chance: random.Random) -> None:
+    report(transfer(lambda compares, then, name: client.txn(compares, then, request_id=name),
+                    (paxos.Error,), chance, "python"))
+
+
+def hold_lock(client: Any, chance: random.Random) -> None:
+    with client.lock("lock", ttl=LOCK_TTL, wait=20) as lock, open("ledger", "a", 1) as ledger:
+        for _ in range(chance.choice([5, 30])):
+            if lock.is_lost():
+                break
+            ledger.write(f"{lock.token} python\n")
+            time.sleep(0.1)
+
+
+def hold_lease(client: Any, chance: random.Random) -> None:
+    """The key must exist for as long as the client reports that the lease is not lost."""
+    ttl, safe_until = chance.choice([3, 5]), 0.0
+    with client.lease(ttl) as lease:
+        key = f"w/lease/{lease.id}"
+        client.put_with(key, "x", lease=lease.id)
+        for _ in range(chance.choice([10, 60])):
+            asked = now()
+            if lease.is_lost() or os.path.exists("stop"):
+                break
+            safe_until = asked
+            time.sleep(0.1)
+    report({"key": key, "ttl": ttl, "safe_until": safe_until, "last_call": now()})
+
+
+def main(role: str, seed: str) -> None:
+    connection, chance = Connection(), random.Random(seed + role)
+    if role == "watch":
+        watch(connection)
+    work = {"bank": move_money, "lock": hold_lock, "lease": hold_lease}[role]
+    while not os.path.exists("stop"):
+        connection.refresh()
+        try:
+            work(connection.client, chance)
+        except paxos.Error as error:
+            print(repr(error), file=sys.stderr)
+        time.sleep(0.6)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

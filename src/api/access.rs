@@ -1,6 +1,8 @@
 //! The client's identity, and what it may do. Checked before anything is proposed, read or shown.
 
 use crate::node::state::caller::Caller;
+use crate::store::leases::holders::Insight;
+use crate::store::leases::scope::Scope;
 use crate::store::range::KeyRange;
 use crate::store::request::{Part, Request};
 use crate::transport::pki::identity::Principal;
@@ -44,12 +46,16 @@ impl Access {
             Principal::Node { id } => (format!("node:{}", id.0), Grant::Nothing),
             Principal::Person { name, rights, .. } => (name.clone(), Grant::Rights(rights.clone())),
         };
-        let writable = match &grant {
-            Grant::Everything => None,
-            Grant::Rights(rights) => rights.writable(),
-            Grant::Nothing => Some(Vec::new()),
+        let reader =
+            |readable: Option<Vec<KeyRange>>| Insight::Reader(readable.as_ref().map(Scope::of));
+        let (writable, insight) = match &grant {
+            Grant::Rights(rights) if !rights.admin() => {
+                (rights.writable(), reader(rights.readable()))
+            }
+            Grant::Everything | Grant::Rights(_) => (None, Insight::Admin),
+            Grant::Nothing => (Some(Vec::new()), Insight::Nothing),
         };
-        let caller = Caller::new(&name, writable.as_deref());
+        let caller = Caller::with_insight(&name, writable.as_deref(), insight);
         Access { name: Arc::clone(caller.user()), grant, presence: Arc::new(Presence(caller)) }
     }
 

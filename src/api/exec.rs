@@ -10,9 +10,9 @@ use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snaps
 use crate::transport::holdings::{Held, Holder};
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
-use crate::transport::{EXACT_RPC_SUBSYSTEM, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
+use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::Codes;
+use crate::wire::rpc::Dialect;
 use crate::wire::show::answer::Answer;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
@@ -33,12 +33,14 @@ pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: Exec
     let request = forced(&session.principal).unwrap_or(request);
     let frames = match &request {
         // The local socket knows only commands.
-        ExecRequest::Exec(line) if matches!(session.principal, Principal::Local) => codes_of(line),
-        ExecRequest::Subsystem(name) => codes_of(name.as_bytes()),
+        ExecRequest::Exec(line) if matches!(session.principal, Principal::Local) => {
+            dialect_of(line)
+        }
+        ExecRequest::Subsystem(name) => dialect_of(name.as_bytes()),
         _ => None,
     };
-    if let Some(codes) = frames {
-        return rpc::serve(Arc::clone(executor), access, codes, stdin, output).await;
+    if let Some(dialect) = frames {
+        return rpc::serve(Arc::clone(executor), access, dialect, stdin, output).await;
     }
     match request {
         ExecRequest::Exec(line) if pty.is_some() && is_backup(&line) => {
@@ -64,10 +66,10 @@ pub(super) async fn serve<B: Backend>(executor: &Arc<Executor<B>>, session: Exec
     }
 }
 
-/// The error codes of the subsystem of frames that has this name.
-pub(crate) fn codes_of(name: &[u8]) -> Option<Codes> {
-    let all = [(RPC_SUBSYSTEM, Codes::General), (EXACT_RPC_SUBSYSTEM, Codes::Exact)];
-    all.into_iter().find(|(known, _)| known.as_bytes() == name).map(|(_, codes)| codes)
+/// The dialect of the subsystem of frames that has this name.
+pub(crate) fn dialect_of(name: &[u8]) -> Option<Dialect> {
+    let all = [(RPC_SUBSYSTEM, Dialect::First), (SECOND_RPC_SUBSYSTEM, Dialect::Second)];
+    all.into_iter().find(|(known, _)| known.as_bytes() == name).map(|(_, dialect)| dialect)
 }
 
 fn is_backup(line: &[u8]) -> bool {

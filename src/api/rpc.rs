@@ -23,7 +23,7 @@ use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{self, Codes, Framed};
+use crate::wire::rpc::{self, Dialect, Framed};
 use crate::wire::words::request::Format;
 use crate::wire::{DecodeError, rpc_size};
 use bytes::Bytes;
@@ -192,7 +192,7 @@ impl State {
 struct Calls<B> {
     executor: Arc<Executor<B>>,
     access: Access,
-    codes: Codes,
+    dialect: Dialect,
     output: Output,
     state: Mutex<State>,
     /// Wakes the channel's task.
@@ -427,7 +427,7 @@ impl<B: Backend> Calls<B> {
     fn send_at_once(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
         bytes <= SHORTCUT_BYTES_MAX && {
             let mut out = Vec::with_capacity(bytes);
-            rpc::put_response(call.id, result.as_ref(), self.codes, &mut out);
+            rpc::put_response(call.id, result.as_ref(), self.dialect, &mut out);
             self.output.try_stdout(out.into())
         }
     }
@@ -448,7 +448,7 @@ impl<B: Backend> Calls<B> {
             if call.size.is_large() {
                 *large = Some(Box::pin(Arc::clone(self).encode_large(call, result)));
             } else {
-                rpc::put_response(call.id, result.as_ref(), self.codes, &mut out);
+                rpc::put_response(call.id, result.as_ref(), self.dialect, &mut out);
             }
         }
         out
@@ -461,10 +461,10 @@ impl<B: Backend> Calls<B> {
     ) -> Vec<u8> {
         let (Call { id, size, .. }, holder) = (call, self.output.holder());
         let _held = (holder.hold(size.own), holder.reserve(size.shared).await);
-        let codes = self.codes;
+        let dialect = self.dialect;
         let encode = move || {
             let mut out = Vec::with_capacity(ANSWER_BYTES + size.shared);
-            rpc::put_response(id, result.as_ref(), codes, &mut out);
+            rpc::put_response(id, result.as_ref(), dialect, &mut out);
             out
         };
         // A few large values are only copied.
@@ -508,17 +508,17 @@ impl<B: Backend> Calls<B> {
 pub(super) async fn serve<B: Backend>(
     executor: Arc<Executor<B>>,
     access: Access,
-    codes: Codes,
+    dialect: Dialect,
     stdin: Stdin,
     output: Output,
 ) {
-    if let Some(greeting) = codes.greeting() {
+    if let Some(greeting) = dialect.greeting() {
         let _gone = send(&output, greeting).await;
     }
     let state = Mutex::new(State { held: output.holder().hold(0), ..State::default() });
     let (attention, mailbox) = (Notify::new(), Mailbox::own());
     let calls =
-        Calls { executor, access, codes, output: output.clone(), state, attention, mailbox };
+        Calls { executor, access, dialect, output: output.clone(), state, attention, mailbox };
     let calls = &Arc::new(calls);
     let (taker, mut reader) = (Arc::clone(calls), Reader::new(output.holder()));
     stdin.divert(move |bytes| taker.take(&mut reader, bytes));

@@ -4,7 +4,8 @@
 use super::cluster::{Open, Opens, connect};
 use super::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint};
 use super::rpc::RpcClient;
-use crate::transport::{EXACT_RPC_SUBSYSTEM, RPC_SUBSYSTEM};
+use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
+use crate::wire::rpc::Dialect;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -26,13 +27,14 @@ impl Login {
     }
 }
 
-/// A channel for frames on a socket, with exact error codes if its server greets.
-async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<CommandStream, AskError> {
+/// A channel for frames on a socket, in the second dialect if its server greets.
+async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, AskError> {
+    let start = |stream: CommandStream| RpcClient::start(stream.input, stream.output);
     let asking = async {
-        let mut stream = socket.ask(EXACT_RPC_SUBSYSTEM.as_bytes(), limit).await?;
+        let mut stream = socket.ask(SECOND_RPC_SUBSYSTEM.as_bytes(), limit).await?;
         match stream.output.next().await {
-            ChannelEvent::Stdout(_greeting) => Ok(stream),
-            _ => socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await,
+            ChannelEvent::Stdout(_greeting) => Ok(start(stream).speaking(Dialect::Second)),
+            _ => socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await.map(start),
         }
     };
     let late = |_| Err(AskError::Unreachable(format!("it did not answer within {limit:?}")));
@@ -43,10 +45,7 @@ impl Opens for Login {
     async fn open(&self, limit: Duration) -> Result<Open, String> {
         let opened = match &self.endpoint {
             NodeEndpoint::Node(node) => connect(node, limit).await,
-            socket => frames(socket, limit).await.map(|stream| Open {
-                client: RpcClient::start(stream.input, stream.output),
-                connection: None,
-            }),
+            socket => frames(socket, limit).await.map(|client| Open { client, connection: None }),
         };
         let refused = matches!(opened, Err(AskError::Denied(_)));
         self.refused_key.store(refused, Ordering::Relaxed);

@@ -35,8 +35,8 @@ pub mod ssh_config;
 mod watch;
 
 pub use crate::wire::client_request::{
-    Attach, Compare, Detail, Event, Item, Items, KeyRange, LeaseId, LeaseInfo, Op, OpResult,
-    RangeRead, Relation, SortBy, Target, Txn, TxnResult,
+    Attach, Compare, Detail, Event, Item, Items, KeyRange, LeaseHolder, LeaseId, LeaseInfo, Op,
+    OpResult, RangeRead, Relation, SortBy, Target, Txn, TxnResult,
 };
 pub use error::Error;
 pub use guards::{Lease, Lock, LockOptions};

@@ -11,13 +11,15 @@ use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
 use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut, next_queued};
-use crate::transport::{EXACT_RPC_SUBSYSTEM, RPC_SUBSYSTEM, client::ChannelError};
+use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM, client::ChannelError};
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::Failure;
 use crate::wire::frame::{FrameDecoder, FrameKind};
+use crate::wire::rpc::Dialect;
 use crate::wire::rpc::{self, Framed};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -233,6 +235,7 @@ impl Shared {
 pub struct RpcClient {
     shared: Arc<Shared>,
     queue: mpsc::Sender<Framed>,
+    dialect: Dialect,
     _open: Arc<DropGuard>,
 }
 
@@ -242,10 +245,13 @@ impl RpcClient {
     /// # Errors
     /// When the node refuses it or the connection is gone.
     pub async fn open(connection: &Connection) -> Result<RpcClient, ChannelError> {
-        let mut channel = match connection.direct_subsystem(EXACT_RPC_SUBSYSTEM).await {
-            Err(ChannelError::Refused { .. }) => connection.direct_subsystem(RPC_SUBSYSTEM).await?,
-            opened => opened?,
+        let (opened, dialect) = match connection.direct_subsystem(SECOND_RPC_SUBSYSTEM).await {
+            Err(ChannelError::Refused { .. }) => {
+                (connection.direct_subsystem(RPC_SUBSYSTEM).await, Dialect::First)
+            }
+            opened => (opened, Dialect::Second),
         };
+        let mut channel = opened?;
         let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
         // Weak: the connection's task keeps this closure, and ends only when its channels are gone.
         let (mut decoder, shared) = (FrameDecoder::new(), Arc::downgrade(&client.shared));
@@ -263,7 +269,7 @@ impl RpcClient {
             write(&mut channel, queue, &shared).await;
             channel.close().await;
         });
-        Ok(client)
+        Ok(client.speaking(dialect))
     }
 
     /// Speaks over any pair of streams.
@@ -276,11 +282,16 @@ impl RpcClient {
         client
     }
 
+    /// For a server that knows this dialect.
+    pub(super) fn speaking(self, dialect: Dialect) -> RpcClient {
+        RpcClient { dialect, ..self }
+    }
+
     fn unconnected(shortcut: Option<Shortcut>) -> (RpcClient, mpsc::Receiver<Framed>) {
         let shared = Arc::new(Shared { shortcut, ..Shared::default() });
         let (queue, requests) = mpsc::channel(CALLS_WAITING);
         let open = shared.over.clone().drop_guard();
-        (RpcClient { shared, queue, _open: Arc::new(open) }, requests)
+        (RpcClient { shared, queue, dialect: Dialect::First, _open: Arc::new(open) }, requests)
     }
 
     /// Whether the channel is still good for calls.
@@ -293,14 +304,18 @@ impl RpcClient {
     /// # Errors
     /// [`RpcError`]; only [`RpcError::NotSent`] and some failures say that nothing was applied.
     pub(crate) async fn ask(&self, asked: &ClientRequest, timeout: Duration) -> Answer {
+        let mut asked = Cow::Borrowed(asked);
+        if self.dialect == Dialect::First && !asked.request.note().is_empty() {
+            asked.to_mut().request.drop_note();
+        }
         let (id, is_alone) = self.shared.enter(timeout)?;
         // However this ends, also by being dropped, the id is no longer waited for.
         let _entry = Entry { shared: &self.shared, id };
         let answer = poll_fn(|context| self.shared.poll_answer(id, context));
-        if is_alone && self.shared.send_at_once(id, timeout, asked) {
+        if is_alone && self.shared.send_at_once(id, timeout, &asked) {
             return answer.await;
         }
-        match self.queue.try_send(Framed { id, timeout, asked: asked.clone() }) {
+        match self.queue.try_send(Framed { id, timeout, asked: asked.into_owned() }) {
             Ok(()) => answer.await,
             Err(TrySendError::Closed(_)) => {
                 Err(RpcError::NotSent("the channel is closed".to_owned()))

@@ -67,7 +67,7 @@ mod tests {
     use crate::client::rpc::{Receives, Sends};
     use crate::transport::client::ChannelEvent;
     use crate::wire::client_request::{LeaseId, LeaseInfo, Request};
-    use crate::wire::rpc::{Codes, put_response};
+    use crate::wire::rpc::{Dialect, put_response};
     use bytes::Bytes;
     use std::time::Duration;
     use tokio::sync::watch;
@@ -96,7 +96,7 @@ mod tests {
             self.asked.subscribe().wait_for(is_due).await.unwrap();
             self.answers = false;
             let mut answer = Vec::new();
-            put_response(1, Ok(&lease()), Codes::Exact, &mut answer);
+            put_response(1, Ok(&lease()), Dialect::Second, &mut answer);
             ChannelEvent::Stdout(answer.into())
         }
     }

@@ -28,7 +28,7 @@ pub(crate) struct Tenure {
 
 impl Tenure {
     pub(crate) async fn grant(cluster: &impl Ask, ttl_seconds: u64) -> Result<Tenure, Failure> {
-        Tenure::begin(cluster, Request::GrantLease { id: None, ttl_seconds }).await
+        Tenure::begin(cluster, Request::grant(ttl_seconds)).await
     }
 
     /// Renews a lease that exists.

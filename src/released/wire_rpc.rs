@@ -208,7 +208,7 @@ pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
 /// Appends an answer's body.
 pub fn encode_answer(id: u64, answer: Result<&Reply, &Failure>, out: &mut Vec<u8>) {
     let response = answer.map(|reply| Response::from(reply.clone()));
-    rpc::encode_response(id, response.map_err(Failure::current).as_ref(), rpc::Codes::General, out);
+    rpc::encode_response(id, response.map_err(Failure::current).as_ref(), rpc::Dialect::First, out);
 }
 
 /// Reads an answer's body: the id it carries, and the answer. Values stay slices of it.

@@ -17,7 +17,7 @@ use crate::transport::server::session::{Output, Stdin};
 use crate::wire::client_request::{Effect, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::FrameDecoder;
-use crate::wire::rpc::{self, Codes, Framed};
+use crate::wire::rpc::{self, Dialect, Framed};
 use bytes::{Buf, Bytes};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::sync::Arc;
@@ -68,12 +68,12 @@ impl Requests<'_> {
 pub(super) async fn serve(
     (cluster, room, metrics): (&Cluster, &Room, &Metrics),
     place: Result<WaitPermit, Failure>,
-    codes: Codes,
+    dialect: Dialect,
     stdin: Stdin,
     output: &Output,
     unread: &Arc<Account>,
 ) -> u8 {
-    if let Some(greeting) = codes.greeting() {
+    if let Some(greeting) = dialect.greeting() {
         let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
     }
     // Each request waits for its own turn to write, so the answers of the others keep counting.
@@ -98,7 +98,7 @@ pub(super) async fn serve(
             metrics.count_answer(Way::Socket, result.as_ref().err(), started.elapsed());
         }
         let mut out = Vec::new();
-        rpc::put_response(id, result.as_ref().map(|(response, _)| response), codes, &mut out);
+        rpc::put_response(id, result.as_ref().map(|(response, _)| response), dialect, &mut out);
         let pieces = unread.hold_in_pieces(&out.into());
         drop((result, asked, body));
         let _turn = turn.lock().await;

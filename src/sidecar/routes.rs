@@ -80,7 +80,9 @@ fn routes_of(kind: Kind) -> Vec<Route> {
             }),
         ],
         Kind::Lease => vec![
-            at("POST", LEASES, |parts| lease(&[Word("grant"), Parameter("ttl")], parts)),
+            at("POST", LEASES, |parts| {
+                words(Kind::Lease, &[Word("grant"), Parameter("ttl")], &[], &["note"], parts)
+            }),
             at("GET", LEASES, |parts| lease(&[Word("list")], parts)),
             under("GET", LEASES, |parts| lease(&[Word("show"), Path], parts)),
             under("PUT", LEASES, |parts| lease(&[Word("renew"), Path], parts)),

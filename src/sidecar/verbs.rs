@@ -15,7 +15,7 @@ use super::room::{Room, RoomPermit};
 use super::waits::{WaitPermit, Waits};
 use super::{calls, keys};
 use crate::api::answer_failure;
-use crate::api::exec::codes_of;
+use crate::api::exec::dialect_of;
 use crate::api::exec::read_value;
 use crate::api::memory::{Account, PIECE_BYTES, SMALL_BYTES};
 use crate::api::{complain, finish, send, send_all};
@@ -94,10 +94,10 @@ impl Verbs {
         let ExecSession { request: ExecRequest::Exec(line), stdin, output, .. } = session else {
             return finish(session.output, Code::Usage.exit()).await;
         };
-        if let Some(codes) = codes_of(&line) {
+        if let Some(dialect) = dialect_of(&line) {
             let parts = (&*self.cluster, &*self.room, &*self.metrics);
             let exit =
-                calls::serve(parts, self.waits.try_enter(), codes, stdin, &output, unread).await;
+                calls::serve(parts, self.waits.try_enter(), dialect, stdin, &output, unread).await;
             return finish(output, exit).await;
         }
         let started = Instant::now();

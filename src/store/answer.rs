@@ -8,6 +8,7 @@
 use super::cost::{BUDGET_VERSION, Meter, check_budgets, work_of_row};
 use super::engine::ReadEngine;
 use super::history::{HISTORY_VERSION, KeyChange, check_revision};
+use super::leases::holders::{Insight, LeaseHolder};
 use super::leases::scope::Requester;
 use super::leases::{self, LeaseInfo, holders};
 use super::outcome::{Refusal, TxnOutcome};
@@ -25,12 +26,16 @@ pub(crate) const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Leases in one answer: a quarter of its bytes.
 const LEASES_LISTED_MAX: usize = 100_000;
 
+/// Bytes of the holders in a list of leases; further leases are listed without theirs.
+const HOLDERS_BYTES_MAX: usize = ANSWER_BYTES_MAX / 4;
+
 /// A request for a node with a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
     pub(crate) request: Request,
     pub(crate) purpose: Purpose,
     pub(crate) requester: Requester,
+    pub(crate) insight: Insight,
 }
 
 /// What is wanted of the request in a question.
@@ -126,8 +131,8 @@ impl<S: ReadEngine> View<S> {
             Request::Txn { txn, .. } => self.txn(txn, outcome, meter).map(Response::Txn),
             Request::DeleteRange(_) => Ok(self.deleted(outcome)),
             Request::ShowLease { id, keys } => {
-                let mut info =
-                    leases::info(self.rows(), *id, self.time()).ok_or(Refusal::NoLease)?;
+                let mut info = self.lease(*id).ok_or(Refusal::NoLease)?;
+                info.holder = self.holder(*id, &question.insight);
                 let mut room = ANSWER_BYTES_MAX;
                 let all = keys.then(|| leases::keys(self.rows(), *id)).into_iter().flatten();
                 for key in all.take_while(|key| meter.allows(work_of_row(key.len()))) {
@@ -144,8 +149,16 @@ impl<S: ReadEngine> View<S> {
                 let all = leases::all(self.rows())
                     .take(LEASES_LISTED_MAX)
                     .take_while(|_| meter.allows(1));
-                let all = all.filter_map(|id| self.lease(id));
-                Ok(Response::Leases { leases: all.collect(), count: self.leases().count })
+                let mut leases: Vec<_> = all.filter_map(|id| self.lease(id)).collect();
+                let (mut room, insight) = (HOLDERS_BYTES_MAX, &question.insight);
+                for lease in &mut leases {
+                    if room == 0 || !meter.allows(insight.work()) {
+                        break;
+                    }
+                    lease.holder = self.holder(lease.id, insight);
+                    room = room.saturating_sub(lease.holder.as_ref().map_or(0, LeaseHolder::bytes));
+                }
+                Ok(Response::Leases { leases, count: self.leases().count })
             }
             Request::FindEmptyLeases { ttl_seconds, after } => {
                 let found = leases::empty(self.rows(), *ttl_seconds, *after, meter);
@@ -165,9 +178,13 @@ impl<S: ReadEngine> View<S> {
         }
     }
 
-    /// What is known of a lease, but for its keys.
+    /// What is known of a lease, but for its keys and its holder.
     pub(crate) fn lease(&self, id: LeaseId) -> Option<LeaseInfo> {
         leases::info(self.rows(), id, self.time())
+    }
+
+    pub(crate) fn holder(&self, id: LeaseId, insight: &Insight) -> Option<LeaseHolder> {
+        holders::shown(self.rows(), id, self.time(), insight)
     }
 
     /// Every lease, with its keys.

@@ -43,7 +43,7 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
             digest.word(8);
             digest.txn(txn);
         }
-        Request::GrantLease { id, ttl_seconds } => {
+        Request::GrantLease { id, ttl_seconds, note: _ } => {
             digest.words([9, id.map_or(0, |id| id.0.cast_unsigned()), *ttl_seconds]);
         }
         Request::RevokeLease(id) => digest.words([10, id.0.cast_unsigned()]),
@@ -106,9 +106,9 @@ impl<E: Engine> Writer<'_, E> {
                 .txn(&Txn::of(vec![Op::Delete { keys: keys.clone(), previous: false }]))
                 .map(Outcome::Txn),
             Request::Txn { txn, .. } => self.txn(txn).map(Outcome::Txn),
-            Request::GrantLease { id, ttl_seconds } => {
+            Request::GrantLease { id, ttl_seconds, note } => {
                 let granted = self.grant(*id, *ttl_seconds);
-                granted.inspect(|id| self.record_holder(*id, false)).map(Outcome::Granted)
+                granted.inspect(|id| self.record_holder(*id, note)).map(Outcome::Granted)
             }
             Request::RevokeLease(id) => self.revoke(*id).map(written),
             Request::Compact(revision) => {
@@ -180,9 +180,7 @@ impl<E: Engine> Writer<'_, E> {
         let mut lease = match attach {
             Attach::None | Attach::Keep => None,
             Attach::Lease(id) => Some(id),
-            Attach::Ttl(seconds) => {
-                self.grant(None, seconds).ok().inspect(|id| self.record_holder(*id, true))
-            }
+            Attach::Ttl(seconds) => self.grant(None, seconds).ok(),
         };
         let rows = self.write_key(key, |row| {
             let current = row.map(|row| split_key_value(row).0);
@@ -197,6 +195,9 @@ impl<E: Engine> Writer<'_, E> {
             encode_key_value(Revisions { create_revision, mod_revision, version, lease }, value)
         });
         self.meta.keys += u64::from(rows.0.is_none());
+        if let (Attach::Ttl(_), Some(id)) = (attach, lease) {
+            self.record_holder_of_key(id, key, had);
+        }
         self.attach(key, had, lease);
         self.key_written(key, rows);
     }

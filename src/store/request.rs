@@ -13,6 +13,7 @@ use super::events::{Events, Poll};
 use super::history::HISTORY_VERSION;
 use super::import::Imported;
 use super::leases::LeaseInfo;
+use super::leases::holders::{LeaseHolder, NOTE_BYTES_MAX};
 use super::outcome::TxnOutcome;
 use super::parts::{put_parts, read_parts, txn_parts};
 use super::range::{Detail, Item, KeyRange, LeaseId};
@@ -82,6 +83,9 @@ pub enum Request {
         id: Option<LeaseId>,
         /// How long it lasts without a renewal.
         ttl_seconds: u64,
+        /// What the client says of itself; empty for nothing. It is kept from cluster version 5 on,
+        /// and a repetition may have another.
+        note: String,
     },
     /// Give a lease its whole time again.
     RenewLease(LeaseId),
@@ -181,7 +185,10 @@ impl Response {
             }
             Response::Events(page) => page.events.iter().map(super::events::Event::bytes).sum(),
             Response::Lease(lease) => lease.keys.iter().map(|key| PART_BYTES + key.len()).sum(),
-            Response::Leases { leases, .. } => leases.len() * 2 * PART_BYTES,
+            Response::Leases { leases, .. } => {
+                let holders = leases.iter().flat_map(|lease| &lease.holder);
+                leases.len() * 2 * PART_BYTES + holders.map(LeaseHolder::bytes).sum::<usize>()
+            }
             Response::Written { .. }
             | Response::Missing
             | Response::Counted { .. }
@@ -213,6 +220,23 @@ impl Request {
     /// A transaction that sees all writes before it.
     pub fn txn(txn: Txn) -> Request {
         Request::Txn { txn: Arc::new(txn), consistency: Consistency::Linearizable }
+    }
+
+    /// A lease whose id the cluster picks, without a note.
+    pub fn grant(ttl_seconds: u64) -> Request {
+        Request::GrantLease { id: None, ttl_seconds, note: String::new() }
+    }
+
+    /// The note of a grant; empty for all other requests.
+    pub(crate) fn note(&self) -> &str {
+        if let Request::GrantLease { note, .. } = self { note } else { "" }
+    }
+
+    /// Makes it a request that programs of cluster version 4 can read.
+    pub(crate) fn drop_note(&mut self) {
+        if let Request::GrantLease { note, .. } = self {
+            note.clear();
+        }
     }
 
     /// Which verb the request belongs to, and which way it takes.
@@ -336,6 +360,7 @@ impl Request {
             }
         });
         checked?;
+        limit("note", self.note().len(), NOTE_BYTES_MAX)?;
         let most = if self.facts().kind == Kind::Txn { TXN_BYTES_MAX } else { PUT_BYTES_MAX };
         limit("request", bytes, most)
     }

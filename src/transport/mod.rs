@@ -72,8 +72,8 @@ impl Lane {
 /// The subsystem on which clients speak frames instead of words.
 pub const RPC_SUBSYSTEM: &str = "paxos-rpc";
 
-/// The same for clients that know every error code.
-pub(crate) const EXACT_RPC_SUBSYSTEM: &str = "paxos-rpc-2";
+/// The same for programs that know cluster version 5.
+pub(crate) const SECOND_RPC_SUBSYSTEM: &str = "paxos-rpc-2";
 
 /// The subsystem on which a node reports its figures to a peer, for `paxos top`.
 pub(crate) const SAMPLE_SUBSYSTEM: &str = "paxos-sample";

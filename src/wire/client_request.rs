@@ -2,7 +2,7 @@
 
 use super::error::{Code, Failure};
 use super::show::escape::printable;
-use super::words::operands::{check_key_length, empty_key, large_value};
+use super::words::operands::{check_key_length, check_note_length, empty_key, large_value};
 pub(crate) use crate::store::command::Condition;
 use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
 pub use crate::store::events::Event;
@@ -12,6 +12,7 @@ pub(crate) use crate::store::events::{Poll, Position};
 pub(crate) use crate::store::import::Imported;
 pub use crate::store::leases::LeaseInfo;
 use crate::store::leases::TTL_SECONDS_MAX;
+pub use crate::store::leases::holders::LeaseHolder;
 pub(crate) use crate::store::locks::{Contender, Standing, first_of, lock_prefix, trusted_millis};
 pub use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 pub(crate) use crate::store::request::{At, Consistency, Effect, Kind, Request, Response, Scan};
@@ -65,6 +66,7 @@ fn too_long(error: LimitError) -> Failure {
     let LimitError::TooLong { what, bytes, bytes_max } = error else { return empty_key() };
     let known = match what {
         "key" => check_key_length(bytes),
+        "note" => check_note_length(bytes),
         "request" => Ok(()),
         _ => Err(large_value(&bytes.to_string())),
     };

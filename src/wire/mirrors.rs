@@ -3,12 +3,14 @@
 //! Frames ([`super::rpc`]) and commands ([`super::log::command`]) have released layouts for put,
 //! get, delete and list, and keep writing those. Everything newer is carried as the mirrors here
 //! encode it. A mirror lists every variant, so a new request does not compile without its encoding.
-//! Variants are encoded by name; their fields keep their order.
+//! Variants are encoded by name; their fields keep their order. A last field that came with
+//! version 5 is left out while it is empty, and must be empty for older programs.
 
 use crate::store::command::Condition;
 use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::import::Imported;
 use crate::store::leases::LeaseInfo;
+use crate::store::leases::holders::LeaseHolder;
 use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
 use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
@@ -156,7 +158,11 @@ mirrors! {
             #[serde(with = "via")] consistency: Consistency,
         },
         Watch(#[serde(with = "via")] Poll),
-        GrantLease { #[serde(with = "via")] id: Option<LeaseId>, ttl_seconds: u64 },
+        GrantLease {
+            #[serde(with = "via")] id: Option<LeaseId>,
+            ttl_seconds: u64,
+            #[serde(default, skip_serializing_if = "String::is_empty")] note: String,
+        },
         RenewLease(#[serde(with = "via")] LeaseId),
         RevokeLease(#[serde(with = "via")] LeaseId),
         ShowLease { #[serde(with = "via")] id: LeaseId, keys: bool },
@@ -318,6 +324,12 @@ mirrors! {
 
     struct LeaseInfoMirror for LeaseInfo = "LeaseInfo" {
         #[serde(with = "via")] id: LeaseId,
-        ttl_seconds: u64, remaining_seconds: u64, keys: Vec<Bytes>, more_keys: bool
+        ttl_seconds: u64, remaining_seconds: u64, keys: Vec<Bytes>, more_keys: bool,
+        #[serde(with = "via", default, skip_serializing_if = "Option::is_none")]
+        holder: Option<LeaseHolder>,
+    }
+
+    struct LeaseHolderMirror for LeaseHolder = "LeaseHolder" {
+        age_seconds: u64, user: Option<String>, note: Option<String>
     }
 }

@@ -4,8 +4,8 @@
 //! Only what programs do often is here: reading and writing keys. Everything else has words, and an
 //! exec channel on the same connection.
 //!
-//! On `paxos-rpc-2` the server begins with an empty frame of the kind `Hello`, and its failures
-//! have their exact codes. Clients ask for it first, and take `paxos-rpc` where it is not offered.
+//! On `paxos-rpc-2` the server begins with an empty frame of the kind `Hello`, and both speak the
+//! second [`Dialect`]. Clients ask for it first, and take `paxos-rpc` where it is not offered.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure, general};
@@ -44,18 +44,21 @@ const ANY_RESPONSE: u8 = 5;
 const EVENTS: u8 = 6;
 const FAILED_EXACTLY: u8 = 7;
 
-/// The error codes that the client of a channel knows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Codes {
-    /// Those of cluster version 4; see [`general`].
-    General,
-    Exact,
+/// What both ends of a channel know.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// That of cluster version 4 and before, with the [`general`] error codes.
+    #[default]
+    First,
+    /// Exact error codes, and the notes and holders of leases.
+    Second,
 }
 
-impl Codes {
+impl Dialect {
     /// What a server sends before its first answer.
     pub(crate) fn greeting(self) -> Option<Bytes> {
-        (self == Codes::Exact).then(|| Bytes::copy_from_slice(&frame_header(FrameKind::Hello, 0)))
+        (self == Dialect::Second)
+            .then(|| Bytes::copy_from_slice(&frame_header(FrameKind::Hello, 0)))
     }
 }
 
@@ -154,10 +157,10 @@ pub(crate) fn put_request(id: u64, timeout: Duration, asked: &ClientRequest, out
 pub(crate) fn put_response(
     id: u64,
     answer: Result<&Response, &Failure>,
-    codes: Codes,
+    dialect: Dialect,
     out: &mut Vec<u8>,
 ) {
-    put_frame(FrameKind::Answer, out, |out| encode_response(id, answer, codes, out));
+    put_frame(FrameKind::Answer, out, |out| encode_response(id, answer, dialect, out));
 }
 
 fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
@@ -267,7 +270,7 @@ fn consistency(local: bool) -> Consistency {
 pub(crate) fn encode_response(
     id: u64,
     answer: Result<&Response, &Failure>,
-    codes: Codes,
+    dialect: Dialect,
     out: &mut Vec<u8>,
 ) {
     match answer {
@@ -285,7 +288,7 @@ pub(crate) fn encode_response(
         Ok(Response::Events(page)) => {
             encode(RPC_VERSION, EVENTS, &EventsFields::of(id, page), out);
         }
-        Err(Failure { code, message, hint, revision }) if codes == Codes::Exact => {
+        Err(Failure { code, message, hint, revision }) if dialect == Dialect::Second => {
             let fields = FailedFields(id, code.exact_name(), message, hint, *revision);
             encode(RPC_VERSION, FAILED_EXACTLY, &fields, out);
         }
@@ -294,7 +297,17 @@ pub(crate) fn encode_response(
             let fields = FailedFields(id, code.general().name(), &message, hint, *revision);
             encode(RPC_VERSION, FAILED, &fields, out);
         }
-        Ok(newer) => encode(RPC_VERSION, ANY_RESPONSE, &AnyResponseFields(id, newer.clone()), out),
+        Ok(newer) => {
+            let mut response = newer.clone();
+            match (&mut response, dialect) {
+                (Response::Lease(lease), Dialect::First) => lease.holder = None,
+                (Response::Leases { leases, .. }, Dialect::First) => {
+                    leases.iter_mut().for_each(|lease| lease.holder = None);
+                }
+                _ => {}
+            }
+            encode(RPC_VERSION, ANY_RESPONSE, &AnyResponseFields(id, response), out);
+        }
     }
 }
 
@@ -362,7 +375,7 @@ mod tests {
         for code in codes {
             let failure = Failure::new(code, "the lease or lock is lost, says a key", "go on");
             let mut body = Vec::new();
-            encode_response(7, Err(&failure), Codes::Exact, &mut body);
+            encode_response(7, Err(&failure), Dialect::Second, &mut body);
             assert_eq!(decode_response(&body.into()), Ok((7, Err(failure))));
         }
     }

@@ -156,7 +156,7 @@ fn write_coordination(directory: &Path) {
     for request in [
         Request::DeleteRange(KeyRange::prefix("")),
         Request::Import(import.into()),
-        Request::GrantLease { id: Some(LeaseId(7)), ttl_seconds: 900 },
+        Request::GrantLease { id: Some(LeaseId(7)), ttl_seconds: 900, note: String::new() },
         Request::txn(Txn { compares, ..Txn::of(vec![under_lease, nested]) }),
         Request::RenewLease(LeaseId(7)),
         Request::DeleteRange(KeyRange::prefix("gone/")),

@@ -28,7 +28,7 @@ fn put(key: &str, lease: Attach) -> Request {
 }
 
 fn grant() -> Request {
-    Request::GrantLease { id: Some(LEASE), ttl_seconds: 900 }
+    Request::GrantLease { id: Some(LEASE), ttl_seconds: 900, note: String::new() }
 }
 
 fn write_sample(directory: &Path) {

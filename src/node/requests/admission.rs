@@ -45,6 +45,7 @@ use crate::paxos::message::DiskHealth;
 use crate::store::Store;
 use crate::store::leases::scope::Requester;
 use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY, holders};
+use crate::store::locks::lock_of;
 use crate::store::operation::{Command, Operation};
 use crate::store::request::{Part, Request};
 use crate::wire::log::command::{decode_command, encode_command};
@@ -160,7 +161,9 @@ fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngi
         }
         Part::UsesLease(_) => bytes += attached(last_key.take()),
         Part::Grants(_) => {
-            bytes += LEASE_MEMORY + holders::memory_of(client) + attached(last_key.take())
+            let has_note = !request.note().is_empty() || last_key.and_then(lock_of).is_some();
+            bytes += LEASE_MEMORY + holders::memory_of(client) + attached(last_key.take());
+            bytes += u64::from(has_note) * holders::NOTE_MEMORY;
         }
         _ => {}
     });

@@ -190,7 +190,7 @@ impl Downstreams {
             return None;
         }
         // No connection of this node's own clients has so high a number.
-        let caller = Caller::on(!from.0, question.requester.clone());
+        let caller = Caller::on(!from.0, question.requester.clone(), question.insight.clone());
         self.askers.insert((from, token), caller.clone());
         let answers = Arc::clone(&self.answers);
         let reply = Box::new(move |answer| {

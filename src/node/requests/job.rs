@@ -3,6 +3,7 @@
 use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, Asked, Reply, RequestError};
 use crate::store::answer::{Answer, Purpose, Question};
+use crate::store::leases::holders::Insight;
 use crate::store::request::Request;
 use std::time::Duration;
 
@@ -22,7 +23,10 @@ impl Job {
         deadline: Duration,
         reply: Reply<Answer>,
     ) -> Job {
-        let question = Question { request, purpose, requester: caller.requester().clone() };
+        let shows_holders = matches!(request, Request::ShowLease { .. } | Request::ListLeases);
+        let insight = if shows_holders { caller.insight().clone() } else { Insight::Nothing };
+        let question =
+            Question { request, purpose, requester: caller.requester().clone(), insight };
         Job { question, caller, deadline, reply }
     }
 

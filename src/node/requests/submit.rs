@@ -36,6 +36,17 @@ fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     Requester { user: user.clone(), scope: scope.as_ref().filter(is_judged).cloned() }
 }
 
+/// Below cluster version 5 a grant loses its note, for which a node would skip the entry.
+fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
+    let mut operation = write.operation.clone();
+    if let Operation::Request(request) = &mut operation
+        && node.applied.writable_version() < BUDGET_VERSION
+    {
+        request.drop_note();
+    }
+    operation
+}
+
 /// The requests of this node's clients, and the session under which they go.
 pub(crate) struct Handout {
     pub(crate) requests: Requests,
@@ -221,7 +232,7 @@ impl Handout {
         // Older programs would take the time for a part of the command.
         let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
         let (requester, operation) =
-            (requester_in_log(&waiting.write, node), waiting.write.operation.clone());
+            (requester_in_log(&waiting.write, node), operation_in_log(&waiting.write, node));
         let goes_alone =
             waiting.demand.fills_window() && node.applied.writable_version() >= BUDGET_VERSION;
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));

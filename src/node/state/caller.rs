@@ -1,5 +1,6 @@
 //! A client as the driver knows it: its user, its connection, and whether it is still there.
 
+use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::{Requester, Scope};
 use crate::store::range::KeyRange;
 use std::sync::Arc;
@@ -15,30 +16,44 @@ pub struct Caller(Arc<State>);
 #[derive(Debug)]
 struct State {
     requester: Requester,
+    insight: Insight,
     connection: u64,
     is_gone: AtomicBool,
     renewals: AtomicUsize,
 }
 
 impl Caller {
-    /// A new connection of a user who may write these keys, or all.
+    /// A new connection of a user who may read and write these keys, or of an admin.
     pub fn new(user: &str, writable: Option<&[KeyRange]>) -> Caller {
+        let insight = writable.map_or(Insight::Admin, |it| Insight::Reader(Some(Scope::of(it))));
+        Caller::with_insight(user, writable, insight)
+    }
+
+    pub(crate) fn with_insight(
+        user: &str,
+        writable: Option<&[KeyRange]>,
+        insight: Insight,
+    ) -> Caller {
         let requester = Requester { user: user.into(), scope: writable.map(Scope::of) };
-        Caller::on(CONNECTIONS.fetch_add(1, Ordering::Relaxed), requester)
+        Caller::on(CONNECTIONS.fetch_add(1, Ordering::Relaxed), requester, insight)
     }
 
     /// A user who may write all keys. All such callers of one name count as one connection.
     pub(crate) fn named(user: &str) -> Caller {
-        Caller::on(0, Requester { user: user.into(), scope: None })
+        Caller::on(0, Requester { user: user.into(), scope: None }, Insight::Nothing)
     }
 
-    pub(crate) fn on(connection: u64, requester: Requester) -> Caller {
+    pub(crate) fn on(connection: u64, requester: Requester, insight: Insight) -> Caller {
         let (is_gone, renewals) = Default::default();
-        Caller(Arc::new(State { requester, connection, is_gone, renewals }))
+        Caller(Arc::new(State { requester, insight, connection, is_gone, renewals }))
     }
 
     pub(crate) fn requester(&self) -> &Requester {
         &self.0.requester
+    }
+
+    pub(crate) fn insight(&self) -> &Insight {
+        &self.0.insight
     }
 
     pub(crate) fn user(&self) -> &Arc<str> {

@@ -32,7 +32,8 @@ impl Probes {
     pub(crate) fn next(&mut self, now: Duration) -> (u64, Question) {
         (self.count, self.sent) = (self.count + 1, now);
         let (request, requester) = (Request::txn(Txn::default()), Requester::default());
-        (FIRST_TOKEN + self.count, Question { request, purpose: Purpose::Respond, requester })
+        let (purpose, insight) = (Purpose::Respond, Default::default());
+        (FIRST_TOKEN + self.count, Question { request, purpose, requester, insight })
     }
 
     /// The upstream has answered under this token, which may be that of a probe.

@@ -49,7 +49,8 @@ impl Etcd {
             return Err(Status::TTL_TOO_LARGE);
         }
         let id = (request.id != 0).then_some(LeaseId(request.id));
-        match lease_in(self.ask(Request::GrantLease { id, ttl_seconds }).await) {
+        match lease_in(self.ask(Request::GrantLease { id, ttl_seconds, note: String::new() }).await)
+        {
             Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, asked),
             // Below cluster version 4 no request gets this far.
             Err(failure) if failure.code == Code::ConditionFailed && self.revision() > 0 => {

@@ -14,23 +14,70 @@
 //! Names and keys follow their length, a u32. An empty end stands for none.
 
 use super::scope::{Requester, Scope};
-use super::{ATTACHED, HOLDER, key_count, lease, row_key};
+use super::{ATTACHED, HOLDER, NOTE, SECOND, key_count, lease, row_key};
 use crate::paxos::ballot::ClusterTime;
 use crate::store::cost::LARGE_WORK;
 use crate::store::engine::{ReadEngine, Space};
 use crate::store::outcome::Refusal;
 use crate::store::range::LeaseId;
 use crate::store::request::{Part, Request};
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 use std::collections::BTreeSet;
 
 /// Memory that a holder's row takes beside the name and the ranges in it.
 const ROW_MEMORY: u64 = 170;
 
+/// Room for a program's name, a process id and a host's name.
+pub(crate) const NOTE_BYTES_MAX: usize = 200;
+
+/// The most memory that a note takes.
+pub(crate) const NOTE_MEMORY: u64 = ROW_MEMORY + NOTE_BYTES_MAX as u64;
+
+/// Who was granted a lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeaseHolder {
+    /// Since the grant, in the cluster's time, which leaves out outages.
+    pub age_seconds: u64,
+    /// The user, as the node knew it. None unless the client that asks may read all keys of the
+    /// lease; for a lease without keys, unless it is an admin.
+    pub user: Option<String>,
+    /// What the holder said of itself, which nothing has checked. It takes the same rights.
+    pub note: Option<String>,
+}
+
+impl LeaseHolder {
+    /// About its bytes in an answer.
+    pub(crate) fn bytes(&self) -> usize {
+        let texts = self.user.iter().chain(&self.note);
+        size_of::<LeaseHolder>() + texts.map(String::len).sum::<usize>()
+    }
+}
+
+/// What a client is told about the holders of leases.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Insight {
+    /// Its program knows no holders.
+    #[default]
+    Nothing,
+    /// Their names, for leases whose keys it may read; without a scope it may read all keys.
+    Reader(Option<Scope>),
+    Admin,
+}
+
+impl Insight {
+    /// The rows that it takes to tell of one holder.
+    pub(crate) fn work(&self) -> u64 {
+        let Insight::Reader(Some(scope)) = self else { return 1 };
+        1 + scope.spans().len() as u64
+    }
+}
+
 /// A holder's row.
 struct Holder<'a> {
     /// `put --ttl` made the lease for one key.
     ends_when_empty: bool,
+    granted: ClusterTime,
     user: &'a [u8],
     /// The ranges that the holder may write, still encoded.
     spans: &'a [u8],
@@ -43,8 +90,9 @@ fn take<'a>(row: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 impl<'a> Holder<'a> {
     fn decode(mut row: &'a [u8]) -> Option<Holder<'a>> {
-        let ends_when_empty = row.split_off(..1 + 8)?[0] == 1;
-        Some(Holder { ends_when_empty, user: take(&mut row)?, spans: row })
+        let ends_when_empty = row.split_off(..1)?[0] == 1;
+        let granted = ClusterTime(u64::from_be_bytes(row.split_off(..8)?.try_into().ok()?));
+        Some(Holder { ends_when_empty, granted, user: take(&mut row)?, spans: row })
     }
 
     /// Whether the scope has all keys that the holder may write.
@@ -96,6 +144,39 @@ pub(super) fn ends_when_empty(rows: &impl ReadEngine, id: LeaseId) -> bool {
     look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
 }
 
+pub(super) fn note(rows: &impl ReadEngine, id: LeaseId) -> Option<Bytes> {
+    rows.peek(Space::Meta, &row_key(NOTE, id, &[]), Bytes::copy_from_slice)
+}
+
+/// When the lease was granted, if to this user.
+pub(super) fn granted_to(rows: &impl ReadEngine, id: LeaseId, user: &str) -> Option<ClusterTime> {
+    look_at(rows, id, |holder| (holder.user == user.as_bytes()).then_some(holder.granted))?
+}
+
+/// The holder of a lease, as far as this client may know it.
+pub(in crate::store) fn shown(
+    rows: &impl ReadEngine,
+    id: LeaseId,
+    now: ClusterTime,
+    insight: &Insight,
+) -> Option<LeaseHolder> {
+    let is_named = match insight {
+        Insight::Nothing => return None,
+        Insight::Reader(scope) => {
+            let keys = key_count(rows, id);
+            keys > 0 && scope.as_ref().is_none_or(|scope| has_all(rows, id, keys, scope))
+        }
+        Insight::Admin => true,
+    };
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let (granted, user) = look_at(rows, id, |holder| (holder.granted, text(holder.user)))?;
+    Some(LeaseHolder {
+        age_seconds: now.0.saturating_sub(granted.0) / SECOND,
+        user: is_named.then_some(user),
+        note: note(rows, id).filter(|_| is_named).map(|note| text(&note)),
+    })
+}
+
 /// What a client wants of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
@@ -119,6 +200,11 @@ pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, t
         let is_open = look_at(rows, id, |holder| holder.is_within(scope)) != Some(false);
         return is_holder || is_open || planted!(EmptyLeaseIsAnybodys);
     }
+    has_all(rows, id, keys, scope)
+}
+
+/// Whether all keys of a lease, of which it has so many, are in the scope.
+fn has_all(rows: &impl ReadEngine, id: LeaseId, keys: u64, scope: &Scope) -> bool {
     let before = |key: &[u8]| rows.count_before(Space::Meta, &row_key(ATTACHED, id, key));
     let within = scope.spans().iter().map(|(start, end)| {
         end.as_deref().map_or_else(|| before(&[]) + keys, before) - before(start)

@@ -11,6 +11,7 @@
 //! 2 | id                seconds u64 | due u64
 //! 3 | id | key          nothing             the keys of each lease
 //! 4 | id                see `holders`       from cluster version 5 on
+//! 5 | id                the holder's note, if it has one
 //! "leases"              count | next id | skipped time | how many ran out
 //! ```
 
@@ -20,12 +21,14 @@ pub(crate) mod scope;
 
 use super::cost::{BUDGET_VERSION, LARGE_WORK, Meter};
 use super::engine::{Engine, ReadEngine, Space};
+use super::locks::lock_of;
 use super::outcome::Refusal;
 use super::range::{KeyRange, LeaseId};
 use super::rows::{decode_pair, pair};
 use super::writer::Writer;
 use crate::paxos::ballot::ClusterTime;
 use bytes::Bytes;
+use holders::LeaseHolder;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -47,6 +50,7 @@ const DUE: u8 = 1;
 const LEASE: u8 = 2;
 const ATTACHED: u8 = 3;
 const HOLDER: u8 = 4;
+const NOTE: u8 = 5;
 
 pub(super) const TOTALS_KEY: Bytes = Bytes::from_static(b"leases");
 
@@ -68,6 +72,8 @@ pub struct LeaseInfo {
     pub keys: Vec<Bytes>,
     /// Whether it has more keys than fit into an answer.
     pub more_keys: bool,
+    /// Who was granted it; none if that was before cluster version 5.
+    pub holder: Option<LeaseHolder>,
 }
 
 impl LeaseInfo {
@@ -75,7 +81,7 @@ impl LeaseInfo {
     pub(crate) fn fresh(id: LeaseId, ttl_seconds: u64) -> LeaseInfo {
         let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
         let (remaining_seconds, keys) = (ttl_seconds, Vec::new());
-        LeaseInfo { id, ttl_seconds, remaining_seconds, keys, more_keys: false }
+        LeaseInfo { id, ttl_seconds, remaining_seconds, keys, more_keys: false, holder: None }
     }
 }
 
@@ -124,6 +130,7 @@ pub(super) fn has_layout(key: &[u8], value: &[u8]) -> Option<bool> {
         Some(&LEASE) => Some(key.len() == 9 && value.len() == 16),
         Some(&ATTACHED) => Some(key.len() > 9 && value.is_empty()),
         Some(&HOLDER) => Some(key.len() == 9 && holders::has_layout(value)),
+        Some(&NOTE) => Some(key.len() == 9),
         _ => (*key == TOTALS_KEY).then_some(value.len() == 32),
     }
 }
@@ -312,6 +319,9 @@ impl<E: Engine> Writer<'_, E> {
         });
         if holders::is_recorded(self, id) {
             self.delete(Space::Meta, &row_key(HOLDER, id, &[]));
+            if holders::note(self, id).is_some() {
+                self.delete(Space::Meta, &row_key(NOTE, id, &[]));
+            }
         }
         self.delete(Space::Meta, &row_key(LEASE, id, &[]));
         self.delete(Space::Meta, &due_key(due, id));
@@ -345,10 +355,32 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     /// Records the command's client as the holder of a new lease, from cluster version 5 on.
-    pub(super) fn record_holder(&mut self, id: LeaseId, ends_when_empty: bool) {
-        if self.meta.cluster_version >= BUDGET_VERSION {
-            let row = holders::encode(&self.requester(), self.meta.time, ends_when_empty);
-            self.put(Space::Meta, &row_key(HOLDER, id, &[]), &row);
+    pub(super) fn record_holder(&mut self, id: LeaseId, note: &str) {
+        self.write_holder(id, self.meta.time, note.as_bytes(), false);
+    }
+
+    /// The same for the lease that a put makes for its key. The key of a lock that its holder moves
+    /// from the lease that it `had` keeps that lease's time and note.
+    pub(super) fn record_holder_of_key(&mut self, id: LeaseId, key: &[u8], had: Option<LeaseId>) {
+        let of_lock = had.filter(|had| lock_of(key).is_some_and(|(_, named)| named == *had));
+        let kept = of_lock.and_then(|had| {
+            Some((
+                holders::granted_to(self, had, &self.requester().user)?,
+                holders::note(self, had),
+            ))
+        });
+        let (granted, note) = kept.unwrap_or((self.meta.time, None));
+        self.write_holder(id, granted, &note.unwrap_or_default(), true);
+    }
+
+    fn write_holder(&mut self, id: LeaseId, granted: ClusterTime, note: &[u8], for_key: bool) {
+        if self.meta.cluster_version < BUDGET_VERSION {
+            return;
+        }
+        let row = holders::encode(&self.requester(), granted, for_key);
+        self.put(Space::Meta, &row_key(HOLDER, id, &[]), &row);
+        if !note.is_empty() {
+            self.put(Space::Meta, &row_key(NOTE, id, &[]), note);
         }
     }
 

@@ -150,8 +150,17 @@ impl Rights {
 
     /// The ranges of the keys that they may write; none if they may write all.
     pub(crate) fn writable(&self) -> Option<Vec<KeyRange>> {
+        self.ranges(Access::Write)
+    }
+
+    /// The same for the keys that they may read.
+    pub(crate) fn readable(&self) -> Option<Vec<KeyRange>> {
+        self.ranges(Access::Read)
+    }
+
+    fn ranges(&self, access: Access) -> Option<Vec<KeyRange>> {
         let mut ranges = Vec::new();
-        for grant in self.grants.iter().filter(|grant| grant.access == Access::Write) {
+        for grant in self.grants.iter().filter(|grant| grant.access >= access) {
             let prefix = grant.prefix.as_ref()?;
             if grant.is_path && !prefix.ends_with('/') {
                 ranges.extend([KeyRange::key(prefix), KeyRange::prefix(format!("{prefix}/"))]);

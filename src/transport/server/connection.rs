@@ -27,7 +27,7 @@ use crate::transport::pki::live::{Proof, Visitor};
 use crate::transport::settings::WINDOW_BYTES;
 use crate::transport::shortcut::Shortcut;
 use crate::transport::socket::SocketControl;
-use crate::transport::{EXACT_RPC_SUBSYSTEM, Lane, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
+use crate::transport::{Lane, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
 use russh::keys::ssh_key::{Certificate, HashAlg};
 use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Sig};
@@ -461,7 +461,7 @@ impl Handler for Guest {
         if lane.is_some() || name == GOSSIP_SUBSYSTEM {
             return self.start_link(id, lane, session);
         }
-        if [RPC_SUBSYSTEM, EXACT_RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM].contains(&name) {
+        if [RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM].contains(&name) {
             return self.start_session(id, ExecRequest::Subsystem(name.to_string()), session);
         }
         self.not_offered(&format!("the subsystem \"{}\"", shown(name)));

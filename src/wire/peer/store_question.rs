@@ -7,6 +7,7 @@
 
 use super::store_call::{Found, Query};
 use crate::store::answer::{Answer, Purpose, Question};
+use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::{Requester, Scope, Span};
 use crate::store::outcome::{Refusal, TxnOutcome};
 use crate::store::request::{Record, Request, Response};
@@ -24,14 +25,22 @@ const ASKED: u8 = 0;
 const ANSWERED: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// request, purpose, user, the start and the end of each range of its scope.
+/// request, purpose, user, the start and the end of each range of its scope, insight.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireQuestion(
     #[serde(with = "RequestMirror")] Request,
     WirePurpose,
     String,
     Option<Vec<Span>>,
+    WireInsight,
 );
+
+#[derive(Serialize, Deserialize)]
+enum WireInsight {
+    Nothing,
+    Reader(Option<Vec<Span>>),
+    Admin,
+}
 
 #[derive(Serialize, Deserialize)]
 enum WirePurpose {
@@ -41,7 +50,7 @@ enum WirePurpose {
 }
 
 impl From<&Question> for WireQuestion {
-    fn from(Question { request, purpose, requester }: &Question) -> WireQuestion {
+    fn from(Question { request, purpose, requester, insight }: &Question) -> WireQuestion {
         let purpose = match purpose.clone() {
             Purpose::Respond => WirePurpose::Respond,
             Purpose::Results(TxnOutcome { revision, succeeded, wrote }) => {
@@ -49,13 +58,19 @@ impl From<&Question> for WireQuestion {
             }
             Purpose::Check { request_id } => WirePurpose::Check { request_id },
         };
-        let spans = requester.scope.as_ref().map(|scope| scope.spans().to_vec());
-        WireQuestion(request.clone(), purpose, requester.user.to_string(), spans)
+        let spans = |scope: &Option<Scope>| scope.as_ref().map(|scope| scope.spans().to_vec());
+        let insight = match insight {
+            Insight::Nothing => WireInsight::Nothing,
+            Insight::Reader(scope) => WireInsight::Reader(spans(scope)),
+            Insight::Admin => WireInsight::Admin,
+        };
+        let (user, scope) = (requester.user.to_string(), spans(&requester.scope));
+        WireQuestion(request.clone(), purpose, user, scope, insight)
     }
 }
 
 impl From<WireQuestion> for Question {
-    fn from(WireQuestion(request, purpose, user, spans): WireQuestion) -> Question {
+    fn from(WireQuestion(request, purpose, user, spans, insight): WireQuestion) -> Question {
         let purpose = match purpose {
             WirePurpose::Respond => Purpose::Respond,
             WirePurpose::Results { revision, succeeded, wrote } => {
@@ -64,7 +79,12 @@ impl From<WireQuestion> for Question {
             WirePurpose::Check { request_id } => Purpose::Check { request_id },
         };
         let requester = Requester { user: user.into(), scope: spans.map(Scope::new) };
-        Question { request, purpose, requester }
+        let insight = match insight {
+            WireInsight::Nothing => Insight::Nothing,
+            WireInsight::Reader(spans) => Insight::Reader(spans.map(Scope::new)),
+            WireInsight::Admin => Insight::Admin,
+        };
+        Question { request, purpose, requester, insight }
     }
 }
 
@@ -129,7 +149,7 @@ pub(super) fn in_list(query: &Query) -> Option<Question> {
     let Listed(request, applied) = decode(QUESTION, fields).ok()?;
     let results = |number| Purpose::Results(TxnOutcome::from_number(number));
     let purpose = applied.map_or(Purpose::Respond, results);
-    Some(Question { request, purpose, requester: Requester::default() })
+    Some(Question { request, purpose, requester: Requester::default(), insight: Insight::Nothing })
 }
 
 pub(crate) fn as_record(answer: &Answer) -> Found {

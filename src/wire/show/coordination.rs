@@ -5,6 +5,7 @@ use super::fields::Fields;
 use super::table::{mebibytes, span};
 use crate::store::events::Event;
 use crate::store::leases::LeaseInfo;
+use crate::store::leases::holders::LeaseHolder;
 use crate::store::range::{Detail, Item};
 use crate::store::request::{Request, Response};
 use crate::store::txn::{Op, OpResult, Txn};
@@ -93,10 +94,32 @@ fn lease_fields(lease: &LeaseInfo) -> Fields {
         .with("lease", lease.id.to_string())
         .with("ttl_seconds", lease.ttl_seconds)
         .with("remaining_seconds", lease.remaining_seconds)
+        .and(holder_fields(lease.holder.as_ref()))
+}
+
+pub(crate) fn holder_fields(holder: Option<&LeaseHolder>) -> Fields {
+    Fields::default()
+        .with_some("age_seconds", holder.map(|holder| holder.age_seconds))
+        .with_some("user", holder.and_then(|holder| holder.user.clone()))
+        .with_some("note", holder.and_then(|holder| holder.note.clone()))
+}
+
+/// Whole seconds, in two units at most.
+pub(crate) fn age(seconds: u64) -> String {
+    if seconds < 60 { format!("{seconds}s") } else { span(seconds as f64) }
+}
+
+/// Such as: granted 3m05s ago to alice, who says "backup, pid 7 on web1".
+pub(crate) fn holder_text(LeaseHolder { age_seconds, user, note }: &LeaseHolder) -> String {
+    let user = user.iter().map(|user| format!(" to {}", visible(user.as_bytes())));
+    let note = note.iter().map(|note| format!(", who says \"{}\"", visible_value(note.as_bytes())));
+    format!("granted {} ago{}", age(*age_seconds), user.chain(note).collect::<String>())
 }
 
 fn lease_row(lease: &LeaseInfo) -> String {
-    format!("{}\t{} s of {} s left\n", lease.id, lease.remaining_seconds, lease.ttl_seconds)
+    let LeaseInfo { id, ttl_seconds, remaining_seconds, .. } = lease;
+    let holder = lease.holder.as_ref().map_or(String::new(), |it| format!("\t{}", holder_text(it)));
+    format!("{id}\t{remaining_seconds} s of {ttl_seconds} s left{holder}\n")
 }
 
 /// The operations of the branch that was taken, each with its result.

@@ -3,7 +3,8 @@
 use super::grammar::{FlagSpec, VerbSpec, forms, option, switch};
 use super::keys::{REQUEST_ID, REVISION};
 use super::operands::{
-    Arguments, alone, not_so, operand, parse_key, parse_lease, parse_prefix, parse_ttl, parse_value,
+    Arguments, alone, check_note_length, not_so, operand, parse_key, parse_lease, parse_prefix,
+    parse_ttl, parse_value,
 };
 use super::recipe::{EtcdSource, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
 use crate::store::locks::HOLDERS_MAX;
@@ -24,6 +25,8 @@ const WAIT: FlagSpec =
     option("--wait", "DURATION", "give up after this long; 0s only tries (default: no limit)");
 const AT_LEAST: FlagSpec =
     option("--at-least", "DURATION", "keep it this long, also after a shorter command");
+const NOTE: FlagSpec =
+    option("--note", "TEXT", "what others are told about the holder; at most 200 bytes");
 const UNDER_LEASE: FlagSpec =
     option("--lease", "ID", "take it under this lease and return; it ends with the lease");
 
@@ -53,6 +56,7 @@ pub(super) const LEASE: VerbSpec = VerbSpec {
     flags: &[
         switch("--keep", "with renew: keep renewing until interrupted"),
         switch("--yes", "with prune: revoke the leases, and do not only count them"),
+        NOTE,
         REQUEST_ID,
     ],
     operands: (1, 2),
@@ -158,13 +162,17 @@ pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure
     if given.has("--yes") && word != b"prune" {
         return Err(Failure::usage("--yes is for lease prune", "leave it out"));
     }
+    if given.has("--note") && word != b"grant" {
+        return Err(Failure::usage("--note is for lease grant", "leave it out"));
+    }
     let request = match (word, given.operands.get(1)) {
         (b"prune", Some(ttl)) => {
             let (ttl_seconds, is_confirmed) = (parse_ttl(ttl, "a lease")?, given.has("--yes"));
             return Ok(Recipe::Prune { ttl_seconds, is_confirmed }.into());
         }
         (b"grant", Some(ttl)) => {
-            Request::GrantLease { id: None, ttl_seconds: parse_ttl(ttl, "a lease")? }
+            let note = parse_note(given)?.unwrap_or_default();
+            Request::GrantLease { id: None, ttl_seconds: parse_ttl(ttl, "a lease")?, note }
         }
         (b"renew", Some(id)) if given.has("--keep") => {
             return Ok(Recipe::Keep(parse_lease(id)?).into());
@@ -176,6 +184,11 @@ pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure
         _ => return Err(not_so(&LEASE, word)),
     };
     Ok(request.into())
+}
+
+fn parse_note(given: &Arguments<'_>) -> Result<Option<String>, Failure> {
+    let note = given.value("--note").map(|word| String::from_utf8_lossy(word).into_owned());
+    check_note_length(note.as_ref().map_or(0, String::len)).map(|()| note)
 }
 
 pub(super) fn parse_lock(given: &Arguments<'_>) -> Result<Meaning, Failure> {

@@ -4,6 +4,7 @@ use super::grammar::{Sorted, VerbSpec, forms};
 use crate::store::command::REQUEST_ID_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::store::leases::TTL_SECONDS_MAX;
+use crate::store::leases::holders::NOTE_BYTES_MAX;
 use crate::store::range::LeaseId;
 use crate::store::request::Consistency;
 use crate::wire::error::{Code, Failure};
@@ -144,6 +145,14 @@ pub(super) fn not_so(spec: &VerbSpec, word: &[u8]) -> Failure {
         format!("{} does not take \"{}\" so", spec.name, printable(word)),
         format!("write {}", forms(spec).join(" or ")),
     )
+}
+
+pub(crate) fn check_note_length(bytes: usize) -> Result<(), Failure> {
+    if bytes <= NOTE_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("the note has {bytes} bytes, more than {NOTE_BYTES_MAX}");
+    Err(Failure::new(Code::TooLarge, message, "shorten it"))
 }
 
 /// Refuses a key over its limit.

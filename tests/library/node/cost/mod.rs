@@ -270,7 +270,7 @@ impl Node {
     }
 
     fn grant(&mut self, caller: &Caller, ttl_seconds: u64) -> LeaseId {
-        match self.ask(caller, Request::GrantLease { id: None, ttl_seconds }) {
+        match self.ask(caller, Request::grant(ttl_seconds)) {
             Ok(Response::Lease(lease)) => lease.id,
             other => panic!("{other:?}"),
         }

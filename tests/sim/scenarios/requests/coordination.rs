@@ -32,7 +32,10 @@ fn with_lease(seed: u64, tape: &Tape) -> (World, Duration) {
         stores.all(|store| store.cluster_version() == NEWEST)
     };
     assert!(world.run(TTL, is_raised), "[liveness] the version is not raised");
-    let (asked, grant) = (world.now(), Request::GrantLease { id: Some(LEASE), ttl_seconds: 20 });
+    let (asked, grant) = (
+        world.now(),
+        Request::GrantLease { id: Some(LEASE), ttl_seconds: 20, note: String::new() },
+    );
     let granted = world.send_request(NodeId(1), grant).wait(&mut world);
     assert!(matches!(granted, Ok(Ok(_))), "{granted:?}");
     world.rest(Duration::from_millis(100));

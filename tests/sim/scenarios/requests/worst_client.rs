@@ -100,7 +100,7 @@ fn ask(world: &mut World, name: &str, request: Request) -> Response {
 }
 
 fn grant(world: &mut World, name: &str) -> LeaseId {
-    match ask(world, name, Request::GrantLease { id: None, ttl_seconds: TTL_SECONDS }) {
+    match ask(world, name, Request::grant(TTL_SECONDS)) {
         Response::Lease(lease) => lease.id,
         other => violated("leases", &format!("a grant got {other:?}")),
     }

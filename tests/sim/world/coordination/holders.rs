@@ -23,7 +23,8 @@ impl Held<'_> {
     async fn grant(desk: &Desk) -> Held<'_> {
         let (id, ttl_seconds) = (LeaseId(-desk.unique().cast_signed()), 2 + desk.below(3));
         desk.checks().leases.asked(id, ttl_seconds);
-        let (request, sent) = (Request::GrantLease { id: Some(id), ttl_seconds }, desk.sent());
+        let (request, sent) =
+            (Request::GrantLease { id: Some(id), ttl_seconds, note: String::new() }, desk.sent());
         let answer = desk.write(&request).await;
         let Ok(Response::Lease(_)) = answer else { unexpected(&request, &answer) };
         desk.checks().leases.acknowledged(id, sent);

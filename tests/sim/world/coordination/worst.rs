@@ -118,7 +118,11 @@ async fn end_large_leases(desk: Rc<Desk>) {
     let fill = fill("worst/leased/", DELETED_KEYS, Attach::Lease(OWN_LEASE));
     loop {
         let ttl_seconds = 4 + desk.below(10);
-        desk.try_once(&Request::GrantLease { id: Some(OWN_LEASE), ttl_seconds }, None).await;
+        desk.try_once(
+            &Request::GrantLease { id: Some(OWN_LEASE), ttl_seconds, note: String::new() },
+            None,
+        )
+        .await;
         desk.try_once(&fill, None).await;
         if desk.try_once(&Request::RevokeLease(OWN_LEASE), None).await.is_some() {
             desk.checks().count("revocations of large leases", 1);

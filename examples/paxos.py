@@ -1,34 +1,50 @@
 """A client for programs in Python: the standard library and the stock ssh, nothing else.
 
-Copy this file beside your program. docs/programs.md is the manual.
+Copy this file beside your program. docs/python.md is the manual.
+
+python/bundle.py generates it from the modules in python/paxos: make changes there. The client
+for asyncio is only in that package.
 """
 
 from __future__ import annotations
 
+import atexit
 import base64
 import collections
+import contextlib
+import errno
+import fcntl
+import functools
+import itertools
 import json
+import math
+import os
 import re
+import select
 import shlex
+import signal
+import socket
+import struct
 import subprocess
+import sys
 import tempfile
 import threading
 import time
-import uuid
-from typing import Any, Dict, Iterator, Sequence, Union
+import weakref
+from typing import (Any, Callable, Coroutine, Dict, Generic, IO, Iterator, List, NamedTuple,
+                    Optional, Sequence, TypeVar, Union)
 
-Text = Union[str, bytes]
-Fields = Dict[str, Any]
-
-Entry = collections.namedtuple("Entry", "key value revision")  # key and value are bytes
+# ---- _errors.py ----
+# The exceptions, and the one for each error code of a node.
 
 
 class Error(Exception):
-    """A failed call. `code` is one of the codes in docs/cli.md."""
+    """A failed call. `code` is one of the codes in docs/cli.md, or "local" or "closed"."""
 
     code = "internal"
 
-    def __init__(self, message, hint="see docs/programs.md", revision=None):
+    def __init__(self, message: str, hint: str = "see docs/python.md",
+                 revision: int | None = None) -> None:
         super().__init__(f"{message}; {hint}")
         self.revision = revision
 
@@ -66,6 +82,7 @@ class Denied(Error):
 class UnknownOutcome(Error):
     """The write may have been applied, or may still be. Repeat it with `request_id`."""
     code = "unknown_outcome"
+    request_id: str
 
 
 class Compacted(Error):
@@ -83,361 +100,29 @@ class Lost(Error):
     code = "lost"
 
 
-# `type` is "put" or "delete"; `value` and `previous` are None where there is none.
-Event = collections.namedtuple("Event", "type key value revision previous")
-
-# What ssh says when it did not get as far as sending the command.
-NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
+class Closed(Error):
+    """The client was closed. Nothing was written."""
+    code = "closed"
 
 
-class Client:
-    """A cluster, reached by the ssh_config that `paxos-ctl deploy` writes.
-
-    Calls to a node share one connection, which ssh keeps in the background (ControlMaster).
-    """
-
-    def __init__(self, ssh_config, timeout=5):
-        with open(ssh_config, encoding="utf-8") as file:
-            self.nodes = collections.deque(re.findall(r"(?m)^Host (\S+)", file.read()))
-        self.timeout = min(timeout, 60)  # The cluster keeps request ids for two minutes.
-        self.sockets = tempfile.TemporaryDirectory(prefix="paxos-")
-        self.options = ["-F", ssh_config, "-o", "BatchMode=yes", "-o", "ConnectTimeout=2",
-                        "-o", "ControlMaster=auto", "-o", "ControlPersist=10",
-                        "-o", f"ControlPath={self.sockets.name}/%n"]
-
-    def get(self, key):
-        return entry(self._call("get", [key]))
-
-    def list(self, prefix=""):
-        return [entry(item) for item in self._call("list", [prefix])["items"]]
-
-    def put(self, key, value, request_id=None):
-        """Writes a key, whatever it holds. Returns its new revision, as `cas` does."""
-        return self._write("put", [key, value], request_id)
-
-    def cas(self, key, revision, value, request_id=None):
-        """Writes a key only if it still has this revision; with 0, only if it does not exist."""
-        return self._write("put", [key, value], request_id, f"--if-revision={revision}")
-
-    def delete(self, key, request_id=None):
-        return self._write("delete", [key], request_id)
-
-    def get_at(self, key: Text, revision: int) -> Entry:
-        return entry(self._call("get", [key], [f"--revision={revision}"]))
-
-    def count(self, prefix: Text = "") -> int:
-        return self._call("list", [prefix], ["--count"])["count"]
-
-    def put_with(self, key: Text, value: Text, lease: str | None = None,
-                 ttl: float | None = None) -> int:
-        """Writes a key that ends with this lease, or after `ttl` seconds."""
-        flag = f"--lease={lease}" if lease else f"--ttl={ttl}"
-        return self._write("put", [key, value], None, flag)
-
-    def delete_prefix(self, prefix: Text) -> int:
-        return self._write("delete", [prefix], None, "--prefix")
-
-    def compact(self, revision: int) -> None:
-        self._write("compact", [str(revision)], None)
-
-    def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
-            otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
-        """Takes and returns the objects of the JSON form. Keys and values may be bytes."""
-        text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise})).encode()
-        request_id = request_id or uuid.uuid4().hex
-        operand, stdin = (text, b"") if len(text) <= 8192 else (b"-", text)
-        try:
-            return self._call("txn", [operand], [f"--request-id={request_id}"], stdin)
-        except UnknownOutcome as error:
-            error.request_id = request_id  # type: ignore[attr-defined]
-            raise
-
-    def export(self, prefix: Text = "") -> bytes:
-        lines = self._at_any_node("export", [prefix])
-        return "".join(json.dumps(line) + "\n" for line in lines).encode()
-
-    def import_lines(self, lines: bytes) -> int:
-        """Writes the keys of an export, and returns how many. It does no harm twice."""
-        return self._at_any_node("import", [], lines)[0]["imported"]
-
-    def watch(self, key: Text, prefix: bool = False, from_revision: int | None = None,
-              initial: bool = False, previous: bool = False) -> Iterator[Event]:
-        """Every change from this call on, or from a revision. Waits while the cluster is down."""
-        flags = ["--progress", *["--prefix"] * prefix, *["--prev"] * previous]
-        return self._events(key, flags, from_revision or self.txn()["revision"] + 1, initial)
-
-    def _events(self, key: Text, flags: Sequence[str], start: int,
-                initial: bool) -> Iterator[Event]:
-        # Keys whose events were given: of the first keys, or of revision `start`.
-        given: set[bytes | None] = set()
-        while True:
-            more = [f"--from-revision={start}", *["--initial"] * initial]
-            for line in self._until_cut("watch", [key], [*flags, *more]):
-                if line["type"] == "progress":
-                    if initial or line["revision"] >= start:
-                        start, given, initial = line["revision"] + 1, set(), False
-                    continue
-                if not initial and line["revision"] > start:
-                    start, given = line["revision"], set()
-                changed = field(line, "key")
-                if changed not in given:
-                    given.add(changed)
-                    before = field(line.get("previous", {}), "value")
-                    value = field(line, "value")
-                    yield Event(line["type"], changed, value, line["revision"], before)
-
-    def observe(self, name: Text) -> Iterator[Entry]:
-        """Each leader of an election; `revision` is its token."""
-        last = None
-        while True:
-            for line in self._until_cut("elect", [name], ["--observe"]):
-                leader = Entry(field(line, "key"), field(line, "value"), line["token"])
-                if leader != last:
-                    last = leader
-                    yield leader
-
-    def lease(self, ttl: float) -> Lease:
-        return Lease(self, ttl)
-
-    def lock(self, name: Text, ttl: float = 15, wait: float | None = None,
-             holders: int = 1) -> Lease:
-        """Waits for a lock, at most `wait` seconds. The lease that it returns has its `token`."""
-        return self._hold("lock", [name], [f"--holders={holders}"], ttl, wait)
-
-    def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None) -> Lease:
-        return self._hold("elect", [name, value], [], ttl, wait)
-
-    def _hold(self, verb: str, operands: Sequence[Text], flags: Sequence[str], ttl: float,
-              wait: float | None) -> Lease:
-        deadline = None if wait is None else time.monotonic() + wait
-        lease = Lease(self, ttl)
-        try:
-            while True:
-                left = [] if deadline is None else [max(deadline - time.monotonic(), 0)]
-                more = [f"--lease={lease.id}", *[f"--wait={seconds:.3f}" for seconds in left]]
-                for held in [*self._until_cut(verb, operands, [*flags, *more])]:
-                    lease.token, lease.key = held["token"], field(held, "key")
-                    if lease.is_lost():
-                        raise Lost("the lease was not renewed in time", "take the lock again")
-                    return lease
-                if left == [0]:
-                    raise NoQuorum("no node answered before the wait was over")
-        except BaseException:
-            lease.release()
-            raise
-
-    def _at_any_node(self, verb: str, operands: Sequence[Text],
-                     stdin: bytes = b"") -> Sequence[Fields]:
-        """All lines of a command that does no harm twice. Each node is tried once."""
-        errors: dict[str, Error] = {}
-        for _ in range(len(self.nodes)):
-            try:
-                return [*self._stream(verb, operands, [], stdin)]
-            except (NoQuorum, Busy, UnknownOutcome) as error:
-                last = errors[error.code] = error
-                self.nodes.rotate(-1)
-        raise errors.get(UnknownOutcome.code, last)
-
-    def _until_cut(self, verb: str, operands: Sequence[Text],
-                   flags: Sequence[str]) -> Iterator[Fields]:
-        """The lines of a command. If its node fails they end, and the next node is first."""
-        try:
-            yield from self._stream(verb, operands, flags)
-        except (NoQuorum, Busy, UnknownOutcome):
-            self.nodes.rotate(-1)
-            time.sleep(0.2)
-
-    def _stream(self, verb: str, operands: Sequence[Text], flags: Sequence[str],
-                stdin: bytes = b"") -> Iterator[Fields]:
-        """The lines of a command at the first node, on a connection of its own."""
-        words = ["paxos", verb, "-ojson", f"--timeout={self.timeout}", *flags, "--", *operands]
-        own = ["-o", "ControlPath=none", "-o", "ServerAliveInterval=2"]
-        node, command = self.nodes[0], b" ".join(map(quoted, words))
-        with tempfile.TemporaryFile() as given, tempfile.TemporaryFile() as errors:
-            given.write(stdin)
-            given.seek(0)
-            with subprocess.Popen(["ssh", *own, *self.options, node, command], stdin=given,
-                                  stdout=subprocess.PIPE, stderr=errors) as ssh:
-                try:
-                    for line in filter(lambda line: line.endswith(b"\n"), ssh.stdout or ()):
-                        answer = json.loads(line)
-                        if "error" in answer:
-                            error = answer["error"]
-                            details = error["message"], error["hint"], error.get("revision")
-                            raise failure(error["code"], *details)
-                        yield answer
-                    if ssh.wait() == 0:
-                        return
-                finally:
-                    ssh.kill()
-            errors.seek(0)
-            reason = errors.read().decode(errors="replace").strip()
-        kind = Denied if "Permission denied" in reason else UnknownOutcome if stdin else NoQuorum
-        raise kind(f"{node} did not answer to the end: {reason}")
-
-    def _write(self, verb, operands, request_id, *flags):
-        """Gives the write a request id: with it, it may be sent again and is applied once."""
-        request_id = request_id or uuid.uuid4().hex
-        stdin = b""
-        value = as_bytes(operands[-1])
-        if verb == "put" and (len(value) > 8192 or b"\0" in value or value == b"-"):
-            operands, stdin = [operands[0], "-"], value
-        try:
-            flags = [*flags, f"--request-id={request_id}"]
-            return self._call(verb, operands, flags, stdin)["revision"]
-        except UnknownOutcome as error:
-            error.request_id = request_id
-            raise
-
-    def _call(self, verb, operands, flags=(), stdin=b""):
-        """Asks one node after the other until one has an answer or the time is up."""
-        deadline = time.monotonic() + self.timeout
-        share = max(self.timeout / len(self.nodes), 2)
-        writes = any(flag.startswith("--request-id") for flag in flags)
-        lost = UnknownOutcome if writes else NoQuorum
-        unknown = None
-        while True:
-            limit = max(min(share, deadline - time.monotonic()), 0.1)
-            words = ["paxos", verb, "-ojson", f"--timeout={limit:.2f}", *flags, "--", *operands]
-            try:
-                return self._ask(words, stdin, limit, lost)
-            except UnknownOutcome as error:
-                unknown = last = error
-            except (NoQuorum, Busy) as error:
-                last = unknown or error
-            except Denied as error:
-                raise unknown or error
-            if time.monotonic() + 0.1 >= deadline:
-                raise last
-            self.nodes.rotate(-1)
-            time.sleep(0.1)
-
-    def _ask(self, words, stdin, limit, lost):
-        """Runs a command at the first node. Raises `lost` if no answer comes.
-
-        Standard input takes a connection of its own: when a call on a shared one is given up, the
-        node sees the end of the input, and would store half a value.
-        """
-        own = ["-o", "ControlPath=none"] if stdin else []
-        node, command = self.nodes[0], b" ".join(map(quoted, words))
-        # Not a pipe for errors: the ssh in the background may keep it open.
-        with tempfile.TemporaryFile("w+", errors="replace") as errors:
-            try:
-                ran = subprocess.run(["ssh", *own, *self.options, node, command], input=stdin,
-                                     stdout=subprocess.PIPE, stderr=errors, timeout=limit + 0.5,
-                                     check=False)
-            except subprocess.TimeoutExpired:
-                raise lost(f"{node} did not answer in {limit:.1f} s") from None
-            errors.seek(0)
-            reason = errors.read().strip()
-        try:
-            answer = json.loads(ran.stdout)
-        except ValueError:
-            kind = Denied if "Permission denied" in reason else lost
-            kind = NoQuorum if re.search(NOT_SENT, reason) else kind
-            raise kind(f"{node} gave no answer: {reason}") from None
-        if answer["ok"]:
-            return answer
-        error = answer["error"]
-        raise failure(error["code"], error["message"], error["hint"], error.get("revision"))
+class LocalError(Error, OSError):
+    """A failure on this machine, which says nothing about the cluster. Nothing was written."""
+    code = "local"
 
 
-class Lease:
-    """A lease that a thread renews until `release`, or the end of its `with` block.
-
-    That of a lock has the fencing `token`, and the lock's `key`.
-    """
-
-    def __init__(self, client: Client, ttl: float) -> None:
-        self.client, self._sent = client, clocks()
-        flags = [f"--request-id={uuid.uuid4().hex}"]
-        granted = client._call("lease", ["grant", str(ttl)], flags)
-        self.id: str = granted["lease"]
-        self.ttl: int = granted["ttl_seconds"]
-        self.token: int | None = None
-        self.key: bytes | None = None
-        self._ended = threading.Event()
-        threading.Thread(target=self._renew, daemon=True).start()
-
-    def is_lost(self) -> bool:
-        """Whether its holder must stop: a fifth of the TTL before it can end, at most 5 s."""
-        age = max(now - then for now, then in zip(clocks(), self._sent))
-        return self._ended.is_set() or age > 0.99 * self.ttl - min(self.ttl / 5, 5)
-
-    def lost(self) -> None:
-        """Waits until it is lost."""
-        while not self.is_lost():
-            self._ended.wait(0.05)
-
-    def release(self) -> None:
-        """Revokes it. If no node answers, it ends by its TTL."""
-        self._ended.set()
-        try:
-            self.client._call("lease", ["revoke", self.id])
-        except Error:
-            pass
-
-    def __enter__(self) -> Lease:
-        return self
-
-    def __exit__(self, *_error: object) -> None:
-        self.release()
-
-    def _renew(self) -> None:
-        pause = self.ttl / 3
-        while not self._ended.wait(pause):
-            sent, pause = clocks(), self.ttl / 3
-            try:
-                self.client._call("lease", ["renew", self.id])
-                # A holder that was told to stop stays so.
-                if self.key and self.is_lost():
-                    break
-                self._sent = sent
-                if self.key:
-                    self.client.get(self.key)
-                # The lease runs from when the renewal was sent, however long that took.
-                pause = max(0.0, pause - (clocks()[0] - sent[0]))
-            except (NotFound, Denied):
-                break
-            except Error:
-                pause = 0.2
-        self._ended.set()
+class NoProgram(LocalError, FileNotFoundError):
+    """There is no ssh."""
 
 
-def clocks() -> Sequence[float]:
-    """One that time daemons do not slow, and one that runs while the machine is suspended."""
-    names = "CLOCK_MONOTONIC_RAW", "CLOCK_BOOTTIME"
-    return [time.clock_gettime(getattr(time, name, time.CLOCK_MONOTONIC)) for name in names]
+class SshError(LocalError):
+    """ssh gave up before it reached a node. Its settings for another node may work."""
 
 
-def field(item: Fields, name: str) -> bytes | None:
-    """A key or a value in an answer. What is not UTF-8 comes as base64."""
-    if f"{name}_base64" in item:
-        return base64.b64decode(item[f"{name}_base64"])
-    return item[name].encode() if name in item else None
+class NoListener(LocalError):
+    """Nothing listens at the socket. The sidecar may be restarting."""
 
 
-def with_base64(value: Any) -> Any:
-    """The same objects, with bytes in base64 under the name that says so."""
-    if isinstance(value, (list, tuple)):
-        return [with_base64(one) for one in value]
-    if not isinstance(value, dict):
-        return value
-    return dict((f"{name}_base64", base64.b64encode(one).decode()) if isinstance(one, bytes)
-                else (name, with_base64(one)) for name, one in value.items())
-
-
-def as_bytes(text):
-    return text.encode() if isinstance(text, str) else text
-
-
-def quoted(word):
-    """A word of a command line. Its bytes need not be text."""
-    text = as_bytes(word).decode(errors="surrogateescape")
-    return shlex.quote(text).encode(errors="surrogateescape")
-
-
-def failure(code, *details):
+def failure(code: str, *details: Any) -> Error:
     """The exception for a code. One without a class of its own is an `Error` with that code."""
     code = "no_quorum" if code == "session_expired" else code
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
@@ -446,6 +131,1673 @@ def failure(code, *details):
     return error
 
 
-def entry(item):
+def local_error(action: str, cause: Exception) -> LocalError:
+    error = LocalError(f"cannot {action}: {cause}", "check the limits and files of this process")
+    error.errno = getattr(cause, "errno", None)
+    return error
+
+
+# ---- _values.py ----
+# What calls take and return, and its form in commands and in JSON.
+
+Text = Union[str, bytes]
+Fields = Dict[str, Any]
+
+
+class HasLeaseId:
+    """A lease object. It is accepted wherever the id of a lease is."""
+
+    id: str
+
+
+LeaseOrId = Union[str, HasLeaseId]
+
+
+class Entry(NamedTuple):
+    """A key, its value, and the revision of its last change."""
+
+    key: bytes
+    value: bytes
+    revision: int
+
+
+class Event(NamedTuple):
+    """A change. `type` is "put" or "delete"; `value` and `previous` may be None."""
+
+    type: str
+    key: bytes
+    value: Optional[bytes]
+    revision: int
+    previous: Optional[bytes]
+
+
+class Claim(NamedTuple):
+    """A holder of a lock, or a waiter. What the cluster does not know or show is None."""
+
+    key: bytes
+    token: int
+    lease: Optional[str]
+    user: Optional[str]
+    note: Optional[str]
+    age_seconds: Optional[float]
+
+
+class LockInfo(NamedTuple):
+    """The holders of a lock, and its waiters in their order. A free lock has neither."""
+
+    holders: List[Claim]
+    waiters: List[Claim]
+
+
+def field(item: Fields, name: str) -> bytes | None:
+    """A key or a value in an answer. What is not UTF-8 comes as base64."""
+    if name in item:
+        text: str = item[name]
+        return text.encode()
+    encoded = item.get(f"{name}_base64")
+    return None if encoded is None else base64.b64decode(encoded)
+
+
+def entry(item: Fields) -> Entry:
     """A key in an answer."""
-    return Entry(field(item, "key"), field(item, "value"), item["revision"])
+    return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
+
+
+def claim(item: Fields) -> Claim:
+    details = map(item.get, ("lease", "user", "note", "age_seconds"))
+    return Claim(field(item, "key") or b"", item["token"], *details)
+
+
+def parse_answer(line: bytes) -> Fields:
+    """The object in a line of a node. Raises the error that it reports."""
+    answer: Fields = json.loads(line.decode())
+    if "error" in answer:
+        error = answer["error"]
+        raise failure(error["code"], error["message"], error["hint"], error.get("revision"))
+    return answer
+
+
+def lease_id(lease: LeaseOrId) -> str:
+    return lease.id if isinstance(lease, HasLeaseId) else lease
+
+
+def with_base64(value: Any) -> Any:
+    """The same objects, with bytes in base64 under the name that says so, and leases as ids."""
+    if isinstance(value, (list, tuple)):
+        return [with_base64(one) for one in value]
+    if not isinstance(value, dict):
+        return lease_id(value)
+    return dict((f"{name}_base64", base64.b64encode(one).decode()) if isinstance(one, bytes)
+                else (name, with_base64(one)) for name, one in value.items())
+
+
+def as_bytes(text: Text) -> bytes:
+    """Text as UTF-8, and bytes as they are."""
+    return text.encode() if isinstance(text, str) else text
+
+
+def quoted(word: Text) -> bytes:
+    """A word of a command line. Its bytes need not be text."""
+    text = as_bytes(word).decode(errors="surrogateescape")
+    return shlex.quote(text).encode(errors="surrogateescape")
+
+
+def enclosed(word: Text) -> bytes:
+    """A word in one pair of quotes. A node refuses a line that was cut off inside of it."""
+    data = word.encode() if isinstance(word, str) else word
+    if b"'" not in data:
+        return b"'%b'" % data
+    return b'"%b"' % data.replace(b"\\", b"\\\\").replace(b'"', b'\\"')
+
+
+# ---- _txn.py ----
+# Builds the objects of a transaction's JSON form.
+
+
+def given_fields(**fields: object) -> Fields:
+    return {name: one for name, one in fields.items() if one is not None and one is not False}
+
+
+class Compare:
+    """The conditions of a transaction. A relation is "=", "!=", "<" or ">"."""
+
+    @staticmethod
+    def absent(key: Text) -> Fields:
+        """The key does not exist."""
+        return {"key": key, "absent": True}
+
+    @staticmethod
+    def exists(key: Text) -> Fields:
+        """The key exists."""
+        return {"key": key, "absent": False}
+
+    @staticmethod
+    def value(key: Text, relation: str, value: Text) -> Fields:
+        """Compares the key's value."""
+        return {"key": key, "is": relation, "value": value}
+
+    @staticmethod
+    def revision(key: Text, relation: str, revision: int) -> Fields:
+        """Compares the revision of the key's last change, which is 0 if it does not exist."""
+        return {"key": key, "is": relation, "revision": revision}
+
+    @staticmethod
+    def create_revision(key: Text, relation: str, revision: int) -> Fields:
+        """Compares the revision at which the key was created."""
+        return {"key": key, "is": relation, "create_revision": revision}
+
+    @staticmethod
+    def version(key: Text, relation: str, version: int) -> Fields:
+        """Compares the number of writes since the key was created."""
+        return {"key": key, "is": relation, "version": version}
+
+    @staticmethod
+    def lease(key: Text, relation: str, lease: LeaseOrId) -> Fields:
+        """Compares the key's lease; "0" stands for none."""
+        return {"key": key, "is": relation, "lease": lease_id(lease)}
+
+
+class Op:
+    """The operations of a transaction. With `previous`, a result has what the keys held."""
+
+    @staticmethod
+    def put(key: Text, value: Text, *, lease: LeaseOrId | None = None, ttl: float | None = None,
+            previous: bool = False) -> Fields:
+        """Writes a key, which may end with a lease or after `ttl` seconds."""
+        return given_fields(op="put", key=key, value=value, prev=previous,
+                            lease=None if lease is None else lease_id(lease),
+                            ttl_seconds=None if ttl is None else math.ceil(ttl))
+
+    @staticmethod
+    def get(key: Text) -> Fields:
+        """Reads a key. `items` of the result is empty if it does not exist."""
+        return {"op": "get", "key": key}
+
+    @staticmethod
+    def list(prefix: Text, *, limit: int | None = None, keys_only: bool = False) -> Fields:
+        """Reads the keys that start with the prefix."""
+        return given_fields(op="get", prefix=prefix, limit=limit, keys_only=keys_only)
+
+    @staticmethod
+    def count(prefix: Text) -> Fields:
+        """Counts the keys that start with the prefix."""
+        return {"op": "get", "prefix": prefix, "count": True}
+
+    @staticmethod
+    def delete(key: Text, *, previous: bool = False) -> Fields:
+        """Removes a key, if it exists."""
+        return given_fields(op="delete", key=key, prev=previous)
+
+    @staticmethod
+    def delete_prefix(prefix: Text, *, previous: bool = False) -> Fields:
+        """Removes the keys that start with the prefix, which must not be empty."""
+        return given_fields(op="delete", prefix=prefix, prev=previous)
+
+    @staticmethod
+    def txn(compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
+            otherwise: Sequence[Fields] = ()) -> Fields:
+        """A transaction inside of another."""
+        return {"op": "txn", "if": compares, "then": then, "else": otherwise}
+
+
+# ---- _waiting.py ----
+# The only part that differs between threads and asyncio: how to wait.
+#
+# All calls are coroutines that wait through a `Waiting`. This one blocks its thread and never
+# suspends, so `run_blocking` needs no event loop.
+
+T = TypeVar("T")
+
+
+class Wakeup:
+    """Any thread sets it, and one caller waits for it."""
+
+    def __init__(self) -> None:
+        self._unset = threading.Lock()
+        self._unset.acquire()
+
+    def set(self) -> None:
+        try:
+            self._unset.release()
+        except RuntimeError:
+            pass  # It was set before.
+
+    async def wait(self, seconds: float) -> None:
+        self._unset.acquire(True, seconds)
+
+
+class Waiting:
+    def wakeup(self) -> Wakeup:
+        return Wakeup()
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
+        poll = select.poll()
+        poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
+        poll.poll(seconds * 1000)
+
+
+BLOCKING = Waiting()
+
+
+def run_blocking(call: Coroutine[Any, Any, T]) -> T:
+    try:
+        call.send(None)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+    raise AssertionError("a blocking call was suspended")
+
+
+def start_thread(name: str, target: Callable[..., object], *args: object) -> None:
+    try:
+        threading.Thread(target=target, args=args, name=f"paxos-{name}", daemon=True).start()
+    except RuntimeError as error:
+        raise local_error("start a thread", error) from error
+
+
+# ---- _process.py ----
+# What happens at a fork, and at the end of the interpreter.
+
+# Held while descriptors are opened, so that a child of a fork knows all that it inherits.
+FORK_LOCK = threading.RLock()
+EXITING = threading.Event()
+
+
+class ProcessBound:
+    """Has connections or threads, which belong to the process that made them."""
+
+    def _bind(self) -> None:
+        with FORK_LOCK:
+            BOUND.add(self)
+
+    def _after_fork(self) -> None:
+        """Runs in the child. It must leave alone what the parent goes on using."""
+
+    def _at_exit(self) -> None:
+        pass
+
+
+BOUND: weakref.WeakSet[ProcessBound] = weakref.WeakSet()
+
+
+def after_fork() -> None:
+    FORK_LOCK.release()
+    for bound in list(BOUND):
+        bound._after_fork()
+
+
+def at_exit() -> None:
+    EXITING.set()
+    with FORK_LOCK:
+        remaining = list(BOUND)
+    for bound in remaining:
+        bound._at_exit()
+
+
+os.register_at_fork(before=FORK_LOCK.acquire, after_in_parent=FORK_LOCK.release,
+                    after_in_child=after_fork)
+atexit.register(at_exit)
+
+
+# ---- _channel.py ----
+# One command at a node, and the lines of its output: by an ssh, or by a local socket.
+
+# What ssh says when it did not get as far as sending the command.
+NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
+# What it says when a connection breaks, and when this machine is at fault.
+SSH_CUT = ("(?i)connection (closed|reset|timed out|refused)|closed by remote host|broken pipe|"
+           "not responding|disconnect|kex_exchange|request failed|open failed")
+SSH_LOCAL = ("Can't open user config|[Bb]ad configuration|Bad owner or permissions|"
+             "No user exists|host key is known|Too many open files|error while loading shared")
+
+# The first value of an option counts, so these hold whatever the ssh_config says.
+SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
+               "-o", "LogLevel=INFO"]
+
+SEND_FLAGS = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
+READ_BYTES = 1 << 16
+ERROR_BYTES = 4096
+
+# A piece on a local socket, as in src/wire/local.rs: its kind, its length, its bytes.
+PIECE_HEADER = struct.Struct(">BI")
+PIECE_BYTES_MAX = 1 << 20
+COMMAND, STDIN, STDIN_END, STDOUT, STDERR, EXIT = 1, 2, 3, 17, 18, 19
+SOCKET_PATH_MAX = 107
+
+
+class Channel(ProcessBound):
+    """Only its reader calls `close`. Any thread may call `stop`."""
+
+    stream: socket.socket
+
+    def __init__(self, node: str) -> None:
+        self.node = node
+        self.lines: collections.deque[bytes] = collections.deque()
+        self.ended = False
+        self.errors = b""
+        self._partial = bytearray()
+
+    async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
+        """None at the deadline, and when it has `ended`."""
+        while not self.lines:
+            left = deadline - time.monotonic()
+            if self.ended or left <= 0:
+                return None
+            await self._wait(waiting, min(left, 3600))
+            self.receive(socket.MSG_DONTWAIT)
+        return self.lines.popleft()
+
+    def receive(self, flags: int = 0) -> None:
+        try:
+            data = self.stream.recv(READ_BYTES, flags)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        if data:
+            self._take(data)
+        else:
+            self.ended = True
+
+    async def succeeded(self, waiting: Waiting) -> bool:
+        """Whether the command, which has ended, exited with 0."""
+        raise NotImplementedError
+
+    def failure(self, lost: type[Error], unsent: bool = False) -> Error:
+        """Why it ended without an answer; `lost` if the node may have got the command."""
+        reason = self.errors.decode(errors="replace").strip() or "the connection was closed"
+        return lost(f"{self.node} gave no answer: {reason}")
+
+    def stop(self) -> None:
+        """Ends the command and wakes the reader. It takes no lock, so finalizers may call it."""
+        with contextlib.suppress(OSError):
+            self.stream.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        self.stop()
+        self._close_descriptors()
+
+    async def _wait(self, waiting: Waiting, seconds: float) -> None:
+        await waiting.ready(self.stream, seconds)
+
+    def _take(self, data: bytes) -> None:
+        *whole, rest = data.split(b"\n")
+        if whole and self._partial:
+            whole[0] = bytes(self._partial) + whole[0]
+            self._partial.clear()
+        self._partial += rest
+        self.lines.extend(whole)
+
+    def _close_descriptors(self) -> None:
+        self.ended = True
+        self.stream.close()
+
+    def _after_fork(self) -> None:
+        self._close_descriptors()
+
+
+class SshChannel(Channel):
+    """Without `stdin`, what is sent to `stream` is the command's input."""
+
+    def __init__(self, node: str, options: Sequence[str], folder: str | None, command: bytes,
+                 stdin: bytes | None) -> None:
+        super().__init__(node)
+        self._drained = 0.0
+        try:
+            with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
+                self.stream, output = socket_pair(ours, theirs)
+                self._stderr, stderr = socket_pair(ours, theirs)
+                given = output if stdin is None else theirs.enter_context(input_file(stdin))
+                # In a session of its own it outlives a Ctrl-C, so locks can still be released.
+                self._ssh = subprocess.Popen(
+                    ["ssh", *SSH_OPTIONS, *options, node, command], stdin=given.fileno(),
+                    stdout=output.fileno(), stderr=stderr.fileno(), start_new_session=True,
+                    cwd=folder if folder and os.access(folder, os.X_OK) else None)
+                kill_at_hangup(stderr, self._ssh.pid)
+                self._bind()
+                ours.pop_all()
+        except OSError as error:
+            if error.errno == errno.ENOENT and error.filename == "ssh":
+                raise NoProgram("there is no ssh in PATH", "install OpenSSH's client") from error
+            raise local_error("start ssh", error) from error
+
+    def receive(self, flags: int = 0) -> None:
+        super().receive(flags)
+        now = time.monotonic()
+        if self.ended or now > self._drained + 1:
+            self._drained = now
+            with contextlib.suppress(OSError):
+                said = self._stderr.recv(1 << 18, socket.MSG_DONTWAIT)
+                self.errors = (self.errors + said)[-ERROR_BYTES:]
+
+    async def succeeded(self, waiting: Waiting) -> bool:
+        deadline = time.monotonic() + 2
+        while self._ssh.poll() is None and time.monotonic() < deadline:
+            await waiting.sleep(0.002)
+        self.receive(socket.MSG_DONTWAIT)
+        # Every status reads as 0 in a program that reaps all children itself.
+        return self._ssh.returncode == 0 and not re.search(SSH_CUT.encode(), self.errors)
+
+    def failure(self, lost: type[Error], unsent: bool = False) -> Error:
+        reason = self.errors.decode(errors="replace").strip()
+        is_local = re.search(SSH_LOCAL, reason)
+        if not is_local and re.search(NOT_SENT, reason):
+            return super().failure(NoQuorum)
+        if not is_local and re.search(r"Permission denied \(", reason):
+            return super().failure(Denied)
+        if is_local or (unsent and reason and not re.search(SSH_CUT, reason)):
+            return SshError(f"ssh to {self.node} failed: {reason}", "check the ssh_config")
+        return super().failure(lost)
+
+    def stop(self) -> None:
+        if self._ssh.poll() is None:
+            with contextlib.suppress(OSError):
+                os.killpg(self._ssh.pid, signal.SIGKILL)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._ssh.wait(1)
+        super().stop()
+
+    def _close_descriptors(self) -> None:
+        super()._close_descriptors()
+        self._stderr.close()
+
+    def _after_fork(self) -> None:
+        super()._after_fork()
+        self._ssh.returncode = 255  # It is not a child of this process.
+
+    def _at_exit(self) -> None:
+        self.stop()
+
+
+class SocketChannel(Channel):
+    """The end of the input is a piece of its own, so a cut is never taken for it."""
+
+    def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
+        super().__init__(path)
+        if len(command) > PIECE_BYTES_MAX:
+            error = Error("the command is longer than 1 MiB", "see docs/limits.md")
+            error.code = "too_large"
+            raise error
+        pieces = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
+        self._unsent = memoryview(b"".join(
+            PIECE_HEADER.pack(kind, len(data)) + data
+            for kind, data in [(COMMAND, command), *pieces, (STDIN_END, b"")]))
+        self._unread = bytearray()
+        self._status: int | None = None
+        try:
+            with FORK_LOCK, contextlib.ExitStack() as ours:
+                self.stream = ours.enter_context(socket.socket(socket.AF_UNIX))
+                self.stream.setblocking(False)
+                connect_unix(self.stream, path)
+                self._bind()
+                ours.pop_all()
+        except PermissionError as error:
+            raise Denied(f"this user may not open {path}", "see the sidecar's `access`") from error
+        except (FileNotFoundError, ConnectionRefusedError) as error:
+            raise NoListener(f"nothing listens at {path}", "start the sidecar") from error
+        except BlockingIOError as error:
+            raise Busy(f"too many programs wait at {path}", "try again") from error
+        except OSError as error:
+            raise local_error(f"connect to {path}", error) from error
+
+    async def succeeded(self, waiting: Waiting) -> bool:
+        return self._status == 0
+
+    async def _wait(self, waiting: Waiting, seconds: float) -> None:
+        if self._unsent:
+            try:
+                self._unsent = self._unsent[self.stream.send(self._unsent, SEND_FLAGS):]
+            except BlockingIOError:
+                pass
+            except OSError:
+                self._unsent = memoryview(b"")  # A refusal may wait to be read.
+        await waiting.ready(self.stream, seconds, to_write=bool(self._unsent))
+
+    def _take(self, data: bytes) -> None:
+        self._unread += data
+        while len(self._unread) >= PIECE_HEADER.size:
+            kind, length = PIECE_HEADER.unpack_from(self._unread)
+            end = PIECE_HEADER.size + length
+            if len(self._unread) < end:
+                return
+            piece = bytes(self._unread[PIECE_HEADER.size:end])
+            del self._unread[:end]
+            if kind == STDOUT:
+                super()._take(piece)
+            elif kind == STDERR:
+                self.errors = (self.errors + piece)[-ERROR_BYTES:]
+            else:
+                self._status, self.ended = piece[0] if kind == EXIT and piece else None, True
+
+
+def socket_pair(*owners: contextlib.ExitStack) -> Sequence[socket.socket]:
+    pair = [owner.enter_context(end) for owner, end in zip(owners, socket.socketpair())]
+    for end in pair:
+        end.setblocking(True)
+    return pair
+
+
+def input_file(data: bytes) -> IO[bytes]:
+    """Not a pipe: if this process died while it wrote, the node would take a part for the whole."""
+    if not data:
+        return open(os.devnull, "rb")
+    file: IO[bytes]
+    try:
+        file = open(os.memfd_create("paxos"), "w+b")
+    except (AttributeError, OSError):
+        file = tempfile.TemporaryFile()
+    file.write(data)
+    file.seek(0)
+    return file
+
+
+def kill_at_hangup(end: socket.socket, group: int) -> None:
+    """Has Linux kill a process group when the other end closes, as it does at any death of ours.
+
+    Nothing is ever sent to this end, so the hangup is the only event that it reports.
+    """
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            fcntl.fcntl(end, fcntl.F_SETOWN, -group)
+            fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
+            fcntl.fcntl(end, fcntl.F_SETFL, fcntl.fcntl(end, fcntl.F_GETFL) | os.O_ASYNC)
+
+
+def connect_unix(stream: socket.socket, path: str) -> None:
+    if len(os.fsencode(path)) <= SOCKET_PATH_MAX or sys.platform != "linux":
+        stream.connect(path)
+        return
+    folder = os.open(os.path.dirname(path), os.O_PATH)
+    try:
+        stream.connect(f"/proc/self/fd/{folder}/{os.path.basename(path)}")
+    finally:
+        os.close(folder)
+
+
+# ---- _link.py ----
+# A long-lived `paxos batch`, on which the calls of all threads are pipelined.
+
+BATCH_COMMAND = b"paxos batch --raw --window=1024"
+BATCH_LINE_MAX = (2 << 20) + (60 << 10)
+ID_PREFIX = b'{"id":"'
+
+# How much longer than its own timeout a node may take to answer.
+GRACE_SECONDS = 0.5
+
+
+class Link:
+    """Callers write their own lines, and one thread reads the answers.
+
+    No caller waits for a lock here, so a signal handler or a finalizer cannot deadlock.
+    """
+
+    def __init__(self, channel: Channel) -> None:
+        self.channel = channel
+        self.node = channel.node
+        self.is_usable = True
+        self._is_open = self._has_ended = False
+        self._active = time.monotonic()
+        self._ids = itertools.count(1)
+        self._callers: dict[bytes, Wakeup] = {}
+        self._answers: dict[bytes, bytes] = {}
+        self._unsent: collections.deque[bytes] = collections.deque()
+        self._writing = threading.Lock()
+        try:
+            # No call is sent before this is answered: until then a failure has a known outcome.
+            self._send(b"@0 version\n")
+            start_thread("answers", self._read)
+        except BaseException:
+            channel.close()
+            raise
+
+    async def ask(self, waiting: Waiting, line: bytes, limit: float, deadline: float,
+                  lost: type[Error]) -> Fields:
+        """Waits until the node was silent for `limit`, at most until the deadline."""
+        name, started, is_sent = b"%d" % next(self._ids), time.monotonic(), False
+        try:
+            while True:
+                wakeup = self._callers[name] = waiting.wakeup()
+                has_ended = self._has_ended
+                if name in self._answers:
+                    return parse_answer(self._answers[name])
+                if has_ended:
+                    raise self.channel.failure(lost if is_sent else NoQuorum, not self._is_open)
+                if self._is_open and not is_sent:
+                    is_sent = True
+                    self._send(b"@%b %b\n" % (name, line))
+                end = min(max(started, self._active) + limit, max(deadline, started + limit))
+                left = end + GRACE_SECONDS - time.monotonic()
+                if left <= 0:
+                    self.is_usable = False
+                    kind = lost if is_sent else NoQuorum
+                    raise kind(f"{self.node} did not answer in {limit:.1f} s")
+                await wakeup.wait(left)
+        finally:
+            self._callers.pop(name, None)
+            self._answers.pop(name, None)
+            if not self.is_usable:
+                self.retire()
+
+    def retire(self) -> None:
+        """Takes no more calls, and ends when those in flight have."""
+        self.is_usable = False
+        if not self._callers:
+            self.channel.stop()
+
+    def _send(self, line: bytes) -> None:
+        self._unsent.append(line)
+        try:
+            self._flush()
+        except BaseException as error:
+            # A part of a line may be out, and nothing must follow it.
+            self.is_usable = False
+            self.channel.stop()
+            if not isinstance(error, (OSError, Error)):
+                raise
+
+    def _flush(self) -> None:
+        while self._unsent and self._writing.acquire(False):
+            data = b"".join([self._unsent.popleft() for _ in range(len(self._unsent))])
+            try:
+                sent = self.channel.stream.send(data, SEND_FLAGS)
+            except BlockingIOError:
+                sent = 0
+            if sent < len(data):
+                start_thread("sender", self._send_rest, memoryview(data)[sent:])
+                return
+            self._writing.release()
+
+    def _send_rest(self, rest: memoryview) -> None:
+        try:
+            poll = select.poll()
+            poll.register(self.channel.stream, select.POLLOUT)
+            while rest:
+                poll.poll(1000)
+                try:
+                    rest = rest[self.channel.stream.send(rest, SEND_FLAGS):]
+                    self._active = time.monotonic()
+                except BlockingIOError:
+                    pass
+        except (OSError, ValueError):
+            self.channel.stop()
+            return
+        self._writing.release()
+        self._send(b"")
+
+    def _read(self) -> None:
+        channel, start = self.channel, len(ID_PREFIX)
+        try:
+            while not channel.ended:
+                channel.receive()
+                self._active = time.monotonic()
+                while channel.lines:
+                    line = channel.lines.popleft()
+                    if not line.startswith(ID_PREFIX):
+                        continue
+                    name = line[start:line.find(b'"', start)]
+                    if name in self._callers:
+                        self._deliver(name, line)
+                    elif not self._is_open:
+                        self._is_open = True
+                        self._wake_all()
+        finally:
+            self.is_usable = False
+            channel.stop()
+            # A sender must not find its descriptor reused.
+            self._writing.acquire(True, 0.1)
+            channel.close()
+            self._has_ended = True
+            self._wake_all()
+
+    def _deliver(self, name: bytes, line: bytes) -> None:
+        self._answers[name] = line
+        wakeup = self._callers.get(name)
+        if wakeup:
+            wakeup.set()
+        else:
+            self._answers.pop(name, None)
+
+    def _wake_all(self) -> None:
+        for wakeup in self._callers.copy().values():
+            wakeup.set()
+
+
+# ---- _cluster.py ----
+# The state of a client: its nodes, its connections, and what `close` has to end.
+
+FilePath = Union[str, "os.PathLike[str]"]
+
+# Renewals have a connection of their own, so they never wait behind other calls.
+CALLS, RENEWALS = "calls", "renewals"
+
+
+class BaseClient(ProcessBound):
+    """What the clients for threads and for asyncio share."""
+
+    def __init__(self, ssh_config: FilePath | None = None, timeout: float = 5, *,
+                 socket: FilePath | None = None) -> None:
+        """Takes an ssh_config or the socket of a sidecar. The first call connects."""
+        self._closed = False
+        self._forget_all()
+        try:
+            self._folder: str | None = os.getcwd()
+        except OSError:
+            self._folder = None
+        self._is_local = socket is not None
+        self.options: list[str] = []
+        if socket is not None and ssh_config is None:
+            self.nodes = collections.deque([self._absolute(socket)])
+        elif ssh_config is not None and socket is None:
+            with open(ssh_config, encoding="utf-8") as file:
+                self.nodes = collections.deque(re.findall(r"(?m)^Host (\S+)", file.read()))
+            self.options = ["-F", self._absolute(ssh_config), "-o", "BatchMode=yes",
+                            "-o", "ConnectTimeout=2"]
+        else:
+            raise TypeError("a client takes either an ssh_config or a socket")
+        self.timeout = min(timeout, 60)  # The cluster keeps request ids for two minutes.
+        self._bind()
+
+    @functools.cached_property
+    def sockets(self) -> tempfile.TemporaryDirectory[str]:
+        """A temporary folder, for programs that use this attribute. The client needs none."""
+        return tempfile.TemporaryDirectory(prefix="paxos-")
+
+    def __del__(self) -> None:
+        for link in getattr(self, "_links", {}).values():
+            link.retire()
+
+    def _absolute(self, path: FilePath) -> str:
+        return os.path.join(self._folder or "", os.fsdecode(path))
+
+    def _forget_all(self) -> None:
+        self._mutex = threading.RLock()
+        self._links: dict[str, Link] = {}
+        self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
+        self._leases: set[BaseLease] = set()
+
+    def _after_fork(self) -> None:
+        self._forget_all()
+
+    def _first_node(self) -> str:
+        if self._closed:
+            raise Closed("the client is closed", "make a new one")
+        if not self.nodes:
+            raise LocalError("the ssh_config has no Host", "use the one that paxos-ctl writes")
+        return self.nodes[0]
+
+    def _leave(self, node: str) -> None:
+        """Moves on from a node that failed: once, however many threads saw it fail."""
+        with self._mutex:
+            if self.nodes and self.nodes[0] == node:
+                self.nodes.rotate(-1)
+
+    def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
+        with self._mutex:
+            self._first_node()
+            channel = (SocketChannel(node, command, stdin or b"") if self._is_local
+                       else SshChannel(node, self.options, self._folder, command, stdin))
+            self._channels.add(channel)
+            return channel
+
+    def _link(self, lane: str, node: str) -> Link | None:
+        """None where each call takes a channel: a socket's are cheap, and need no thread."""
+        if self._is_local or EXITING.is_set():
+            return None
+        link = self._links.get(lane)
+        if link and link.is_usable and link.node == node:
+            return link
+        with self._mutex:
+            old = self._links.get(lane)
+            if old and old.is_usable and old.node == node:
+                return old
+            channel = self._open(node, BATCH_COMMAND, None)
+            try:
+                link = self._links[lane] = Link(channel)
+            except LocalError:
+                return None
+        if old:
+            old.retire()
+        return link
+
+    def _disconnect(self) -> None:
+        with self._mutex:
+            self._closed = True
+            self._links.clear()
+            channels = list(self._channels)
+        for channel in channels:
+            channel.stop()
+
+
+# ---- _requests.py ----
+# Sends a request to one node after the other, until one has an answer or the time is up.
+
+# After these, another node or a later attempt may succeed.
+RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener)
+
+# A longer last operand goes to the standard input of a command of its own.
+OPERAND_BYTES_MAX = 8192
+
+
+class Request:
+    """The words of a command. `data` is a last operand that may also be standard input."""
+
+    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[str] = (),
+                 data: bytes | None = None) -> None:
+        self.verb = verb.encode()
+        # Operands come last, so a line that was cut between two words lacks one.
+        self.words = b" ".join([*map(enclosed, flags), b"--", *map(enclosed, operands)])
+        self.data = data
+
+    def line(self, timeout: float) -> bytes | None:
+        """As a line of a batch, if it can be one."""
+        line = b"%b --timeout=%.2f %b" % (self.verb, timeout, self.words)
+        if self.data is not None:
+            line += b" " + enclosed(self.data)
+        return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
+
+    def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"") -> Channel:
+        """Starts it as a command of its own."""
+        command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, self.words)
+        if self.data is not None:
+            if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
+                command, stdin = command + b" -", self.data
+            else:
+                command += b" " + enclosed(self.data)
+        return client._open(node, command, stdin)
+
+
+class Failover:
+    """Counts the failed attempts of one call."""
+
+    def __init__(self, client: BaseClient) -> None:
+        self._client = client
+        self._ssh_errors = 0
+
+    def leave(self, node: str, error: Error) -> bool:
+        """Moves on to the next node. False once ssh could not be run for any of them."""
+        self._client._leave(node)
+        self._ssh_errors = self._ssh_errors + 1 if isinstance(error, SshError) else 0
+        return self._ssh_errors < len(self._client.nodes)
+
+
+class Requests:
+    def __init__(self, client: BaseClient, waiting: Waiting) -> None:
+        self.client = client
+        self.waiting = waiting
+
+    async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
+                    flags: Sequence[str] = (), data: bytes | None = None) -> Fields:
+        """Gives the write a request id: with it, it may be sent again and is applied once."""
+        request_id = request_id or os.urandom(16).hex()
+        request = Request(verb, operands, [*flags, f"--request-id={request_id}"], data)
+        try:
+            return await self.call(request, UnknownOutcome)
+        except UnknownOutcome as error:
+            error.request_id = request_id
+            raise
+
+    async def call(self, request: Request, lost: type[Error] = NoQuorum,
+                   lane: str | None = CALLS) -> Fields:
+        """Raises `lost` if the request was sent and no answer came."""
+        client = self.client
+        now = time.monotonic()
+        deadline = now + client.timeout
+        failover = unknown = None
+        while True:
+            node = ""
+            try:
+                node = client._first_node()
+                share = max(client.timeout / len(client.nodes), 2)
+                limit = max(min(share, deadline - now), 0.1)
+                return await self.ask(node, request, limit, deadline, lost, lane)
+            except RETRIED as error:
+                if isinstance(error, UnknownOutcome):
+                    unknown = error
+                failover = failover or Failover(client)
+                goes_on = failover.leave(node, error) and time.monotonic() + 0.1 < deadline
+                if not goes_on and not client._closed:
+                    raise unknown or error
+            except (Denied, LocalError, Closed) as error:
+                raise unknown or error
+            await self.waiting.sleep(0.1)
+            now = time.monotonic()
+
+    async def ask(self, node: str, request: Request, limit: float, deadline: float,
+                  lost: type[Error], lane: str | None) -> Fields:
+        """One attempt: on the connection of the lane if possible, else on one of its own."""
+        line = None if self.client._is_local else request.line(limit)
+        link = self.client._link(lane, node) if lane and line else None
+        if link and line:
+            return await link.ask(self.waiting, line, limit, deadline, lost)
+        channel = request.open(self.client, node, limit)
+        try:
+            line = await channel.next_line(self.waiting, time.monotonic() + limit + GRACE_SECONDS)
+            if line is None and not channel.ended:
+                raise lost(f"{node} did not answer in {limit:.1f} s")
+            if line is None:
+                await channel.succeeded(self.waiting)
+                raise channel.failure(lost)
+            try:
+                return parse_answer(line)
+            except ValueError:
+                raise lost(f"{node} broke off its answer") from None
+        finally:
+            channel.close()
+
+    async def all_lines(self, node: str, request: Request, stdin: bytes = b"") -> list[Fields]:
+        """Runs a command to its end, however long that takes."""
+        channel = request.open(self.client, node, self.client.timeout, stdin)
+        try:
+            lines = []
+            while (line := await channel.next_line(self.waiting, math.inf)) is not None:
+                lines.append(parse_answer(line))
+            if not await channel.succeeded(self.waiting):
+                raise channel.failure(UnknownOutcome if stdin else NoQuorum)
+            return lines
+        finally:
+            channel.close()
+
+    async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[Fields]:
+        """All lines of a command that does no harm twice. Each node is tried once."""
+        unknown, tries = None, len(self.client.nodes)
+        while True:
+            node, tries = "", tries - 1
+            try:
+                node = self.client._first_node()
+                return await self.all_lines(node, request, stdin)
+            except RETRIED as error:
+                if isinstance(error, UnknownOutcome):
+                    unknown = error
+                self.client._leave(node)
+                if tries <= 0 and not self.client._closed:
+                    raise unknown or error
+            except (LocalError, Closed) as error:
+                raise unknown or error
+
+
+# ---- _calls.py ----
+# The calls about keys, written once for threads and for asyncio.
+
+
+class Calls(Requests):
+    async def get(self, key: Text, *flags: str) -> Entry:
+        return entry(await self.call(Request("get", [key], flags)))
+
+    async def list(self, prefix: Text) -> Sequence[Fields]:
+        request = Request("list", [prefix])
+        answer = await self.call(request)
+        if answer["more"]:
+            # A batch answers with one page. A command has all keys, at one revision.
+            answer = await self.call(request, lane=None)
+        items: Sequence[Fields] = answer["items"]
+        return items
+
+    async def count(self, prefix: Text) -> int:
+        return int((await self.call(Request("list", [prefix], ["--count"])))["count"])
+
+    async def put(self, key: Text, value: Text, request_id: str | None, flags: Sequence[str] = (),
+                  revision: int | None = None, lease: LeaseOrId | None = None,
+                  ttl: float | None = None) -> int:
+        """`revision`, `lease` and `ttl` say the same as the flags."""
+        key, value = as_bytes(key), as_bytes(value)
+        fits_line = not (b"\n" in value or b"\n" in key or value == b"-"
+                         or len(value) > BATCH_LINE_MAX // 4)
+        if not fits_line and not self.client._is_local and not isinstance(ttl, str):
+            try:
+                put = Op.put(key, value, lease=lease, ttl=ttl)
+                return await self._put_by_txn(put, revision, request_id)
+            except Error as error:
+                # Below cluster version 4 there are no transactions. And the id may be that of a
+                # plain put, by another program.
+                if error.code != "usage":
+                    raise
+        return int((await self.write("put", [key], request_id, flags, value))["revision"])
+
+    async def _put_by_txn(self, put: Fields, revision: int | None, request_id: str | None) -> int:
+        """The JSON of a transaction carries any bytes in one line of a batch."""
+        key = put["key"]
+        if revision is None:
+            return int((await self.txn([], [put], [], request_id))["revision"])
+        answer = await self.txn([Compare.revision(key, "=", revision)], [put],
+                                [{**Op.get(key), "keys_only": True}], request_id)
+        if answer["succeeded"]:
+            return int(answer["revision"])
+        found = [item["revision"] for got in answer.get("results", ()) for item in got["items"]]
+        raise ConditionFailed(f"{key!r} is not at revision {revision}; nothing was written",
+                              "read the key again", found[0] if found else None)
+
+    async def cas(self, key: Text, revision: int, value: Text, request_id: str | None) -> int:
+        if revision is None:
+            revision = -1  # Refused by the node; None would make the write unconditional.
+        return await self.put(key, value, request_id, [f"--if-revision={revision}"], revision)
+
+    async def put_with(self, key: Text, value: Text, lease: LeaseOrId | None, ttl: float | None,
+                       request_id: str | None) -> int:
+        if lease:
+            flags = [f"--lease={lease_id(lease)}"]
+            return await self.put(key, value, request_id, flags, lease=lease)
+        return await self.put(key, value, request_id, [f"--ttl={ttl}"], ttl=ttl or 0)
+
+    async def delete(self, key: Text, request_id: str | None, *flags: str) -> int:
+        return int((await self.write("delete", [key], request_id, flags))["revision"])
+
+    async def compact(self, revision: int) -> None:
+        await self.write("compact", [str(revision)], None)
+
+    async def txn(self, compares: Sequence[Fields], then: Sequence[Fields],
+                  otherwise: Sequence[Fields], request_id: str | None) -> Fields:
+        text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise}))
+        answer = await self.write("txn", [], request_id, data=text.encode())
+        answer.pop("id", None)
+        return answer
+
+    async def revision(self) -> int:
+        return int((await self.call(Request("txn", ["{}"])))["revision"])
+
+    async def export(self, prefix: Text) -> bytes:
+        lines = await self.at_any_node(Request("export", [prefix]))
+        return "".join(json.dumps(line) + "\n" for line in lines).encode()
+
+    async def import_lines(self, lines: bytes) -> int:
+        return int((await self.at_any_node(Request("import", []), lines))[0]["imported"])
+
+    async def lock_info(self, name: Text) -> LockInfo:
+        answer = await self.call(Request("lock", [name], ["--show"]))
+        return LockInfo([*map(claim, answer["holders"])], [*map(claim, answer["waiters"])])
+
+
+# ---- _watch.py ----
+# Streams that go on at another node: the changes of keys, and the leaders of an election.
+
+RECONNECT_SECONDS = 0.2
+
+
+class Cursor(Generic[T]):
+    """The position in a stream, which outlives its connections."""
+
+    def request(self) -> Request:
+        raise NotImplementedError
+
+    def advance(self, line: Fields) -> T | None:
+        """What the line says, if that is new."""
+        raise NotImplementedError
+
+
+class EventCursor(Cursor[Event]):
+    def __init__(self, key: Text, prefix: bool, start: int, initial: bool, previous: bool) -> None:
+        self._key, self._start, self._initial = key, start, initial
+        self._flags = ["--progress", *["--prefix"] * prefix, *["--prev"] * previous]
+        # Keys whose events were given: of the first keys, or of revision `start`.
+        self._given: set[bytes] = set()
+
+    def request(self) -> Request:
+        more = [f"--from-revision={self._start}", *["--initial"] * self._initial]
+        return Request("watch", [self._key], [*self._flags, *more])
+
+    def advance(self, line: Fields) -> Event | None:
+        revision = line["revision"]
+        if line["type"] == "progress":
+            if self._initial or revision >= self._start:
+                self._start, self._given, self._initial = revision + 1, set(), False
+            return None
+        if not self._initial and revision > self._start:
+            self._start, self._given = revision, set()
+        key = field(line, "key") or b""
+        if key in self._given:
+            return None
+        self._given.add(key)
+        before = field(line.get("previous", {}), "value")
+        return Event(line["type"], key, field(line, "value"), revision, before)
+
+
+class LeaderCursor(Cursor[Entry]):
+    def __init__(self, name: Text) -> None:
+        self._name = name
+        self._last: Entry | None = None
+
+    def request(self) -> Request:
+        return Request("elect", [self._name], ["--observe"])
+
+    def advance(self, line: Fields) -> Entry | None:
+        leader = Entry(field(line, "key") or b"", field(line, "value") or b"", line["token"])
+        last, self._last = self._last, leader
+        return None if leader == last else leader
+
+
+class BaseWatch(ProcessBound, Generic[T]):
+    """What the watches for threads and for asyncio share."""
+
+    def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
+        self._client, self._cursor = client, cursor
+        self._failover = Failover(client)
+        self._channel: Channel | None = None
+        self._reading = threading.Lock()
+        self._cancelled = False
+        self._bind()
+
+    @property
+    def closed(self) -> bool:
+        """Whether it has ended: by `close`, by an error, or with its client."""
+        return self._cancelled or self._client._closed
+
+    def close(self) -> None:
+        """Ends it. Any thread may call this, and a loop that waits for an event then ends."""
+        self._cancelled = True
+        channel = self._channel
+        if channel:
+            channel.stop()
+        if self._reading.acquire(False):
+            self._hang_up()
+            self._reading.release()
+
+    cancel = close
+
+    def __del__(self) -> None:
+        self._hang_up()
+
+    def _after_fork(self) -> None:
+        self._channel, self._reading = None, threading.Lock()
+
+    def _hang_up(self) -> None:
+        channel, self._channel = self._channel, None
+        if channel:
+            channel.close()
+
+    async def _next(self, waiting: Waiting, timeout: float | None) -> T | None:
+        deadline = math.inf if timeout is None else time.monotonic() + max(timeout, 0.001)
+        if not self._reading.acquire(False):
+            if self.closed:
+                return None
+            raise ValueError("another thread or task already waits for this watch")
+        try:
+            while not self.closed and time.monotonic() < deadline:
+                found = await self._read(waiting, deadline)
+                if found is not None:
+                    return found
+        except Error:
+            if not self.closed:
+                self._cancelled = True
+                raise
+        except KeyboardInterrupt:
+            self._hang_up()  # Bytes may have been read and dropped.
+            raise
+        finally:
+            if self.closed:
+                self._hang_up()
+            self._reading.release()
+        return None
+
+    async def _read(self, waiting: Waiting, deadline: float) -> T | None:
+        client, channel = self._client, self._channel
+        node = channel.node if channel else client._first_node()
+        try:
+            if not channel:
+                self._channel = self._cursor.request().open(client, node, client.timeout)
+                return None
+            line = await channel.next_line(waiting, deadline)
+            if line is not None:
+                return self._cursor.advance(parse_answer(line))
+            if channel.ended and not self.closed:
+                await channel.succeeded(waiting)
+                raise channel.failure(NoQuorum)
+        except RETRIED as error:
+            self._hang_up()
+            if not self._failover.leave(node, error):
+                raise
+            await waiting.sleep(RECONNECT_SECONDS)
+        return None
+
+
+# ---- _lease.py ----
+# Leases and locks: their grant, their renewals, and the moment at which a holder must stop.
+
+NOTE_BYTES_MAX = 200
+RETRY_SECONDS = 0.2
+# Timers stand still while a machine is suspended, so the clocks are read at least this often.
+CHECK_SECONDS = 0.5
+
+
+def clocks() -> Sequence[float]:
+    """One that time daemons do not slow, and one that runs while the machine is suspended."""
+    names = "CLOCK_MONOTONIC_RAW", "CLOCK_BOOTTIME"
+    return [time.clock_gettime(getattr(time, name, time.CLOCK_MONOTONIC)) for name in names]
+
+
+def holder_note() -> str:
+    """Names this process to those who ask who holds a lock."""
+    program = os.path.basename((getattr(sys, "argv", None) or [""])[0]) or "python"
+    place = f", pid {os.getpid()} on {socket.gethostname()}"
+    room = max(NOTE_BYTES_MAX - len(place.encode(errors="replace")), 0)
+    name = "".join(letter if letter.isprintable() else "?" for letter in program)
+    note = name.encode()[:room] + place.encode(errors="replace")
+    return note[:NOTE_BYTES_MAX].decode(errors="ignore")
+
+
+class BaseLease(HasLeaseId, ProcessBound):
+    """What the leases for threads and for asyncio share.
+
+    One thread keeps the time and never waits for a node. Each renewal runs in another, so a slow
+    one can still succeed while the next node is asked.
+    """
+
+    ttl: int
+
+    def __init__(self, client: BaseClient) -> None:
+        self.token: int | None = None
+        self.key: bytes | None = None
+        self._client, self._sent = client, clocks()
+        self._is_ours = True
+        self._ended = self._released = self._is_reported = False
+        self._listeners: list[Callable[[], object]] = []
+        self._mutex = threading.RLock()
+        self._changed = threading.Event()
+        self._retry_at = 0.0
+        self._asked: str | None = None
+
+    def is_lost(self) -> bool:
+        """Whether its holder must stop: a fifth of the TTL before it can end, at most 5 s."""
+        with self._mutex:
+            return self._ended or self._seconds_left() < 0
+
+    def is_held(self) -> Fields:
+        """A compare that lets a transaction write only while this lock is held."""
+        if self.key is None or self.token is None:
+            raise ValueError("this lease holds no lock")
+        return Compare.create_revision(self.key, "=", self.token)
+
+    def _age(self) -> float:
+        return max(now - then for now, then in zip(clocks(), self._sent))
+
+    def _seconds_left(self) -> float:
+        return 0.99 * self.ttl - min(self.ttl / 5, 5) - self._age()
+
+    def _after_fork(self) -> None:
+        self._is_ours, self._listeners = False, []
+        self._mutex, self._changed = threading.RLock(), threading.Event()
+
+    def _show_lost(self, is_lost: bool) -> None:
+        """Sets or clears the event of the subclass."""
+
+    def _listen(self, listener: Callable[[], object]) -> None:
+        with self._mutex:
+            self._listeners.append(listener)
+            is_late = self._is_reported and not self._released
+        if is_late:
+            listener()
+
+    def _report(self) -> None:
+        with self._mutex:
+            is_lost = self.is_lost()
+            if is_lost == self._is_reported:
+                return
+            self._is_reported = is_lost
+            self._show_lost(is_lost)
+            listeners = list(self._listeners) if is_lost and not self._released else []
+        for listener in listeners:
+            listener()
+
+    def _end(self) -> None:
+        self._ended = True
+        self._changed.set()
+
+    async def _grant(self, calls: Calls, ttl: float) -> None:
+        client, operands = self._client, ["grant", str(ttl)]
+        try:
+            granted = await calls.write("lease", operands, None, [f"--note={holder_note()}"])
+        except Error as error:
+            if error.code != "usage":
+                raise
+            granted = await calls.write("lease", operands, None)  # An older node has no notes.
+        self.id, self.ttl = granted["lease"], granted["ttl_seconds"]
+        self._bind()
+        client._link(RENEWALS, client._first_node())
+        client._leases.add(self)
+        try:
+            start_thread("lease", self._keep)
+        except LocalError:
+            client._leases.discard(self)
+            raise
+
+    async def _release(self, calls: Calls | None) -> bool:
+        """Without `calls` it only stops the renewals. False if no node answered."""
+        self._released = True
+        self._end()
+        self._report()
+        self._client._leases.discard(self)
+        try:
+            if calls and self._is_ours:
+                await calls.call(Request("lease", ["revoke", self.id]))
+        except Error as error:
+            return isinstance(error, (NotFound, Denied))
+        return True
+
+    async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
+                    deadline: float | None) -> None:
+        """Waits for a lock under this lease, which is released if that fails."""
+        flags = [f"--lease={self.id}", *([] if holders is None else [f"--holders={holders}"])]
+        try:
+            held = await take_free_lock(calls, verb, operands, flags, holders or 1)
+            held = held or await wait_for_lock(calls, verb, operands, flags, deadline)
+            with self._mutex:
+                self.token, self.key = held["token"], field(held, "key")
+                if self.is_lost():
+                    raise Lost("the lease was not renewed in time", "take the lock again")
+        except GeneratorExit:
+            self._end()
+            raise
+        except BaseException as error:
+            was_closed = self._released
+            await self._release(calls)
+            if was_closed and isinstance(error, Error):
+                raise Closed("the client was closed during the wait", "make a new one") from None
+            raise
+
+    def _keep(self) -> None:
+        while True:
+            self._changed.clear()
+            with self._mutex:
+                # The holder of a lock that was told to stop stays so. A plain lease may recover.
+                if self._ended or (self.key and self.is_lost()):
+                    break
+            self._report()
+            due = max(self.ttl / 3 - self._age(), self._retry_at - time.monotonic())
+            if due <= 0:
+                self._start_renewal()
+                continue
+            left = self._seconds_left()
+            self._changed.wait(min(due, CHECK_SECONDS, left if left >= 0 else due))
+        self._ended = True
+        self._client._leases.discard(self)
+        self._report()
+
+    def _start_renewal(self) -> None:
+        self._retry_at = time.monotonic() + min(max(self.ttl / 8, 0.4), 2)
+        if self._asked:
+            self._client._leave(self._asked)
+        try:
+            self._asked = self._client._first_node()
+            start_thread("renewal", self._renew, self._asked)
+        except Closed:
+            self._end()
+        except LocalError:
+            # Python 3.12 starts no thread once the main one has ended.
+            if self._asked:
+                self._renew(self._asked)
+
+    def _renew(self, node: str) -> None:
+        calls, sent = Calls(self._client, BLOCKING), clocks()
+        request, limit = Request("lease", ["renew", self.id]), max(self._client.timeout, 0.1)
+        try:
+            run_blocking(calls.ask(node, request, limit, 0, NoQuorum, RENEWALS))
+        except (NotFound, Denied, Closed):
+            self._end()
+            return
+        except Error as error:
+            if self._asked == node:
+                if not isinstance(error, RETRIED):
+                    self._asked = None
+                self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
+                self._changed.set()
+            return
+        with self._mutex:
+            # The lease runs from when the renewal was sent, however long that took.
+            if not (self.key and self.is_lost()):
+                self._sent = max(sent, self._sent, key=lambda times: times[0])
+            self._asked, self._retry_at = None, 0.0
+        self._changed.set()
+        self._check_key(calls)
+
+    def _check_key(self, calls: Calls) -> None:
+        if not self.key or self._ended:
+            return
+        try:
+            if not run_blocking(calls.txn([self.is_held()], [], [], None))["succeeded"]:
+                self._end()
+        except Denied:
+            self._end()
+        except Error:
+            pass
+
+
+async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
+                         holders: int) -> Fields | None:
+    """Takes a lock on the shared connection, where no call may wait for another holder."""
+    name = operands[0]
+    with contextlib.suppress(NotAcquired, *RETRIED):
+        if await calls.count(name + "/" if isinstance(name, str) else name + b"/") < holders:
+            return await calls.call(Request(verb, operands, [*flags, "--wait=0"]))
+    return None
+
+
+async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
+                        deadline: float | None) -> Fields:
+    failover = Failover(calls.client)
+    while True:
+        left = None if deadline is None else max(deadline - time.monotonic(), 0)
+        wait = [] if left is None else [f"--wait={left:.3f}"]
+        node = calls.client._first_node()
+        try:
+            for held in await calls.all_lines(node, Request(verb, operands, [*flags, *wait])):
+                return held
+        except RETRIED as error:
+            if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):
+                raise
+        if left == 0:
+            raise NoQuorum("no node answered before the wait was over")
+        await calls.waiting.sleep(RETRY_SECONDS)
+
+
+async def close_client(calls: Calls) -> None:
+    leases = calls.client._leases.copy()
+    try:
+        for lease in leases:
+            await lease._release(None)
+        for lease in leases:
+            if not await lease._release(calls):
+                break  # The others end by their TTL, too.
+    finally:
+        calls.client._disconnect()
+
+
+# ---- _client.py ----
+# The client for threads.
+
+
+class Client(BaseClient):
+    """A cluster, reached by the ssh_config that `paxos-ctl deploy` writes, or by a sidecar.
+
+    Any number of threads may share a client, and it goes on working on both sides of a fork.
+    Each call tries the nodes for `timeout` seconds, beginning with `nodes[0]`.
+    """
+
+    @property
+    def _calls(self) -> Calls:
+        return Calls(self, BLOCKING)
+
+    def get(self, key: Text) -> Entry:
+        """Reads a key. Raises `NotFound` if it does not exist."""
+        return run_blocking(self._calls.get(key))
+
+    def get_at(self, key: Text, revision: int) -> Entry:
+        """Reads a key as it was at a revision."""
+        return run_blocking(self._calls.get(key, f"--revision={revision}"))
+
+    def list(self, prefix: Text = "") -> List[Entry]:
+        """All keys that start with the prefix, in order, at one revision."""
+        return [entry(item) for item in run_blocking(self._calls.list(prefix))]
+
+    def count(self, prefix: Text = "") -> int:
+        """How many keys start with the prefix."""
+        return run_blocking(self._calls.count(prefix))
+
+    def put(self, key: Text, value: Text, request_id: str | None = None) -> int:
+        """Writes a key, whatever it holds. Returns its new revision, as all writes do."""
+        return run_blocking(self._calls.put(key, value, request_id))
+
+    def cas(self, key: Text, revision: int, value: Text, request_id: str | None = None) -> int:
+        """Writes a key only if it still has this revision; with 0, only if it does not exist."""
+        return run_blocking(self._calls.cas(key, revision, value, request_id))
+
+    def put_with(self, key: Text, value: Text, lease: LeaseOrId | None = None,
+                 ttl: float | None = None, request_id: str | None = None) -> int:
+        """Writes a key that ends with this lease, or after `ttl` seconds."""
+        return run_blocking(self._calls.put_with(key, value, lease, ttl, request_id))
+
+    def delete(self, key: Text, request_id: str | None = None) -> int:
+        """Removes a key. Raises `NotFound` if it does not exist."""
+        return run_blocking(self._calls.delete(key, request_id))
+
+    def delete_prefix(self, prefix: Text, request_id: str | None = None) -> int:
+        """Removes all keys that start with the prefix, in one revision."""
+        return run_blocking(self._calls.delete(prefix, request_id, "--prefix"))
+
+    def compact(self, revision: int) -> None:
+        """Drops the history before a revision."""
+        run_blocking(self._calls.compact(revision))
+
+    def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
+            otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
+        """Takes and returns the objects of the JSON form, which `Compare` and `Op` build."""
+        return run_blocking(self._calls.txn(compares, then, otherwise, request_id))
+
+    def export(self, prefix: Text = "") -> bytes:
+        """The keys under the prefix as lines of JSON, all at one revision."""
+        return run_blocking(self._calls.export(prefix))
+
+    def import_lines(self, lines: bytes) -> int:
+        """Writes the keys of an export, and returns how many. It does no harm twice."""
+        return run_blocking(self._calls.import_lines(lines))
+
+    def watch(self, key: Text, prefix: bool = False, from_revision: int | None = None,
+              initial: bool = False, previous: bool = False) -> Watch[Event]:
+        """Every change from this call on, or from a revision. Waits while the cluster is down."""
+        start = from_revision or run_blocking(self._calls.revision()) + 1
+        return Watch(self, EventCursor(key, prefix, start, initial, previous))
+
+    def observe(self, name: Text) -> Watch[Entry]:
+        """Each leader of an election; `revision` is its token."""
+        return Watch(self, LeaderCursor(name))
+
+    def lease(self, ttl: float, *, on_lost: Callable[[Lease], object] | None = None) -> Lease:
+        """Grants a lease, and renews it until it is released."""
+        return Lease(self, ttl)._notifying(on_lost)
+
+    def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
+             on_lost: Callable[[Lease], object] | None = None) -> Lease:
+        """Waits for a lock, at most `wait` seconds. The lease that it returns has its `token`."""
+        return self._hold("lock", [name], holders, ttl, wait)._notifying(on_lost)
+
+    def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None, *,
+              on_lost: Callable[[Lease], object] | None = None) -> Lease:
+        """Waits to become the leader: a lock with a value that `observe` shows."""
+        return self._hold("elect", [name, value], None, ttl, wait)._notifying(on_lost)
+
+    def lock_info(self, name: Text) -> LockInfo:
+        """Who holds a lock or leads an election, and who waits."""
+        return run_blocking(self._calls.lock_info(name))
+
+    def close(self) -> None:
+        """Releases its leases and locks, and ends its watches and connections."""
+        run_blocking(close_client(self._calls))
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
+
+    def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
+              wait: float | None) -> Lease:
+        deadline = None if wait is None else time.monotonic() + wait
+        lease = Lease(self, ttl)
+        run_blocking(lease._hold(self._calls, verb, operands, holders, deadline))
+        return lease
+
+
+class Watch(BaseWatch[T], Iterator[T]):
+    """An iterator of events or of leaders. It ends when it is closed."""
+
+    def poll(self, timeout: float | None = None) -> T | None:
+        """The next one; None after `timeout` seconds, or if the watch is closed."""
+        return run_blocking(self._next(BLOCKING, timeout))
+
+    def __next__(self) -> T:
+        found = self.poll()
+        if found is None:
+            raise StopIteration
+        return found
+
+    def __enter__(self) -> Watch[T]:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
+
+
+class Lease(BaseLease):
+    """A lease that a thread renews until `release`, or the end of its `with` block.
+
+    That of a lock has the fencing `token`, and the lock's `key`. `lost_event` is set when it is
+    lost or released.
+    """
+
+    def __init__(self, client: Client, ttl: float) -> None:
+        super().__init__(client)
+        self.client = client
+        self.lost_event = threading.Event()
+        run_blocking(self._grant(client._calls, ttl))
+
+    def lost(self, timeout: float | None = None) -> bool:
+        """Waits until it is lost or released. False if `timeout` seconds passed first."""
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while not self.is_lost():
+            if deadline is not None and time.monotonic() >= deadline:
+                return False
+            self.lost_event.wait(0.05)
+        return True
+
+    def on_lost(self, callback: Callable[[Lease], object]) -> None:
+        """Has a thread call `callback(lease)` when it is lost, or now if it is; not at release."""
+        def notify() -> None:
+            try:
+                start_thread("lost", callback, self)
+            except LocalError:
+                callback(self)
+        self._listen(notify)
+
+    def release(self) -> None:
+        """Revokes it. If no node answers, it ends by its TTL. A child of a fork revokes nothing."""
+        run_blocking(self._release(self.client._calls))
+
+    def __enter__(self) -> Lease:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.release()
+
+    def _notifying(self, callback: Callable[[Lease], object] | None) -> Lease:
+        if callback:
+            self.on_lost(callback)
+        return self
+
+    def _show_lost(self, is_lost: bool) -> None:
+        (self.lost_event.set if is_lost else self.lost_event.clear)()
+
+    def _after_fork(self) -> None:
+        super()._after_fork()
+        # No thread is left to set it, and this process does not see the parent's renewals.
+        self.lost_event = threading.Event()
+
+
+# ---- __init__.py ----
+# The public names.
+
+__all__ = [
+    "Busy", "Claim", "Client", "Closed", "Compacted", "Compare", "ConditionFailed", "Denied",
+    "Entry", "Error", "Event", "Fields", "Lease", "LocalError", "LockInfo", "Lost", "NOT_SENT",
+    "NoQuorum", "NoSpace", "NotAcquired", "NotFound", "Op", "Text", "UnknownOutcome", "Watch",
+    "as_bytes", "clocks", "entry", "failure", "field", "quoted", "with_base64",
+]

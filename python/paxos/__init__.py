@@ -1,0 +1,23 @@
+"""A client for programs in Python: the standard library and the stock ssh, nothing else.
+
+    with paxos.Client("keys/local/ssh_config") as client:
+        client.put("greeting", "hello")
+
+`paxos.aio` has the same for asyncio. docs/python.md is the manual.
+"""
+
+from ._channel import NOT_SENT
+from ._client import Client, Lease, Watch
+from ._errors import (Busy, Closed, Compacted, ConditionFailed, Denied, Error, LocalError, Lost,
+                      NoQuorum, NoSpace, NotAcquired, NotFound, UnknownOutcome, failure)
+from ._lease import clocks
+from ._txn import Compare, Op
+from ._values import (Claim, Entry, Event, Fields, LockInfo, Text, as_bytes, entry, field, quoted,
+                      with_base64)
+
+__all__ = [
+    "Busy", "Claim", "Client", "Closed", "Compacted", "Compare", "ConditionFailed", "Denied",
+    "Entry", "Error", "Event", "Fields", "Lease", "LocalError", "LockInfo", "Lost", "NOT_SENT",
+    "NoQuorum", "NoSpace", "NotAcquired", "NotFound", "Op", "Text", "UnknownOutcome", "Watch",
+    "as_bytes", "clocks", "entry", "failure", "field", "quoted", "with_base64",
+]

@@ -1,0 +1,100 @@
+"""The calls about keys, written once for threads and for asyncio."""
+
+from __future__ import annotations
+
+import json
+from typing import Sequence
+
+from ._errors import ConditionFailed, Error
+from ._link import BATCH_LINE_MAX
+from ._requests import Request, Requests
+from ._txn import Compare, Op
+from ._values import (Entry, Fields, LeaseOrId, LockInfo, Text, as_bytes, claim, entry, lease_id,
+                      with_base64)
+
+
+class Calls(Requests):
+    async def get(self, key: Text, *flags: str) -> Entry:
+        return entry(await self.call(Request("get", [key], flags)))
+
+    async def list(self, prefix: Text) -> Sequence[Fields]:
+        request = Request("list", [prefix])
+        answer = await self.call(request)
+        if answer["more"]:
+            # A batch answers with one page. A command has all keys, at one revision.
+            answer = await self.call(request, lane=None)
+        items: Sequence[Fields] = answer["items"]
+        return items
+
+    async def count(self, prefix: Text) -> int:
+        return int((await self.call(Request("list", [prefix], ["--count"])))["count"])
+
+    async def put(self, key: Text, value: Text, request_id: str | None, flags: Sequence[str] = (),
+                  revision: int | None = None, lease: LeaseOrId | None = None,
+                  ttl: float | None = None) -> int:
+        """`revision`, `lease` and `ttl` say the same as the flags."""
+        key, value = as_bytes(key), as_bytes(value)
+        fits_line = not (b"\n" in value or b"\n" in key or value == b"-"
+                         or len(value) > BATCH_LINE_MAX // 4)
+        if not fits_line and not self.client._is_local and not isinstance(ttl, str):
+            try:
+                put = Op.put(key, value, lease=lease, ttl=ttl)
+                return await self._put_by_txn(put, revision, request_id)
+            except Error as error:
+                # Below cluster version 4 there are no transactions. And the id may be that of a
+                # plain put, by another program.
+                if error.code != "usage":
+                    raise
+        return int((await self.write("put", [key], request_id, flags, value))["revision"])
+
+    async def _put_by_txn(self, put: Fields, revision: int | None, request_id: str | None) -> int:
+        """The JSON of a transaction carries any bytes in one line of a batch."""
+        key = put["key"]
+        if revision is None:
+            return int((await self.txn([], [put], [], request_id))["revision"])
+        answer = await self.txn([Compare.revision(key, "=", revision)], [put],
+                                [{**Op.get(key), "keys_only": True}], request_id)
+        if answer["succeeded"]:
+            return int(answer["revision"])
+        found = [item["revision"] for got in answer.get("results", ()) for item in got["items"]]
+        raise ConditionFailed(f"{key!r} is not at revision {revision}; nothing was written",
+                              "read the key again", found[0] if found else None)
+
+    async def cas(self, key: Text, revision: int, value: Text, request_id: str | None) -> int:
+        if revision is None:
+            revision = -1  # Refused by the node; None would make the write unconditional.
+        return await self.put(key, value, request_id, [f"--if-revision={revision}"], revision)
+
+    async def put_with(self, key: Text, value: Text, lease: LeaseOrId | None, ttl: float | None,
+                       request_id: str | None) -> int:
+        if lease:
+            flags = [f"--lease={lease_id(lease)}"]
+            return await self.put(key, value, request_id, flags, lease=lease)
+        return await self.put(key, value, request_id, [f"--ttl={ttl}"], ttl=ttl or 0)
+
+    async def delete(self, key: Text, request_id: str | None, *flags: str) -> int:
+        return int((await self.write("delete", [key], request_id, flags))["revision"])
+
+    async def compact(self, revision: int) -> None:
+        await self.write("compact", [str(revision)], None)
+
+    async def txn(self, compares: Sequence[Fields], then: Sequence[Fields],
+                  otherwise: Sequence[Fields], request_id: str | None) -> Fields:
+        text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise}))
+        answer = await self.write("txn", [], request_id, data=text.encode())
+        answer.pop("id", None)
+        return answer
+
+    async def revision(self) -> int:
+        return int((await self.call(Request("txn", ["{}"])))["revision"])
+
+    async def export(self, prefix: Text) -> bytes:
+        lines = await self.at_any_node(Request("export", [prefix]))
+        return "".join(json.dumps(line) + "\n" for line in lines).encode()
+
+    async def import_lines(self, lines: bytes) -> int:
+        return int((await self.at_any_node(Request("import", []), lines))[0]["imported"])
+
+    async def lock_info(self, name: Text) -> LockInfo:
+        answer = await self.call(Request("lock", [name], ["--show"]))
+        return LockInfo([*map(claim, answer["holders"])], [*map(claim, answer["waiters"])])

@@ -1,0 +1,293 @@
+"""One command at a node, and the lines of its output: by an ssh, or by a local socket."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import errno
+import fcntl
+import os
+import re
+import signal
+import socket
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+from typing import IO, Sequence
+
+from ._errors import Busy, Denied, Error, NoListener, NoProgram, NoQuorum, SshError, local_error
+from ._process import FORK_LOCK, ProcessBound
+from ._waiting import Waiting
+
+# What ssh says when it did not get as far as sending the command.
+NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
+# What it says when a connection breaks, and when this machine is at fault.
+SSH_CUT = ("(?i)connection (closed|reset|timed out|refused)|closed by remote host|broken pipe|"
+           "not responding|disconnect|kex_exchange|request failed|open failed")
+SSH_LOCAL = ("Can't open user config|[Bb]ad configuration|Bad owner or permissions|"
+             "No user exists|host key is known|Too many open files|error while loading shared")
+
+# The first value of an option counts, so these hold whatever the ssh_config says.
+SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
+               "-o", "LogLevel=INFO"]
+
+SEND_FLAGS = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
+READ_BYTES = 1 << 16
+ERROR_BYTES = 4096
+
+# A piece on a local socket, as in src/wire/local.rs: its kind, its length, its bytes.
+PIECE_HEADER = struct.Struct(">BI")
+PIECE_BYTES_MAX = 1 << 20
+COMMAND, STDIN, STDIN_END, STDOUT, STDERR, EXIT = 1, 2, 3, 17, 18, 19
+SOCKET_PATH_MAX = 107
+
+
+class Channel(ProcessBound):
+    """Only its reader calls `close`. Any thread may call `stop`."""
+
+    stream: socket.socket
+
+    def __init__(self, node: str) -> None:
+        self.node = node
+        self.lines: collections.deque[bytes] = collections.deque()
+        self.ended = False
+        self.errors = b""
+        self._partial = bytearray()
+
+    async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
+        """None at the deadline, and when it has `ended`."""
+        while not self.lines:
+            left = deadline - time.monotonic()
+            if self.ended or left <= 0:
+                return None
+            await self._wait(waiting, min(left, 3600))
+            self.receive(socket.MSG_DONTWAIT)
+        return self.lines.popleft()
+
+    def receive(self, flags: int = 0) -> None:
+        try:
+            data = self.stream.recv(READ_BYTES, flags)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        if data:
+            self._take(data)
+        else:
+            self.ended = True
+
+    async def succeeded(self, waiting: Waiting) -> bool:
+        """Whether the command, which has ended, exited with 0."""
+        raise NotImplementedError
+
+    def failure(self, lost: type[Error], unsent: bool = False) -> Error:
+        """Why it ended without an answer; `lost` if the node may have got the command."""
+        reason = self.errors.decode(errors="replace").strip() or "the connection was closed"
+        return lost(f"{self.node} gave no answer: {reason}")
+
+    def stop(self) -> None:
+        """Ends the command and wakes the reader. It takes no lock, so finalizers may call it."""
+        with contextlib.suppress(OSError):
+            self.stream.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        self.stop()
+        self._close_descriptors()
+
+    async def _wait(self, waiting: Waiting, seconds: float) -> None:
+        await waiting.ready(self.stream, seconds)
+
+    def _take(self, data: bytes) -> None:
+        *whole, rest = data.split(b"\n")
+        if whole and self._partial:
+            whole[0] = bytes(self._partial) + whole[0]
+            self._partial.clear()
+        self._partial += rest
+        self.lines.extend(whole)
+
+    def _close_descriptors(self) -> None:
+        self.ended = True
+        self.stream.close()
+
+    def _after_fork(self) -> None:
+        self._close_descriptors()
+
+
+class SshChannel(Channel):
+    """Without `stdin`, what is sent to `stream` is the command's input."""
+
+    def __init__(self, node: str, options: Sequence[str], folder: str | None, command: bytes,
+                 stdin: bytes | None) -> None:
+        super().__init__(node)
+        self._drained = 0.0
+        try:
+            with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
+                self.stream, output = socket_pair(ours, theirs)
+                self._stderr, stderr = socket_pair(ours, theirs)
+                given = output if stdin is None else theirs.enter_context(input_file(stdin))
+                # In a session of its own it outlives a Ctrl-C, so locks can still be released.
+                self._ssh = subprocess.Popen(
+                    ["ssh", *SSH_OPTIONS, *options, node, command], stdin=given.fileno(),
+                    stdout=output.fileno(), stderr=stderr.fileno(), start_new_session=True,
+                    cwd=folder if folder and os.access(folder, os.X_OK) else None)
+                kill_at_hangup(stderr, self._ssh.pid)
+                self._bind()
+                ours.pop_all()
+        except OSError as error:
+            if error.errno == errno.ENOENT and error.filename == "ssh":
+                raise NoProgram("there is no ssh in PATH", "install OpenSSH's client") from error
+            raise local_error("start ssh", error) from error
+
+    def receive(self, flags: int = 0) -> None:
+        super().receive(flags)
+        now = time.monotonic()
+        if self.ended or now > self._drained + 1:
+            self._drained = now
+            with contextlib.suppress(OSError):
+                said = self._stderr.recv(1 << 18, socket.MSG_DONTWAIT)
+                self.errors = (self.errors + said)[-ERROR_BYTES:]
+
+    async def succeeded(self, waiting: Waiting) -> bool:
+        deadline = time.monotonic() + 2
+        while self._ssh.poll() is None and time.monotonic() < deadline:
+            await waiting.sleep(0.002)
+        self.receive(socket.MSG_DONTWAIT)
+        # Every status reads as 0 in a program that reaps all children itself.
+        return self._ssh.returncode == 0 and not re.search(SSH_CUT.encode(), self.errors)
+
+    def failure(self, lost: type[Error], unsent: bool = False) -> Error:
+        reason = self.errors.decode(errors="replace").strip()
+        is_local = re.search(SSH_LOCAL, reason)
+        if not is_local and re.search(NOT_SENT, reason):
+            return super().failure(NoQuorum)
+        if not is_local and re.search(r"Permission denied \(", reason):
+            return super().failure(Denied)
+        if is_local or (unsent and reason and not re.search(SSH_CUT, reason)):
+            return SshError(f"ssh to {self.node} failed: {reason}", "check the ssh_config")
+        return super().failure(lost)
+
+    def stop(self) -> None:
+        if self._ssh.poll() is None:
+            with contextlib.suppress(OSError):
+                os.killpg(self._ssh.pid, signal.SIGKILL)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._ssh.wait(1)
+        super().stop()
+
+    def _close_descriptors(self) -> None:
+        super()._close_descriptors()
+        self._stderr.close()
+
+    def _after_fork(self) -> None:
+        super()._after_fork()
+        self._ssh.returncode = 255  # It is not a child of this process.
+
+    def _at_exit(self) -> None:
+        self.stop()
+
+
+class SocketChannel(Channel):
+    """The end of the input is a piece of its own, so a cut is never taken for it."""
+
+    def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
+        super().__init__(path)
+        if len(command) > PIECE_BYTES_MAX:
+            error = Error("the command is longer than 1 MiB", "see docs/limits.md")
+            error.code = "too_large"
+            raise error
+        pieces = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
+        self._unsent = memoryview(b"".join(
+            PIECE_HEADER.pack(kind, len(data)) + data
+            for kind, data in [(COMMAND, command), *pieces, (STDIN_END, b"")]))
+        self._unread = bytearray()
+        self._status: int | None = None
+        try:
+            with FORK_LOCK, contextlib.ExitStack() as ours:
+                self.stream = ours.enter_context(socket.socket(socket.AF_UNIX))
+                self.stream.setblocking(False)
+                connect_unix(self.stream, path)
+                self._bind()
+                ours.pop_all()
+        except PermissionError as error:
+            raise Denied(f"this user may not open {path}", "see the sidecar's `access`") from error
+        except (FileNotFoundError, ConnectionRefusedError) as error:
+            raise NoListener(f"nothing listens at {path}", "start the sidecar") from error
+        except BlockingIOError as error:
+            raise Busy(f"too many programs wait at {path}", "try again") from error
+        except OSError as error:
+            raise local_error(f"connect to {path}", error) from error
+
+    async def succeeded(self, waiting: Waiting) -> bool:
+        return self._status == 0
+
+    async def _wait(self, waiting: Waiting, seconds: float) -> None:
+        if self._unsent:
+            try:
+                self._unsent = self._unsent[self.stream.send(self._unsent, SEND_FLAGS):]
+            except BlockingIOError:
+                pass
+            except OSError:
+                self._unsent = memoryview(b"")  # A refusal may wait to be read.
+        await waiting.ready(self.stream, seconds, to_write=bool(self._unsent))
+
+    def _take(self, data: bytes) -> None:
+        self._unread += data
+        while len(self._unread) >= PIECE_HEADER.size:
+            kind, length = PIECE_HEADER.unpack_from(self._unread)
+            end = PIECE_HEADER.size + length
+            if len(self._unread) < end:
+                return
+            piece = bytes(self._unread[PIECE_HEADER.size:end])
+            del self._unread[:end]
+            if kind == STDOUT:
+                super()._take(piece)
+            elif kind == STDERR:
+                self.errors = (self.errors + piece)[-ERROR_BYTES:]
+            else:
+                self._status, self.ended = piece[0] if kind == EXIT and piece else None, True
+
+
+def socket_pair(*owners: contextlib.ExitStack) -> Sequence[socket.socket]:
+    pair = [owner.enter_context(end) for owner, end in zip(owners, socket.socketpair())]
+    for end in pair:
+        end.setblocking(True)
+    return pair
+
+
+def input_file(data: bytes) -> IO[bytes]:
+    """Not a pipe: if this process died while it wrote, the node would take a part for the whole."""
+    if not data:
+        return open(os.devnull, "rb")
+    file: IO[bytes]
+    try:
+        file = open(os.memfd_create("paxos"), "w+b")
+    except (AttributeError, OSError):
+        file = tempfile.TemporaryFile()
+    file.write(data)
+    file.seek(0)
+    return file
+
+
+def kill_at_hangup(end: socket.socket, group: int) -> None:
+    """Has Linux kill a process group when the other end closes, as it does at any death of ours.
+
+    Nothing is ever sent to this end, so the hangup is the only event that it reports.
+    """
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            fcntl.fcntl(end, fcntl.F_SETOWN, -group)
+            fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
+            fcntl.fcntl(end, fcntl.F_SETFL, fcntl.fcntl(end, fcntl.F_GETFL) | os.O_ASYNC)
+
+
+def connect_unix(stream: socket.socket, path: str) -> None:
+    if len(os.fsencode(path)) <= SOCKET_PATH_MAX or sys.platform != "linux":
+        stream.connect(path)
+        return
+    folder = os.open(os.path.dirname(path), os.O_PATH)
+    try:
+        stream.connect(f"/proc/self/fd/{folder}/{os.path.basename(path)}")
+    finally:
+        os.close(folder)

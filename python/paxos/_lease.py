@@ -1,0 +1,267 @@
+"""Leases and locks: their grant, their renewals, and the moment at which a holder must stop."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import sys
+import threading
+import time
+from typing import Callable, Sequence
+
+from ._calls import Calls
+from ._cluster import RENEWALS, BaseClient
+from ._errors import Closed, Denied, Error, LocalError, Lost, NoQuorum, NotAcquired, NotFound
+from ._process import ProcessBound
+from ._requests import RETRIED, Failover, Request
+from ._txn import Compare
+from ._values import Fields, HasLeaseId, Text, field
+from ._waiting import BLOCKING, run_blocking, start_thread
+
+NOTE_BYTES_MAX = 200
+RETRY_SECONDS = 0.2
+# Timers stand still while a machine is suspended, so the clocks are read at least this often.
+CHECK_SECONDS = 0.5
+
+
+def clocks() -> Sequence[float]:
+    """One that time daemons do not slow, and one that runs while the machine is suspended."""
+    names = "CLOCK_MONOTONIC_RAW", "CLOCK_BOOTTIME"
+    return [time.clock_gettime(getattr(time, name, time.CLOCK_MONOTONIC)) for name in names]
+
+
+def holder_note() -> str:
+    """Names this process to those who ask who holds a lock."""
+    program = os.path.basename((getattr(sys, "argv", None) or [""])[0]) or "python"
+    place = f", pid {os.getpid()} on {socket.gethostname()}"
+    room = max(NOTE_BYTES_MAX - len(place.encode(errors="replace")), 0)
+    name = "".join(letter if letter.isprintable() else "?" for letter in program)
+    note = name.encode()[:room] + place.encode(errors="replace")
+    return note[:NOTE_BYTES_MAX].decode(errors="ignore")
+
+
+class BaseLease(HasLeaseId, ProcessBound):
+    """What the leases for threads and for asyncio share.
+
+    One thread keeps the time and never waits for a node. Each renewal runs in another, so a slow
+    one can still succeed while the next node is asked.
+    """
+
+    ttl: int
+
+    def __init__(self, client: BaseClient) -> None:
+        self.token: int | None = None
+        self.key: bytes | None = None
+        self._client, self._sent = client, clocks()
+        self._is_ours = True
+        self._ended = self._released = self._is_reported = False
+        self._listeners: list[Callable[[], object]] = []
+        self._mutex = threading.RLock()
+        self._changed = threading.Event()
+        self._retry_at = 0.0
+        self._asked: str | None = None
+
+    def is_lost(self) -> bool:
+        """Whether its holder must stop: a fifth of the TTL before it can end, at most 5 s."""
+        with self._mutex:
+            return self._ended or self._seconds_left() < 0
+
+    def is_held(self) -> Fields:
+        """A compare that lets a transaction write only while this lock is held."""
+        if self.key is None or self.token is None:
+            raise ValueError("this lease holds no lock")
+        return Compare.create_revision(self.key, "=", self.token)
+
+    def _age(self) -> float:
+        return max(now - then for now, then in zip(clocks(), self._sent))
+
+    def _seconds_left(self) -> float:
+        return 0.99 * self.ttl - min(self.ttl / 5, 5) - self._age()
+
+    def _after_fork(self) -> None:
+        self._is_ours, self._listeners = False, []
+        self._mutex, self._changed = threading.RLock(), threading.Event()
+
+    def _show_lost(self, is_lost: bool) -> None:
+        """Sets or clears the event of the subclass."""
+
+    def _listen(self, listener: Callable[[], object]) -> None:
+        with self._mutex:
+            self._listeners.append(listener)
+            is_late = self._is_reported and not self._released
+        if is_late:
+            listener()
+
+    def _report(self) -> None:
+        with self._mutex:
+            is_lost = self.is_lost()
+            if is_lost == self._is_reported:
+                return
+            self._is_reported = is_lost
+            self._show_lost(is_lost)
+            listeners = list(self._listeners) if is_lost and not self._released else []
+        for listener in listeners:
+            listener()
+
+    def _end(self) -> None:
+        self._ended = True
+        self._changed.set()
+
+    async def _grant(self, calls: Calls, ttl: float) -> None:
+        client, operands = self._client, ["grant", str(ttl)]
+        try:
+            granted = await calls.write("lease", operands, None, [f"--note={holder_note()}"])
+        except Error as error:
+            if error.code != "usage":
+                raise
+            granted = await calls.write("lease", operands, None)  # An older node has no notes.
+        self.id, self.ttl = granted["lease"], granted["ttl_seconds"]
+        self._bind()
+        client._link(RENEWALS, client._first_node())
+        client._leases.add(self)
+        try:
+            start_thread("lease", self._keep)
+        except LocalError:
+            client._leases.discard(self)
+            raise
+
+    async def _release(self, calls: Calls | None) -> bool:
+        """Without `calls` it only stops the renewals. False if no node answered."""
+        self._released = True
+        self._end()
+        self._report()
+        self._client._leases.discard(self)
+        try:
+            if calls and self._is_ours:
+                await calls.call(Request("lease", ["revoke", self.id]))
+        except Error as error:
+            return isinstance(error, (NotFound, Denied))
+        return True
+
+    async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
+                    deadline: float | None) -> None:
+        """Waits for a lock under this lease, which is released if that fails."""
+        flags = [f"--lease={self.id}", *([] if holders is None else [f"--holders={holders}"])]
+        try:
+            held = await take_free_lock(calls, verb, operands, flags, holders or 1)
+            held = held or await wait_for_lock(calls, verb, operands, flags, deadline)
+            with self._mutex:
+                self.token, self.key = held["token"], field(held, "key")
+                if self.is_lost():
+                    raise Lost("the lease was not renewed in time", "take the lock again")
+        except GeneratorExit:
+            self._end()
+            raise
+        except BaseException as error:
+            was_closed = self._released
+            await self._release(calls)
+            if was_closed and isinstance(error, Error):
+                raise Closed("the client was closed during the wait", "make a new one") from None
+            raise
+
+    def _keep(self) -> None:
+        while True:
+            self._changed.clear()
+            with self._mutex:
+                # The holder of a lock that was told to stop stays so. A plain lease may recover.
+                if self._ended or (self.key and self.is_lost()):
+                    break
+            self._report()
+            due = max(self.ttl / 3 - self._age(), self._retry_at - time.monotonic())
+            if due <= 0:
+                self._start_renewal()
+                continue
+            left = self._seconds_left()
+            self._changed.wait(min(due, CHECK_SECONDS, left if left >= 0 else due))
+        self._ended = True
+        self._client._leases.discard(self)
+        self._report()
+
+    def _start_renewal(self) -> None:
+        self._retry_at = time.monotonic() + min(max(self.ttl / 8, 0.4), 2)
+        if self._asked:
+            self._client._leave(self._asked)
+        try:
+            self._asked = self._client._first_node()
+            start_thread("renewal", self._renew, self._asked)
+        except Closed:
+            self._end()
+        except LocalError:
+            # Python 3.12 starts no thread once the main one has ended.
+            if self._asked:
+                self._renew(self._asked)
+
+    def _renew(self, node: str) -> None:
+        calls, sent = Calls(self._client, BLOCKING), clocks()
+        request, limit = Request("lease", ["renew", self.id]), max(self._client.timeout, 0.1)
+        try:
+            run_blocking(calls.ask(node, request, limit, 0, NoQuorum, RENEWALS))
+        except (NotFound, Denied, Closed):
+            self._end()
+            return
+        except Error as error:
+            if self._asked == node:
+                if not isinstance(error, RETRIED):
+                    self._asked = None
+                self._retry_at = min(self._retry_at, time.monotonic() + RETRY_SECONDS)
+                self._changed.set()
+            return
+        with self._mutex:
+            # The lease runs from when the renewal was sent, however long that took.
+            if not (self.key and self.is_lost()):
+                self._sent = max(sent, self._sent, key=lambda times: times[0])
+            self._asked, self._retry_at = None, 0.0
+        self._changed.set()
+        self._check_key(calls)
+
+    def _check_key(self, calls: Calls) -> None:
+        if not self.key or self._ended:
+            return
+        try:
+            if not run_blocking(calls.txn([self.is_held()], [], [], None))["succeeded"]:
+                self._end()
+        except Denied:
+            self._end()
+        except Error:
+            pass
+
+
+async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
+                         holders: int) -> Fields | None:
+    """Takes a lock on the shared connection, where no call may wait for another holder."""
+    name = operands[0]
+    with contextlib.suppress(NotAcquired, *RETRIED):
+        if await calls.count(name + "/" if isinstance(name, str) else name + b"/") < holders:
+            return await calls.call(Request(verb, operands, [*flags, "--wait=0"]))
+    return None
+
+
+async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
+                        deadline: float | None) -> Fields:
+    failover = Failover(calls.client)
+    while True:
+        left = None if deadline is None else max(deadline - time.monotonic(), 0)
+        wait = [] if left is None else [f"--wait={left:.3f}"]
+        node = calls.client._first_node()
+        try:
+            for held in await calls.all_lines(node, Request(verb, operands, [*flags, *wait])):
+                return held
+        except RETRIED as error:
+            if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):
+                raise
+        if left == 0:
+            raise NoQuorum("no node answered before the wait was over")
+        await calls.waiting.sleep(RETRY_SECONDS)
+
+
+async def close_client(calls: Calls) -> None:
+    leases = calls.client._leases.copy()
+    try:
+        for lease in leases:
+            await lease._release(None)
+        for lease in leases:
+            if not await lease._release(calls):
+                break  # The others end by their TTL, too.
+    finally:
+        calls.client._disconnect()

@@ -1,0 +1,158 @@
+"""A long-lived `paxos batch`, on which the calls of all threads are pipelined."""
+
+from __future__ import annotations
+
+import collections
+import itertools
+import select
+import threading
+import time
+
+from ._channel import SEND_FLAGS, Channel
+from ._errors import Error, NoQuorum
+from ._values import Fields, parse_answer
+from ._waiting import Waiting, Wakeup, start_thread
+
+BATCH_COMMAND = b"paxos batch --raw --window=1024"
+BATCH_LINE_MAX = (2 << 20) + (60 << 10)
+ID_PREFIX = b'{"id":"'
+
+# How much longer than its own timeout a node may take to answer.
+GRACE_SECONDS = 0.5
+
+
+class Link:
+    """Callers write their own lines, and one thread reads the answers.
+
+    No caller waits for a lock here, so a signal handler or a finalizer cannot deadlock.
+    """
+
+    def __init__(self, channel: Channel) -> None:
+        self.channel = channel
+        self.node = channel.node
+        self.is_usable = True
+        self._is_open = self._has_ended = False
+        self._active = time.monotonic()
+        self._ids = itertools.count(1)
+        self._callers: dict[bytes, Wakeup] = {}
+        self._answers: dict[bytes, bytes] = {}
+        self._unsent: collections.deque[bytes] = collections.deque()
+        self._writing = threading.Lock()
+        try:
+            # No call is sent before this is answered: until then a failure has a known outcome.
+            self._send(b"@0 version\n")
+            start_thread("answers", self._read)
+        except BaseException:
+            channel.close()
+            raise
+
+    async def ask(self, waiting: Waiting, line: bytes, limit: float, deadline: float,
+                  lost: type[Error]) -> Fields:
+        """Waits until the node was silent for `limit`, at most until the deadline."""
+        name, started, is_sent = b"%d" % next(self._ids), time.monotonic(), False
+        try:
+            while True:
+                wakeup = self._callers[name] = waiting.wakeup()
+                has_ended = self._has_ended
+                if name in self._answers:
+                    return parse_answer(self._answers[name])
+                if has_ended:
+                    raise self.channel.failure(lost if is_sent else NoQuorum, not self._is_open)
+                if self._is_open and not is_sent:
+                    is_sent = True
+                    self._send(b"@%b %b\n" % (name, line))
+                end = min(max(started, self._active) + limit, max(deadline, started + limit))
+                left = end + GRACE_SECONDS - time.monotonic()
+                if left <= 0:
+                    self.is_usable = False
+                    kind = lost if is_sent else NoQuorum
+                    raise kind(f"{self.node} did not answer in {limit:.1f} s")
+                await wakeup.wait(left)
+        finally:
+            self._callers.pop(name, None)
+            self._answers.pop(name, None)
+            if not self.is_usable:
+                self.retire()
+
+    def retire(self) -> None:
+        """Takes no more calls, and ends when those in flight have."""
+        self.is_usable = False
+        if not self._callers:
+            self.channel.stop()
+
+    def _send(self, line: bytes) -> None:
+        self._unsent.append(line)
+        try:
+            self._flush()
+        except BaseException as error:
+            # A part of a line may be out, and nothing must follow it.
+            self.is_usable = False
+            self.channel.stop()
+            if not isinstance(error, (OSError, Error)):
+                raise
+
+    def _flush(self) -> None:
+        while self._unsent and self._writing.acquire(False):
+            data = b"".join([self._unsent.popleft() for _ in range(len(self._unsent))])
+            try:
+                sent = self.channel.stream.send(data, SEND_FLAGS)
+            except BlockingIOError:
+                sent = 0
+            if sent < len(data):
+                start_thread("sender", self._send_rest, memoryview(data)[sent:])
+                return
+            self._writing.release()
+
+    def _send_rest(self, rest: memoryview) -> None:
+        try:
+            poll = select.poll()
+            poll.register(self.channel.stream, select.POLLOUT)
+            while rest:
+                poll.poll(1000)
+                try:
+                    rest = rest[self.channel.stream.send(rest, SEND_FLAGS):]
+                    self._active = time.monotonic()
+                except BlockingIOError:
+                    pass
+        except (OSError, ValueError):
+            self.channel.stop()
+            return
+        self._writing.release()
+        self._send(b"")
+
+    def _read(self) -> None:
+        channel, start = self.channel, len(ID_PREFIX)
+        try:
+            while not channel.ended:
+                channel.receive()
+                self._active = time.monotonic()
+                while channel.lines:
+                    line = channel.lines.popleft()
+                    if not line.startswith(ID_PREFIX):
+                        continue
+                    name = line[start:line.find(b'"', start)]
+                    if name in self._callers:
+                        self._deliver(name, line)
+                    elif not self._is_open:
+                        self._is_open = True
+                        self._wake_all()
+        finally:
+            self.is_usable = False
+            channel.stop()
+            # A sender must not find its descriptor reused.
+            self._writing.acquire(True, 0.1)
+            channel.close()
+            self._has_ended = True
+            self._wake_all()
+
+    def _deliver(self, name: bytes, line: bytes) -> None:
+        self._answers[name] = line
+        wakeup = self._callers.get(name)
+        if wakeup:
+            wakeup.set()
+        else:
+            self._answers.pop(name, None)
+
+    def _wake_all(self) -> None:
+        for wakeup in self._callers.copy().values():
+            wakeup.set()

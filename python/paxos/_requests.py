@@ -1,0 +1,159 @@
+"""Sends a request to one node after the other, until one has an answer or the time is up."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from typing import Sequence
+
+from ._channel import Channel
+from ._cluster import CALLS, BaseClient
+from ._errors import (Busy, Closed, Denied, Error, LocalError, NoListener, NoQuorum, SshError,
+                      UnknownOutcome)
+from ._link import BATCH_LINE_MAX, GRACE_SECONDS
+from ._values import Fields, Text, enclosed, parse_answer
+from ._waiting import Waiting
+
+# After these, another node or a later attempt may succeed.
+RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener)
+
+# A longer last operand goes to the standard input of a command of its own.
+OPERAND_BYTES_MAX = 8192
+
+
+class Request:
+    """The words of a command. `data` is a last operand that may also be standard input."""
+
+    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[str] = (),
+                 data: bytes | None = None) -> None:
+        self.verb = verb.encode()
+        # Operands come last, so a line that was cut between two words lacks one.
+        self.words = b" ".join([*map(enclosed, flags), b"--", *map(enclosed, operands)])
+        self.data = data
+
+    def line(self, timeout: float) -> bytes | None:
+        """As a line of a batch, if it can be one."""
+        line = b"%b --timeout=%.2f %b" % (self.verb, timeout, self.words)
+        if self.data is not None:
+            line += b" " + enclosed(self.data)
+        return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
+
+    def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"") -> Channel:
+        """Starts it as a command of its own."""
+        command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, self.words)
+        if self.data is not None:
+            if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
+                command, stdin = command + b" -", self.data
+            else:
+                command += b" " + enclosed(self.data)
+        return client._open(node, command, stdin)
+
+
+class Failover:
+    """Counts the failed attempts of one call."""
+
+    def __init__(self, client: BaseClient) -> None:
+        self._client = client
+        self._ssh_errors = 0
+
+    def leave(self, node: str, error: Error) -> bool:
+        """Moves on to the next node. False once ssh could not be run for any of them."""
+        self._client._leave(node)
+        self._ssh_errors = self._ssh_errors + 1 if isinstance(error, SshError) else 0
+        return self._ssh_errors < len(self._client.nodes)
+
+
+class Requests:
+    def __init__(self, client: BaseClient, waiting: Waiting) -> None:
+        self.client = client
+        self.waiting = waiting
+
+    async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
+                    flags: Sequence[str] = (), data: bytes | None = None) -> Fields:
+        """Gives the write a request id: with it, it may be sent again and is applied once."""
+        request_id = request_id or os.urandom(16).hex()
+        request = Request(verb, operands, [*flags, f"--request-id={request_id}"], data)
+        try:
+            return await self.call(request, UnknownOutcome)
+        except UnknownOutcome as error:
+            error.request_id = request_id
+            raise
+
+    async def call(self, request: Request, lost: type[Error] = NoQuorum,
+                   lane: str | None = CALLS) -> Fields:
+        """Raises `lost` if the request was sent and no answer came."""
+        client = self.client
+        now = time.monotonic()
+        deadline = now + client.timeout
+        failover = unknown = None
+        while True:
+            node = ""
+            try:
+                node = client._first_node()
+                share = max(client.timeout / len(client.nodes), 2)
+                limit = max(min(share, deadline - now), 0.1)
+                return await self.ask(node, request, limit, deadline, lost, lane)
+            except RETRIED as error:
+                if isinstance(error, UnknownOutcome):
+                    unknown = error
+                failover = failover or Failover(client)
+                goes_on = failover.leave(node, error) and time.monotonic() + 0.1 < deadline
+                if not goes_on and not client._closed:
+                    raise unknown or error
+            except (Denied, LocalError, Closed) as error:
+                raise unknown or error
+            await self.waiting.sleep(0.1)
+            now = time.monotonic()
+
+    async def ask(self, node: str, request: Request, limit: float, deadline: float,
+                  lost: type[Error], lane: str | None) -> Fields:
+        """One attempt: on the connection of the lane if possible, else on one of its own."""
+        line = None if self.client._is_local else request.line(limit)
+        link = self.client._link(lane, node) if lane and line else None
+        if link and line:
+            return await link.ask(self.waiting, line, limit, deadline, lost)
+        channel = request.open(self.client, node, limit)
+        try:
+            line = await channel.next_line(self.waiting, time.monotonic() + limit + GRACE_SECONDS)
+            if line is None and not channel.ended:
+                raise lost(f"{node} did not answer in {limit:.1f} s")
+            if line is None:
+                await channel.succeeded(self.waiting)
+                raise channel.failure(lost)
+            try:
+                return parse_answer(line)
+            except ValueError:
+                raise lost(f"{node} broke off its answer") from None
+        finally:
+            channel.close()
+
+    async def all_lines(self, node: str, request: Request, stdin: bytes = b"") -> list[Fields]:
+        """Runs a command to its end, however long that takes."""
+        channel = request.open(self.client, node, self.client.timeout, stdin)
+        try:
+            lines = []
+            while (line := await channel.next_line(self.waiting, math.inf)) is not None:
+                lines.append(parse_answer(line))
+            if not await channel.succeeded(self.waiting):
+                raise channel.failure(UnknownOutcome if stdin else NoQuorum)
+            return lines
+        finally:
+            channel.close()
+
+    async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[Fields]:
+        """All lines of a command that does no harm twice. Each node is tried once."""
+        unknown, tries = None, len(self.client.nodes)
+        while True:
+            node, tries = "", tries - 1
+            try:
+                node = self.client._first_node()
+                return await self.all_lines(node, request, stdin)
+            except RETRIED as error:
+                if isinstance(error, UnknownOutcome):
+                    unknown = error
+                self.client._leave(node)
+                if tries <= 0 and not self.client._closed:
+                    raise unknown or error
+            except (LocalError, Closed) as error:
+                raise unknown or error

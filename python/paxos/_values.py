@@ -1,0 +1,119 @@
+"""What calls take and return, and its form in commands and in JSON."""
+
+from __future__ import annotations
+
+import base64
+import json
+import shlex
+from typing import Any, Dict, List, NamedTuple, Optional, Union
+
+from ._errors import failure
+
+Text = Union[str, bytes]
+Fields = Dict[str, Any]
+
+
+class HasLeaseId:
+    """A lease object. It is accepted wherever the id of a lease is."""
+
+    id: str
+
+
+LeaseOrId = Union[str, HasLeaseId]
+
+
+class Entry(NamedTuple):
+    """A key, its value, and the revision of its last change."""
+
+    key: bytes
+    value: bytes
+    revision: int
+
+
+class Event(NamedTuple):
+    """A change. `type` is "put" or "delete"; `value` and `previous` may be None."""
+
+    type: str
+    key: bytes
+    value: Optional[bytes]
+    revision: int
+    previous: Optional[bytes]
+
+
+class Claim(NamedTuple):
+    """A holder of a lock, or a waiter. What the cluster does not know or show is None."""
+
+    key: bytes
+    token: int
+    lease: Optional[str]
+    user: Optional[str]
+    note: Optional[str]
+    age_seconds: Optional[float]
+
+
+class LockInfo(NamedTuple):
+    """The holders of a lock, and its waiters in their order. A free lock has neither."""
+
+    holders: List[Claim]
+    waiters: List[Claim]
+
+
+def field(item: Fields, name: str) -> bytes | None:
+    """A key or a value in an answer. What is not UTF-8 comes as base64."""
+    if name in item:
+        text: str = item[name]
+        return text.encode()
+    encoded = item.get(f"{name}_base64")
+    return None if encoded is None else base64.b64decode(encoded)
+
+
+def entry(item: Fields) -> Entry:
+    """A key in an answer."""
+    return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
+
+
+def claim(item: Fields) -> Claim:
+    details = map(item.get, ("lease", "user", "note", "age_seconds"))
+    return Claim(field(item, "key") or b"", item["token"], *details)
+
+
+def parse_answer(line: bytes) -> Fields:
+    """The object in a line of a node. Raises the error that it reports."""
+    answer: Fields = json.loads(line.decode())
+    if "error" in answer:
+        error = answer["error"]
+        raise failure(error["code"], error["message"], error["hint"], error.get("revision"))
+    return answer
+
+
+def lease_id(lease: LeaseOrId) -> str:
+    return lease.id if isinstance(lease, HasLeaseId) else lease
+
+
+def with_base64(value: Any) -> Any:
+    """The same objects, with bytes in base64 under the name that says so, and leases as ids."""
+    if isinstance(value, (list, tuple)):
+        return [with_base64(one) for one in value]
+    if not isinstance(value, dict):
+        return lease_id(value)
+    return dict((f"{name}_base64", base64.b64encode(one).decode()) if isinstance(one, bytes)
+                else (name, with_base64(one)) for name, one in value.items())
+
+
+def as_bytes(text: Text) -> bytes:
+    """Text as UTF-8, and bytes as they are."""
+    return text.encode() if isinstance(text, str) else text
+
+
+def quoted(word: Text) -> bytes:
+    """A word of a command line. Its bytes need not be text."""
+    text = as_bytes(word).decode(errors="surrogateescape")
+    return shlex.quote(text).encode(errors="surrogateescape")
+
+
+def enclosed(word: Text) -> bytes:
+    """A word in one pair of quotes. A node refuses a line that was cut off inside of it."""
+    data = word.encode() if isinstance(word, str) else word
+    if b"'" not in data:
+        return b"'%b'" % data
+    return b'"%b"' % data.replace(b"\\", b"\\\\").replace(b'"', b'\\"')

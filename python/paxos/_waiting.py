@@ -1,0 +1,66 @@
+"""The only part that differs between threads and asyncio: how to wait.
+
+All calls are coroutines that wait through a `Waiting`. This one blocks its thread and never
+suspends, so `run_blocking` needs no event loop.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+import threading
+import time
+from typing import Any, Callable, Coroutine, TypeVar
+
+from ._errors import local_error
+
+T = TypeVar("T")
+
+
+class Wakeup:
+    """Any thread sets it, and one caller waits for it."""
+
+    def __init__(self) -> None:
+        self._unset = threading.Lock()
+        self._unset.acquire()
+
+    def set(self) -> None:
+        try:
+            self._unset.release()
+        except RuntimeError:
+            pass  # It was set before.
+
+    async def wait(self, seconds: float) -> None:
+        self._unset.acquire(True, seconds)
+
+
+class Waiting:
+    def wakeup(self) -> Wakeup:
+        return Wakeup()
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
+        poll = select.poll()
+        poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
+        poll.poll(seconds * 1000)
+
+
+BLOCKING = Waiting()
+
+
+def run_blocking(call: Coroutine[Any, Any, T]) -> T:
+    try:
+        call.send(None)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+    raise AssertionError("a blocking call was suspended")
+
+
+def start_thread(name: str, target: Callable[..., object], *args: object) -> None:
+    try:
+        threading.Thread(target=target, args=args, name=f"paxos-{name}", daemon=True).start()
+    except RuntimeError as error:
+        raise local_error("start a thread", error) from error

@@ -1,0 +1,154 @@
+"""Streams that go on at another node: the changes of keys, and the leaders of an election."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from typing import Generic
+
+from ._channel import Channel
+from ._cluster import BaseClient
+from ._errors import Error, NoQuorum
+from ._process import ProcessBound
+from ._requests import RETRIED, Failover, Request
+from ._values import Entry, Event, Fields, Text, field, parse_answer
+from ._waiting import T, Waiting
+
+RECONNECT_SECONDS = 0.2
+
+
+class Cursor(Generic[T]):
+    """The position in a stream, which outlives its connections."""
+
+    def request(self) -> Request:
+        raise NotImplementedError
+
+    def advance(self, line: Fields) -> T | None:
+        """What the line says, if that is new."""
+        raise NotImplementedError
+
+
+class EventCursor(Cursor[Event]):
+    def __init__(self, key: Text, prefix: bool, start: int, initial: bool, previous: bool) -> None:
+        self._key, self._start, self._initial = key, start, initial
+        self._flags = ["--progress", *["--prefix"] * prefix, *["--prev"] * previous]
+        # Keys whose events were given: of the first keys, or of revision `start`.
+        self._given: set[bytes] = set()
+
+    def request(self) -> Request:
+        more = [f"--from-revision={self._start}", *["--initial"] * self._initial]
+        return Request("watch", [self._key], [*self._flags, *more])
+
+    def advance(self, line: Fields) -> Event | None:
+        revision = line["revision"]
+        if line["type"] == "progress":
+            if self._initial or revision >= self._start:
+                self._start, self._given, self._initial = revision + 1, set(), False
+            return None
+        if not self._initial and revision > self._start:
+            self._start, self._given = revision, set()
+        key = field(line, "key") or b""
+        if key in self._given:
+            return None
+        self._given.add(key)
+        before = field(line.get("previous", {}), "value")
+        return Event(line["type"], key, field(line, "value"), revision, before)
+
+
+class LeaderCursor(Cursor[Entry]):
+    def __init__(self, name: Text) -> None:
+        self._name = name
+        self._last: Entry | None = None
+
+    def request(self) -> Request:
+        return Request("elect", [self._name], ["--observe"])
+
+    def advance(self, line: Fields) -> Entry | None:
+        leader = Entry(field(line, "key") or b"", field(line, "value") or b"", line["token"])
+        last, self._last = self._last, leader
+        return None if leader == last else leader
+
+
+class BaseWatch(ProcessBound, Generic[T]):
+    """What the watches for threads and for asyncio share."""
+
+    def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
+        self._client, self._cursor = client, cursor
+        self._failover = Failover(client)
+        self._channel: Channel | None = None
+        self._reading = threading.Lock()
+        self._cancelled = False
+        self._bind()
+
+    @property
+    def closed(self) -> bool:
+        """Whether it has ended: by `close`, by an error, or with its client."""
+        return self._cancelled or self._client._closed
+
+    def close(self) -> None:
+        """Ends it. Any thread may call this, and a loop that waits for an event then ends."""
+        self._cancelled = True
+        channel = self._channel
+        if channel:
+            channel.stop()
+        if self._reading.acquire(False):
+            self._hang_up()
+            self._reading.release()
+
+    cancel = close
+
+    def __del__(self) -> None:
+        self._hang_up()
+
+    def _after_fork(self) -> None:
+        self._channel, self._reading = None, threading.Lock()
+
+    def _hang_up(self) -> None:
+        channel, self._channel = self._channel, None
+        if channel:
+            channel.close()
+
+    async def _next(self, waiting: Waiting, timeout: float | None) -> T | None:
+        deadline = math.inf if timeout is None else time.monotonic() + max(timeout, 0.001)
+        if not self._reading.acquire(False):
+            if self.closed:
+                return None
+            raise ValueError("another thread or task already waits for this watch")
+        try:
+            while not self.closed and time.monotonic() < deadline:
+                found = await self._read(waiting, deadline)
+                if found is not None:
+                    return found
+        except Error:
+            if not self.closed:
+                self._cancelled = True
+                raise
+        except KeyboardInterrupt:
+            self._hang_up()  # Bytes may have been read and dropped.
+            raise
+        finally:
+            if self.closed:
+                self._hang_up()
+            self._reading.release()
+        return None
+
+    async def _read(self, waiting: Waiting, deadline: float) -> T | None:
+        client, channel = self._client, self._channel
+        node = channel.node if channel else client._first_node()
+        try:
+            if not channel:
+                self._channel = self._cursor.request().open(client, node, client.timeout)
+                return None
+            line = await channel.next_line(waiting, deadline)
+            if line is not None:
+                return self._cursor.advance(parse_answer(line))
+            if channel.ended and not self.closed:
+                await channel.succeeded(waiting)
+                raise channel.failure(NoQuorum)
+        except RETRIED as error:
+            self._hang_up()
+            if not self._failover.leave(node, error):
+                raise
+            await waiting.sleep(RECONNECT_SECONDS)
+        return None

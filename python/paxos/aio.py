@@ -1,0 +1,289 @@
+"""The client for asyncio. It has the calls of `paxos.Client`, and raises the same exceptions.
+
+    async with paxos.aio.Client("keys/local/ssh_config") as client:
+        await client.put("greeting", "hello")
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import socket
+import time
+from typing import (Any, AsyncContextManager, AsyncIterator, Callable, Coroutine, Generator, List,
+                    Sequence, TypeVar)
+
+from ._calls import Calls
+from ._cluster import BaseClient
+from ._lease import BaseLease, close_client
+from ._values import Entry, Event, Fields, LeaseOrId, LockInfo, Text, entry
+from ._waiting import T, Waiting, Wakeup
+from ._watch import BaseWatch, EventCursor, LeaderCursor
+
+__all__ = ["Client", "Lease", "Opening", "Watch"]
+
+Resource = TypeVar("Resource", bound=AsyncContextManager[Any])
+
+# The loop keeps only weak references to the tasks of callbacks.
+_CALLBACKS: set[asyncio.Future[Any]] = set()
+
+
+def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> None:
+    with contextlib.suppress(RuntimeError):  # The loop is closed.
+        loop.call_soon_threadsafe(callback)
+
+
+class _LoopWakeup(Wakeup):
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._future: asyncio.Future[None] = self._loop.create_future()
+
+    def set(self) -> None:
+        _call_soon(self._loop, self.set_in_loop)
+
+    def set_in_loop(self) -> None:
+        if not self._future.done():
+            self._future.set_result(None)
+
+    async def wait(self, seconds: float) -> None:
+        timer = self._loop.call_later(seconds, self.set_in_loop)
+        try:
+            await self._future
+        finally:
+            timer.cancel()
+
+
+class _LoopWaiting(Waiting):
+    def wakeup(self) -> Wakeup:
+        return _LoopWakeup()
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
+        loop, wakeup, descriptor = asyncio.get_running_loop(), _LoopWakeup(), stream.fileno()
+        (loop.add_writer if to_write else loop.add_reader)(descriptor, wakeup.set_in_loop)
+        try:
+            await wakeup.wait(seconds)
+        finally:
+            (loop.remove_writer if to_write else loop.remove_reader)(descriptor)
+
+
+_IN_LOOP = _LoopWaiting()
+
+
+class Opening(Coroutine[Any, Any, Resource]):
+    """A lease, a lock or a watch to come: use it with `await` or with `async with`."""
+
+    def __init__(self, call: Coroutine[Any, Any, Resource]) -> None:
+        self._call = call
+
+    def send(self, value: Any) -> Any:
+        return self._call.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._call.throw(*error)
+
+    def close(self) -> None:
+        self._call.close()
+
+    def __await__(self) -> Generator[Any, None, Resource]:
+        return self._call.__await__()
+
+    async def __aenter__(self) -> Resource:
+        self._resource = await self._call
+        return self._resource
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self._resource.__aexit__(None, None, None)
+
+
+class Client(BaseClient):
+    """A cluster, reached by an ssh_config or by a sidecar. Any number of tasks may share it.
+
+    A write whose task is cancelled may still be applied.
+    """
+
+    @property
+    def _calls(self) -> Calls:
+        return Calls(self, _IN_LOOP)
+
+    async def get(self, key: Text) -> Entry:
+        """Reads a key. Raises `NotFound` if it does not exist."""
+        return await self._calls.get(key)
+
+    async def get_at(self, key: Text, revision: int) -> Entry:
+        """Reads a key as it was at a revision."""
+        return await self._calls.get(key, f"--revision={revision}")
+
+    async def list(self, prefix: Text = "") -> List[Entry]:
+        """All keys that start with the prefix, in order, at one revision."""
+        return [entry(item) for item in await self._calls.list(prefix)]
+
+    async def count(self, prefix: Text = "") -> int:
+        """How many keys start with the prefix."""
+        return await self._calls.count(prefix)
+
+    async def put(self, key: Text, value: Text, request_id: str | None = None) -> int:
+        """Writes a key, whatever it holds. Returns its new revision, as all writes do."""
+        return await self._calls.put(key, value, request_id)
+
+    async def cas(self, key: Text, revision: int, value: Text,
+                  request_id: str | None = None) -> int:
+        """Writes a key only if it still has this revision; with 0, only if it does not exist."""
+        return await self._calls.cas(key, revision, value, request_id)
+
+    async def put_with(self, key: Text, value: Text, lease: LeaseOrId | None = None,
+                       ttl: float | None = None, request_id: str | None = None) -> int:
+        """Writes a key that ends with this lease, or after `ttl` seconds."""
+        return await self._calls.put_with(key, value, lease, ttl, request_id)
+
+    async def delete(self, key: Text, request_id: str | None = None) -> int:
+        """Removes a key. Raises `NotFound` if it does not exist."""
+        return await self._calls.delete(key, request_id)
+
+    async def delete_prefix(self, prefix: Text, request_id: str | None = None) -> int:
+        """Removes all keys that start with the prefix, in one revision."""
+        return await self._calls.delete(prefix, request_id, "--prefix")
+
+    async def compact(self, revision: int) -> None:
+        """Drops the history before a revision."""
+        await self._calls.compact(revision)
+
+    async def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
+                  otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
+        """Takes and returns the objects of the JSON form, which `Compare` and `Op` build."""
+        return await self._calls.txn(compares, then, otherwise, request_id)
+
+    async def export(self, prefix: Text = "") -> bytes:
+        """The keys under the prefix as lines of JSON, all at one revision."""
+        return await self._calls.export(prefix)
+
+    async def import_lines(self, lines: bytes) -> int:
+        """Writes the keys of an export, and returns how many. It does no harm twice."""
+        return await self._calls.import_lines(lines)
+
+    def watch(self, key: Text, prefix: bool = False, from_revision: int | None = None,
+              initial: bool = False, previous: bool = False) -> Opening[Watch[Event]]:
+        """Every change from when it is awaited, or from a revision."""
+        async def begin() -> Watch[Event]:
+            start = from_revision or await self._calls.revision() + 1
+            return Watch(self, EventCursor(key, prefix, start, initial, previous))
+        return Opening(begin())
+
+    def observe(self, name: Text) -> Opening[Watch[Entry]]:
+        """Each leader of an election; `revision` is its token."""
+        async def begin() -> Watch[Entry]:
+            return Watch(self, LeaderCursor(name))
+        return Opening(begin())
+
+    def lease(self, ttl: float, *,
+              on_lost: Callable[[Lease], object] | None = None) -> Opening[Lease]:
+        """Grants a lease, and renews it until it is released."""
+        return Opening(self._hold(None, [], None, ttl, None, on_lost))
+
+    def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
+             on_lost: Callable[[Lease], object] | None = None) -> Opening[Lease]:
+        """Waits for a lock, at most `wait` seconds. A cancelled wait leaves the queue."""
+        return Opening(self._hold("lock", [name], holders, ttl, wait, on_lost))
+
+    def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None, *,
+              on_lost: Callable[[Lease], object] | None = None) -> Opening[Lease]:
+        """Waits to become the leader: a lock with a value that `observe` shows."""
+        return Opening(self._hold("elect", [name, value], None, ttl, wait, on_lost))
+
+    async def lock_info(self, name: Text) -> LockInfo:
+        """Who holds a lock or leads an election, and who waits."""
+        return await self._calls.lock_info(name)
+
+    async def close(self) -> None:
+        """Releases its leases and locks, and ends its watches and connections."""
+        await close_client(self._calls)
+
+    async def __aenter__(self) -> Client:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self.close()
+
+    async def _hold(self, verb: str | None, operands: Sequence[Text], holders: int | None,
+                    ttl: float, wait: float | None,
+                    on_lost: Callable[[Lease], object] | None) -> Lease:
+        deadline = None if wait is None else time.monotonic() + wait
+        lease = Lease(self)
+        await lease._grant(self._calls, ttl)
+        if verb:
+            await lease._hold(self._calls, verb, operands, holders, deadline)
+        if on_lost:
+            lease.on_lost(on_lost)
+        return lease
+
+
+class Watch(BaseWatch[T], AsyncIterator[T]):
+    """Events or leaders, for `async for`. A wait that is cancelled loses none of them."""
+
+    async def poll(self, timeout: float | None = None) -> T | None:
+        """The next one; None after `timeout` seconds, or if the watch is closed."""
+        return await self._next(_IN_LOOP, timeout)
+
+    async def aclose(self) -> None:
+        """The same as `close`."""
+        self.close()
+
+    async def __anext__(self) -> T:
+        found = await self.poll()
+        if found is None:
+            raise StopAsyncIteration
+        return found
+
+    async def __aenter__(self) -> Watch[T]:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        self.close()
+
+
+class Lease(BaseLease):
+    """A lease from `Client.lease`, `lock` or `elect`. A thread renews it, also if the loop is busy.
+
+    That of a lock has the fencing `token`, and the lock's `key`. `lost_event` is set when it is
+    lost or released.
+    """
+
+    def __init__(self, client: Client) -> None:
+        super().__init__(client)
+        self.client = client
+        self.lost_event = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+
+    async def lost(self, timeout: float | None = None) -> bool:
+        """Waits until it is lost or released. False if `timeout` seconds passed first."""
+        try:
+            return self.is_lost() or await asyncio.wait_for(self.lost_event.wait(), timeout)
+        except asyncio.TimeoutError:
+            return False
+
+    def on_lost(self, callback: Callable[[Lease], object]) -> None:
+        """Has the loop call `callback(lease)` when it is lost; not at release. It may be async."""
+        def notify() -> None:
+            result = callback(self)
+            if inspect.isawaitable(result):
+                task = asyncio.ensure_future(result)
+                _CALLBACKS.add(task)
+                task.add_done_callback(_CALLBACKS.discard)
+        self._listen(lambda: _call_soon(self._loop, notify))
+
+    async def release(self) -> None:
+        """Revokes it. If no node answers, it ends by its TTL. A child of a fork revokes nothing."""
+        await self._release(self.client._calls)
+
+    async def __aenter__(self) -> Lease:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self.release()
+
+    def _show_lost(self, is_lost: bool) -> None:
+        if self._is_ours:
+            _call_soon(self._loop, self.lost_event.set if is_lost else self.lost_event.clear)

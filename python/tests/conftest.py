@@ -1,0 +1,50 @@
+from __future__ import annotations
+
+import shutil
+import tempfile
+import uuid
+from pathlib import Path
+from typing import Iterator
+
+import pytest
+from harness import Cluster
+
+import paxos
+
+
+@pytest.fixture(scope="session")
+def cluster() -> Iterator[Cluster]:
+    """Three nodes for all tests. A test that harms them repairs them."""
+    folder = Path(tempfile.mkdtemp(prefix="paxos-test-"))
+    cluster = Cluster(folder, 3)
+    try:
+        cluster.ctl("deploy")
+        yield cluster
+    finally:
+        cluster.ctl("destroy", "--confirm", "test")
+        shutil.rmtree(folder)
+
+
+@pytest.fixture(scope="session")
+def sidecar(cluster: Cluster) -> Iterator[Path]:
+    with cluster.sidecar(cluster.folder / "sidecar.sock") as path:
+        yield path
+
+
+@pytest.fixture
+def client(cluster: Cluster) -> Iterator[paxos.Client]:
+    with paxos.Client(cluster.config, timeout=20) as client:
+        yield client
+
+
+@pytest.fixture(params=["ssh", "socket"])
+def either(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[paxos.Client]:
+    """A client over ssh, and one through a sidecar."""
+    socket = request.getfixturevalue("sidecar") if request.param == "socket" else None
+    with paxos.Client(None if socket else cluster.config, 20, socket=socket) as client:
+        yield client
+
+
+@pytest.fixture
+def key() -> str:
+    return f"t{uuid.uuid4().hex[:12]}"

@@ -1,0 +1,160 @@
+"""Keys and transactions, over ssh and through a sidecar."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from harness import ROOT, Cluster, ssh_children, until
+
+import paxos
+from paxos import Client, Compare, Op
+from paxos._requests import Request
+
+VALUES = [b"", b"-", b"--json", b"it's", b"'\"\\ $x `y`", b"a\nb\n", b"\r", b" a ", b"\0",
+          b"\xef\xbb\xbf", bytes(range(256)), b"'\"" * 300_000]
+
+
+def test_any_bytes_come_back(either: Client, key: str) -> None:
+    revision = 0
+    for value in VALUES:
+        revision = either.cas(key, revision, value)
+        assert either.get(key) == (key.encode(), value, revision)
+    for name in [b"\n", b"'", b"\"'\\", b"\xff", b" #"]:
+        odd = key.encode() + name
+        revision = either.put(odd, "é")
+        assert either.list(odd) == [either.get(odd)] == [(odd, "é".encode(), revision)]
+        either.delete(odd)
+
+
+def test_the_largest_values_and_a_list_of_several_pages(either: Client, key: str) -> None:
+    either.timeout = 60
+    value = b"v" * (3 << 19)
+    for number in range(4):
+        either.put(f"{key}/{number}", value)
+    assert [entry.value == value for entry in either.list(key)] == [True] * 4
+    with pytest.raises(paxos.Error) as refused:
+        either.put(key, value + b"v")
+    assert refused.value.code == "too_large"
+    either.compact(either.delete_prefix(key))
+
+
+@pytest.mark.parametrize("value", ["plain", "two\nlines"])
+def test_conditions_and_request_ids(either: Client, key: str, value: str) -> None:
+    with pytest.raises(paxos.ConditionFailed) as failed:
+        either.cas(key, 7, value)
+    assert failed.value.revision is None
+    first = either.put(key, value, key)
+    with pytest.raises(paxos.ConditionFailed) as failed:
+        either.cas(key, 0, value)
+    assert failed.value.revision == first
+    with pytest.raises(paxos.Error):
+        either.cas(key, None, value)  # type: ignore[arg-type]
+    either.put(key, "later")
+    assert either.put(key, value, request_id=key) == first
+    assert either.get(key).value == b"later"
+    assert either.get_at(key, first).value == value.encode()
+    with pytest.raises(paxos.Error) as refused:
+        either.put(key, value + "other", request_id=key)
+    assert refused.value.code == "usage"
+
+
+def test_a_write_of_another_program_can_be_repeated(cluster: Cluster, client: Client,
+                                                    key: str) -> None:
+    cluster.paxos("put", key, "a\nb", "--request-id", key)
+    first = client.get(key).revision
+    assert client.put(key, "a\nb", request_id=key) == first
+
+
+def test_transactions_are_built_by_helpers(either: Client, key: str) -> None:
+    lease = either.lease(60)
+    done = either.txn([Compare.absent(key)], [Op.put(key, b"\xff", lease=lease),
+                                              Op.put(f"{key}/t", "", ttl=59.5)])
+    assert set(done) == {"ok", "succeeded", "revision", "results"}
+    revision = done["revision"]
+    holding = [Compare.exists(key), Compare.value(key, "=", b"\xff"), Compare.version(key, "<", 2),
+               Compare.revision(key, "=", revision), Compare.create_revision(key, ">", 0),
+               Compare.lease(key, "=", lease), {"key": key, "lease": lease}]
+    read = either.txn(holding, [Op.get(key), Op.count(key), Op.list(key, limit=1, keys_only=True)])
+    got, counted, listed = read["results"]
+    assert paxos.entry(got["items"][0]) == (key.encode(), b"\xff", revision)
+    assert counted["count"] == 2 and listed["more"]
+    nested = Op.txn(then=[Op.delete(key, previous=True), Op.delete_prefix(f"{key}/")])
+    assert not either.txn([Compare.absent(key)], otherwise=[nested])["succeeded"]
+    assert either.count(key) == 0
+
+
+def test_export_and_import(either: Client, key: str) -> None:
+    either.put(f"{key}/a", b"\xff\n")
+    saved = either.export(key)
+    either.delete_prefix(key)
+    assert either.import_lines(saved) == 1 and either.get(f"{key}/a").value == b"\xff\n"
+
+
+def test_threads_share_one_ssh(client: Client, key: str) -> None:
+    def work(number: int) -> set[int]:
+        for turn in range(5):
+            name, value = f"{key}/{number}", f"{number}\n{turn}" * (1 + 20_000 * (turn == 3))
+            client.put(name, value)
+            assert client.get(name).value == value.encode()
+            client.txn(then=[Op.count(key)])
+        return ssh_children()
+    before = ssh_children()
+    with ThreadPoolExecutor(40) as pool:
+        assert len(set().union(*pool.map(work, range(40))) - before) == 1
+
+
+def test_no_part_of_a_line_writes(cluster: Cluster, client: Client, key: str) -> None:
+    client.put(f"{key}'kept", "v")
+    requests = [Request("put", [f"{key}'a"], ["--request-id=r"], b"x' \"y\\\" z"),
+                Request("put", [key], data=b"x y"),
+                Request("delete", [f"{key}'k"], ["--prefix"])]
+    lines = [request.line(5) or b"" for request in requests]
+    parts = b"\n".join(line[:end] for line in lines for end in range(1, len(line)))
+    subprocess.run(["ssh", "-F", str(cluster.config), "n1", "paxos batch --raw"], input=parts,
+                   stdout=subprocess.DEVNULL, check=True)
+    assert [entry.key for entry in client.list(key)] == [f"{key}'kept".encode()]
+
+
+def test_close_ends_everything(cluster: Cluster, client: Client, key: str) -> None:
+    before = client.count(key) or ssh_children()
+    with Client(cluster.config, 20) as other:
+        lock, events = other.lock(key), other.watch(key, prefix=True, initial=True)
+        assert next(events).key == lock.key
+    assert lock.is_lost() and list(events) == [] and client.count(key) == 0
+    assert ssh_children() == before
+    with pytest.raises(paxos.Closed):
+        other.get(key)
+    other.close()
+    lock.release()
+
+
+def test_a_dropped_client_ends_its_ssh(cluster: Cluster, key: str) -> None:
+    before = ssh_children()
+    Client(cluster.config, 20).put(key, "v")
+    assert next(Client(cluster.config, 20).watch(key, initial=True)).value == b"v"
+    until(lambda: ssh_children() <= before)
+
+
+def test_released_names_are_kept(cluster: Cluster) -> None:
+    cluster.run("""
+        for name in '''Text Fields Entry Event Error NotFound ConditionFailed NoQuorum Busy NoSpace
+                Denied UnknownOutcome Compacted NotAcquired Lost NOT_SENT Client Lease clocks field
+                with_base64 as_bytes quoted failure entry'''.split():
+            assert name in paxos.__all__ and getattr(paxos, name)
+        assert paxos.Entry._fields == ("key", "value", "revision")
+        assert paxos.Event._fields == ("type", "key", "value", "revision", "previous")
+        client.nodes.rotate(-1)
+        assert list(client.nodes) == ["n2", "n3", "n1"] and client.options[0] == "-F"
+        with paxos.Lease(client, 5) as lease, client.sockets as folder:
+            assert lease.client is client and (lease.ttl, lease.token, lease.key) == (5, None, None)
+            assert isinstance(lease.id, str) and os.path.isdir(folder)
+        assert lease.is_lost()
+        lease.lost()
+    """)
+
+
+def test_the_single_file_is_up_to_date() -> None:
+    subprocess.run([sys.executable, str(ROOT / "python/bundle.py"), "--check"], check=True)

@@ -382,6 +382,42 @@ class Waiting:
 BLOCKING = Waiting()
 
 
+class Gate:
+    """A fair semaphore for threads and tasks. It takes no lock, so signal handlers may use it."""
+
+    def __init__(self, places: int) -> None:
+        self._free = [None] * places
+        self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
+
+    async def enter(self, waiting: Waiting, seconds: float) -> bool:
+        """False if no place became free in time."""
+        wakeup = waiting.wakeup()
+        self._queue[wakeup] = True
+        try:
+            self._admit()
+            if wakeup in self._queue:
+                await wakeup.wait(seconds)
+        except BaseException:
+            if not self._queue.pop(wakeup, False):
+                self.leave()
+            raise
+        return not self._queue.pop(wakeup, False)
+
+    def leave(self) -> None:
+        self._free.append(None)
+        self._admit()
+
+    def _admit(self) -> None:
+        while self._queue and self._free:
+            try:
+                self._free.pop()
+                self._queue.popitem(last=False)[0].set()
+            except IndexError:
+                pass  # Another thread took the place.
+            except KeyError:
+                self._free.append(None)
+
+
 def run_blocking(call: Coroutine[Any, Any, T]) -> T:
     try:
         call.send(None)
@@ -873,6 +909,9 @@ FilePath = Union[str, "os.PathLike[str]"]
 # Renewals have a connection of their own, so they never wait behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
 
+# Calls that take a connection each, at a time. More would use up the descriptors of this process.
+OWN_CONNECTIONS_MAX = 64
+
 
 class BaseClient(ProcessBound):
     """What the clients for threads and for asyncio share."""
@@ -914,6 +953,7 @@ class BaseClient(ProcessBound):
 
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
+        self._gate = Gate(OWN_CONNECTIONS_MAX)
         self._links: dict[str, Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
@@ -1072,6 +1112,19 @@ class Requests:
         link = self.client._link(lane, node) if lane and line else None
         if link and line:
             return await link.ask(self.waiting, line, limit, deadline, lost)
+        if lane == RENEWALS:
+            return await self._ask_alone(node, request, limit, lost)
+        gate = self.client._gate
+        if not await gate.enter(self.waiting, max(deadline - time.monotonic(), 0.1)):
+            raise Busy("this client has too many calls in flight", "make fewer at a time")
+        try:
+            limit = max(min(limit, deadline - time.monotonic()), 0.1)
+            return await self._ask_alone(node, request, limit, lost)
+        finally:
+            gate.leave()
+
+    async def _ask_alone(self, node: str, request: Request, limit: float,
+                         lost: type[Error]) -> Fields:
         channel = request.open(self.client, node, limit)
         try:
             line = await channel.next_line(self.waiting, time.monotonic() + limit + GRACE_SECONDS)

@@ -15,6 +15,7 @@ from ._channel import Channel, SocketChannel, SshChannel
 from ._errors import Closed, LocalError
 from ._link import BATCH_COMMAND, Link
 from ._process import EXITING, ProcessBound
+from ._waiting import Gate
 
 if TYPE_CHECKING:
     from ._lease import BaseLease
@@ -23,6 +24,9 @@ FilePath = Union[str, "os.PathLike[str]"]
 
 # Renewals have a connection of their own, so they never wait behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
+
+# Calls that take a connection each, at a time. More would use up the descriptors of this process.
+OWN_CONNECTIONS_MAX = 64
 
 
 class BaseClient(ProcessBound):
@@ -65,6 +69,7 @@ class BaseClient(ProcessBound):
 
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
+        self._gate = Gate(OWN_CONNECTIONS_MAX)
         self._links: dict[str, Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()

@@ -8,7 +8,7 @@ import time
 from typing import Sequence
 
 from ._channel import Channel
-from ._cluster import CALLS, BaseClient
+from ._cluster import CALLS, RENEWALS, BaseClient
 from ._errors import (Busy, Closed, Denied, Error, LocalError, NoListener, NoQuorum, SshError,
                       UnknownOutcome)
 from ._link import BATCH_LINE_MAX, GRACE_SECONDS
@@ -113,6 +113,19 @@ class Requests:
         link = self.client._link(lane, node) if lane and line else None
         if link and line:
             return await link.ask(self.waiting, line, limit, deadline, lost)
+        if lane == RENEWALS:
+            return await self._ask_alone(node, request, limit, lost)
+        gate = self.client._gate
+        if not await gate.enter(self.waiting, max(deadline - time.monotonic(), 0.1)):
+            raise Busy("this client has too many calls in flight", "make fewer at a time")
+        try:
+            limit = max(min(limit, deadline - time.monotonic()), 0.1)
+            return await self._ask_alone(node, request, limit, lost)
+        finally:
+            gate.leave()
+
+    async def _ask_alone(self, node: str, request: Request, limit: float,
+                         lost: type[Error]) -> Fields:
         channel = request.open(self.client, node, limit)
         try:
             line = await channel.next_line(self.waiting, time.monotonic() + limit + GRACE_SECONDS)

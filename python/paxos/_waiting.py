@@ -6,6 +6,7 @@ suspends, so `run_blocking` needs no event loop.
 
 from __future__ import annotations
 
+import collections
 import select
 import socket
 import threading
@@ -48,6 +49,42 @@ class Waiting:
 
 
 BLOCKING = Waiting()
+
+
+class Gate:
+    """A fair semaphore for threads and tasks. It takes no lock, so signal handlers may use it."""
+
+    def __init__(self, places: int) -> None:
+        self._free = [None] * places
+        self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
+
+    async def enter(self, waiting: Waiting, seconds: float) -> bool:
+        """False if no place became free in time."""
+        wakeup = waiting.wakeup()
+        self._queue[wakeup] = True
+        try:
+            self._admit()
+            if wakeup in self._queue:
+                await wakeup.wait(seconds)
+        except BaseException:
+            if not self._queue.pop(wakeup, False):
+                self.leave()
+            raise
+        return not self._queue.pop(wakeup, False)
+
+    def leave(self) -> None:
+        self._free.append(None)
+        self._admit()
+
+    def _admit(self) -> None:
+        while self._queue and self._free:
+            try:
+                self._free.pop()
+                self._queue.popitem(last=False)[0].set()
+            except IndexError:
+                pass  # Another thread took the place.
+            except KeyError:
+                self._free.append(None)
 
 
 def run_blocking(call: Coroutine[Any, Any, T]) -> T:

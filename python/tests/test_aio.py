@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Callable
 
 import pytest
-from harness import PATIENCE, Cluster
+from harness import PATIENCE, ROOT, Cluster
 
 import paxos
 from paxos import aio
@@ -47,6 +47,21 @@ def test_tasks_call_at_once(connect: Connect, key: str) -> None:
             with pytest.raises(paxos.NotFound):
                 await client.get(key)
     asyncio.run(main())
+
+
+def test_more_tasks_than_descriptors(cluster: Cluster, sidecar: Path, key: str) -> None:
+    cluster.run(f"""
+        import asyncio, resource, paxos.aio
+        resource.setrlimit(resource.RLIMIT_NOFILE, (128, 128))
+
+        async def main():
+            async with paxos.aio.Client(socket="{sidecar}", timeout=60) as client:
+                cancelled = [asyncio.create_task(client.count("{key}")) for _ in range(300)]
+                await asyncio.sleep(0)
+                [task.cancel() for task in cancelled]
+                assert not any(await asyncio.gather(*(client.count("{key}") for _ in range(300))))
+        asyncio.run(main())
+    """, PYTHONPATH=str(ROOT / "python"))
 
 
 def test_a_watch_survives_a_timeout_and_ends_by_close(connect: Connect, key: str) -> None:

@@ -488,6 +488,8 @@ SSH_CUT = ("(?i)connection (closed|reset|timed out|refused)|closed by remote hos
            "not responding|disconnect|kex_exchange|request failed|open failed")
 SSH_LOCAL = ("Can't open user config|[Bb]ad configuration|Bad owner or permissions|"
              "No user exists|host key is known|Too many open files|error while loading shared")
+# The exit statuses of an ssh that crashed, or of a script in its place that could not start it.
+SSH_BROKEN = (1, 126, 127, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -signal.SIGSEGV)
 
 # The first value of an option counts, so these hold whatever the ssh_config says.
 SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
@@ -624,6 +626,10 @@ class SshChannel(Channel):
             return super().failure(NoQuorum)
         if not is_local and re.search(r"Permission denied \(", reason):
             return super().failure(Denied)
+        status = self._ssh.returncode
+        if status in SSH_BROKEN and (unsent or lost is NoQuorum):
+            return SshError(f"ssh ended with status {status}: {reason or 'no message'}",
+                            "check the ssh in PATH")
         if is_local or (unsent and reason and not re.search(SSH_CUT, reason)):
             return SshError(f"ssh to {self.node} failed: {reason}", "check the ssh_config")
         return super().failure(lost)

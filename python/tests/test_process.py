@@ -157,6 +157,8 @@ def test_folders_may_change(cluster: Cluster, tmp_path: Path, key: str, tmpdir: 
 def test_no_descriptors_is_a_local_failure_and_costs_no_lock(cluster: Cluster, key: str) -> None:
     cluster.run(f"""
         import errno, resource
+        # Python 3.8 opens a library when the first thread ends, and aborts if it cannot.
+        threading.Thread().start()
         lock, fresh = client.lock("{key}", ttl=4), paxos.Client("keys/test/ssh_config", 20)
         resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
         files = []
@@ -183,6 +185,17 @@ def test_no_ssh_is_a_local_failure(client: Client, tmp_path: Path,
     with pytest.raises(paxos.LocalError) as error:
         client.put("k", "v")
     assert isinstance(error.value, FileNotFoundError)
+
+
+@pytest.mark.parametrize("script", ["exit 1", "exec /no/such/ssh", "ulimit -c 0; kill -SEGV $$"])
+def test_a_broken_ssh_is_a_local_failure(client: Client, tmp_path: Path, script: str,
+                                         monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "ssh").write_text(f"#!/bin/sh\n{script}\n")
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    for call in client.get, client.delete, client.export, lambda k: next(client.observe(k)):
+        with pytest.raises(paxos.LocalError):
+            call("k")
 
 
 @pytest.mark.parametrize("harm", ["removed", "mistyped", "no known_hosts", "empty"])

@@ -97,4 +97,5 @@ class Calls(Requests):
 
     async def lock_info(self, name: Text) -> LockInfo:
         answer = await self.call(Request("lock", [name], ["--show"]))
-        return LockInfo([*map(claim, answer["holders"])], [*map(claim, answer["waiters"])])
+        return LockInfo([*map(claim, answer["holders"])], [*map(claim, answer["waiters"])],
+                        answer["count"])

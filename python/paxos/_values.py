@@ -41,21 +41,30 @@ class Event(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """A holder of a lock, or a waiter. What the cluster does not know or show is None."""
+    """A holder of a lock, or a waiter. What the cluster does not know or show is None.
+
+    `foreign` marks another key under `NAME/`: it blocks the lock although it does not ask for it.
+    """
 
     key: bytes
     token: int
     lease: Optional[str]
     user: Optional[str]
     note: Optional[str]
-    age_seconds: Optional[float]
+    age_seconds: Optional[int]
+    value: Optional[bytes]
+    foreign: bool
 
 
 class LockInfo(NamedTuple):
-    """The holders of a lock, and its waiters in their order. A free lock has neither."""
+    """The holders of a lock, and its waiters in their order. A free lock has neither.
+
+    The lists have the first 100 of them, and `total` counts all.
+    """
 
     holders: List[Claim]
     waiters: List[Claim]
+    total: int
 
 
 def field(item: Fields, name: str) -> bytes | None:
@@ -73,8 +82,9 @@ def entry(item: Fields) -> Entry:
 
 
 def claim(item: Fields) -> Claim:
-    details = map(item.get, ("lease", "user", "note", "age_seconds"))
-    return Claim(field(item, "key") or b"", item["token"], *details)
+    return Claim(field(item, "key") or b"", item["token"], item.get("lease"), item.get("user"),
+                 item.get("note"), item.get("age_seconds"), field(item, "value"),
+                 item.get("foreign", False))
 
 
 def parse_answer(line: bytes) -> Fields:

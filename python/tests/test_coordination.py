@@ -15,6 +15,7 @@ from harness import PATIENCE, Cluster, until
 import paxos
 from paxos import Client, Op
 from paxos._lease import holder_note
+from paxos._values import enclosed
 
 
 def test_a_watch_has_every_change_from_its_call_on(either: Client, key: str) -> None:
@@ -103,12 +104,25 @@ def test_close_ends_a_wait_for_a_lock(cluster: Cluster, client: Client, key: str
 def test_lock_info_names_holder_and_waiters(cluster: Cluster, either: Client, key: str) -> None:
     if "--show" not in cluster.paxos("help", "lock"):
         pytest.skip("these programs have no lock --show")
-    assert either.lock_info(key) == ([], [])
+    assert either.lock_info(key) == ([], [], 0)
     with ThreadPoolExecutor() as pool, either.lock(key) as lock:
         pool.submit(either.lock, key)
         assert len(until(lambda: either.lock_info(key).waiters)) == 1
         [holder] = either.lock_info(key).holders
         assert holder[:5] == (lock.key, lock.token, lock.id, "operator", holder_note())
+        assert holder.age_seconds is not None and not holder.foreign
+    with either.elect(f"{key}-leader", b"\xff"):
+        assert either.lock_info(f"{key}-leader").holders[0].value == b"\xff"
+    either.put(f"{key}-blocked/plain", "v")
+    assert either.lock_info(f"{key}-blocked").holders[0].foreign
+
+
+def test_a_node_without_notes_grants_a_lease(monkeypatch: pytest.MonkeyPatch,
+                                             either: Client, key: str) -> None:
+    monkeypatch.setattr("paxos._requests.enclosed",
+                        lambda word: enclosed(word).replace(b"--note=", b"--unknown="))
+    with either.lock(key) as lock:
+        assert either.txn([lock.is_held()])["succeeded"]
 
 
 @pytest.mark.parametrize("program", ["/opt/app/serve.py", "", "é" * 300, "a\nb\udcff"])

@@ -35,8 +35,10 @@ def read_ledger() -> list[LedgerLine]:
 
 
 class Clients:
-    def __init__(self, seen: Observations, seed: int, plant: str | None) -> None:
+    def __init__(self, seen: Observations, seed: int, plant: str | None, is_slice: bool) -> None:
         self._seen, self._seed, self._plant = seen, seed, plant
+        # The slice waits until each client had the lock, so its turns are short.
+        self._steps = [3, 5] if is_slice else [3, 10, 30, 70]
         self._stop = threading.Event()
         self._workers: list[threading.Thread] = []
         self._processes: dict[str, Popen[str]] = {}
@@ -83,16 +85,25 @@ class Clients:
         if any(worker.is_alive() for worker in self._workers):
             self._seen.wrong.append("a client still works 60 s after it was told to stop")
 
-    def progress(self) -> dict[str, int]:
-        """For each client, a count that grows whenever it succeeds."""
-        seen, steps = self._seen, Counter(line.holder for line in set(read_ledger()))
+    def frequent_progress(self) -> dict[str, int]:
+        """For each client that succeeds about every second, a count that grows when it does."""
+        seen = self._seen
         return {
             **{f"watcher {name}": len(events) for name, events in seen.events.items()},
             **{f"transfers of {name}": sum(it.outcome != "unknown" for it in transfers)
                for name, transfers in seen.transfers.items()},
+            "lease readings": len(seen.heartbeats),
+        }
+
+    def progress(self) -> dict[str, int]:
+        """The same for all clients."""
+        seen, steps = self._seen, Counter(line.holder for line in set(read_ledger()))
+        return {
+            **self.frequent_progress(),
             **{f"leases of {name}": len(leases) for name, leases in seen.renewed.items()},
             **{f"lock of {name}": steps[name] for name in [*CLIENT_HOSTS, "python"]},
-            "lease readings": len(seen.heartbeats),
+            "fenced writes": sum(it.event.key == "w/fence" for it in seen.events["hub"]),
+            "ends of unrenewed leases": sum(lease.has_ended() for lease in seen.unrenewed),
         }
 
     def ended_by_themselves(self) -> list[str]:
@@ -119,7 +130,8 @@ class Clients:
         return in_thread(read)
 
     def _python(self, role: str, record: Callable[[Any], None]) -> threading.Thread:
-        words = [sys.executable, "lib/python_client.py", role, str(self._seed)]
+        words = [sys.executable, "lib/python_client.py", role, str(self._seed),
+                 str(max(self._steps))]
         return self._follow(f"python-{role}", "c2", words, record)
 
     def _record_event(self, watcher: str, line: Json) -> None:
@@ -129,21 +141,24 @@ class Clients:
             note(f"watcher {watcher}: {line['error']}")
 
     def _watch_over_http(self) -> None:
-        """Only a sidecar that was killed may end the stream, which then resumes."""
-        arrivals = self._seen.events["http"]
         while True:
-            first = arrivals[-1].event.revision if arrivals else 1
-            repeated = sum(arrival.event.revision == first for arrival in arrivals)
-            process, is_streaming = self.sidecar.process, False
-            with contextlib.suppress(*CALL_ERRORS):
-                path = f"/v1/watch?prefix=w/&from_revision={first}"
-                with self.sidecar.request("GET", path, timeout=None) as stream:
-                    is_streaming = stream.status == 200
-                    if is_streaming:
-                        self._record_stream(stream, repeated)
-            if is_streaming and not process.has_ended(within=2):
-                self._seen.wrong.append("the sidecar ended a watch")
+            self.read_http_watch()
             time.sleep(0.3)
+
+    def read_http_watch(self) -> None:
+        """Only a sidecar that was killed may end the stream. The next call resumes it."""
+        arrivals = self._seen.events["http"]
+        first = arrivals[-1].event.revision if arrivals else 1
+        repeated = sum(arrival.event.revision == first for arrival in arrivals)
+        process, is_streaming = self.sidecar.process, False
+        with contextlib.suppress(*CALL_ERRORS):
+            path = f"/v1/watch?prefix=w/&from_revision={first}"
+            with self.sidecar.request("GET", path, timeout=None) as stream:
+                is_streaming = stream.status == 200
+                if is_streaming:
+                    self._record_stream(stream, repeated)
+        if is_streaming and not process.has_ended(within=2):
+            self._seen.wrong.append("the sidecar ended a watch")
 
     def _record_stream(self, lines: Iterable[bytes], repeated: int) -> None:
         for number, line in enumerate(lines):
@@ -161,7 +176,7 @@ class Clients:
         chance, socket = self._chance(host), self.sidecar.socket
         way = ["--socket", socket] if host == self.sidecar.host else ["-F", "ssh_config"]
         while not self._stop.is_set():
-            steps, manner = chance.choice([3, 10, 30, 70]), chance.choice(["polite", "deaf"])
+            steps, manner = chance.choice(self._steps), chance.choice(["polite", "deaf"])
             locker = self.lockers[host] = spawn(
                 f"lock-{host}", host, "bin/paxos", *way, "lock", "lock", "--ttl", LOCK_TTL,
                 "--", "sh", "lib/holder.sh", host, str(steps), socket, manner)

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import signal
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from subprocess import Popen
 from typing import Callable, Sequence
 
+from clients import read_ledger
 from cluster import PORT_BASE, Cluster
 from network import CLIENT_HOSTS, Undo, cut, drop
-from processes import Daemon, Failure
+from processes import Daemon, Failure, note, poll_until
 from sidecar import Sidecar
+
+TAKEOVER_SECONDS = 60
 
 
 @dataclass
@@ -38,6 +42,21 @@ class Targets:
 def minority_with_holder(on: Targets) -> list[Undo]:
     minority = [on.leader, *on.followers][:(len(on.members) - 1) // 2]
     return cut([*minority, on.holder], on.all_but(minority))
+
+
+def takeover(on: Targets) -> list[Undo]:
+    """The same, with a holder that does not finish, until another client has the lock."""
+    stay, staying = Path("stay"), Path("staying")
+    staying.unlink(missing_ok=True)
+    stay.touch()
+    if not poll_until(TAKEOVER_SECONDS, staying.exists):
+        raise Failure(f"no client held the lock in {TAKEOVER_SECONDS} s")
+    held = read_ledger()[-1]
+    undo = minority_with_holder(replace(on, holder=held.host))
+    if not poll_until(TAKEOVER_SECONDS, lambda: read_ledger()[-1].token > held.token):
+        raise Failure(f"no client took the lock from {held.holder} in {TAKEOVER_SECONDS} s")
+    note(f"  {read_ledger()[-1].holder} took the lock from {held.holder}")
+    return [*undo, stay.unlink]
 
 
 def leader_takes_no_calls(on: Targets) -> list[Undo]:
@@ -104,6 +123,7 @@ def remove(cluster: Cluster, choose: Callable[[], str]) -> list[Undo]:
 FAULTS: dict[str, Callable[[Targets], list[Undo]]] = {
     "leader-alone": lambda on: cut([on.leader], on.followers),
     "minority-with-holder": minority_with_holder,
+    "takeover": takeover,
     "leader-deaf": lambda on: [drop(on.leader, on.followers)],
     "leader-mute": lambda on: [drop(node, [on.leader]) for node in on.followers],
     "leader-takes-no-calls": leader_takes_no_calls,
@@ -131,3 +151,5 @@ FAULTS: dict[str, Callable[[Targets], list[Undo]]] = {
 MEMBER_CHANGES = {"add-node", "remove-oldest", "remove-leader"}
 # During these, certainly no quorum exists.
 BLACKOUTS = {"all-alone", "kill-all"}
+# The faults of --slice, with their seconds.
+SLICE = {"remove-leader": 0, "takeover": 1, "kill-all": 3, "pause-leader": 2}

@@ -2,11 +2,12 @@
 
 The run has its own process ids, mounts and network. So its names and addresses are invisible to
 other runs, and when its first process ends, the kernel ends all others and drops the namespaces.
-That also holds if this program gets SIGKILL.
+That also holds if this program gets SIGKILL, which leaves only the folder.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pickle
 import shutil
@@ -25,8 +26,9 @@ PACKAGES = {"ip": "iproute2", "nft": "nftables", "ssh": "openssh-client",
             "unshare": "util-linux", "setpriv": "util-linux", "mount": "mount"}
 ISOLATED = ["setpriv", "--pdeathsig", "KILL",
             "unshare", "--pid", "--mount", "--net", "--fork", "--kill-child", "--mount-proc"]
-# `ip netns` keeps its names in /run/netns.
-PRIVATE_NAMES = "mkdir -p /run/netns && mount -t tmpfs nemesis /run/netns"
+# `ip netns` keeps its names in /run/netns, and creates that folder.
+PRIVATE_NAMES = "mount --no-mtab -t tmpfs -o mode=755 nemesis /run"
+ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 TRIAL = ("ip netns add trial && ip link add br0 type bridge"
          " && ip link add trial type veth peer name eth0 netns trial"
          " && ip netns exec trial nft 'add table ip t; add chain ip t c;"
@@ -37,6 +39,10 @@ def blocker(options: Options) -> str | None:
     """Why this machine cannot run the test, if it cannot."""
     if os.geteuid() != 0:
         return "namespaces need root"
+    try:
+        os.close(os.pidfd_open(os.getpid()))
+    except (AttributeError, OSError):
+        return "pidfd_open needs Python 3.9 and Linux 5.3"
     for tool, package in PACKAGES.items():
         if not shutil.which(tool):
             return f"{tool} is missing; install {package}"
@@ -71,8 +77,29 @@ def run_isolated(folder: Path) -> int:
     try:
         return RIGHT if run.wait() == RIGHT else WRONG
     finally:
+        ignore_endings()
+        stop(run)
+
+
+def stop(run: subprocess.Popen[bytes]) -> None:
+    """SIGTERM ends run.py, and `unshare` then returns when all other processes are gone."""
+    if run.poll() is None:
+        os.killpg(run.pid, signal.SIGTERM)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            run.wait(5)
         run.kill()
         run.wait()
+
+
+def ignore_endings() -> None:
+    """A second Ctrl-C must not interrupt the cleanup."""
+    for ending in ENDINGS:
+        signal.signal(ending, signal.SIG_IGN)
+
+
+def end(number: int, _frame: object) -> None:
+    ignore_endings()
+    sys.exit(128 + number)
 
 
 def remove(folder: Path) -> None:
@@ -87,22 +114,22 @@ def remove(folder: Path) -> None:
 def main() -> int:
     options = parse()
     if options.self_test:
-        tests = unittest.main("self_test", argv=["nemesis"], exit=False)
+        tests = unittest.main(None, argv=["nemesis", "self_test", "self_test_run"], exit=False)
         return RIGHT if tests.result.wasSuccessful() else WRONG
     os.environ["PATH"] += ":/usr/sbin:/sbin"
+    for ending in ENDINGS:
+        signal.signal(ending, end)
     reason = blocker(options)
     if reason:
         print(f"nemesis: cannot run here: {reason}", file=sys.stderr)
         return CANNOT_RUN
-    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(ending, lambda number, _frame: sys.exit(128 + number))
     # Not TMPDIR: the paths of sockets must be short.
-    folder, keep = Path(tempfile.mkdtemp(prefix="nemesis.", dir="/tmp")), options.keep
+    folder = Path(tempfile.mkdtemp(prefix="nemesis.", dir="/tmp"))
     try:
+        if options.keep:
+            print(f"logs and observations will stay in {folder}", flush=True)
         fill(folder, options)
-        status = run_isolated(folder)
-        keep = keep or status != RIGHT
-        return status
+        return run_isolated(folder)
     finally:
-        if not keep:
+        if not options.keep:
             remove(folder)

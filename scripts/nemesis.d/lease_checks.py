@@ -39,6 +39,10 @@ class Uptime:
         first, last = (bisect_left(self._ends, time) for time in span)
         return sum(served.overlap(span) for served in self._spans[first:last + 1])
 
+    def outages(self) -> list[Span]:
+        return [Span(before.end, after.start)
+                for before, after in zip(self._spans, self._spans[1:])]
+
 
 def never_grows(lease: UnrenewedLease) -> Iterator[str]:
     """Exact: the readings are linearizable, and each was sent after the answer before it."""
@@ -99,8 +103,10 @@ def outages_take_little(costs: Sequence[float]) -> Iterator[str]:
 
 def lateness(lease: RenewedLease, ended: float, faults: Sequence[Span]) -> float:
     """How long a lease outlived its TTL, without the faults and the moments after them."""
-    life = Span(lease.last_call, ended)
-    disturbed = sum(life.overlap(Span(start, end + RECOVERY_SECONDS)) for start, end in faults)
+    disturbed, counted_until = 0.0, lease.last_call
+    for start, end in sorted(faults):
+        disturbed += Span(counted_until, ended).overlap(Span(start, end + RECOVERY_SECONDS))
+        counted_until = max(counted_until, end + RECOVERY_SECONDS)
     return ended - lease.last_call - disturbed - lease.ttl
 
 

@@ -21,6 +21,7 @@ class Options:
     seed: int
     nodes: int
     faults: list[str]
+    is_slice: bool
     paxos: Path
     ctl: Path
     keep: bool
@@ -50,8 +51,8 @@ def parse() -> Options:
         epilog="Exit status: 0 right, 1 wrong, 64 wrong usage, 69 cannot run here.",
     )
     add = parser.add_argument
-    add("--seconds", type=int, default=60, metavar="N",
-        help="begin new faults for this long (default: 60)")
+    add("--seconds", type=int, metavar="N", help="begin new faults for this long (default: 60)")
+    add("--slice", action="store_true", help="the short run for CI, with a fixed list of faults")
     add("--seed", type=int, default=1, metavar="N",
         help="chooses the faults and their lengths (default: 1)")
     add("--nodes", type=int, choices=[3, 5], help="default: 3 for an odd seed, else 5")
@@ -59,16 +60,19 @@ def parse() -> Options:
         help="only these, in this order, and each at least once")
     add("--programs", type=Path, default=ROOT / "target/release", metavar="DIR",
         help="has paxos and paxos-ctl; PAXOS and PAXOS_CTL override (default: target/release)")
-    add("--keep", action="store_true", help="keep the folder with the logs, as a wrong run does")
+    add("--keep", action="store_true", help="keep the folder with the logs and the data")
     add("--plant", choices=["renewal", "pinned-client"],
         help="make a mistake on purpose, which a check must report")
     add("--self-test", action="store_true", help="only test the checks; needs no root")
     given = parser.parse_args()
+    if given.slice and (given.faults or given.seconds is not None):
+        parser.error("--slice has its own faults; leave out --faults and --seconds")
     return Options(
-        seconds=given.seconds,
+        seconds=60 if given.seconds is None else given.seconds,
         seed=given.seed,
         nodes=given.nodes or (3 if given.seed % 2 else 5),
         faults=given.faults,
+        is_slice=given.slice,
         paxos=Path(os.environ.get("PAXOS") or given.programs / "paxos").absolute(),
         ctl=Path(os.environ.get("PAXOS_CTL") or given.programs / "paxos-ctl").absolute(),
         keep=given.keep,

@@ -1,4 +1,4 @@
-"""One client that uses examples/paxos.py: python_client.py watch|bank|lock|lease SEED
+"""One client that uses examples/paxos.py: python_client.py watch|bank|lock|lease SEED STEPS_MAX
 
 It prints its observations as lines of JSON, and works until the file `stop` exists.
 """
@@ -12,8 +12,9 @@ import random
 import re
 import sys
 import time
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Callable
 
 from bank import transfer
 from processes import now
@@ -48,6 +49,7 @@ class Connection:
         """The client learns no members, so take the new file before its last node is removed."""
         if len(self._known & nodes_in(Path("ssh_config").read_text())) > 1:
             return False
+        self.client.close()
         self._open()
         return True
 
@@ -75,11 +77,19 @@ def move_money(client: Any, chance: random.Random) -> None:
                     (paxos.Error,), chance, "python"))
 
 
-def hold_lock(client: Any, chance: random.Random) -> None:
+def must_stay() -> bool:
+    if not os.path.exists("stay"):
+        return False
+    Path("staying").touch()
+    return True
+
+
+def hold_lock(steps_max: int, client: Any, chance: random.Random) -> None:
+    """The same as holder.sh, without the fenced write."""
+    steps = min(chance.choice([5, 30]), steps_max)
     with client.lock("lock", ttl=LOCK_TTL, wait=20) as lock, open("ledger", "a", 1) as ledger:
-        for _ in range(chance.choice([5, 30])):
-            if lock.is_lost():
-                break
+        while (steps > 0 or must_stay()) and not lock.is_lost():
+            steps -= 1
             ledger.write(f"{lock.token} python\n")
             time.sleep(0.1)
 
@@ -99,15 +109,16 @@ def hold_lease(client: Any, chance: random.Random) -> None:
     report({"key": key, "ttl": ttl, "safe_until": safe_until, "last_call": now()})
 
 
-def main(role: str, seed: str) -> None:
+def main(role: str, seed: str, steps_max: str) -> None:
     connection, chance = Connection(), random.Random(seed + role)
     if role == "watch":
         watch(connection)
-    work = {"bank": move_money, "lock": hold_lock, "lease": hold_lease}[role]
+    roles: dict[str, Callable[[Any, random.Random], None]] = {
+        "bank": move_money, "lock": partial(hold_lock, int(steps_max)), "lease": hold_lease}
     while not os.path.exists("stop"):
         connection.refresh()
         try:
-            work(connection.client, chance)
+            roles[role](connection.client, chance)
         except paxos.Error as error:
             print(repr(error), file=sys.stderr)
         time.sleep(0.6)

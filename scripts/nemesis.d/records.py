@@ -48,6 +48,10 @@ class LedgerLine(NamedTuple):
     token: int
     holder: str
 
+    @property
+    def host(self) -> str:
+        return "c2" if self.holder == "python" else self.holder
+
 
 @dataclass
 class RenewedLease:
@@ -72,6 +76,9 @@ class UnrenewedLease:
     ttl: int
     grant: Span
     readings: list[Reading] = field(default_factory=list)
+
+    def has_ended(self) -> bool:
+        return bool(self.readings) and self.readings[-1].remaining is None
 
 
 @dataclass

@@ -8,6 +8,7 @@ import json
 import os
 import pickle
 import random
+import signal
 import time
 import traceback
 from pathlib import Path
@@ -18,16 +19,17 @@ import checks
 import network
 from clients import Clients, read_ledger
 from cluster import Cluster, paxos
-from faults import BLACKOUTS, FAULTS, MEMBER_CHANGES, Targets
+from faults import BLACKOUTS, FAULTS, MEMBER_CHANGES, SLICE, Targets
 from options import RIGHT, WRONG, Options
 from processes import STARTED, Failure, crashes, note, now, poll_until
 from records import Observations, Span
-from verdict import Verdict
+from verdict import Verdict, final_revision
 
 PROGRESS_SECONDS = 30
 # Each contender for the lock may have to wait for all others.
 TURN_SECONDS = 60
 REASONS_SHOWN = 20
+LOG_LINES_SHOWN = 10
 
 
 class Run:
@@ -40,15 +42,17 @@ class Run:
         self._set_up()
         # By the end, every client must have succeeded since the last change of the members.
         self._since_change = self.clients.progress()
-        for name in self._schedule():
-            self._inject(name)
+        for name, pause, length in self._schedule():
+            time.sleep(pause)
+            self._inject(name, length)
         holders = len(set(read_ledger()))
         if not poll_until(PROGRESS_SECONDS, lambda: len(set(read_ledger())) > holders):
             raise Failure(f"no client got the lock in {PROGRESS_SECONDS} s after the last fault")
-        self._await_progress(self._since_change, TURN_SECONDS, "the last fault")
+        self.await_progress(self._since_change, TURN_SECONDS, "the last fault")
         note("stop the clients")
         self.clients.stop()
-        verdict = Verdict(self.seen)
+        verdict = Verdict(self.seen, read_ledger(), final_revision(self.seen),
+                          excuses_stalls=self.options.is_slice)
         self.seen.wrong.extend(verdict.wrong(self.cluster.members))
         self.figures = verdict.figures()
         self._require_processes()
@@ -61,12 +65,20 @@ class Run:
         opened = paxos("txn", json.dumps({"then": bank.opening_puts()}), "--timeout", "30s")[0]
         if not opened.get("succeeded"):
             raise Failure(f"the new cluster does not serve: {opened}")
-        self.clients = Clients(self.seen, self.options.seed, self.options.plant)
+        self.clients = Clients(self.seen, self.options.seed, self.options.plant,
+                               self.options.is_slice)
         self.clients.start()
         self._await_busy_clients("the start")
         note(f"{self.options.nodes} nodes and the clients run")
 
-    def _schedule(self) -> Iterator[str]:
+    def _schedule(self) -> Iterator[tuple[str, float, int]]:
+        """Each fault, with the pause before it and its length."""
+        if self.options.is_slice:
+            return ((name, 1, length) for name, length in SLICE.items())
+        return ((name, self.chance.uniform(2, 6), self.chance.choice([1, 3, 6, 9]))
+                for name in self._names())
+
+    def _names(self) -> Iterator[str]:
         """Round after round, each with every fault once."""
         deadline, named = now() + self.options.seconds, self.options.faults
         yield from named
@@ -78,13 +90,12 @@ class Run:
 
     def _targets(self) -> Targets:
         ledger = read_ledger()
-        holder = ledger[-1].holder.replace("python", "c2") if ledger else "c1"
+        holder = ledger[-1].host if ledger else "c1"
         return Targets(self.cluster, self.clients.sidecar, leader=self.cluster.leader(),
                        node=self.chance.choice(self.cluster.members),
                        holder=holder, locker=self.clients.lockers[holder])
 
-    def _inject(self, name: str) -> None:
-        time.sleep(self.chance.uniform(2, 6))
+    def _inject(self, name: str, length: int) -> None:
         self._require_processes()
         on, began = self._targets(), now()
         if name in MEMBER_CHANGES:
@@ -94,7 +105,6 @@ class Run:
             self._since_change = self.clients.progress()
             self._await_busy_clients(name)
             return
-        length = self.chance.choice([1, 3, 6, 9])
         note(f"{name} for {length} s (leader {on.leader}, holder {on.holder}, node {on.node})")
         undo = FAULTS[name](on)
         in_force = now()
@@ -106,12 +116,9 @@ class Run:
         self.seen.faults.append(Span(began, now()))
 
     def _await_busy_clients(self, after: str) -> None:
-        """Waits for the clients that succeed about every second: all but locks and leases."""
-        counts = {client: count for client, count in self.clients.progress().items()
-                  if not client.startswith(("lock of", "leases of"))}
-        self._await_progress(counts, PROGRESS_SECONDS, after)
+        self.await_progress(self.clients.frequent_progress(), PROGRESS_SECONDS, after)
 
-    def _await_progress(self, before: dict[str, int], seconds: int, after: str) -> None:
+    def await_progress(self, before: dict[str, int], seconds: int, after: str) -> None:
         def stalled() -> list[str]:
             self._require_processes()
             return checks.stalled(before, self.clients.progress())
@@ -126,9 +133,14 @@ class Run:
             raise Failure(f"ended by itself: {', '.join(ended)}")
 
 
-def main() -> int:
-    options: Options = pickle.loads(Path("options.pickle").read_bytes())
-    run = Run(options)
+def show_logs() -> None:
+    for log in sorted(Path().glob("*.log")):
+        for line in log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]:
+            print(f"{log}: {line}")
+
+
+def perform_and_report(run: Run) -> int:
+    options = run.options
     try:
         run.perform()
     except Failure as failure:
@@ -137,13 +149,15 @@ def main() -> int:
         traceback.print_exc()
         run.seen.wrong.append(f"the run broke off: {error!r}")
     wrong = run.seen.wrong + crashes
-    if wrong or options.keep:
+    if options.keep:
         observations = {"started": STARTED, **dataclasses.asdict(run.seen)}
         Path("observations.json").write_text(json.dumps(observations))
-        print(f"logs and observations are in {Path.cwd()}")
+    elif wrong:
+        show_logs()
+        print("these are the ends of the logs; --keep keeps them whole")
     for reason in wrong[:REASONS_SHOWN]:
         print(f"WRONG: {reason}")
-    figures = {"seed": options.seed, "seconds": options.seconds, "nodes": options.nodes,
+    figures = {"seed": options.seed, "seconds": round(now() - STARTED), "nodes": options.nodes,
                "faults": len(run.seen.faults), "added": len(run.cluster.added),
                "removed": len(run.cluster.removed), **run.figures}
     print("WRONG" if wrong else "right", *(f"{name}={value}" for name, value in figures.items()),
@@ -153,4 +167,5 @@ def main() -> int:
 
 if __name__ == "__main__":
     # Threads still read from the watchers. The kernel ends all processes after this one.
-    os._exit(main())
+    signal.signal(signal.SIGTERM, lambda _number, _frame: os._exit(WRONG))
+    os._exit(perform_and_report(Run(pickle.loads(Path("options.pickle").read_bytes()))))

@@ -73,6 +73,10 @@ class RenewedLeases(unittest.TestCase):
             reasons = list(lease_checks.ends_in_time(lease, deletions, faults))
             self.assertEqual(bool(reasons), is_wrong, (deletions, faults))
 
+    def test_faults_that_overlap_count_once(self) -> None:
+        lease = RenewedLease("k", ttl=3, safe_until=13, last_call=10)
+        self.assertEqual(lease_checks.lateness(lease, 30, [Span(12, 15), Span(11, 17)]), 9)
+
 
 def put(revision: int, key: str, value: object) -> Event:
     return Event(revision, f"w/{key}", "put", str(value))

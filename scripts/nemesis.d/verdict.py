@@ -8,10 +8,9 @@ from typing import Iterator, Sequence
 
 import checks
 import lease_checks
-from clients import read_ledger
 from cluster import paxos
 from processes import STARTED, Failure, note, poll_until
-from records import Event, Observations, Span
+from records import Event, LedgerLine, Observations, Span
 
 
 def first_arrivals(seen: Observations) -> dict[Event, float]:
@@ -54,9 +53,10 @@ def history_of_node(node: str, history: Sequence[Event]) -> Iterator[str]:
 
 
 class Verdict:
-    def __init__(self, seen: Observations) -> None:
-        revision = final_revision(seen)
-        self.seen, self.ledger, self.deletions = seen, read_ledger(), deletions(seen)
+    def __init__(self, seen: Observations, ledger: Sequence[LedgerLine], revision: int,
+                 excuses_stalls: bool) -> None:
+        """With `excuses_stalls`, a lease may end late by the time in which writes were slow."""
+        self.seen, self.ledger, self.deletions = seen, ledger, deletions(seen)
         self.events = {watcher: [it.event for it in arrivals if it.event.revision <= revision]
                        for watcher, arrivals in seen.events.items()}
         self.history = max(self.events.values(), key=len)
@@ -64,6 +64,7 @@ class Verdict:
             raise Failure("no watcher saw an event")
         self.renewed = list(chain.from_iterable(seen.renewed.values()))
         self.uptime = lease_checks.Uptime(seen.heartbeats)
+        self.excused = seen.faults + (self.uptime.outages() if excuses_stalls else [])
         self.outage_costs = lease_checks.outage_costs(seen.unrenewed, seen.blackouts)
 
     def wrong(self, members: Sequence[str]) -> Iterator[str]:
@@ -78,7 +79,7 @@ class Verdict:
         yield from checks.fencing(history)
         yield from checks.exclusion(self.ledger)
         for renewed in self.renewed:
-            yield from lease_checks.ends_in_time(renewed, self.deletions, seen.faults)
+            yield from lease_checks.ends_in_time(renewed, self.deletions, self.excused)
         for lease in seen.unrenewed:
             yield from lease_checks.never_grows(lease)
             yield from lease_checks.runs_out(lease, self.uptime)
@@ -91,7 +92,7 @@ class Verdict:
         for key, what in (("w/last", "transfer"), ("w/fence", "fenced write")):
             if not self._writes_to(key):
                 yield f"no progress: no {what} was applied"
-        if not any(it.readings and it.readings[-1].remaining is None for it in self.seen.unrenewed):
+        if not any(lease.has_ended() for lease in self.seen.unrenewed):
             yield "no progress: no unrenewed lease was read until it ended"
 
     def _writes_to(self, key: str) -> int:
@@ -113,7 +114,7 @@ class Verdict:
         seen = self.seen
         ended = [(it, self.deletions[it.key]) for it in self.renewed if it.key in self.deletions]
         margins = [time - lease.safe_until for lease, time in ended]
-        late = [lease_checks.lateness(lease, time, seen.faults) for lease, time in ended]
+        late = [lease_checks.lateness(lease, time, self.excused) for lease, time in ended]
         surpluses = [lease_checks.surplus(lease, self.uptime) for lease in seen.unrenewed]
         exits = sorted(Counter(seen.lock_exits).items())
         return {

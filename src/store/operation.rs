@@ -4,7 +4,8 @@ use super::command::{
     LimitError, PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX, SessionId, VALUE_BYTES_MAX,
 };
 use super::leases::scope::Requester;
-use super::request::{Facts, Request, limit};
+use super::parts::limit;
+use super::request::{Facts, Request};
 use bytes::Bytes;
 
 /// One request as the log carries it.

@@ -3,9 +3,18 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::command::{KEY_BYTES_MAX, LimitError};
-use super::range::{KeyRange, LeaseId};
-use super::request::{At, PART_BYTES, limit};
+use super::range::{At, KeyRange, LeaseId};
 use super::txn::{Attach, Op, Target, Txn};
+
+/// What each part of a request counts beside its bytes, so that their number is bounded too.
+pub(super) const PART_BYTES: usize = 16;
+
+pub(super) fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), LimitError> {
+    if bytes > bytes_max {
+        return Err(LimitError::TooLong { what, bytes, bytes_max });
+    }
+    Ok(())
+}
 
 pub(super) fn put_parts<'a>(
     key: &'a [u8],

@@ -221,6 +221,18 @@ pub struct Items {
     pub more: bool,
 }
 
+/// At which revision keys are read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum At {
+    /// The newest that the node has.
+    #[default]
+    Newest,
+    /// The same, after the node has caught up if it is below this one.
+    AtLeast(u64),
+    /// This one.
+    Revision(u64),
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,12 +15,14 @@ use super::import::Imported;
 use super::leases::LeaseInfo;
 use super::leases::holders::{LeaseHolder, NOTE_BYTES_MAX};
 use super::outcome::TxnOutcome;
-use super::parts::{put_parts, read_parts, txn_parts};
+use super::parts::{PART_BYTES, limit, put_parts, read_parts, txn_parts};
 use super::range::{Detail, Item, KeyRange, LeaseId};
 use super::txn::{Attach, Op, OpResult, Txn, TxnResult};
 use super::view::KeyValue;
 use bytes::Bytes;
 use std::sync::Arc;
+
+pub use super::range::At;
 
 pub(crate) use super::parts::Part;
 
@@ -29,9 +31,6 @@ pub(crate) const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
 
 /// Bytes of a put with the value that it compares, as they could be in the first release.
 const PUT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX;
-
-/// What each part of a request counts beside its bytes, so that their number is bounded too.
-pub(super) const PART_BYTES: usize = 16;
 
 /// A request about keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -366,13 +365,6 @@ impl Request {
     }
 }
 
-pub(super) fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), LimitError> {
-    if bytes > bytes_max {
-        return Err(LimitError::TooLong { what, bytes, bytes_max });
-    }
-    Ok(())
-}
-
 /// See [`Request::facts`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Facts<'a> {
@@ -432,18 +424,6 @@ pub struct Scan {
     pub consistency: Consistency,
     /// At which revision.
     pub at: At,
-}
-
-/// At which revision keys are read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum At {
-    /// The newest that the node has.
-    #[default]
-    Newest,
-    /// The same, after the node has caught up if it is below this one.
-    AtLeast(u64),
-    /// This one.
-    Revision(u64),
 }
 
 /// Which reads will do.

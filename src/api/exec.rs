@@ -17,6 +17,7 @@ use crate::wire::show::answer::Answer;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, Line};
+use crate::wire::words::recipe::Ending;
 use crate::wire::words::request::{Format, SnapshotVerb, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -116,7 +117,12 @@ async fn serve_command<B: Backend>(
         let asked = (recipe, request.timeout, format);
         match Box::pin(recipes::serve(executor, access, asked, stdin, &output)).await {
             Ok(exit) => Ok(exit),
-            Err(failure) => answer_failure(&output, &failure, format).await,
+            Err(failure) => match recipe.ending(&failure) {
+                Ending { exit, is_quiet: true } => Ok(exit),
+                Ending { exit, .. } => {
+                    answer_failure(&output, &failure, format).await.map(|_| exit)
+                }
+            },
         }
     } else if let Verb::Top(query, _) = &request.verb {
         match Box::pin(top::serve(executor, access, query, format, pty, stdin, &output)).await {

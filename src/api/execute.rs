@@ -12,6 +12,7 @@ use crate::node::state::event::RequestError;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::recipes::command::take;
+use crate::recipes::queue::Queue;
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
@@ -54,6 +55,11 @@ impl<B: Backend> Executor<B> {
                 let node = ForClient { executor: self, access, timeout, output: None };
                 let taken = Box::pin(take(&node, &plan, lease, std::future::pending())).await?;
                 Ok(taken.expect("it is not stopped"))
+            }
+            Verb::Recipe(Recipe::Show { name, is_election }, _) => {
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                let node = ForClient { executor: self, access, timeout, output: None };
+                Ok(Box::pin(Queue::read(&node, &name, is_election)).await?.shown())
             }
             Verb::Recipe(..) | Verb::Top(..) => {
                 unreachable!("a stream is no line of a batch")

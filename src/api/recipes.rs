@@ -6,7 +6,7 @@ use super::executor::Executor;
 use super::load::size::Size;
 use super::load::turns::{Turn, Turns};
 use super::node::Backend;
-use super::send;
+use super::{complain, send};
 use crate::recipes::Ask;
 use crate::recipes::command::{self, Console, Style};
 use crate::store::request::{Request, Response};
@@ -57,6 +57,12 @@ impl<B: Backend> Ask for ForClient<'_, B> {
 
     fn is_one_node(&self) -> bool {
         true
+    }
+
+    async fn warn(&self, text: &str) {
+        if let Some(output) = self.output {
+            let _gone = complain(output, format!("paxos: warning: {text}\n").into()).await;
+        }
     }
 
     async fn holder_answers(&self) {

@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
-use crate::recipes::lease::{Tenure, lost};
+use crate::recipes::lease::{Tenure, lost, note_of_this_program};
 use crate::recipes::lock::Holder;
 use crate::wire::client_request::{Compare, LeaseId, LeaseInfo, Request, Response};
 use crate::wire::error::Failure;
@@ -131,7 +131,8 @@ impl Client {
     /// # Errors
     /// [`Error::Denied`] without any right to write.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        let tenure = Arc::new(Tenure::grant(self, whole_seconds(ttl)).await?);
+        let tenure =
+            Arc::new(Tenure::grant(self, whole_seconds(ttl), &note_of_this_program()).await?);
         let (stop, (tell, lost)) = (CancellationToken::new(), watch::channel(None));
         let (client, kept, stopped) = (self.clone(), Arc::clone(&tenure), stop.clone());
         let task = tokio::spawn(async move {
@@ -201,7 +202,7 @@ impl Client {
         value: Option<Bytes>,
         LockOptions { ttl, wait, holders }: LockOptions,
     ) -> Result<Lock, Error> {
-        let plan = LockPlan { name, value, holders: holders.unwrap_or(1), wait };
+        let plan = LockPlan { holders: holders.unwrap_or(1), wait, ..LockPlan::new(name, value) };
         plan.check()?;
         let ttl_seconds = ttl.map_or(LOCK_TTL_SECONDS, whole_seconds);
         let (stopped, (tell, lost)) = (CancellationToken::new(), watch::channel(None));
@@ -209,7 +210,8 @@ impl Client {
             (self.clone(), stopped.clone().drop_guard(), oneshot::channel());
         // In a task, so that the queue is left also if this future is dropped.
         let task = tokio::spawn(async move {
-            let acquired = Holder::acquire(&client, (&plan, ttl_seconds), stopped.cancelled());
+            let note = note_of_this_program();
+            let acquired = Holder::acquire(&client, &plan, ttl_seconds, &note, stopped.cancelled());
             let Some(mut holder) = acquired.await? else { return Ok(()) };
             let key = holder.place.key().clone();
             let _may_be_dropped = give.send((Arc::clone(&holder.tenure), key, holder.place.token));

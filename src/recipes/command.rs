@@ -4,6 +4,7 @@ use super::Ask;
 use super::lease::Tenure;
 use super::lock::{Holder, Observer, Place};
 use super::prune::prune;
+use super::queue::{Queue, explained, intrusion};
 use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
 use crate::wire::client_request::{KeyRange, LeaseId};
@@ -37,6 +38,11 @@ pub(crate) trait Console: Sync {
 
     /// Resolves when the command is interrupted.
     fn stopped(&self) -> impl Future<Output = ()> + Send;
+
+    /// The note for a lock whose client has given none.
+    fn note(&self) -> String {
+        String::new()
+    }
 
     /// Whether the connection to the client has ended, which the client may not know yet.
     fn is_cut_off(&self) -> bool {
@@ -78,7 +84,7 @@ pub(crate) async fn run(
     style: Style,
     console: &impl Console,
 ) -> Result<u8, Failure> {
-    let interrupted = Ok(Code::Interrupted.exit());
+    let (interrupted, mut exit) = (Ok(Code::Interrupted.exit()), 0);
     let running = async {
         let shown = match recipe {
             Recipe::Watch(plan) => return watch(cluster, plan, style, console).await,
@@ -102,6 +108,11 @@ pub(crate) async fn run(
             }
             Recipe::FromEtcd(_) => return Err(local_only("connects to no etcd")),
             Recipe::Export { .. } => return Err(local_only("reads no files")),
+            Recipe::Show { name, is_election } => {
+                let queue = Queue::read(cluster, name, *is_election).await?;
+                exit = if queue.is_free() { Code::NotFound.exit() } else { 0 };
+                queue.shown()
+            }
             Recipe::Hold(_) | Recipe::Take(..) => unreachable!("they clean up when interrupted"),
         };
         console.print(shown.render(style.format())).await;
@@ -120,7 +131,7 @@ pub(crate) async fn run(
         _ => tokio::select! {
             biased;
             () = console.stopped() => interrupted,
-            ended = running => ended.map(|()| 0),
+            ended = running => ended.map(|()| exit),
         },
     }
 }
@@ -144,7 +155,8 @@ pub(crate) async fn take(
         taken = place.take(cluster, plan) => Some(taken),
     };
     match taken {
-        Some(taken) => taken.map(|()| Some(place.shown())),
+        Some(Ok(())) => Ok(Some(place.shown())),
+        Some(Err(failure)) => Err(explained(cluster, plan, failure).await),
         None => place.leave(cluster).await.map(|_has_its_turn| None),
     }
 }
@@ -155,7 +167,8 @@ async fn hold(
     style: Style,
     console: &impl Console,
 ) -> Result<u8, Failure> {
-    let acquired = Holder::acquire(cluster, (&plan.lock, plan.ttl_seconds), console.stopped());
+    let note = plan.note.clone().unwrap_or_else(|| console.note());
+    let acquired = Holder::acquire(cluster, &plan.lock, plan.ttl_seconds, &note, console.stopped());
     let Some(mut holder) = acquired.await? else { return Ok(Code::Interrupted.exit()) };
     let token = holder.place.shown().render(style.format());
     let used = async {
@@ -230,6 +243,9 @@ async fn observe(
     while left > 0 {
         let mut out = Vec::new();
         if let Some(leader) = observer.next(cluster).await? {
+            if let Some(text) = intrusion(name, &leader) {
+                cluster.warn(&text).await;
+            }
             let fields = || {
                 let named = Fields::default().with("key", leader.key.clone());
                 named.with("value", leader.value.clone()).with("token", leader.create_revision)

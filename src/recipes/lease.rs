@@ -5,9 +5,11 @@
 
 use super::clock::Moment;
 use super::{Ask, is_passing, pause};
-use crate::wire::client_request::{LeaseId, Request, Response, trusted_millis};
+use crate::wire::client_request::{LeaseId, NOTE_BYTES_MAX, Request, Response, trusted_millis};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
+use std::ffi::OsStr;
+use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -27,8 +29,13 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    pub(crate) async fn grant(cluster: &impl Ask, ttl_seconds: u64) -> Result<Tenure, Failure> {
-        Tenure::begin(cluster, Request::grant(ttl_seconds)).await
+    pub(crate) async fn grant(
+        cluster: &impl Ask,
+        ttl_seconds: u64,
+        note: &str,
+    ) -> Result<Tenure, Failure> {
+        let note = note.to_owned();
+        Tenure::begin(cluster, Request::GrantLease { id: None, ttl_seconds, note }).await
     }
 
     /// Renews a lease that exists.
@@ -117,6 +124,21 @@ impl Tenure {
             _ => Ok(()),
         }
     }
+}
+
+/// The note for a lease of this process, which runs `program`. Arguments may hold secrets.
+pub(crate) fn own_note(program: &OsStr) -> String {
+    let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy();
+    let machine = rustix::system::uname();
+    let place = format!(", pid {} on {}", std::process::id(), machine.nodename().to_string_lossy());
+    let mut note = format!("{}{place}", &name[..name.floor_char_boundary(NOTE_BYTES_MAX / 2)]);
+    note.truncate(note.floor_char_boundary(NOTE_BYTES_MAX));
+    note
+}
+
+/// The same for a process that holds the lease for itself.
+pub(crate) fn note_of_this_program() -> String {
+    own_note(&std::env::args_os().next().unwrap_or_default())
 }
 
 pub(crate) fn lost(why: &str) -> Failure {

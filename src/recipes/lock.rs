@@ -3,6 +3,7 @@
 
 use super::clock::Moment;
 use super::lease::{Tenure, lost};
+use super::queue::{explained, intrusion};
 use super::watch::Follower;
 use super::{Ask, insist, is_passing, pause, txn};
 use crate::wire::client_request::{
@@ -65,10 +66,10 @@ async fn changed(
 /// The keys that a look at the queue has shown: the contender's, and those just before it. Its turn
 /// cannot come before one of them changes. A look reads the whole queue, so all waiters must not
 /// look at each change.
-fn keys_in_sight(result: &TxnResult) -> BTreeSet<&Bytes> {
+fn in_sight(result: &TxnResult) -> &[Item] {
     match result.results.as_deref() {
-        Some([.., OpResult::Get(found)]) => found.items.iter().map(|item| &item.key).collect(),
-        _ => BTreeSet::new(),
+        Some([.., OpResult::Get(found)]) => &found.items,
+        _ => &[],
     }
 }
 
@@ -78,7 +79,10 @@ fn not_acquired(plan: &LockPlan) -> Failure {
         None => "it is held".to_owned(),
     };
     let name = printable(&plan.name);
-    let hint = format!("wait longer with --wait; the keys under \"{name}/\" are its queue");
+    let verb = if plan.value.is_some() { "elect" } else { "lock" };
+    let is_typed = name.as_bytes() == plan.name && !name.starts_with('-');
+    let typed = if is_typed { shell_words::quote(&name) } else { "NAME".into() };
+    let hint = format!("wait longer with --wait, or see its queue: paxos {verb} --show {typed}");
     Failure::new(
         Code::NotAcquired,
         format!("the lock \"{name}\" was not acquired: {message}"),
@@ -125,6 +129,8 @@ impl Place {
             (None, None) => insist_on(cluster, self.contender.join()).await?,
         };
         let mut before = Follower::new(KeyRange::Key(self.key().clone()), 0, false);
+        // A wait with a limit names the key in its failure.
+        let mut has_warned = false;
         loop {
             let next = result.revision + 1;
             self.own.skip_to(next);
@@ -142,7 +148,13 @@ impl Place {
             };
             let looked = async {
                 before.turn_to(keys, next);
-                let in_sight = keys_in_sight(&result);
+                let in_sight = in_sight(&result);
+                let intrusion = in_sight.iter().find_map(|item| intrusion(&plan.name, item));
+                if let Some(text) = intrusion.filter(|_| !has_warned && plan.wait.is_none()) {
+                    has_warned = true;
+                    cluster.warn(&text).await;
+                }
+                let in_sight: BTreeSet<&Bytes> = in_sight.iter().map(|item| &item.key).collect();
                 tokio::select! {
                     moved = changed(cluster, &mut before, |key| in_sight.contains(key)) => moved?,
                     moved = changed(cluster, &mut self.own, |_| true) => moved?,
@@ -275,7 +287,22 @@ impl Holder {
     /// Waits for the lock. None if `stop` resolves first. Nothing is left in the queue then.
     pub(crate) async fn acquire(
         cluster: &impl Ask,
-        (plan, ttl_seconds): (&LockPlan, u64),
+        plan: &LockPlan,
+        ttl_seconds: u64,
+        note: &str,
+        stop: impl Future<Output = ()>,
+    ) -> Result<Option<Holder>, Failure> {
+        match Holder::contend(cluster, plan, ttl_seconds, note, stop).await {
+            Err(failure) => Err(explained(cluster, plan, failure).await),
+            acquired => acquired,
+        }
+    }
+
+    async fn contend(
+        cluster: &impl Ask,
+        plan: &LockPlan,
+        ttl_seconds: u64,
+        note: &str,
         stop: impl Future<Output = ()>,
     ) -> Result<Option<Holder>, Failure> {
         let until = plan.wait.map(|wait| Moment::now().plus(wait));
@@ -284,7 +311,7 @@ impl Holder {
             let tenure = tokio::select! {
                 biased;
                 () = &mut stop => return Ok(None),
-                granted = Tenure::grant(cluster, ttl_seconds) => granted,
+                granted = Tenure::grant(cluster, ttl_seconds, note) => granted,
             };
             let tenure = match tenure {
                 Ok(tenure) => tenure,
@@ -445,7 +472,7 @@ mod tests {
     #[tokio::test]
     async fn a_waiter_at_a_semaphore_reads_the_queue_only_when_a_key_before_it_changes() {
         let queue = Queue::of(&[3, 2, 1]);
-        let plan = LockPlan { name: "job".into(), value: None, holders: 2, wait: None };
+        let plan = LockPlan { holders: 2, ..LockPlan::new("job".into(), None) };
         let mut place = Place::new(&plan, LeaseId(3));
         assert!(place.take(&queue, &plan).now_or_never().is_none());
         assert_eq!(queue.reads.into_inner(), 2);

@@ -5,7 +5,7 @@
 //!
 //! * [`watch`] follows changes, and reads keys page by page at one revision.
 //! * [`lease`] renews a lease, and knows by [`clock`] until when its holder may trust it.
-//! * [`lock`] waits for a lock, and says when it is lost.
+//! * [`lock`] waits for a lock, and says when it is lost. [`queue`] tells who holds it.
 //! * [`prune`] revokes leases without keys.
 //! * [`transfer`] has the lines of `export` and `import`, and [`from_etcd`] copies an etcd.
 //! * [`command`] runs them for a command, with its standard input and output.
@@ -16,6 +16,7 @@ pub(crate) mod from_etcd;
 pub(crate) mod lease;
 pub(crate) mod lock;
 mod prune;
+pub(crate) mod queue;
 pub(crate) mod transfer;
 pub(crate) mod watch;
 
@@ -47,6 +48,11 @@ pub(crate) trait Ask: Sync {
 
     /// A watch or a waiter for a lock got no answer, and goes on trying.
     fn tries_again(&self, _failure: &Failure) {}
+
+    /// Tells a person of something that keeps a recipe waiting, or makes its output doubtful.
+    fn warn(&self, _text: &str) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
 
     /// Resolves once the client for which a lease is renewed has shown that it is still there.
     fn holder_answers(&self) -> impl Future<Output = ()> + Send {

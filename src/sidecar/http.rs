@@ -230,7 +230,7 @@ impl Http {
         let style = if is_events { Style::Events } else { Style::Lines(Format::Json) };
         let is_short = match &recipe {
             Recipe::Take(plan, _) => plan.wait == Some(Duration::ZERO),
-            other => matches!(other, Recipe::Import { .. }),
+            other => matches!(other, Recipe::Import { .. } | Recipe::Show { .. }),
         };
         let _place = match request.extensions().get::<Arc<Waits>>().filter(|_| !is_short) {
             Some(waits) => Some(waits.enter().await?),

@@ -91,9 +91,12 @@ fn routes_of(kind: Kind) -> Vec<Route> {
         Kind::Compact => vec![at("POST", "/v1/compact", |parts| {
             words(Kind::Compact, &[Parameter("revision")], &[], &[], parts)
         })],
-        Kind::Lock => vec![under("POST", "/v1/lock", |parts| {
-            words(Kind::Lock, &[Path], &[], &["lease", "wait", "holders"], parts)
-        })],
+        Kind::Lock => vec![
+            under("POST", "/v1/lock", |parts| {
+                words(Kind::Lock, &[Path], &[], &["lease", "wait", "holders"], parts)
+            }),
+            under("GET", "/v1/lock", |parts| words(Kind::Lock, &[Path], &["--show"], &[], parts)),
+        ],
         Kind::Elect => vec![
             under("POST", "/v1/election", |parts| {
                 words(Kind::Elect, &[Path, Body], &[], &["lease", "wait"], parts)

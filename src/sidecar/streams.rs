@@ -102,7 +102,7 @@ pub(super) async fn answer(
     let ((output, mut messages), (begun, has_begun)) = (mpsc::channel(1), oneshot::channel());
     let (input, begun) = (Mutex::new(Some(body)), Mutex::new(Some(begun)));
     let running = Running { context, input, output, begun, unprinted: Mutex::default() };
-    let is_one_answer = matches!(recipe, Recipe::Take(..) | Recipe::Import { .. });
+    let is_one_answer = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
     // In a task, so that a lock's queue is left also if the client goes away.
     tokio::spawn(async move {
         let Err(failure) = command::run(&running, &recipe, style, &running).await else { return };

@@ -56,6 +56,15 @@ pub(crate) fn lock_of(key: &[u8]) -> Option<(&[u8], LeaseId)> {
     Some((&key[..slash], LeaseId(lease)))
 }
 
+/// How many of the first contenders hold a lock, by their values in the order of their creation.
+pub(crate) fn holder_count<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> usize {
+    let mut values = values.into_iter();
+    let Some(first) = values.next() else { return 0 };
+    let room = std::str::from_utf8(first).ok().and_then(|text| text.parse().ok());
+    let room = room.filter(|room| (2..=HOLDERS_MAX).contains(room)).unwrap_or(1);
+    1 + values.take(room as usize - 1).take_while(|value| *value == first).count()
+}
+
 /// Reads the key of the holder or leader.
 pub(crate) fn first_of(name: &[u8]) -> RangeRead {
     let all = RangeRead::new(KeyRange::Prefix(lock_prefix(name)));

@@ -13,7 +13,10 @@ pub(crate) use crate::store::import::Imported;
 pub use crate::store::leases::LeaseInfo;
 use crate::store::leases::TTL_SECONDS_MAX;
 pub use crate::store::leases::holders::LeaseHolder;
-pub(crate) use crate::store::locks::{Contender, Standing, first_of, lock_prefix, trusted_millis};
+pub(crate) use crate::store::leases::holders::NOTE_BYTES_MAX;
+pub(crate) use crate::store::locks::{
+    Contender, Standing, first_of, holder_count, lock_of, lock_prefix, trusted_millis,
+};
 pub use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 pub(crate) use crate::store::request::{At, Consistency, Effect, Kind, Request, Response, Scan};
 use crate::store::request::{Part, TXN_BYTES_MAX};

@@ -7,7 +7,7 @@ use crate::cli::output;
 use crate::cli::process_group::own_group;
 use crate::recipes::Ask;
 use crate::recipes::clock::Moment;
-use crate::recipes::lease::{Tenure, lost};
+use crate::recipes::lease::{Tenure, lost, own_note};
 use crate::recipes::lock::Holder;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::HoldPlan;
@@ -39,7 +39,8 @@ pub(super) fn exit_by_signal(signal: i32) -> u8 {
 pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failure> {
     let (mut signals, mut exit) = (Signals::ending()?, 0);
     let stop = async { exit = exit_by_signal(signals.next().await.as_raw()) };
-    let acquired = Holder::acquire(client, (&plan.lock, plan.ttl_seconds), stop).await?;
+    let note = plan.note.clone().unwrap_or_else(|| own_note(OsStr::from_bytes(&plan.command[0])));
+    let acquired = Holder::acquire(client, &plan.lock, plan.ttl_seconds, &note, stop).await?;
     let Some(mut holder) = acquired else { return Ok(exit) };
     let (ended, at_least) = match Job::start(&holder, plan, signals) {
         Ok(mut job) => {

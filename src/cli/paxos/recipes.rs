@@ -8,10 +8,11 @@ use crate::cli::backups::read::each_page;
 use crate::cli::output::{self, Written};
 use crate::client::Client;
 use crate::recipes::command::{self, Console, Style};
+use crate::recipes::lease::note_of_this_program;
 use crate::recipes::{Ask, from_etcd};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::error::{Code, Failure};
-use crate::wire::words::recipe::Recipe;
+use crate::wire::words::recipe::{Ending, Recipe};
 use crate::wire::words::request::Format;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -35,6 +36,10 @@ impl Ask for Patient {
 
     fn timeout(&self) -> Duration {
         Ask::timeout(&self.client)
+    }
+
+    async fn warn(&self, text: &str) {
+        output::stderr(format!("paxos: warning: {text}\n").as_bytes());
     }
 
     fn tries_again(&self, failure: &Failure) {
@@ -72,6 +77,10 @@ impl Console for Terminal {
         self.stdin.lock().await.get_or_insert_with(stdin_pieces).recv().await
     }
 
+    fn note(&self) -> String {
+        note_of_this_program()
+    }
+
     async fn stopped(&self) {
         let signal = self.signals.lock().await.next().await;
         self.exit.store(locked::exit_by_signal(signal.as_raw()), Ordering::Relaxed);
@@ -106,7 +115,13 @@ pub(super) fn run(
     });
     // A write may wait for a reader that takes nothing.
     runtime.shutdown_background();
-    ended
+    ended.or_else(|failure| {
+        let Ending { exit, is_quiet } = recipe.ending(&failure);
+        if !is_quiet {
+            output::print_failure(&failure, format);
+        }
+        Ok(exit)
+    })
 }
 
 /// `export --from FILE`, which needs no cluster.

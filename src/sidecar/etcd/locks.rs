@@ -58,7 +58,7 @@ impl Etcd {
         if lease == 0 {
             lease = self.grant(GrantRequest { ttl: OWN_LEASE_SECONDS, id: 0 }).await?.id;
         }
-        let plan = LockPlan { name: name.clone(), value: Some(value), holders: 1, wait: None };
+        let plan = LockPlan::new(name.clone(), Some(value));
         let ((mut done, taken), cluster) = (oneshot::channel(), self.through());
         // In a task, so that the queue is left also if the client goes away.
         tokio::spawn(async move {

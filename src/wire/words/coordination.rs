@@ -6,7 +6,7 @@ use super::operands::{
     Arguments, alone, check_note_length, not_so, operand, parse_key, parse_lease, parse_prefix,
     parse_ttl, parse_value,
 };
-use super::recipe::{EtcdSource, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
+use super::recipe::{Ending, EtcdSource, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::KeyRange;
 use crate::store::request::Request;
@@ -27,6 +27,29 @@ const AT_LEAST: FlagSpec =
     option("--at-least", "DURATION", "keep it this long, also after a shorter command");
 const NOTE: FlagSpec =
     option("--note", "TEXT", "what others are told about the holder; at most 200 bytes");
+const QUIET: FlagSpec =
+    FlagSpec { short: Some("-q"), ..switch("--quiet", "print nothing if it is not acquired") };
+const CONFLICT_EXIT: FlagSpec = FlagSpec {
+    short: Some("-E"),
+    ..option("--conflict-exit-code", "N", "the exit status if it is not acquired (default: 3)")
+};
+const SHOW: FlagSpec = switch("--show", "print who holds it and who waits, and do not take it");
+
+/// The flags of a contender.
+const OF_CONTENDER: [&str; 8] = [
+    "--ttl",
+    "--wait",
+    "--holders",
+    "--at-least",
+    "--lease",
+    "--note",
+    "--quiet",
+    "--conflict-exit-code",
+];
+
+/// 255 is what ssh exits with when it fails.
+const CONFLICT_EXIT_MAX: u64 = 254;
+
 const UNDER_LEASE: FlagSpec =
     option("--lease", "ID", "take it under this lease and return; it ends with the lease");
 
@@ -68,7 +91,7 @@ pub(super) const LEASE: VerbSpec = VerbSpec {
 
 pub(super) const LOCK: VerbSpec = VerbSpec {
     name: "lock",
-    forms: &["NAME -- COMMAND...", "NAME"],
+    forms: &["NAME -- COMMAND...", "NAME", "--show NAME"],
     summary: "run a command under a lock, or hold a lock until standard input ends",
     flags: &[
         TTL,
@@ -76,23 +99,32 @@ pub(super) const LOCK: VerbSpec = VerbSpec {
         option("--holders", "N", "up to N holders at a time; all must name the same N"),
         AT_LEAST,
         UNDER_LEASE,
+        NOTE,
+        QUIET,
+        CONFLICT_EXIT,
+        SHOW,
     ],
     operands: (1, usize::MAX),
     details: "The local program runs COMMAND with the fencing token in PAXOS_LOCK_TOKEN, and\n\
               stops it with its process group before the lock can pass on. A node runs no\n\
               commands. Without COMMAND the token is printed. Exit status: that of COMMAND;\n\
-              3 if the lock was not acquired; 75 if it was lost.",
+              3 if the lock was not acquired; 69 if the cluster could not grant it; 75 if it\n\
+              was lost. With --show: 3 if it is free.",
 };
 
 pub(super) const ELECT: VerbSpec = VerbSpec {
     name: "elect",
-    forms: &["NAME VALUE -- COMMAND...", "NAME VALUE", "NAME --observe"],
+    forms: &["NAME VALUE -- COMMAND...", "NAME VALUE", "NAME --observe", "--show NAME"],
     summary: "become the leader of the election NAME, or observe its leaders",
     flags: &[
         TTL,
         WAIT,
         AT_LEAST,
         UNDER_LEASE,
+        NOTE,
+        QUIET,
+        CONFLICT_EXIT,
+        SHOW,
         switch("--observe", "print the value of each leader"),
         option("--limit", "N", "with --observe: end after N leaders"),
     ],
@@ -192,11 +224,17 @@ fn parse_note(given: &Arguments<'_>) -> Result<Option<String>, Failure> {
 }
 
 pub(super) fn parse_lock(given: &Arguments<'_>) -> Result<Meaning, Failure> {
+    if given.has("--show") {
+        return parse_show(given, &LOCK);
+    }
     parse_hold(given, None, given.operands.get(1..).unwrap_or_default())
 }
 
 pub(super) fn parse_elect(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    alone(given, "--observe", &["--ttl", "--wait", "--at-least", "--lease"])?;
+    if given.has("--show") {
+        return parse_show(given, &ELECT);
+    }
+    alone(given, "--observe", &OF_CONTENDER)?;
     match (&given.operands[..], given.has("--observe")) {
         ([name], true) => {
             let limit = given.number("--limit", 1, u64::MAX)?;
@@ -212,19 +250,40 @@ pub(super) fn parse_elect(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     }
 }
 
+fn parse_show(given: &Arguments<'_>, verb: &VerbSpec) -> Result<Meaning, Failure> {
+    alone(given, "--show", &OF_CONTENDER).and(alone(given, "--show", &["--observe", "--limit"]))?;
+    if let Some(more) = given.operands.get(1) {
+        return Err(not_so(verb, more));
+    }
+    let (name, is_election) = (parse_key(operand(given, 0))?, verb.name == ELECT.name);
+    Ok(Recipe::Show { name, is_election }.into())
+}
+
+/// The failure for a `--` without a command, as an unset variable leaves it.
+pub(super) fn empty_command() -> Failure {
+    let hint = "name a command; to hold the lock until standard input ends, leave out the --";
+    Failure::usage("the command after -- is empty", hint)
+}
+
 fn parse_hold(
     given: &Arguments<'_>,
     value: Option<Bytes>,
     command: &[Vec<u8>],
 ) -> Result<Meaning, Failure> {
+    if command.first().is_some_and(Vec::is_empty) {
+        return Err(empty_command());
+    }
+    let usual = LockPlan::new(parse_key(operand(given, 0))?, value);
+    let exit = given.number("--conflict-exit-code", 0, CONFLICT_EXIT_MAX)?;
+    let exit = exit.and_then(|exit| u8::try_from(exit).ok()).unwrap_or(usual.conflict.exit);
     let lock = LockPlan {
-        name: parse_key(operand(given, 0))?,
-        value,
         holders: given.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1),
         wait: given.duration("--wait")?,
+        conflict: Ending { exit, is_quiet: given.has("--quiet") },
+        ..usual
     };
     lock.check()?;
-    alone(given, "--lease", &["--ttl", "--at-least"])?;
+    alone(given, "--lease", &["--ttl", "--at-least", "--note"])?;
     match given.value("--lease") {
         Some(_) if !command.is_empty() => {
             Err(Failure::usage("a command runs under a lease of its own", "leave --lease out"))
@@ -234,7 +293,8 @@ fn parse_hold(
             let ttl = given.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
             let (ttl_seconds, command) = (ttl.unwrap_or(LOCK_TTL_SECONDS), command.to_vec());
             let at_least = given.duration("--at-least")?.unwrap_or_default();
-            Ok(Recipe::Hold(HoldPlan { lock, ttl_seconds, at_least, command }).into())
+            let note = parse_note(given)?;
+            Ok(Recipe::Hold(HoldPlan { lock, ttl_seconds, at_least, note, command }).into())
         }
     }
 }

@@ -4,6 +4,7 @@
 //! A [`Line`] that exists is well-formed: keys within their limits, numbers in range, flags that
 //! agree. Parsing touches nothing: no files, no standard input, no clock.
 
+use super::coordination::empty_command;
 use super::data_words::{DataWords, STDIN};
 use super::grammar::{self, Sorted};
 use super::operands::Arguments;
@@ -66,6 +67,9 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
         Verb::Help(sorted.verb)
     } else if let Some(spec) = sorted.verb {
         match Kind::ALL.iter().find(|kind| data::verb(**kind).spec.name == spec.name) {
+            Some(Kind::Lock | Kind::Elect) if ends_with_dashes(words) => {
+                return Err(empty_command());
+            }
             Some(kind) => of_kind(*kind, sorted)?,
             None if spec.name == "snapshot"
                 && let Some(verb) = backup::parse(&sorted)? =>
@@ -79,6 +83,11 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
         return Err(Failure::usage("no verb is given", "\"paxos help\" lists the verbs"));
     };
     Ok(Line { verb, timeout, format })
+}
+
+/// Whether nothing follows the `--` that ends the flags.
+fn ends_with_dashes(words: &[Vec<u8>]) -> bool {
+    words.iter().position(|word| word == b"--").is_some_and(|at| at + 1 == words.len())
 }
 
 /// Parses a whole command line, as ssh brings it: `paxos put k v`.

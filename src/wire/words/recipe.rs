@@ -4,7 +4,7 @@ use super::operands::{check_key_length, parse_key};
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::{KeyRange, LeaseId};
 use crate::store::request::Request;
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,6 +43,12 @@ pub(crate) enum Recipe {
     Hold(HoldPlan),
     /// Takes a lock under the client's lease, and leaves it to that.
     Take(LockPlan, LeaseId),
+    /// Tells who holds a lock, and who waits.
+    Show {
+        name: Bytes,
+        /// It has one leader, whatever its values are.
+        is_election: bool,
+    },
     /// Follows the leader of an election.
     Observe {
         name: Bytes,
@@ -77,7 +83,20 @@ pub(crate) struct EtcdSource {
 impl Recipe {
     /// Whether its output is more than one answer.
     pub(crate) fn is_stream(&self) -> bool {
-        !matches!(self, Recipe::Take(..))
+        !matches!(self, Recipe::Take(..) | Recipe::Show { .. })
+    }
+
+    /// How a command ends with this failure.
+    pub(crate) fn ending(&self, failure: &Failure) -> Ending {
+        let exit = match (self, failure.code) {
+            (Recipe::Hold(HoldPlan { lock, .. }) | Recipe::Take(lock, _), Code::NotAcquired) => {
+                return lock.conflict;
+            }
+            // Their own status would say that the lock was lost.
+            (Recipe::Hold(_), Code::NoSpace | Code::Busy) => Code::NoQuorum.exit(),
+            (_, code) => code.exit(),
+        };
+        Ending { exit, is_quiet: false }
     }
 
     /// The verb under which it is counted.
@@ -88,11 +107,22 @@ impl Recipe {
             Recipe::Hold(HoldPlan { lock, .. }) | Recipe::Take(lock, _) if lock.value.is_none() => {
                 "lock"
             }
-            Recipe::Hold(_) | Recipe::Take(..) | Recipe::Observe { .. } => "elect",
+            Recipe::Show { is_election: false, .. } => "lock",
+            Recipe::Hold(_) | Recipe::Take(..) | Recipe::Show { .. } | Recipe::Observe { .. } => {
+                "elect"
+            }
             Recipe::Export { .. } => "export",
             Recipe::Import { .. } | Recipe::FromEtcd(_) => "import",
         }
     }
+}
+
+/// How a command ends that has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ending {
+    pub(crate) exit: u8,
+    /// The failure is not printed.
+    pub(crate) is_quiet: bool,
 }
 
 /// What to watch.
@@ -119,9 +149,17 @@ pub(crate) struct LockPlan {
     pub(crate) holders: u64,
     /// None waits without a limit.
     pub(crate) wait: Option<Duration>,
+    /// For a lock that is not acquired.
+    pub(crate) conflict: Ending,
 }
 
 impl LockPlan {
+    /// For one holder, who waits without a limit.
+    pub(crate) fn new(name: Bytes, value: Option<Bytes>) -> LockPlan {
+        let conflict = Ending { exit: Code::NotAcquired.exit(), is_quiet: false };
+        LockPlan { name, value, holders: 1, wait: None, conflict }
+    }
+
     /// Refuses what no key can be made of, before a lease is granted for it.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         // A slash, a sign and sixteen digits follow the name.
@@ -143,6 +181,8 @@ pub(crate) struct HoldPlan {
     pub(crate) lock: LockPlan,
     pub(crate) ttl_seconds: u64,
     pub(crate) at_least: Duration,
+    /// What others are told about the holder; none leaves that to the program that holds it.
+    pub(crate) note: Option<String>,
     /// Without one the lock is held until standard input ends.
     pub(crate) command: Vec<Vec<u8>>,
 }

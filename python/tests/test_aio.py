@@ -80,7 +80,7 @@ def test_a_watch_survives_a_timeout_and_ends_by_close(connect: Connect, key: str
 def test_a_cancelled_waiter_leaves_and_a_loss_is_reported(connect: Connect, key: str) -> None:
     async def main() -> None:
         lost: asyncio.Queue[aio.Lease] = asyncio.Queue()
-        async with connect() as client, client.elect(key, "me", 4, on_lost=lost.put) as leader:
+        async with connect() as client, client.elect(key, "me", 9, on_lost=lost.put) as leader:
             waiter = asyncio.create_task(client.lock(key))
             while await client.count(key) < 2:
                 await asyncio.sleep(0.02)

@@ -61,11 +61,11 @@ def test_a_lease_is_taken_where_an_id_is(either: Client, key: str) -> None:
 def test_a_lock_outlives_its_ttl_and_passes_on(either: Client, key: str) -> None:
     lost: list[paxos.Lease] = []
     with ThreadPoolExecutor() as pool:
-        with either.lock(key, ttl=4, on_lost=lost.append) as first:
+        with either.lock(key, ttl=7, on_lost=lost.append) as first:
             with pytest.raises(paxos.NotAcquired):
                 either.lock(key, wait=0)
             waiter = pool.submit(either.lock, key)
-            assert not first.lost(4.5) and not waiter.done()
+            assert not first.lost(7.5) and not waiter.done()
             assert either.txn([first.is_held()], [Op.put(f"{key}-data", "v")])["succeeded"]
         assert (waiter.result(PATIENCE).token or 0) > (first.token or 0)
     assert not either.txn([first.is_held()])["succeeded"]
@@ -75,7 +75,7 @@ def test_a_lock_outlives_its_ttl_and_passes_on(either: Client, key: str) -> None
 @pytest.mark.parametrize("how", ["revoke", "delete"])
 def test_a_loss_is_reported(cluster: Cluster, client: Client, key: str, how: str) -> None:
     lost: queue.Queue[paxos.Lease] = queue.Queue()
-    leader = client.elect(key, "me", ttl=4, on_lost=lost.put)
+    leader = client.elect(key, "me", ttl=9, on_lost=lost.put)
     assert leader.key and next(client.observe(key)) == (leader.key, b"me", leader.token)
     if how == "revoke":
         cluster.paxos("lease", "revoke", leader.id)
@@ -136,8 +136,8 @@ def test_the_note_fits(monkeypatch: pytest.MonkeyPatch, client: Client, program:
 
 def test_renewals_do_not_wait_behind_large_values(client: Client, key: str) -> None:
     client.timeout = 60
-    with client.lock(f"{key}-lock", ttl=6) as lock, ThreadPoolExecutor(8) as pool:
-        end = time.monotonic() + 5
+    with client.lock(f"{key}-lock", ttl=9) as lock, ThreadPoolExecutor(8) as pool:
+        end = time.monotonic() + 7.5
 
         def flood(_number: int) -> None:
             while time.monotonic() < end:

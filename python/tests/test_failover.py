@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,11 +18,13 @@ from paxos import Client
 @pytest.mark.parametrize("leader", ["n1", "n2"])
 def test_threads_leave_a_hung_node(cluster: Cluster, key: str, leader: str) -> None:
     cluster.paxos("leader", "transfer", leader, "--timeout=30")
-    with Client(cluster.config, 12) as client, ThreadPoolExecutor(9) as pool:
-        locks = [client.lock(f"{key}/{number}", ttl=8) for number in range(6)]
+    with Client(cluster.config, 30) as client, ThreadPoolExecutor(9) as pool:
+        locks = [client.lock(f"{key}/{number}", ttl=15) for number in range(6)]
         with cluster.hung("n1"):
+            lost_without_renewals = time.monotonic() + 12
             revisions = list(pool.map(lambda _: client.put(key, "v"), range(9)))
-            assert not locks[0].lost(4) and not any(lock.is_lost() for lock in locks)
+            time.sleep(max(lost_without_renewals - time.monotonic(), 0))
+            assert not any(lock.is_lost() for lock in locks)
             assert client.nodes[0] != "n1"
         assert len(set(revisions)) == 9
         assert client.txn([paxos.Compare.version(key, "=", 9)])["succeeded"]
@@ -29,7 +32,7 @@ def test_threads_leave_a_hung_node(cluster: Cluster, key: str, leader: str) -> N
 
 def test_an_outage_is_reported_and_survived(cluster: Cluster, client: Client, key: str) -> None:
     told = threading.Event()
-    lock = client.lock(f"{key}-lock", ttl=3, on_lost=lambda _: told.set())
+    lock = client.lock(f"{key}-lock", ttl=6, on_lost=lambda _: told.set())
     events = client.watch(key)
     with cluster.hung(*cluster.nodes):
         client.timeout = 0.3

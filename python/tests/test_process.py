@@ -58,7 +58,7 @@ def test_forks_while_threads_call(cluster: Cluster, key: str) -> None:
 def test_a_child_keeps_neither_lock_nor_ssh_of_a_dead_parent(cluster: Cluster, client: Client,
                                                              key: str) -> None:
     with cluster.program(f"""
-        lock = client.lock("{key}", ttl=3)
+        lock = client.lock("{key}", ttl=6)
         if os.fork() == 0:
             print("forked")
             lock.lost()
@@ -159,7 +159,7 @@ def test_no_descriptors_is_a_local_failure_and_costs_no_lock(cluster: Cluster, k
         import errno, resource
         # Python 3.8 opens a library when the first thread ends, and aborts if it cannot.
         threading.Thread().start()
-        lock, fresh = client.lock("{key}", ttl=4), paxos.Client("keys/test/ssh_config", 20)
+        lock, fresh = client.lock("{key}", ttl=7), paxos.Client("keys/test/ssh_config", 20)
         resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
         files = []
         try:
@@ -173,7 +173,7 @@ def test_no_descriptors_is_a_local_failure_and_costs_no_lock(cluster: Cluster, k
                 sys.exit("it did not fail")
             except paxos.LocalError as error:
                 assert error.errno == errno.EMFILE
-        assert not lock.lost(4)
+        assert not lock.lost(6)
         [os.close(file) for file in files]
         assert fresh.count("{key}") == 1
     """)

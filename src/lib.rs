@@ -35,9 +35,9 @@
 //! [`telemetry`] (logging and metrics) is used from [`disk`] upwards, and [`files`] reads what
 //! people write. [`recipes`] has what takes several requests, such as watches and locks, for
 //! [`api`] and [`client`] alike. [`etcd`] has the messages of etcd's API, which the sidecar
-//! serves. [`top`] is the live view, in a node and in the local programs. `released` keeps
-//! the paths, types and functions of released versions. Only `client::Error`, which is released
-//! itself, depends on it.
+//! serves. [`top`] is the live view, in a node and in the local programs. [`ctrl_c`] ends a
+//! program as a shell expects. `released` keeps the paths, types and functions of released
+//! versions. Only `client::Error`, which is released itself, depends on it.
 //!
 //! # Arrows
 //!
@@ -75,6 +75,7 @@
 //!       etcd          nothing        recipes, sidecar
 //!       telemetry     nothing        disk, transport, config and above
 //!       files         nothing        all
+//!       ctrl_c        nothing        controller, cli
 //! ```
 //!
 //! `docs/architecture.md` follows a write through these modules, and says how to add a verb.
@@ -146,6 +147,7 @@ pub mod transport;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod wire;
 
+mod ctrl_c;
 mod etcd;
 mod recipes;
 mod released;

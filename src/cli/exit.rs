@@ -15,6 +15,11 @@ pub fn from_remote(status: u32) -> u8 {
     }
 }
 
+/// As a shell reports a program that the signal has ended.
+pub(super) fn by_signal(signal: i32) -> u8 {
+    u8::try_from(128 + signal).unwrap_or(Code::Internal.exit())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,7 @@
 //! Words that this program says to itself, and that no help mentions.
 
 use super::daemon::supervise;
-use super::paxos::guard;
+use super::lock::{ear, gate, guard};
 use super::{exit, output, sidecar, survey};
 use crate::controller::agent;
 use crate::controller::agent::background::{self, DAEMONISE, SUPERVISE};
@@ -27,8 +27,9 @@ pub(super) fn run(args: &[OsString]) -> Option<u8> {
         call::SUPERVISED_SIDECAR => Some(become_supervised_sidecar(rest)),
         SURVEY => Some(survey::run(rest)),
         TUNNEL => Some(become_tunnel(rest)),
-        guard::GUARD => Some(guard::guard()),
-        guard::GATE => Some(guard::gate(rest)),
+        guard::GUARD => Some(guard::run(rest)),
+        gate::GATE => Some(gate::run(rest)),
+        ear::EAR => Some(ear::run()),
         _ => None,
     }
 }

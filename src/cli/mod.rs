@@ -3,6 +3,7 @@
 //! * [`paxos`] is the client, and starts a node ([`daemon`]) or a [`sidecar`].
 //! * [`ctl`] is `paxos-ctl`; `keys` has its commands for credentials.
 //! * `backups` reads and writes backup files, and `top` runs the live view, for both programs.
+//!   `lock` runs a command under a lock.
 //! * `hidden` has the commands that only the controller runs, such as `survey`. `manual` writes
 //!   man pages and completions for packages.
 //! * [`output`] writes to the terminal, above the live lines of `progress_view`. `advice` completes
@@ -18,6 +19,7 @@ pub mod daemon;
 pub mod exit;
 mod hidden;
 mod keys;
+mod lock;
 mod manual;
 pub mod output;
 pub mod paxos;
@@ -44,5 +46,7 @@ pub fn main() -> u8 {
         let name = Path::new(name).file_name().unwrap_or(name.as_os_str());
         name.to_string_lossy().starts_with("paxos-ctl")
     });
-    if is_controller { ctl::run(args) } else { paxos::run(args) }
+    let exit = if is_controller { ctl::run(args) } else { paxos::run(args) };
+    crate::ctrl_c::die_if_pressed();
+    exit
 }

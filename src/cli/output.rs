@@ -5,7 +5,11 @@
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::{Answer, render_failure};
 use crate::wire::words::request::Format;
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{FileType, fstat};
 use std::io::{self, Write};
+use std::sync::LazyLock;
+use tokio_util::sync::CancellationToken;
 
 use super::exit;
 use super::{advice, progress_view};
@@ -58,6 +62,34 @@ pub fn stdout(bytes: &[u8]) -> Written {
             Written::Failed
         }
     }
+}
+
+/// Resolves when standard output is a pipe whose reader is gone. A stream that has nothing to write
+/// would not notice that otherwise.
+pub(super) async fn unread() {
+    static IS_UNREAD: LazyLock<CancellationToken> = LazyLock::new(|| {
+        let is_unread = CancellationToken::new();
+        let found = is_unread.clone();
+        // Without the thread the next write notices it.
+        let _may_fail = std::thread::Builder::new().spawn(move || {
+            if has_reader_left() {
+                found.cancel();
+            }
+        });
+        is_unread
+    });
+    IS_UNREAD.cancelled().await;
+}
+
+/// Blocks as long as standard output is a pipe with a reader.
+fn has_reader_left() -> bool {
+    let out = io::stdout();
+    let kind = fstat(&out).map(|stat| FileType::from_raw_mode(stat.st_mode));
+    // poll(2) reports errors and hang-ups whichever events are asked for.
+    let mut watched = [PollFd::new(&out, PollFlags::empty())];
+    matches!(kind, Ok(FileType::Fifo | FileType::Socket))
+        && rustix::io::retry_on_intr(|| poll(&mut watched, None)).is_ok()
+        && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
 /// Writes to standard error; an error of that cannot be reported anywhere.

@@ -40,6 +40,23 @@ impl Moment {
         raw.saturating_sub(raw_now).min(boot.saturating_sub(boot_now))
     }
 
+    /// The first of two, by each clock.
+    pub(crate) fn earlier(self, other: Moment) -> Moment {
+        Moment([0, 1].map(|clock| self.0[clock].min(other.0[clock])))
+    }
+
+    /// For another process of this machine: both clocks in microseconds.
+    pub(crate) fn to_words(self) -> String {
+        let [raw, boot] = self.0.map(|time| time.as_micros());
+        format!("{raw} {boot}")
+    }
+
+    /// Reads [`Moment::to_words`].
+    pub(crate) fn parse(words: &str) -> Option<Moment> {
+        let (raw, boot) = words.split_once(' ')?;
+        Some(Moment([raw.parse().ok()?, boot.parse().ok()?].map(Duration::from_micros)))
+    }
+
     /// Resolves at the moment that `moment` gives, which may move to a later one meanwhile.
     pub(crate) async fn reach(moment: impl Fn() -> Moment) {
         while let Some(left) = Some(moment().left()).filter(|left| !left.is_zero()) {

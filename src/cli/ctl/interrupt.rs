@@ -124,6 +124,7 @@ fn start_listening(format: Format) -> io::Result<()> {
         signals.push(("SIGHUP", signal(SignalKind::hangup())?));
     }
     drop(entered);
+    crate::ctrl_c::listen();
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(async {
             loop {
@@ -190,5 +191,6 @@ fn end_at_once(failure: Failure, format: Format) -> ! {
         let _nobody_waits = sender.send(());
     });
     let _too_late = said.recv_timeout(LAST_WORDS_LIMIT);
+    crate::ctrl_c::die_if_pressed();
     std::process::exit(Code::Interrupted.exit().into())
 }

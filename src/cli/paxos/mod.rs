@@ -12,8 +12,6 @@
 
 mod attempts;
 mod backup;
-pub(super) mod guard;
-mod locked;
 mod recipes;
 pub(super) mod relay;
 pub(super) mod signals;

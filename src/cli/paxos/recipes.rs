@@ -1,11 +1,11 @@
 //! Watches, locks, export and import in the local program. It runs them itself, over the channel
 //! for programs, so they go on at another node when theirs fails.
 
-use super::locked;
 use super::relay::stdin_pieces;
 use super::signals::Signals;
 use crate::cli::backups::read::each_page;
 use crate::cli::output::{self, Written};
+use crate::cli::{exit, lock};
 use crate::client::Client;
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::lease::note_of_this_program;
@@ -83,7 +83,7 @@ impl Console for Terminal {
 
     async fn stopped(&self) {
         let signal = self.signals.lock().await.next().await;
-        self.exit.store(locked::exit_by_signal(signal.as_raw()), Ordering::Relaxed);
+        self.exit.store(exit::by_signal(signal.as_raw()), Ordering::Relaxed);
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) fn run(
         if let Recipe::Hold(plan) = recipe
             && !plan.command.is_empty()
         {
-            return locked::run(&client, plan).await;
+            return lock::run(&client, plan).await;
         }
         if let Recipe::FromEtcd(source) = recipe {
             let shown = Box::pin(from_etcd::import(&client, source)).await?;
@@ -110,7 +110,11 @@ pub(super) fn run(
         }
         let signals = Mutex::new(Signals::ending()?);
         let terminal = Terminal { stdin: Mutex::default(), signals, exit: AtomicU8::new(0) };
-        let exit = command::run(&client, recipe, Style::Lines(format), &terminal).await?;
+        let only_reads = matches!(recipe, Recipe::Watch(_) | Recipe::Observe { .. });
+        let exit = tokio::select! {
+            exit = command::run(&client, recipe, Style::Lines(format), &terminal) => exit?,
+            () = output::unread(), if only_reads => exit::DONE,
+        };
         Ok(Some(terminal.exit.into_inner()).filter(|exit| *exit > 0).unwrap_or(exit))
     });
     // A write may wait for a reader that takes nothing.

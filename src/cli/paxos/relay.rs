@@ -26,6 +26,7 @@ use output::Written;
 use std::future::Future;
 use std::io::Read;
 use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
 /// The node answers by the request's timeout; its answer then needs a little to get here.
@@ -109,7 +110,11 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
         // its reader: ssh tells when the node is gone, and the user can stop it.
         let limit = (!is_endless).then_some(left + ANSWER_GRACE);
         let printer = Printer::new(request.verb.needs_quorum() && endpoints.len() > 1);
-        match converse(stream, given.unwrap_or(Input::Nothing), limit, printer).await {
+        let end = tokio::select! {
+            end = converse(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
+            () = output::unread(), if matches!(request.verb, Verb::Logs(_)) => End::Unread,
+        };
+        match end {
             End::Exit(exit) => return Ok(exit),
             End::Unread => return unread(&request.verb),
             End::Refused(answer) => search.trouble.refusal = Some(answer),
@@ -231,9 +236,20 @@ impl<'a> Search<'a> {
 /// None if the user pressed Ctrl-C first. For waits during which no command is under way.
 async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
+        biased;
+        () = interrupt() => None,
         done = work => Some(done),
-        _ = tokio::signal::ctrl_c() => None,
     }
+}
+
+/// Resolves at the next SIGINT.
+async fn interrupt() {
+    let Ok(mut signal) = signal(SignalKind::interrupt()) else {
+        // Not caught, the signal ends the program.
+        return std::future::pending().await;
+    };
+    crate::ctrl_c::listen();
+    signal.recv().await;
 }
 
 /// The endpoints that were not tried yet.
@@ -387,7 +403,7 @@ async fn converse(
                 }
             },
             () = &mut feeding, if !fed => fed = true,
-            _ = tokio::signal::ctrl_c() => {
+            () = interrupt() => {
                 if is_stopping {
                     return End::Exit(Code::Interrupted.exit());
                 }

@@ -6,7 +6,7 @@ use std::task::Poll;
 use tokio::signal::unix::{self, SignalKind};
 
 /// Those that end a program.
-const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
+pub(crate) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
 /// Signals that are caught.
 pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
@@ -25,8 +25,13 @@ impl Signals {
         let is_wanted = |signal: &&Signal| {
             **signal == Signal::CHILD || ignored >> (signal.as_raw() - 1) & 1 == 0
         };
-        let catch =
-            |signal: &Signal| Ok((*signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?));
+        let catch = |signal: &Signal| {
+            let caught = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
+            if *signal == Signal::INT {
+                crate::ctrl_c::listen();
+            }
+            Ok((*signal, caught))
+        };
         let caught: std::io::Result<_> = signals.iter().filter(is_wanted).map(catch).collect();
         caught.map(Signals).map_err(|error| {
             let message = format!("cannot take signals: {error}");

@@ -113,6 +113,7 @@ impl NodeClient {
         self.runtime.block_on(async {
             // Without a handler Ctrl-C ends the program, as it does anyway.
             if let Ok(mut signal) = signal(SignalKind::interrupt()) {
+                crate::ctrl_c::listen();
                 tokio::spawn(async move {
                     if signal.recv().await.is_some() {
                         seen.store(true, Ordering::Relaxed);

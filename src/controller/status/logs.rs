@@ -131,6 +131,7 @@ pub fn merged_logs(
         let mut reading = std::pin::pin!(reading);
         let mut showing = std::pin::pin!(merge(queue, request.follow, show));
         let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
+        crate::ctrl_c::listen();
         let mut failures = Vec::new();
         let mut is_read = false;
         loop {

@@ -1,0 +1,251 @@
+//! The command under a lock, from its start until its process group is gone.
+
+use super::ear::Ear;
+use super::gate::GATE;
+use super::guard::{Guard, KILLED_WAIT_MAX, LOOK_EVERY, Orders};
+use super::terminal::Terminal;
+use super::{helper, leftovers, nesting};
+use crate::cli::paxos::signals::{ENDING, Signals};
+use crate::cli::process_group::is_gone;
+use crate::cli::{exit, output};
+use crate::recipes::clock::Moment;
+use crate::recipes::lease::{Tenure, lost};
+use crate::recipes::lock::Holder;
+use crate::wire::error::{Code, Failure};
+use crate::wire::words::recipe::HoldPlan;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, wait, waitpid};
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// SIGKILL goes out this long before the lease can end, for the kernel to act on it.
+const KILL_TIME: Duration = Duration::from_millis(100);
+
+/// What the command leaves running gets so long to end by itself, as `gzip` in `tee >(gzip)` does.
+const LINGER: Duration = Duration::from_secs(5);
+
+/// How often a command that waits for the terminal is offered it.
+const TERMINAL_EVERY: Duration = Duration::from_millis(200);
+
+/// The command, its process group and its helpers.
+pub(super) struct Job {
+    group: Pid,
+    guard: Guard,
+    tenure: Arc<Tenure>,
+    renewals: watch::Receiver<Moment>,
+    signals: Signals,
+    exit: Option<u8>,
+    has_group_gone: bool,
+    terminal: Option<Terminal>,
+    ear: Option<Ear>,
+}
+
+impl Job {
+    pub(super) async fn start(
+        holder: &Holder,
+        plan: &HoldPlan,
+        signals: Signals,
+    ) -> Result<Job, Failure> {
+        let more = [Signal::CHILD, Signal::USR1, Signal::USR2, Signal::TSTP, Signal::WINCH];
+        let signals = signals.and(Signals::of(&more)?);
+        Job::spawn(holder, plan, signals).await.map_err(|error| {
+            let message = format!("cannot start the command: {error}");
+            Failure::new(Code::Internal, message, "check the limits on open files and processes")
+        })
+    }
+
+    async fn spawn(holder: &Holder, plan: &HoldPlan, signals: Signals) -> io::Result<Job> {
+        // The first process of a container may reap nothing, and the group would never be gone.
+        #[cfg(target_os = "linux")]
+        let _may_be_refused = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+        let guard = Guard::start().await?;
+        let mut gate = helper::command(GATE)?;
+        gate.args(plan.command.iter().map(|word| OsStr::from_bytes(word)));
+        gate.env("PAXOS_LOCK_TOKEN", holder.place.token.to_string());
+        gate.env("PAXOS_LOCK_KEY", OsStr::from_bytes(holder.place.key()));
+        gate.env("PAXOS_LOCK_LEASE", holder.tenure.id.to_string());
+        gate.env(nesting::VARIABLE, &guard.name);
+        let group = Pid::from_child(&gate.spawn()?);
+        if !waitpid(Some(group), WaitOptions::UNTRACED)?.is_some_and(|(_, it)| it.stopped()) {
+            return Err(io::Error::other("its process ended before it began"));
+        }
+        let mut job = Job {
+            group,
+            guard,
+            tenure: Arc::clone(&holder.tenure),
+            renewals: holder.tenure.renewals(),
+            signals,
+            exit: None,
+            has_group_gone: false,
+            terminal: Terminal::open(),
+            ear: None,
+        };
+        // Stopped, it has done nothing yet.
+        job.begin().await.inspect_err(|_| job.orders().kill())?;
+        Ok(job)
+    }
+
+    async fn begin(&mut self) -> io::Result<()> {
+        if self.terminal.is_some() {
+            self.ear = Some(Ear::start(self.group).await?);
+        }
+        self.guard.tell(self.orders())?;
+        if !self.tenure.stops().left().is_zero() {
+            self.offer_terminal();
+            self.signal(Signal::CONT);
+        }
+        Ok(())
+    }
+
+    fn orders(&self) -> Orders {
+        let deadline = Moment(self.tenure.ends().0.map(|time| time.saturating_sub(KILL_TIME)));
+        Orders { group: self.group, deadline, grace: self.tenure.stop_time() }
+    }
+
+    fn signal(&self, signal: Signal) {
+        if !self.has_group_gone {
+            let _may_be_gone = kill_process_group(self.group, signal);
+        }
+    }
+
+    fn offer_terminal(&mut self) {
+        if self.terminal.as_mut().is_some_and(|terminal| terminal.offer(self.group)) {
+            self.signal(Signal::CONT);
+        }
+    }
+
+    /// Ends the ear, and passes on what it has heard.
+    async fn ask_ear(&mut self) {
+        let was_lent = self.terminal.as_ref().is_some_and(|terminal| terminal.was_lent);
+        if let Some(ear) = self.ear.take().filter(|_| was_lent)
+            && ear.has_heard().await
+        {
+            crate::ctrl_c::went_elsewhere();
+        }
+    }
+
+    fn take_terminal_back(&self) {
+        self.terminal.iter().for_each(|terminal| terminal.take_back(self.group));
+    }
+
+    /// Reaps all children, also those that were inherited, and notes what has become of the group.
+    fn reap(&mut self) {
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            if pid != self.group || self.exit.is_some() {
+                continue;
+            }
+            let by_exit = status.exit_status().and_then(|exit| u8::try_from(exit).ok());
+            self.exit = by_exit.or(status.terminating_signal().map(exit::by_signal));
+            match (status.stopping_signal().and_then(Signal::from_named_raw), &mut self.terminal) {
+                (Some(Signal::TTIN | Signal::TTOU), Some(terminal)) => terminal.is_wanted = true,
+                // Suspended, it would hold the lock and the terminal for ever.
+                (Some(Signal::TSTP), _) => self.signal(Signal::CONT),
+                _ => {}
+            }
+        }
+        if self.exit.is_some() && !self.has_group_gone && is_gone(self.group) {
+            self.has_group_gone = true;
+            self.guard.tell_gone();
+        }
+    }
+
+    /// Whether the group is gone, and the guard waits for no inner one.
+    fn is_over(&mut self) -> bool {
+        self.reap();
+        self.has_group_gone && self.guard.verdict.is_some()
+    }
+
+    /// Waits until the command has ended, and the rest of its group has had its time.
+    pub(super) async fn wait(&mut self) -> Result<u8, Failure> {
+        let exit = loop {
+            self.reap();
+            if let Some(exit) = self.exit {
+                break exit;
+            }
+            self.offer_terminal();
+            let pause = if self.terminal.is_some() { TERMINAL_EVERY } else { Duration::MAX };
+            self.attend(pause).await?;
+        };
+        self.take_terminal_back();
+        self.ask_ear().await;
+        let until = Moment::now().plus(LINGER);
+        while !self.is_over() {
+            let signal = self.attend(LOOK_EVERY).await?;
+            if until.left().is_zero() || signal.is_some_and(|signal| ENDING.contains(&signal)) {
+                self.name_leftovers();
+                break;
+            }
+        }
+        Ok(exit)
+    }
+
+    /// Waits for one event, for so long at most, and passes on a signal or a new deadline.
+    async fn attend(&mut self, most: Duration) -> Result<Option<Signal>, Failure> {
+        tokio::select! {
+            signal = self.signals.next() => {
+                if !matches!(signal, Signal::CHILD | Signal::TSTP) {
+                    self.signal(signal);
+                }
+                return Ok(Some(signal));
+            }
+            _ = self.renewals.changed() => {
+                if self.guard.tell(self.orders()).is_err() && !self.has_group_gone {
+                    return Err(lost("its guard process does not run"));
+                }
+            }
+            () = self.guard.ended() => {
+                if !self.has_group_gone {
+                    return Err(lost("its guard process has ended"));
+                }
+            }
+            () = tokio::time::sleep(most) => {}
+        }
+        Ok(None)
+    }
+
+    fn name_leftovers(&mut self) {
+        if self.is_over() {
+            return;
+        }
+        let unnamed =
+            if self.has_group_gone { "the command of an inner lock" } else { "processes" };
+        let names = leftovers::named(self.group).unwrap_or_else(|| unnamed.to_owned());
+        let note = format!(
+            "paxos: the command has ended; stopping what it left running: {names}; let the command \
+             wait for them, or start them with setsid to run without the lock\n"
+        );
+        output::stderr(note.as_bytes());
+    }
+
+    /// Ends what is left, by SIGTERM and then by SIGKILL. Answers whether all is gone.
+    pub(super) async fn stop(mut self) -> bool {
+        // Unasked, it would keep the group alive.
+        self.ear = None;
+        let orders = self.orders().ending();
+        if !self.is_over() {
+            let _may_have_ended = self.guard.tell(orders);
+            self.signal(Signal::TERM);
+            self.signal(Signal::CONT);
+            if !self.is_over_by(orders.deadline).await {
+                self.signal(Signal::KILL);
+                self.is_over_by(Moment::now().plus(KILLED_WAIT_MAX)).await;
+            }
+        }
+        self.take_terminal_back();
+        self.has_group_gone && self.guard.verdict == Some(true)
+    }
+
+    async fn is_over_by(&mut self, until: Moment) -> bool {
+        while !self.is_over() {
+            if until.left().is_zero() {
+                return false;
+            }
+            let _not_yet =
+                tokio::time::timeout(until.left().min(LOOK_EVERY), self.guard.ended()).await;
+        }
+        true
+    }
+}

@@ -1,0 +1,76 @@
+//! `paxos lock NAME -- COMMAND`: runs a command under a lock, and ends its whole process group
+//! before the lock can pass on.
+//!
+//! [`job`] supervises the command, with three processes of this program, which [`helper`] starts:
+//!
+//! * The [`gate`] becomes the command, once the guard knows its process group.
+//! * The [`guard`] outlives `paxos`, and kills the group at its deadline. Through [`nesting`] it
+//!   passes that deadline on to the guards of locks that the command takes.
+//! * The [`ear`] is in the command's group, and tells whether Ctrl-C was pressed there.
+//!
+//! What must never happen: the lock is released while a process of the group, or of an inner lock's
+//! group, runs.
+
+pub(super) mod ear;
+pub(super) mod gate;
+pub(super) mod guard;
+mod helper;
+mod job;
+mod leftovers;
+mod nesting;
+mod terminal;
+
+use super::paxos::signals::Signals;
+use super::{exit, output};
+use crate::recipes::Ask;
+use crate::recipes::lease::own_note;
+use crate::recipes::lock::Holder;
+use crate::wire::error::Failure;
+use crate::wire::words::recipe::HoldPlan;
+use job::Job;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+/// Waits for the lock, runs the command, and answers its exit status.
+pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failure> {
+    let (mut signals, mut status) = (Signals::ending()?, 0);
+    let stop = async { status = exit::by_signal(signals.next().await.as_raw()) };
+    let note = plan.note.clone().unwrap_or_else(|| own_note(OsStr::from_bytes(&plan.command[0])));
+    let acquired = Holder::acquire(client, &plan.lock, plan.ttl_seconds, &note, stop).await?;
+    let Some(mut holder) = acquired else { return Ok(status) };
+    let (ended, at_least) = match Job::start(&holder, plan, signals).await {
+        Ok(mut job) => {
+            let ended = supervise(client, &mut holder, &mut job).await;
+            if !job.stop().await {
+                let note = "paxos: processes of the command may have outlived SIGKILL; the lock \
+                            ends by its TTL\n";
+                output::stderr(note.as_bytes());
+                return ended;
+            }
+            (ended, plan.at_least)
+        }
+        Err(failure) => (Err(failure), Duration::ZERO),
+    };
+    match holder.release(client, at_least).await {
+        Err(failure) if ended.is_ok() => {
+            let note = format!("paxos: the lock ends by its TTL, for {}\n", failure.message);
+            output::stderr(note.as_bytes());
+        }
+        _ => {}
+    }
+    ended
+}
+
+/// Keeps the lock until the job is over, or must be stopped.
+async fn supervise(client: &impl Ask, holder: &mut Holder, job: &mut Job) -> Result<u8, Failure> {
+    let ended = tokio::select! {
+        biased;
+        failure = holder.keep(client) => Err(failure),
+        exit = job.wait() => exit,
+    };
+    ended.map_err(|failure| Failure {
+        message: format!("{}; the command was stopped", failure.message),
+        ..failure
+    })
+}

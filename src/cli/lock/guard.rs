@@ -3,8 +3,8 @@
 //!
 //! It ends when the group and those of all inner locks are gone, and says so before.
 
-use super::helper::{self, YES};
 use super::nesting::{Inners, Outer};
+use super::spawn::{self, YES};
 use crate::cli::process_group::is_gone;
 use crate::recipes::clock::Moment;
 use futures::future::OptionFuture;
@@ -80,9 +80,9 @@ impl Guard {
     /// Returns once it has blocked its signals.
     pub(super) async fn start() -> io::Result<Guard> {
         let name = format!("paxos-lock-{:032x}", rand::random::<u128>());
-        let mut command = helper::command(GUARD)?;
+        let mut command = spawn::command(GUARD)?;
         command.arg(&name);
-        Ok(Guard { link: helper::start(command).await?, name, verdict: None })
+        Ok(Guard { link: spawn::start(command).await?, name, verdict: None })
     }
 
     pub(super) fn tell(&self, orders: Orders) -> io::Result<()> {
@@ -104,7 +104,7 @@ impl Guard {
         if self.verdict.is_some() {
             return std::future::pending().await;
         }
-        self.verdict = Some(helper::says_yes(&mut self.link).await);
+        self.verdict = Some(spawn::says_yes(&mut self.link).await);
     }
 }
 
@@ -119,7 +119,7 @@ async fn serve(name: &OsStr) -> io::Result<()> {
     // What ends `paxos` and the command together must not end it before them.
     SigSet::all().thread_block()?;
     let (inners, outer) = (Inners::listen(name)?, Outer::join().await?);
-    let lines = BufReader::new(helper::for_runtime(helper::ready()?)?).lines();
+    let lines = BufReader::new(spawn::for_runtime(spawn::ready()?)?).lines();
     let mut duty = Duty { lines, outer, inners };
     let first = duty.lines.next_line().await.ok().flatten().and_then(|it| Orders::parse(&it));
     let is_all_gone = match first {

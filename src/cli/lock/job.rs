@@ -4,7 +4,7 @@ use super::ear::Ear;
 use super::gate::GATE;
 use super::guard::{Guard, KILLED_WAIT_MAX, LOOK_EVERY, Orders};
 use super::terminal::Terminal;
-use super::{helper, leftovers, nesting};
+use super::{leftovers, nesting, spawn};
 use crate::cli::paxos::signals::{ENDING, Signals};
 use crate::cli::process_group::is_gone;
 use crate::cli::{exit, output};
@@ -62,7 +62,7 @@ impl Job {
         #[cfg(target_os = "linux")]
         let _may_be_refused = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
         let guard = Guard::start().await?;
-        let mut gate = helper::command(GATE)?;
+        let mut gate = spawn::command(GATE)?;
         gate.args(plan.command.iter().map(|word| OsStr::from_bytes(word)));
         gate.env("PAXOS_LOCK_TOKEN", holder.place.token.to_string());
         gate.env("PAXOS_LOCK_KEY", OsStr::from_bytes(holder.place.key()));

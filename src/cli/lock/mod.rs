@@ -1,7 +1,7 @@
 //! `paxos lock NAME -- COMMAND`: runs a command under a lock, and ends its whole process group
 //! before the lock can pass on.
 //!
-//! [`job`] supervises the command, with three processes of this program, which [`helper`] starts:
+//! [`job`] supervises the command, with three processes of this program, which [`spawn`] starts:
 //!
 //! * The [`gate`] becomes the command, once the guard knows its process group.
 //! * The [`guard`] outlives `paxos`, and kills the group at its deadline. Through [`nesting`] it
@@ -14,10 +14,10 @@
 pub(super) mod ear;
 pub(super) mod gate;
 pub(super) mod guard;
-mod helper;
 mod job;
 mod leftovers;
 mod nesting;
+mod spawn;
 mod terminal;
 
 use super::paxos::signals::Signals;

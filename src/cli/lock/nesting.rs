@@ -7,7 +7,7 @@
 //! Both must be in one session. That keeps other users out, and leaves a daemon free, which has
 //! left the outer group too. Only Linux has such sockets; elsewhere no guard has an outer one.
 
-use super::helper::{self, ANSWER_LIMIT, YES};
+use super::spawn::{self, ANSWER_LIMIT, YES};
 use crate::recipes::clock::Moment;
 use nix::unistd::{Pid, getsid};
 use std::ffi::OsStr;
@@ -56,7 +56,7 @@ impl Outer {
         let Some(Ok(link)) = address.as_ref().map(net::UnixStream::connect_addr) else {
             return Ok(None);
         };
-        let link = helper::for_runtime(link)?;
+        let link = spawn::for_runtime(link)?;
         if is_of_our_session(&link) == Some(false) {
             return Ok(None);
         }
@@ -117,7 +117,9 @@ impl Inners {
     pub(super) async fn changed(&mut self) {
         let Some(listener) = &self.listener else { return std::future::pending().await };
         tokio::select! {
-            Some(is_gone) = self.links.join_next() => self.has_lost_one |= !is_gone.unwrap_or(false),
+            Some(is_gone) = self.links.join_next() => {
+                self.has_lost_one |= !is_gone.unwrap_or(false);
+            }
             accepted = listener.accept() => match accepted {
                 Ok((link, _)) if is_of_our_session(&link) == Some(true) => {
                     self.links.spawn(serve(link, self.deadline.subscribe()));
@@ -141,7 +143,7 @@ async fn serve(mut link: UnixStream, mut deadline: watch::Receiver<Moment>) -> b
         }
     };
     tokio::select! {
-        is_gone = helper::says_yes(&mut from) => is_gone,
+        is_gone = spawn::says_yes(&mut from) => is_gone,
         never = telling => never,
     }
 }

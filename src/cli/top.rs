@@ -29,6 +29,9 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// A report with the most members and rows is shorter.
 const REPORT_BYTES_MAX: usize = 16 << 20;
 
+/// Of a node that does not understand the query.
+const TOO_OLD: Code = Code::ConditionFailed;
+
 /// The nodes, and the one in use.
 struct Nodes {
     endpoints: Vec<NodeEndpoint>,
@@ -60,13 +63,19 @@ impl Nodes {
                 (*index, *open) = (at, Some(opened));
             }
             let name = self.endpoints[*index].name();
-            let asked = tokio::time::timeout(ANSWER_LIMIT, ask(open, query.to_line())).await;
-            match asked.unwrap_or_else(|_| Err("it did not answer in time".to_owned())) {
-                Ok(answer) => match read(&name, &answer) {
-                    Ok(report) => return Ok(report),
-                    Err(failure) => last = failure,
-                },
-                Err(why) => last = unanswered(format!("{name}: {why}")),
+            let mut report = report_of(&name, open, query).await;
+            if query.key.is_some() && report.as_ref().is_err_and(|it| it.code == TOO_OLD) {
+                // The view then shows as much of the key as the list has.
+                let without_key = TopQuery { key: None, ..query.clone() };
+                if open.is_none() {
+                    (*index, *open) =
+                        self.open_from(*index).await.map(|(at, it)| (at, Some(it)))?;
+                }
+                report = report_of(&name, open, &without_key).await;
+            }
+            match report {
+                Ok(report) => return Ok(report),
+                Err(failure) => last = failure,
             }
             (*index, *open) = ((*index + 1) % self.endpoints.len(), None);
         }
@@ -87,6 +96,16 @@ impl Nodes {
             unanswered(why.join("; "))
         })
     }
+}
+
+async fn report_of(
+    name: &str,
+    open: &mut Option<OpenEndpoint>,
+    query: &TopQuery,
+) -> Result<Report, Failure> {
+    let asked = tokio::time::timeout(ANSWER_LIMIT, ask(open, query.to_line())).await;
+    let answer = asked.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
+    read(name, &answer.map_err(|why| unanswered(format!("{name}: {why}")))?)
 }
 
 fn unanswered(why: String) -> Failure {
@@ -125,7 +144,7 @@ fn read(node: &str, answer: &[u8]) -> Result<Report, Failure> {
     serde_json::from_slice(answer).map_err(|error| match serde_json::from_slice(answer) {
         Ok(Failed { error }) if error.code == Code::Usage => {
             let message = format!("{node} runs a program without paxos top");
-            Failure::new(Code::ConditionFailed, message, "upgrade it: see paxos-ctl upgrade --help")
+            Failure::new(TOO_OLD, message, "upgrade it: see paxos-ctl upgrade --help")
         }
         Ok(Failed { error }) => error,
         Err(_) => unanswered(format!("{node} sent no report: {error}")),

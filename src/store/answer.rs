@@ -187,6 +187,17 @@ impl<S: ReadEngine> View<S> {
         holders::shown(self.rows(), id, self.time(), insight)
     }
 
+    /// Whether `lock --at-least` has made this lease, to keep its key.
+    pub(crate) fn is_carried_over(&self, id: LeaseId) -> bool {
+        holders::is_carried_over(self.rows(), id)
+    }
+
+    /// The lease of a key.
+    pub(crate) fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
+        let (read, mut room) = (RangeRead::new(KeyRange::key(key)), ANSWER_BYTES_MAX);
+        Past::at(self, self.revision(), &Meter::endless()).read(&read, &mut room).items.pop()?.lease
+    }
+
     /// Every lease, with its keys.
     pub(crate) fn leases_with_keys(
         &self,

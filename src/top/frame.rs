@@ -1,8 +1,8 @@
-//! Draws what all tabs share: the title, the cluster's health, the line of keys, help, and tables.
+//! Draws what all tabs share: the title, the cluster's health, the line of keys, and help.
 
 use super::report::Report;
 use super::view::View;
-use super::{overview, tabs};
+use super::{detail, overview, tabs};
 use crate::wire::show::escape::{one_line, visible_value};
 use crate::wire::show::event::Moment;
 use crate::wire::show::report::StatusReport;
@@ -12,12 +12,6 @@ use ratatui::layout::Rect;
 use ratatui::style::{Color, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Clear, Padding, Paragraph, Widget, Wrap};
-
-/// Blanks between two columns of a table.
-const GAP: u16 = 2;
-
-/// No column but the last is wider; longer text is cut.
-const COLUMN_MAX: usize = 60;
 
 const KEYS: [(&str, &str); 7] = [
     ("q", "quit"),
@@ -29,9 +23,16 @@ const KEYS: [(&str, &str); 7] = [
     ("↑↓", "scroll"),
 ];
 
+/// In place of the last of these, where rows can be selected.
+const LIST_KEYS: [(&str, &str); 2] = [("↑↓", "select"), ("Enter", "open")];
+
+const DETAIL_KEYS: [(&str, &str); 5] =
+    [("q", "quit"), ("?", "help"), ("Esc", "back"), ("f", "freeze"), ("↑↓", "scroll")];
+
 const HELP: &str = "\
 1 to 4, Tab, ← →   choose a tab
-↑ ↓ PgUp PgDn      scroll; also Home and End
+↑ ↓ PgUp PgDn      select a row, or scroll; also Home and End
+Enter, Esc         open the selected key, lock or lease; go back
 s, r               sort by the next column; reverse the order
 f, Space           freeze the view, or continue
 /                  type a prefix for keys and locks
@@ -59,12 +60,18 @@ pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
             let lines = ["", &refused.message, &refused.hint].map(|it| Line::raw(one_line(it)));
             Paragraph::new(lines.to_vec()).wrap(Wrap { trim: true }).render(body, &mut buffer);
         }
+        (None, _) if view.opened.is_some() => detail::draw(view, body, &mut buffer),
         (None, Tab::Protocol) => tabs::protocol(view, body, &mut buffer),
         (None, Tab::Keys) => tabs::keys(view, body, &mut buffer),
         (None, Tab::Locks) => tabs::locks(view, body, &mut buffer),
     }
     let key = |(key, what)| [Span::raw(key).bold(), Span::raw(format!(" {what}  ")).dim()];
-    let usual = || KEYS.into_iter().flat_map(key).collect();
+    let offered = match view.query.tab {
+        _ if view.opened.is_some() => DETAIL_KEYS.to_vec(),
+        Tab::Keys | Tab::Locks => [&KEYS[..KEYS.len() - 1], &LIST_KEYS].concat(),
+        Tab::Overview | Tab::Protocol => KEYS.to_vec(),
+    };
+    let usual = || offered.into_iter().flat_map(key).collect();
     view.typed.as_deref().map_or_else(usual, prompt).render(keys, &mut buffer);
     if view.shows_help {
         let help = Paragraph::new(HELP)
@@ -89,10 +96,11 @@ pub(super) fn stacked<const N: usize>(mut area: Rect, heights: [u16; N]) -> [Rec
 }
 
 /// A height at which no list is cut.
-pub(super) fn rows_to_print(view: &View) -> u16 {
+pub(super) fn rows_to_print(view: &View, columns: u16) -> u16 {
     const OTHER_ROWS: usize = 24;
     let Report { protocol, keys, locks, .. } = &view.report;
     let rows = view.report.best_informed().status.members.len()
+        + detail::lines(view, columns).len()
         + protocol.as_ref().map_or(0, Vec::len)
         + keys.as_ref().map_or(0, |keys| keys.rows.len())
         + locks.as_ref().map_or(0, |locks| 2 * locks.contenders.len().max(locks.leases.len()));
@@ -179,62 +187,4 @@ pub(super) fn grouped(number: u64) -> String {
 /// A cell of a table. Control characters are escaped, whichever node sent the text.
 pub(super) fn cell(text: impl AsRef<str>) -> Span<'static> {
     Span::raw(one_line(text.as_ref()))
-}
-
-/// A table whose columns are as wide as their text. Those that do not fit are left out.
-pub(super) struct Grid<'a> {
-    pub(super) head: &'a [&'static str],
-    pub(super) rows: Vec<Vec<Span<'static>>>,
-    /// The column that is marked as sorted, and whether the order is reversed.
-    pub(super) sorted: Option<(&'static str, bool)>,
-}
-
-impl Grid<'_> {
-    /// Draws the rows from `scroll` on, and answers how far it could scroll.
-    pub(super) fn draw(self, scroll: usize, area: Rect, buffer: &mut Buffer) -> usize {
-        let mark = |name: &&str| match self.sorted {
-            Some((by, is_reversed)) if by == *name => {
-                Span::raw(format!("{name}{}", if is_reversed { '↑' } else { '↓' }))
-            }
-            _ => Span::raw(name.to_string()),
-        };
-        let head: Vec<Span<'_>> = self.head.iter().map(mark).collect();
-        let (mut widths, mut left) = (Vec::new(), usize::from(area.width));
-        for column in 0..head.len() {
-            let cells = self.rows.iter().chain([&head]).map(|row| row[column].width());
-            let (widest, is_last) = (cells.max().unwrap_or(0), column + 1 == head.len());
-            let width = widest.min(if is_last { left } else { COLUMN_MAX.min(left * 2 / 3) });
-            if width < widest.min(COLUMN_MAX / 4) {
-                break;
-            }
-            widths.push(width);
-            left = left.saturating_sub(width + usize::from(GAP));
-        }
-        let room = usize::from(area.height.saturating_sub(1));
-        let scroll = scroll.min(self.rows.len().saturating_sub(room));
-        let head = head.into_iter().map(Stylize::bold).collect();
-        let rows = std::iter::once(head).chain(self.rows.into_iter().skip(scroll));
-        for (cells, line) in rows.zip(area.rows()) {
-            let mut x = line.x;
-            for (text, width) in cells.into_iter().zip(&widths) {
-                let place = Rect { x, width: *width as u16, ..line };
-                cut(text, *width).render(place.intersection(line), buffer);
-                x += place.width + GAP;
-            }
-        }
-        scroll
-    }
-}
-
-/// Ends text that is too wide with an ellipsis.
-fn cut(mut text: Span<'static>, width: usize) -> Span<'static> {
-    if text.width() > width {
-        let mut used = 1;
-        let fits = |character: &char| {
-            used += Span::raw(&*character.encode_utf8(&mut [0; 4])).width();
-            used <= width
-        };
-        text.content = text.content.chars().take_while(fits).chain(['…']).collect();
-    }
-    text
 }

@@ -5,22 +5,28 @@
 //!
 //! * [`report`] is the data of one frame, and [`load`] makes rates and percentiles of two.
 //! * [`view`] is what the user has selected; [`keyboard`] decodes the keys that change it.
-//! * [`frame`] draws a view, with [`overview`] and [`tabs`]. [`paint`] makes bytes of the drawing.
+//!   [`selection`] orders the rows.
+//! * [`frame`] draws a view, with [`overview`], [`tabs`] and [`detail`], which use [`grid`] and
+//!   [`shorten`]. [`paint`] makes bytes of the drawing.
 //!
 //! What must never happen: a key, a value or a name reaches the terminal as a control sequence.
 
+mod detail;
 mod frame;
+mod grid;
 mod keyboard;
 mod load;
 mod overview;
 mod paint;
 pub(crate) mod report;
+mod selection;
+mod shorten;
 mod tabs;
 #[cfg(test)]
 mod tests;
 mod view;
 
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use crate::wire::words::top::{Tab, TopQuery};
 use bytes::Bytes;
 use futures::future::{Either, maybe_done, select};
@@ -112,7 +118,11 @@ async fn follow<S: Screen>(
         (painter, view) = same;
         tokio::select! {
             () = &mut next => {
-                view.take(next.as_mut().take_output().expect("it is done"));
+                match next.as_mut().take_output().expect("it is done") {
+                    // No node lets this key in any more, and none will.
+                    Err(failure) if failure.code == Code::Denied => return Err(failure),
+                    report => view.take(report),
+                }
                 next = ask(asked.clone(), REFRESH_EVERY);
             }
             input = screen.input() => match input {
@@ -150,7 +160,7 @@ async fn send_frame<S: Screen>(
 
 fn cannot_draw() -> Failure {
     let hint = "check the machine's load and its limit on threads, or use paxos status";
-    Failure::new(crate::wire::error::Code::Internal, "cannot draw the view", hint)
+    Failure::new(Code::Internal, "cannot draw the view", hint)
 }
 
 /// The report, unless its tab is refused.

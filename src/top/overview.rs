@@ -1,6 +1,7 @@
 //! The first tab: what is wrong, the members, the load, the store and recent events.
 
-use super::frame::{Grid, cell, deciding, grouped, health_colour, stacked, time_of_day};
+use super::frame::{cell, deciding, grouped, health_colour, stacked, time_of_day};
+use super::grid::Grid;
 use super::load::Point;
 use super::report::{Report, Sample};
 use super::view::View;
@@ -155,7 +156,7 @@ fn members(view: &View) -> Grid<'static> {
         members.reverse();
     }
     let rows = members.iter().map(row).collect();
-    Grid { head: &HEAD, rows, sorted: Some((by, view.is_reversed)) }
+    Grid { head: &HEAD, rows, sorted: Some((by, view.is_reversed)), ..Grid::default() }
 }
 
 fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'static>> {

@@ -53,7 +53,7 @@ impl Painter {
 
 /// The view without a terminal: as long as its lists, without the line of keys.
 pub(super) fn printed(view: &mut View) -> String {
-    let area = Rect::new(0, 0, PRINTED_COLUMNS, frame::rows_to_print(view));
+    let area = Rect::new(0, 0, PRINTED_COLUMNS, frame::rows_to_print(view, PRINTED_COLUMNS));
     plain(&frame::draw(view, area, false)).trim_end().to_owned() + "\n"
 }
 

@@ -3,6 +3,7 @@
 use crate::wire::error::Failure;
 use crate::wire::show::event::{Moment, ProtocolEvent};
 use crate::wire::show::report::StatusReport;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
 
 /// Rows of one list in a report: several screens.
@@ -21,6 +22,9 @@ pub(crate) struct Report {
     pub(crate) events: Vec<Event>,
     pub(crate) protocol: Option<Vec<ProtocolEvent>>,
     pub(crate) keys: Option<Keys>,
+    /// The key that `--key` names, if it exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<KeyDetail>,
     pub(crate) locks: Option<Locks>,
     /// Why the data of the tab is missing.
     pub(crate) refused: Option<Failure>,
@@ -72,6 +76,42 @@ pub(crate) struct KeyRow {
     pub(crate) value: String,
     pub(crate) bytes: usize,
     pub(crate) revision: u64,
+    /// Only where `key` is escaped or cut.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) whole_key_base64: Option<String>,
+}
+
+impl KeyRow {
+    pub(super) fn whole_key(&self) -> Vec<u8> {
+        let decoded = self.whole_key_base64.as_ref().and_then(|it| BASE64_STANDARD.decode(it).ok());
+        decoded.unwrap_or_else(|| self.key.clone().into_bytes())
+    }
+}
+
+/// One key. It and the lines of its value are escaped as in `paxos list`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct KeyDetail {
+    pub(crate) key: String,
+    pub(crate) lines: Vec<String>,
+    pub(crate) bytes: usize,
+    /// Those that `lines` holds.
+    pub(crate) shown_bytes: usize,
+    pub(crate) revision: u64,
+    pub(crate) create_revision: u64,
+    pub(crate) version: u64,
+    /// Only a node with a store tells it.
+    pub(crate) lease: Option<LeaseRow>,
+}
+
+/// Who was granted a lease, as far as that is recorded and the client may know it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Holder {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) age_seconds: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) note: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -93,6 +133,8 @@ pub(crate) struct Contender {
     pub(crate) lease: String,
     pub(crate) remaining_seconds: u64,
     pub(crate) value: String,
+    #[serde(flatten)]
+    pub(crate) holder: Holder,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -102,6 +144,8 @@ pub(crate) struct LeaseRow {
     pub(crate) remaining_seconds: u64,
     /// Its first keys that the client may read.
     pub(crate) keys: Vec<String>,
+    #[serde(flatten)]
+    pub(crate) holder: Holder,
 }
 
 impl Report {

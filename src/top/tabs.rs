@@ -1,16 +1,18 @@
 //! The further tabs: the protocol's events, keys, and locks with leases and watchers.
 
-use super::frame::{Grid, cell, grouped, stacked};
-use super::report::{Contender, KeyRow, LeaseRow, Locks};
+use super::frame::{cell, grouped, stacked};
+use super::grid::Grid;
+use super::report::{Contender, Holder, KeyRow, LeaseRow, Locks};
+use super::selection::{KEY_SORTS, LOCK_SORTS};
 use super::view::View;
-use crate::wire::show::escape::one_line;
+use crate::wire::show::coordination::age;
+use crate::wire::show::escape::{one_line, visible};
 use crate::wire::show::event::{Columns, ProtocolEvent, What};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Widget};
-use std::cmp::Reverse;
 
 const LEGEND: [&str; 2] = [
     "Phase 1 elects a leader: it sends Prepare, and a quorum answers Promise.",
@@ -55,19 +57,28 @@ pub(super) fn keys(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let first = if keys.more { "the first " } else { "" };
     let (count, revision) = (counted(keys.rows.len() as u64, "key"), grouped(keys.revision));
     Line::raw(format!("{first}{count}{which} at revision {revision}")).render(above, buffer);
-    let by = view.sorted_by(&["KEY", "REVISION", "BYTES"]);
-    let mut rows: Vec<&KeyRow> = keys.rows.iter().collect();
-    match by {
-        "REVISION" => rows.sort_by_key(|row| Reverse(row.revision)),
-        "BYTES" => rows.sort_by_key(|row| Reverse(row.bytes)),
-        _ => {}
-    }
-    let cells = |row: &&KeyRow| {
+    let cells = |row: &KeyRow| {
         let (revision, bytes) = (grouped(row.revision), grouped(row.bytes as u64));
-        vec![cell(&row.key).cyan(), cell(revision), cell(bytes), cell(&row.value)]
+        // The node has cut it, perhaps before the part that tells it from others.
+        let key = row.whole_key_base64.as_ref().map(|_| visible(&row.whole_key()));
+        vec![
+            cell(key.as_ref().unwrap_or(&row.key)).cyan(),
+            cell(revision),
+            cell(bytes),
+            cell(&row.value),
+        ]
     };
-    let (rows, sorted) = (ordered(view, rows.iter().map(cells)), Some((by, view.is_reversed)));
-    let grid = Grid { head: &["KEY", "REVISION", "BYTES", "VALUE"], rows, sorted };
+    let grid = Grid {
+        head: &["KEY", "REVISION", "BYTES", "VALUE"],
+        rows: view.key_rows().into_iter().map(cells).collect(),
+        sorted: Some((view.sorted_by(&KEY_SORTS), view.is_reversed)),
+        selected: view.selected(),
+        first_max: None,
+    };
+    let numbers = grid.width_of(1) + grid.width_of(2);
+    let width = usize::from(table.width);
+    let for_values = grid.width_of(3).min(width / 4 + 2);
+    let grid = grid.with_names_within(width.saturating_sub(numbers + for_values).max(width / 3));
     view.scroll = grid.draw(view.scroll, table, buffer);
 }
 
@@ -77,32 +88,53 @@ pub(super) fn locks(view: &mut View, area: Rect, buffer: &mut Buffer) {
     Paragraph::new(lock_summary(view, locks)).render(above, buffer);
     let height = (locks.contenders.len() as u16 + 1).min(rest.height / 2);
     let [upper, _, lower] = stacked(rest, [height, 1, u16::MAX]);
-    let by = view.sorted_by(&["LOCK", "LEFT"]);
-    let mut contenders: Vec<&Contender> = locks.contenders.iter().collect();
-    let mut leases: Vec<&LeaseRow> = locks.leases.iter().collect();
-    if by == "LEFT" {
-        contenders.sort_by_key(|row| row.remaining_seconds);
-        leases.sort_by_key(|row| row.remaining_seconds);
-    }
+    let (contenders, leases) = view.lock_rows();
     let contender = |row: &&Contender| {
-        let place = match row.place {
-            0 => "holder".green().bold(),
-            place => format!("waiter {place}").into(),
-        };
-        let (token, left) = (row.token.to_string(), format!("{}s", row.remaining_seconds));
-        vec![cell(&row.lock), place, cell(token), cell(&row.lease), cell(left), cell(&row.value)]
+        let [user, age, note] = holder_cells(&row.holder);
+        let (token, left) = (cell(row.token.to_string()), seconds(row.remaining_seconds));
+        vec![cell(&row.lock), place(row), user, age, left, token, cell(&row.value), note]
     };
     let lease = |row: &&LeaseRow| {
-        let [ttl, left] = [row.ttl_seconds, row.remaining_seconds].map(|it| cell(format!("{it}s")));
-        vec![cell(&row.id), ttl, left, cell(row.keys.join("  "))]
+        let [user, age, _] = holder_cells(&row.holder);
+        let [ttl, left] = [row.ttl_seconds, row.remaining_seconds].map(seconds);
+        vec![cell(&row.id), ttl, left, user, age, cell(row.keys.join("  "))]
     };
-    let sorted = Some((by, view.is_reversed));
-    let head = &["LOCK", "PLACE", "TOKEN", "LEASE", "LEFT", "VALUE"];
-    let grid = Grid { head, rows: ordered(view, contenders.iter().map(contender)), sorted };
-    let scrolled = grid.draw(view.scroll, upper, buffer);
-    let head = &["LEASE", "TTL", "LEFT", "KEYS"];
-    let grid = Grid { head, rows: ordered(view, leases.iter().map(lease)), sorted };
-    view.scroll = grid.draw(view.scroll, lower, buffer).max(scrolled);
+    let sorted = Some((view.sorted_by(&LOCK_SORTS), view.is_reversed));
+    let selected_lease = view.selected().and_then(|row| row.checked_sub(contenders.len()));
+    let of_locks = Grid {
+        head: &["LOCK", "PLACE", "USER", "AGE", "LEFT", "TOKEN", "VALUE", "NOTE"],
+        rows: contenders.iter().map(contender).collect(),
+        sorted,
+        selected: view.selected().filter(|_| selected_lease.is_none()),
+        first_max: None,
+    };
+    let of_leases = Grid {
+        head: &["LEASE", "TTL", "LEFT", "USER", "AGE", "KEYS"],
+        rows: leases.iter().map(lease).collect(),
+        sorted,
+        selected: selected_lease,
+        first_max: None,
+    };
+    let of_locks = of_locks.with_names_within(usize::from(upper.width / 3));
+    view.scroll = of_locks.draw(view.scroll, upper, buffer);
+    view.lower_scroll = of_leases.draw(view.lower_scroll, lower, buffer);
+}
+
+pub(super) fn place(contender: &Contender) -> Span<'static> {
+    match contender.place {
+        0 => "holder".green().bold(),
+        place => format!("waiter {place}").into(),
+    }
+}
+
+fn seconds(seconds: u64) -> Span<'static> {
+    cell(format!("{seconds}s"))
+}
+
+/// User, age and note.
+fn holder_cells(holder: &Holder) -> [Span<'static>; 3] {
+    let texts = [&holder.user, &holder.age_seconds.map(age), &holder.note];
+    texts.map(|text| cell(text.as_deref().unwrap_or("-")))
 }
 
 fn lock_summary(view: &View, locks: &Locks) -> Vec<Line<'static>> {
@@ -120,10 +152,6 @@ fn lock_summary(view: &View, locks: &Locks) -> Vec<Line<'static>> {
         watchers.extend((lagging > 0).then(|| format!(" ({lagging} lagging)").yellow()));
     }
     vec![Line::raw(counts.join(", ") + more), Line::from(watchers)]
-}
-
-fn ordered<T>(view: &View, rows: impl DoubleEndedIterator<Item = T>) -> Vec<T> {
-    if view.is_reversed { rows.rev().collect() } else { rows.collect() }
 }
 
 fn counted(count: u64, noun: &str) -> String {

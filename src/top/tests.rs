@@ -5,7 +5,6 @@ use super::paint::{Painter, plain};
 use super::report::*;
 use super::view::{Next, View};
 use super::*;
-use crate::wire::error::Code;
 use crate::wire::show::event::Moment;
 use proptest::prelude::*;
 use ratatui::layout::Rect;
@@ -65,6 +64,7 @@ fn report(second: u64) -> Report {
         events: vec![Event { at: Moment(NOON), text }],
         protocol: None,
         keys: None,
+        key: None,
         locks: None,
         refused: None,
     }
@@ -83,6 +83,7 @@ fn with_lists(mut view: View, text: &str) -> View {
         value: text.repeat(n as usize * 8),
         bytes: text.len() * n as usize * 8,
         revision: 100 - n,
+        whole_key_base64: None,
     };
     let (prefix, rows) = ("services/".to_owned(), (1..=3).map(row).collect());
     view.report.keys = Some(Keys { prefix, revision: 4_711, more: false, rows });
@@ -93,12 +94,18 @@ fn with_lists(mut view: View, text: &str) -> View {
         lease: format!("{:016x}", place + 1),
         remaining_seconds: 9 - place as u64,
         value: text.to_owned(),
+        holder: Holder {
+            age_seconds: Some(185 / (place as u64 + 1)),
+            user: Some("alice".to_owned()),
+            note: Some(format!("backup, pid 7 on {text}{place}")),
+        },
     };
     let lease = |it: &Contender| LeaseRow {
         id: it.lease.clone(),
         ttl_seconds: 10,
         remaining_seconds: it.remaining_seconds,
         keys: vec![format!("nightly/{}", it.place + 1)],
+        holder: it.holder.clone(),
     };
     let contenders: Vec<_> = (0..3).map(contender).collect();
     let leases = contenders.iter().map(lease).collect();
@@ -160,6 +167,67 @@ fn the_further_tabs_and_help() {
         view.press_all(keys.as_bytes());
         assert_frame(name, &mut view, (80, 24));
     }
+}
+
+#[test]
+fn enter_opens_the_selected_lock_or_lease_and_escape_goes_back() {
+    for (name, keys) in [("lock", "4j\r"), ("lease", "4\x1b[Fk\r")] {
+        let mut view = with_lists(view(), "web");
+        view.press_all(keys.as_bytes());
+        assert_frame(name, &mut view, (80, 24));
+        view.take(Ok(report(11)));
+        assert!(shown(&mut view, (80, 24)).contains("no longer among"), "{name}");
+        view.press_all(b"\x1b");
+        assert_eq!(view.opened, None);
+    }
+}
+
+#[test]
+fn an_opened_key_is_asked_for_and_shown_whole() {
+    let mut view = with_lists(view(), "web");
+    view.press_all(b"3j\r");
+    assert_eq!(view.query.key.as_deref(), Some(&b"services/web/2"[..]));
+    assert!(shown(&mut view, (80, 24)).contains(&"web".repeat(16)), "at once, from the list");
+    view.report.key = Some(KeyDetail {
+        key: "services/web/2".to_owned(),
+        lines: (1..=40).map(|line| format!("{line}: {}.", "value ".repeat(line))).collect(),
+        bytes: 20_000,
+        shown_bytes: 16_384,
+        revision: 98,
+        create_revision: 12,
+        version: 3,
+        lease: view
+            .report
+            .locks
+            .as_ref()
+            .map(|it| LeaseRow { keys: vec![], ..it.leases[0].clone() }),
+    });
+    assert_frame("key", &mut view, (80, 24));
+    view.press_all(b"\x1b[F");
+    assert!(shown(&mut view, (80, 24)).contains("the first 16,384 bytes"));
+    view.press_all(b"\x1b");
+    assert_eq!((view.query.key.as_ref(), view.selected()), (None, Some(1)));
+}
+
+#[test]
+fn the_selection_stays_with_its_key_and_in_sight() {
+    let mut view = with_lists(view(), "web");
+    view.press_all(b"3j");
+    let mut newer = view.report.clone();
+    let rows = &mut newer.keys.as_mut().unwrap().rows;
+    let before = (0..50).map(|n| KeyRow { key: format!("services/a{n:02}"), ..rows[0].clone() });
+    rows.splice(..0, before.collect::<Vec<_>>());
+    view.take(Ok(newer));
+    assert_eq!(view.selected(), Some(51));
+    assert!(shown(&mut view, (80, 24)).contains("services/web/2"));
+}
+
+#[test]
+fn a_long_key_leaves_room_for_its_value() {
+    let mut view = with_lists(view(), "production-cluster-eu-west-1/members/postgres");
+    view.press_all(b"3");
+    let frame = shown(&mut view, (80, 24));
+    assert!(frame.contains("postgres/3  97") && frame.contains("  production-clus"), "{frame}");
 }
 
 #[test]
@@ -238,13 +306,14 @@ proptest! {
     fn any_keys_text_and_size_are_drawn_as_text(
         keys in proptest::collection::vec(any::<u8>(), 0..24),
         tab in b'1'..=b'4',
+        opens in any::<bool>(),
         text in "(\\PC|\x1b\\]0;x\x07|\u{9b}|\n|漢){0,12}",
         size in (1..130_u32, 1..40_u32),
     ) {
         let mut view = with_lists(view(), &text);
         view.report.node.status.why.clone_from(&text);
         view.report.events[0].text.clone_from(&text);
-        view.press_all(&[&[tab][..], &keys].concat());
+        view.press_all(&[&[tab][..], &keys, if opens { b"\r" } else { b"" }].concat());
         let bytes = Painter::default().changes(&mut view, size);
         let without_sequences = bytes.replace("\x1b[", "");
         prop_assert!(!without_sequences.contains(char::is_control), "{bytes:?}");

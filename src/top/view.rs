@@ -26,6 +26,14 @@ pub(super) enum Next {
     Quit,
 }
 
+/// What a row stands for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Subject {
+    Key(Vec<u8>),
+    Lock { name: String, token: u64 },
+    Lease(String),
+}
+
 #[derive(Debug)]
 pub(super) struct View {
     pub(super) query: TopQuery,
@@ -42,6 +50,12 @@ pub(super) struct View {
     pub(super) shows_help: bool,
     /// Rows above the first one shown; in the protocol, rows below the last one.
     pub(super) scroll: usize,
+    /// The same for the table of leases, or for what is opened.
+    pub(super) lower_scroll: usize,
+    /// The selected row. Past the end of a list it means the last one.
+    pub(super) cursor: usize,
+    /// What is shown in place of the list.
+    pub(super) opened: Option<Subject>,
     /// A prefix while it is typed.
     pub(super) typed: Option<Vec<u8>>,
     keyboard: Keyboard,
@@ -52,6 +66,7 @@ impl View {
         let mut load = Load::default();
         load.add(&report);
         View {
+            opened: query.key.clone().map(Subject::Key),
             query,
             answered: report.at,
             report,
@@ -62,6 +77,8 @@ impl View {
             is_frozen: false,
             shows_help: false,
             scroll: 0,
+            lower_scroll: 0,
+            cursor: 0,
             typed: None,
             keyboard: Keyboard::default(),
         }
@@ -73,7 +90,13 @@ impl View {
                 (self.answered, self.failure) = (report.at, None);
                 if !self.is_frozen {
                     self.load.add(&report);
+                    // The selection stays with its key while others come and go.
+                    let selected = self.selected_subject();
                     self.report = report;
+                    let now_at = self.subjects().into_iter().position(|it| Some(it) == selected);
+                    self.cursor = now_at.unwrap_or(self.cursor);
+                } else if self.report.key.is_none() {
+                    self.report.key = report.key;
                 }
             }
             Err(failure) => self.failure = Some(failure),
@@ -99,6 +122,10 @@ impl View {
             Key::Byte(b'q' | b'Q' | CTRL_D) => return Next::Quit,
             _ if self.shows_help => self.shows_help = false,
             Key::Byte(b'?' | b'h') => self.shows_help = true,
+            Key::Escape | Key::Left | Key::Byte(0x08 | 0x7f) if self.opened.is_some() => {
+                self.show(None);
+            }
+            Key::Byte(b'\r' | b'\n') if self.opened.is_none() => self.show(self.selected_subject()),
             Key::Byte(digit @ b'1'..=b'4') => self.open(Tab::ALL[usize::from(digit - b'1')]),
             Key::Byte(b'\t') | Key::Right => self.open(step(1)),
             Key::Left => self.open(step(Tab::ALL.len() - 1)),
@@ -120,14 +147,29 @@ impl View {
     fn open(&mut self, tab: Tab) {
         (self.query.tab, self.report.refused) = (tab, None);
         (self.sort, self.scroll, self.is_reversed, self.is_frozen) = (0, 0, false, false);
+        self.cursor = 0;
+        self.show(None);
+    }
+
+    fn show(&mut self, subject: Option<Subject>) {
+        self.query.key =
+            if let Some(Subject::Key(key)) = &subject { Some(key.clone()) } else { None };
+        (self.opened, self.lower_scroll, self.report.key) = (subject, 0, None);
     }
 
     /// Drawing limits it to the rows that there are.
     fn scroll_by(&mut self, is_up: bool, rows: usize) {
-        self.scroll = if is_up == (self.query.tab == Tab::Protocol) {
-            self.scroll.saturating_add(rows)
+        let selected = self.selected();
+        let (place, from) = match (&self.opened, selected) {
+            (Some(_), _) => (&mut self.lower_scroll, None),
+            (None, Some(_)) => (&mut self.cursor, selected),
+            (None, None) => (&mut self.scroll, None),
+        };
+        let from = from.unwrap_or(*place);
+        *place = if is_up == (self.query.tab == Tab::Protocol) {
+            from.saturating_add(rows)
         } else {
-            self.scroll.saturating_sub(rows)
+            from.saturating_sub(rows)
         };
     }
 

@@ -8,19 +8,25 @@ use crate::api::node::{Backend, Reads};
 use crate::api::protocol::Show;
 use crate::node::state::applied::StoreView;
 use crate::node::state::event::RequestError;
+use crate::store::leases::LeaseInfo;
 use crate::store::locks::{lock_of, lock_prefix};
-use crate::top::report::{Contender, KeyRow, Keys, LeaseRow, Locks, ROWS_MAX};
+use crate::store::range::LeaseId;
+use crate::top::report::{Contender, Holder, KeyDetail, KeyRow, Keys, LeaseRow, Locks, ROWS_MAX};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::{visible, visible_value};
 use crate::wire::show::event::ProtocolEvent;
 use crate::wire::words::request::{Consistency, Format};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
 /// Bytes of a key or a value that are shown: more than a wide line.
 const SHOWN_BYTES_MAX: usize = 256;
+
+/// Bytes of the value of the selected key: some screens, sent and drawn every second.
+const DETAIL_BYTES_MAX: usize = 16 << 10;
 
 /// Leases and keys of leases in which locks are looked for: some tens of milliseconds of work.
 const EXAMINED_MAX: usize = 30_000;
@@ -66,10 +72,40 @@ pub(super) async fn keys<B: Backend>(
     let rows = found.records.into_iter().map(|record| {
         let value = record.value.unwrap_or_default();
         let (key, revision) = (cut(&record.key, visible), record.revision);
-        KeyRow { key, value: cut(&value, visible_value), bytes: value.len(), revision }
+        let whole_key_base64 =
+            (key.as_bytes() != record.key).then(|| BASE64_STANDARD.encode(&record.key));
+        let (value, bytes) = (cut(&value, visible_value), value.len());
+        KeyRow { key, value, bytes, revision, whole_key_base64 }
     });
     let (prefix, revision) = (visible(&prefix), found.revision);
     Ok(Keys { prefix, revision, more: !found.ended, rows: rows.collect() })
+}
+
+pub(super) async fn key<B: Backend>(
+    executor: &Executor<B>,
+    access: &Access,
+    key: &[u8],
+    deadline: Instant,
+) -> Result<Option<KeyDetail>, Failure> {
+    access.check_read(key)?;
+    let view = executor.view(Consistency::Local, deadline).await?;
+    let found = in_time(deadline, view.get(&Bytes::copy_from_slice(key)), overdue).await;
+    let Some(record) = found.map_err(|error| failure(error, "get"))? else { return Ok(None) };
+    let value = record.value.unwrap_or_default();
+    let shown = beginning(&value, DETAIL_BYTES_MAX);
+    let lease = view.here().and_then(|store| {
+        Some(lease_row(&store, access, &store.lease(store.lease_of(key)?)?, &[]))
+    });
+    Ok(Some(KeyDetail {
+        key: visible(key),
+        lines: shown.split(|byte| *byte == b'\n').map(visible_value).collect(),
+        bytes: value.len(),
+        shown_bytes: shown.len(),
+        revision: record.revision,
+        create_revision: record.create_revision,
+        version: record.version,
+        lease,
+    }))
 }
 
 pub(super) async fn locks<B: Backend>(
@@ -105,25 +141,27 @@ pub(super) async fn locks<B: Backend>(
 
 fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
     let (mut names, mut leases, mut left) = (BTreeSet::new(), Vec::new(), EXAMINED_MAX);
+    let mut lease_of = BTreeMap::new();
     for (lease, keys) in store.leases_with_keys() {
         let Some(for_keys) = left.checked_sub(1) else { break };
         let mut keys: Vec<Bytes> = keys.take(for_keys).collect();
         left = for_keys - keys.len();
         keys.retain(|key| key.starts_with(prefix) && access.may_read(key));
-        let locks = keys.iter().filter_map(|key| lock_of(key));
-        names.extend(locks.filter(|(_, id)| *id == lease.id).map(|(name, _)| name.to_vec()));
+        for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
+            // `--at-least` leaves the key under another lease than the one in its name.
+            if id == lease.id || store.is_carried_over(lease.id) {
+                names.insert(name.to_vec());
+                lease_of.insert(key.clone(), lease.id);
+            }
+        }
         if leases.len() <= ROWS_MAX && (prefix.is_empty() || !keys.is_empty()) {
-            leases.push(LeaseRow {
-                id: lease.id.to_string(),
-                ttl_seconds: lease.ttl_seconds,
-                remaining_seconds: lease.remaining_seconds,
-                keys: keys.iter().take(LEASE_KEYS_MAX).map(|key| cut(key, visible)).collect(),
-            });
+            leases.push(lease_row(store, access, &lease, &keys));
         }
     }
     let mut read = 0;
     let all = names.iter().map_while(|name| {
-        (read < CONTENDERS_IN_ALL_MAX).then(|| contenders(store, access, name, &mut read))
+        (read < CONTENDERS_IN_ALL_MAX)
+            .then(|| contenders(store, access, name, &lease_of, &mut read))
     });
     let all = all.flatten();
     let mut contenders: Vec<Contender> = all.take(ROWS_MAX + 1).collect();
@@ -136,13 +174,20 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
 }
 
 /// In the order in which they get the lock. Adds the keys that it reads to `read`.
-fn contenders(store: &StoreView, access: &Access, name: &[u8], read: &mut usize) -> Vec<Contender> {
+fn contenders(
+    store: &StoreView,
+    access: &Access,
+    name: &[u8],
+    lease_of: &BTreeMap<Bytes, LeaseId>,
+    read: &mut usize,
+) -> Vec<Contender> {
     let mut keys = store.list(&lock_prefix(name), None, CONTENDERS_MAX);
     *read += keys.len();
     keys.sort_by_key(|(_, stored)| stored.create_revision);
     let readable = keys.iter().enumerate().filter(|(_, (key, _))| access.may_read(key));
     let contenders = readable.filter_map(|(place, (key, stored))| {
         let (_, id) = lock_of(key).filter(|(of, _)| *of == name)?;
+        let id = lease_of.get(key).copied().unwrap_or(id);
         Some(Contender {
             lock: cut(name, visible),
             place,
@@ -150,16 +195,40 @@ fn contenders(store: &StoreView, access: &Access, name: &[u8], read: &mut usize)
             lease: id.to_string(),
             remaining_seconds: store.lease(id)?.remaining_seconds,
             value: cut(&stored.value, visible_value),
+            holder: holder(store, access, id),
         })
     });
     contenders.take(ROWS_MAX + 1).collect()
 }
 
+fn lease_row(store: &StoreView, access: &Access, lease: &LeaseInfo, keys: &[Bytes]) -> LeaseRow {
+    LeaseRow {
+        id: lease.id.to_string(),
+        ttl_seconds: lease.ttl_seconds,
+        remaining_seconds: lease.remaining_seconds,
+        keys: keys.iter().take(LEASE_KEYS_MAX).map(|key| cut(key, visible)).collect(),
+        holder: holder(store, access, lease.id),
+    }
+}
+
+fn holder(store: &StoreView, access: &Access, id: LeaseId) -> Holder {
+    store.holder(id, access.caller().insight()).map_or_else(Holder::default, |holder| Holder {
+        age_seconds: Some(holder.age_seconds),
+        user: holder.user.map(|user| visible(user.as_bytes())),
+        note: holder.note.map(|note| visible_value(note.as_bytes())),
+    })
+}
+
 fn cut(bytes: &[u8], escape: fn(&[u8]) -> String) -> String {
-    if bytes.len() <= SHOWN_BYTES_MAX {
-        return escape(bytes);
+    let shown = beginning(bytes, SHOWN_BYTES_MAX);
+    escape(shown) + if shown.len() < bytes.len() { "…" } else { "" }
+}
+
+/// So many bytes at most, without a part of a character.
+fn beginning(bytes: &[u8], most: usize) -> &[u8] {
+    if bytes.len() <= most {
+        return bytes;
     }
     let starts_character = |at: &usize| bytes[*at] & 0xc0 != 0x80;
-    let end = (SHOWN_BYTES_MAX - 3..=SHOWN_BYTES_MAX).rfind(starts_character);
-    escape(&bytes[..end.unwrap_or(SHOWN_BYTES_MAX)]) + "…"
+    &bytes[..(most - 3..=most).rfind(starts_character).unwrap_or(most)]
 }

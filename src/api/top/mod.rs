@@ -63,6 +63,7 @@ impl<B: Backend> Source for ForClient<'_, B> {
             events: events.map(|event| Event { at: moment(event.at), text: event.text }).collect(),
             protocol: None,
             keys: None,
+            key: None,
             locks: None,
             refused: None,
         };
@@ -75,7 +76,13 @@ impl<B: Backend> Source for ForClient<'_, B> {
             }
             Tab::Keys => {
                 let keys = lists::keys(executor, access, prefix, deadline).await;
-                keys.map(|keys| report.keys = Some(keys))
+                let listed = keys.map(|keys| report.keys = Some(keys));
+                match &query.key {
+                    None => listed,
+                    Some(key) => {
+                        lists::key(executor, access, key, deadline).await.map(|it| report.key = it)
+                    }
+                }
             }
             Tab::Locks => {
                 let locks = lists::locks(executor, access, prefix, deadline).await;

@@ -184,6 +184,9 @@ pub(super) enum ClusterVerb {
         /// Only keys and locks that start with this
         #[arg(long, value_name = "PREFIX")]
         prefix: Option<String>,
+        /// Show this key and its value, as Enter does in the tab keys
+        #[arg(long, value_name = "KEY")]
+        key: Option<String>,
         /// No colours, as with the variable NO_COLOR
         #[arg(long)]
         no_color: bool,

@@ -150,9 +150,10 @@ fn carry_out(
             exec(&cluster, limit.as_deref(), *sudo, command, format)
         }
         ClusterVerb::Status(_) => status(&cluster),
-        ClusterVerb::Top { tab, prefix, no_color, .. } => {
-            let [tab, prefix] = [tab, prefix].map(|word| word.as_deref().map(str::as_bytes));
-            let query = TopQuery::new(tab, prefix.unwrap_or_default(), *no_color)?;
+        ClusterVerb::Top { tab, prefix, key, no_color, .. } => {
+            let [tab, prefix, key] =
+                [tab, prefix, key].map(|word| word.as_deref().map(str::as_bytes));
+            let query = TopQuery::new(tab, prefix.unwrap_or_default(), *no_color)?.with_key(key)?;
             let exit = super::top::of_cluster(&cluster, &names, query, format)?;
             Ok(Reply { exit, text: String::new(), json: serde_json::Value::Null })
         }

@@ -136,6 +136,12 @@ fn look_at<T>(
     rows.peek(Space::Meta, &row_key(HOLDER, id, &[]), |row| Holder::decode(row).map(look))?
 }
 
+/// A lease that a put made has a note only if it has taken over that of another.
+pub(crate) fn is_carried_over(rows: &impl ReadEngine, id: LeaseId) -> bool {
+    look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
+        && rows.peek(Space::Meta, &row_key(NOTE, id, &[]), |_| ()).is_some()
+}
+
 pub(super) fn is_recorded(rows: &impl ReadEngine, id: LeaseId) -> bool {
     look_at(rows, id, |_| ()).is_some()
 }

@@ -42,6 +42,8 @@ pub(crate) struct TopQuery {
     pub(crate) tab: Tab,
     pub(crate) prefix: Vec<u8>,
     pub(crate) no_color: bool,
+    /// The key that is shown whole.
+    pub(crate) key: Option<Vec<u8>>,
 }
 
 impl TopQuery {
@@ -49,20 +51,34 @@ impl TopQuery {
     pub(crate) fn new(tab: Option<&[u8]>, prefix: &[u8], no_color: bool) -> Result<Self, Failure> {
         check_key_length(prefix.len())?;
         let usual = if prefix.is_empty() { Tab::Overview } else { Tab::Keys };
-        Ok(TopQuery { tab: tab.map_or(Ok(usual), Tab::parse)?, prefix: prefix.to_vec(), no_color })
+        let tab = tab.map_or(Ok(usual), Tab::parse)?;
+        Ok(TopQuery { tab, prefix: prefix.to_vec(), no_color, key: None })
+    }
+
+    /// Opens this key, in the tab of the keys.
+    pub(crate) fn with_key(self, key: Option<&[u8]>) -> Result<Self, Failure> {
+        let Some(key) = key else { return Ok(self) };
+        check_key_length(key.len())?;
+        if key.is_empty() || matches!(self.tab, Tab::Protocol | Tab::Locks) {
+            let message = "--key takes a key, and shows it in the tab keys";
+            return Err(Failure::usage(message, "write paxos top --key KEY, without --tab"));
+        }
+        Ok(TopQuery { tab: Tab::Keys, key: Some(key.to_vec()), ..self })
     }
 
     /// The command that asks a node for this data.
     pub(crate) fn to_line(&self) -> Vec<u8> {
         let words = ["-o", "json", "top", "--tab", self.tab.name()].map(Vec::from);
         let prefix = [b"--".to_vec(), self.prefix.clone()];
-        super::spelling::line(&[&words[..], &prefix].concat())
+        let key: Vec<_> = self.key.iter().map(|key| [b"--key=", &key[..]].concat()).collect();
+        super::spelling::line(&[&words[..], &key, &prefix].concat())
     }
 }
 
 pub(super) fn parse(sorted: &Sorted) -> Result<TopQuery, Failure> {
     let prefix = sorted.operands.first().map_or(&[][..], Vec::as_slice);
-    TopQuery::new(sorted.value("--tab"), prefix, sorted.has("--no-color"))
+    TopQuery::new(sorted.value("--tab"), prefix, sorted.has("--no-color"))?
+        .with_key(sorted.value("--key"))
 }
 
 #[cfg(test)]
@@ -74,7 +90,8 @@ mod tests {
     #[test]
     fn a_node_understands_the_query_of_a_local_view() {
         for prefix in [&b""[..], b"a b/", b"--tab", b"'\"\\\n\xff"] {
-            let query = TopQuery { tab: Tab::Locks, prefix: prefix.to_vec(), no_color: false };
+            let key = Some(prefix).filter(|key| !key.is_empty());
+            let query = TopQuery::new(Some(b"keys"), prefix, false).unwrap().with_key(key).unwrap();
             let verb = of_command(&query.to_line()).unwrap().verb;
             assert!(matches!(&verb, Verb::Top(read, _) if *read == query), "{verb:?}");
         }

@@ -1,0 +1,131 @@
+//! The view of one key, lock or lease.
+
+use super::frame::grouped;
+use super::report::{Contender, Holder, KeyDetail, LeaseRow};
+use super::shorten::wrapped;
+use super::tabs::place;
+use super::view::{Subject, View};
+use crate::wire::show::coordination::age;
+use crate::wire::show::escape::{one_line, visible};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::style::Stylize;
+use ratatui::text::{Line, Span};
+use ratatui::widgets::{Paragraph, Widget};
+
+/// Columns of the label before a field.
+const LABEL: usize = 12;
+
+pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
+    let (mut lines, room) = (lines(view, area.width), usize::from(area.height));
+    view.lower_scroll = view.lower_scroll.min(lines.len().saturating_sub(room));
+    let shown: Vec<_> = lines.drain(view.lower_scroll..).take(room).collect();
+    Paragraph::new(shown).render(area, buffer);
+}
+
+/// None unless something is opened.
+pub(super) fn lines(view: &View, columns: u16) -> Vec<Line<'static>> {
+    let Some(subject) = &view.opened else { return Vec::new() };
+    let mut page = Page { lines: vec![Line::default()], columns: columns.into() };
+    let (contenders, leases) = view.lock_rows();
+    match subject {
+        Subject::Key(key) => page.key(view, key),
+        Subject::Lock { name, .. } => {
+            page.field("lock", name);
+            let mut queue: Vec<_> = contenders.into_iter().filter(|it| it.lock == *name).collect();
+            queue.sort_by_key(|contender| contender.place);
+            queue.iter().for_each(|contender| page.contender(contender));
+            if queue.is_empty() {
+                page.remark("It is free, or no longer among the locks that the list shows.");
+            }
+        }
+        Subject::Lease(id) => match leases.iter().find(|lease| lease.id == *id) {
+            Some(lease) => page.lease(lease),
+            None => {
+                page.field("lease", id);
+                page.remark("It has ended, or is no longer among the leases that the list shows.");
+            }
+        },
+    }
+    page.lines
+}
+
+/// Lines in which nothing is cut.
+struct Page {
+    lines: Vec<Line<'static>>,
+    columns: usize,
+}
+
+impl Page {
+    fn field(&mut self, mut label: &str, text: &str) {
+        for part in wrapped(&one_line(text), self.columns.saturating_sub(LABEL)) {
+            let label = format!("{:LABEL$}", std::mem::take(&mut label));
+            self.lines.push(Line::from(vec![label.bold(), Span::raw(part.to_owned())]));
+        }
+    }
+
+    fn text(&mut self, text: &str) {
+        let text = one_line(text);
+        self.lines.extend(wrapped(&text, self.columns).into_iter().map(|it| it.to_owned().into()));
+    }
+
+    fn remark(&mut self, text: &str) {
+        self.text("");
+        self.text(text);
+    }
+
+    fn key(&mut self, view: &View, key: &[u8]) {
+        let name = visible(key);
+        self.field("key", &name);
+        if let Some(detail) = view.report.key.as_ref().filter(|detail| detail.key == name) {
+            return self.key_detail(detail);
+        }
+        // Until the next report, and from a node with an older program.
+        let Some(row) = view.key_rows().into_iter().find(|row| row.whole_key() == key) else {
+            return self.remark("There is no such key.");
+        };
+        self.field("revision", &grouped(row.revision));
+        self.field("bytes", &grouped(row.bytes as u64));
+        self.remark(&row.value);
+    }
+
+    fn key_detail(&mut self, key: &KeyDetail) {
+        let [revision, created, version] =
+            [key.revision, key.create_revision, key.version].map(grouped);
+        self.field("revision", &format!("{revision}; created at {created}; version {version}"));
+        self.field("bytes", &grouped(key.bytes as u64));
+        key.lease.iter().for_each(|lease| self.lease(lease));
+        self.text("");
+        key.lines.iter().for_each(|line| self.text(line));
+        if key.shown_bytes < key.bytes {
+            let shown = grouped(key.shown_bytes as u64);
+            self.remark(&format!("These are the first {shown} bytes; paxos get prints all."));
+        }
+    }
+
+    fn contender(&mut self, contender: &Contender) {
+        self.lines.extend([Line::default(), place(contender).into()]);
+        self.field("token", &contender.token.to_string());
+        self.field("lease", &format!("{}; {}s left", contender.lease, contender.remaining_seconds));
+        self.holder(&contender.holder);
+        if !contender.value.is_empty() {
+            self.field("value", &contender.value);
+        }
+    }
+
+    fn lease(&mut self, lease: &LeaseRow) {
+        let LeaseRow { id, remaining_seconds, ttl_seconds, .. } = lease;
+        self.field("lease", &format!("{id}; {remaining_seconds}s of {ttl_seconds}s left"));
+        self.holder(&lease.holder);
+        let labels = std::iter::once("first keys").chain(std::iter::repeat(""));
+        lease.keys.iter().zip(labels).for_each(|(key, label)| self.field(label, key));
+    }
+
+    fn holder(&mut self, holder: &Holder) {
+        if let Some(seconds) = holder.age_seconds {
+            let user = holder.user.as_ref().map(|user| format!(" to {user}")).unwrap_or_default();
+            self.field("granted", &format!("{} ago{user}", age(seconds)));
+        }
+        holder.note.iter().for_each(|note| self.field("who says", note));
+    }
+}

@@ -1,0 +1,88 @@
+//! Tables.
+
+use super::shorten::{cut, distinct};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::style::{Color, Style, Stylize};
+use ratatui::text::Span;
+use ratatui::widgets::Widget;
+
+/// Blanks between two columns of a table.
+const GAP: u16 = 2;
+
+/// No column but the last is wider; longer text is cut.
+const COLUMN_MAX: usize = 60;
+
+/// A table whose columns are as wide as their text. Those that do not fit are left out.
+#[derive(Default)]
+pub(super) struct Grid<'a> {
+    pub(super) head: &'a [&'static str],
+    pub(super) rows: Vec<Vec<Span<'static>>>,
+    /// The column that is marked as sorted, and whether the order is reversed.
+    pub(super) sorted: Option<(&'static str, bool)>,
+    /// The row that is selected, and so kept in sight.
+    pub(super) selected: Option<usize>,
+    /// The width of the first column at most, in place of the usual one.
+    pub(super) first_max: Option<usize>,
+}
+
+impl Grid<'_> {
+    /// What a column takes if nothing is cut, with its gap and the mark for sorting.
+    pub(super) fn width_of(&self, column: usize) -> usize {
+        let cells = self.rows.iter().map(|row| row[column].width());
+        cells.fold(self.head[column].len() + 1, usize::max) + usize::from(GAP)
+    }
+
+    /// Shortens the names in the first column to this width so that they still differ.
+    pub(super) fn with_names_within(mut self, width: usize) -> Self {
+        let names: Vec<&str> = self.rows.iter().map(|row| &*row[0].content).collect();
+        let short = distinct(&names, width);
+        self.rows.iter_mut().zip(short).for_each(|(row, name)| row[0].content = name.into());
+        self.first_max = Some(width);
+        self
+    }
+
+    /// Draws the rows from `scroll` on, and answers how far it could scroll.
+    pub(super) fn draw(self, scroll: usize, area: Rect, buffer: &mut Buffer) -> usize {
+        let mark = |name: &&str| match self.sorted {
+            Some((by, is_reversed)) if by == *name => {
+                Span::raw(format!("{name}{}", if is_reversed { '↑' } else { '↓' }))
+            }
+            _ => Span::raw(name.to_string()),
+        };
+        let head: Vec<Span<'_>> = self.head.iter().map(mark).collect();
+        let (mut widths, mut left) = (Vec::new(), usize::from(area.width));
+        for column in 0..head.len() {
+            let cells = self.rows.iter().chain([&head]).map(|row| row[column].width());
+            let (widest, is_last) = (cells.max().unwrap_or(0), column + 1 == head.len());
+            let usual = if is_last { left } else { COLUMN_MAX.min(left * 2 / 3) };
+            let width = widest.min(self.first_max.filter(|_| column == 0).unwrap_or(usual));
+            if column > 0 && width < widest.min(COLUMN_MAX / 4) {
+                break;
+            }
+            widths.push(width);
+            left = left.saturating_sub(width + usize::from(GAP));
+        }
+        let room = usize::from(area.height.saturating_sub(1));
+        let in_sight = |row: usize| scroll.max((row + 1).saturating_sub(room)).min(row);
+        let scroll =
+            self.selected.map_or(scroll, in_sight).min(self.rows.len().saturating_sub(room));
+        let head = head.into_iter().map(Stylize::bold).collect();
+        let rows = std::iter::once(head).chain(self.rows.into_iter().skip(scroll));
+        for (cells, line) in rows.zip(area.rows()) {
+            let mut x = line.x;
+            for (text, width) in cells.into_iter().zip(&widths) {
+                let place = Rect { x, width: *width as u16, ..line };
+                Span::styled(cut(&text.content, *width), text.style)
+                    .render(place.intersection(line), buffer);
+                x += place.width + GAP;
+            }
+        }
+        if let Some(line) =
+            self.selected.and_then(|row| area.rows().nth(row.checked_sub(scroll)? + 1))
+        {
+            buffer.set_style(line, Style::new().fg(Color::Reset).reversed());
+        }
+        scroll
+    }
+}

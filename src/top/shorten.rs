@@ -1,0 +1,112 @@
+//! Fits text into a number of columns.
+
+use ratatui::text::Span;
+use std::collections::BTreeMap;
+
+fn width(text: &str) -> usize {
+    Span::raw(text).width()
+}
+
+/// The bytes of those characters that fit.
+fn fitting(characters: impl Iterator<Item = char>, columns: usize) -> usize {
+    let mut used = 0;
+    let fits = |character: &char| {
+        used += width(character.encode_utf8(&mut [0; 4]));
+        used <= columns
+    };
+    characters.take_while(fits).map(char::len_utf8).sum()
+}
+
+fn head(text: &str, columns: usize) -> &str {
+    &text[..fitting(text.chars(), columns)]
+}
+
+fn tail(text: &str, columns: usize) -> &str {
+    &text[text.len() - fitting(text.chars().rev(), columns)..]
+}
+
+/// Ends text that is too wide with an ellipsis.
+pub(super) fn cut(text: &str, columns: usize) -> String {
+    if width(text) <= columns {
+        return text.to_owned();
+    }
+    format!("{}…", head(text, columns.saturating_sub(1)))
+}
+
+/// Breaks text into lines, at any character.
+pub(super) fn wrapped(mut text: &str, columns: usize) -> Vec<&str> {
+    let mut lines = Vec::new();
+    loop {
+        let end = head(text, columns).len().max(text.ceil_char_boundary(1));
+        lines.push(&text[..end]);
+        text = &text[end..];
+        if text.is_empty() {
+            return lines;
+        }
+    }
+}
+
+/// Shortens names so that they still differ. A name loses its middle, for keys mostly differ at
+/// their ends. Those that are then alike show the place where they first differ instead.
+pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
+    // Each round splits every group that is alike. Keys that need more are made to confuse.
+    const ROUNDS_MAX: usize = 4;
+    let (front, room) = (columns / 3, columns.saturating_sub(1));
+    let without_middle = |name: &&str| match width(name) <= columns {
+        true => (*name).to_owned(),
+        false => format!("{}…{}", head(name, front), tail(name, room - front)),
+    };
+    let mut short: Vec<String> = names.iter().map(without_middle).collect();
+    for _ in 0..ROUNDS_MAX {
+        let mut alike: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        short.iter().enumerate().for_each(|(at, it)| alike.entry(it.clone()).or_default().push(at));
+        for group in alike.into_values() {
+            let first = names[group[0]];
+            let others = group.iter().map(|at| names[*at]).filter(|name| *name != first);
+            let Some(shared) = others.map(|name| shared_bytes(first, name)).min() else { continue };
+            let from = shared - tail(&first[..shared], front).len();
+            let mark = if from > 0 { "…" } else { "" };
+            for at in group {
+                short[at] = cut(&format!("{mark}{}", &names[at][from..]), columns);
+            }
+        }
+    }
+    short
+}
+
+fn shared_bytes(one: &str, other: &str) -> usize {
+    one.chars().zip(other.chars()).take_while(|(a, b)| a == b).map(|(a, _)| a.len_utf8()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn keys_of_kubernetes_differ_at_any_width() {
+        let long = "x".repeat(300);
+        let keys = [
+            "/registry/pods/kube-system/coredns-5d78c9869d-4xk2p".to_owned(),
+            "/registry/pods/kube-system/coredns-5d78c9869d-9zq7w".to_owned(),
+            "/registry/configmaps/team-payments-eu/kube-root-ca.crt".to_owned(),
+            "/registry/configmaps/team-payments-us/kube-root-ca.crt".to_owned(),
+            "/registry/configmaps/team-invoices-us/kube-root-ca.crt".to_owned(),
+            format!("/registry/{long}/漢/{long}"),
+            format!("/registry/{long}/字/{long}"),
+        ];
+        let keys = keys.each_ref().map(String::as_str);
+        for columns in 12..200 {
+            let short = distinct(&keys, columns);
+            assert!(short.iter().all(|name| width(name) <= columns), "{short:?}");
+            assert_eq!(short.iter().collect::<BTreeSet<_>>().len(), keys.len(), "{short:?}");
+        }
+        assert_eq!(distinct(&keys, 30)[0], "/registry/…ns-5d78c9869d-4xk2p");
+    }
+
+    #[test]
+    fn wrapping_loses_nothing() {
+        assert_eq!(wrapped("ab漢字c", 3), ["ab", "漢", "字c"]);
+        assert_eq!((wrapped("漢字", 1), wrapped("", 9)), (vec!["漢", "字"], vec![""]));
+    }
+}

@@ -80,6 +80,53 @@ fn the_local_view_turns_to_another_node() {
 }
 
 #[test]
+fn enter_shows_a_whole_value_and_who_holds_a_lock() {
+    let _turn = beside_others();
+    let cluster = Cluster::found();
+    let value = format!("{}\nsecond line", "x".repeat(400));
+    cluster.ssh_input("node1", "paxos put \"k $(é)\" -", value.as_bytes()).expect(0);
+    let mut top = over_ssh(&cluster, "node1", "");
+    top.until_shown("leader");
+    top.press(b"3");
+    top.until_shown("1 key");
+    top.press(b"\r");
+    top.until_shown("second line");
+    let kept = "paxos lock job --at-least 1h --note nightly -- true";
+    run(&mut super::coordination::shell(&cluster, kept), b"").expect(0);
+    top.press(b"4");
+    top.until_shown("1 lock");
+    top.press(b"\r");
+    top.until_shown("who says");
+    top.until_shown("nightly");
+    let printed = cluster.ctl(&["top", "--key", "k $(é)"]).expect(0).out();
+    assert!(printed.ends_with("\nsecond line\n"), "{printed}");
+}
+
+#[test]
+fn a_viewer_whose_key_is_revoked_gets_the_terminal_back_and_the_reason() {
+    let _turn = beside_others();
+    let cluster = Cluster::found();
+    let issued = cluster.keys(&["issue", "eve", "--role", "read", "-o", "json"]).expect(0);
+    let config = issued.json()["ssh_config"].as_str().expect("a path").to_owned();
+    let mut ssh = cluster.ssh_with(config.as_ref());
+    ssh.args(["-t", "node1", "paxos", "top"]);
+    let mut local = Command::new(env!("CARGO_BIN_EXE_paxos"));
+    local.args(["-F", &config, "top"]);
+    let views = [ssh, local].map(|mut command| {
+        command.env("TERM", "xterm");
+        AtTerminal::start(command)
+    });
+    views.iter().for_each(|view| view.until_shown("leader"));
+    cluster.keys(&["revoke", "eve", "--yes"]).expect(0);
+    for (view, reason) in views.into_iter().zip(["revoked", "keys diagnose"]) {
+        let (exit, screen, said) = view.end();
+        let (_, after) = screen.rsplit_once(LEAVES_SCREEN).expect("the screen is restored");
+        assert_eq!(exit, Some(77), "{after}{said}");
+        assert!(format!("{after}{said}").contains(reason), "{after}{said}");
+    }
+}
+
+#[test]
 fn a_frame_has_all_members_and_only_what_the_client_may_read() {
     let _turn = beside_others();
     let cluster = Cluster::found();

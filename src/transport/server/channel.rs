@@ -18,6 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
+/// Exit status of a session whose client ignored flow control; what `busy` means in the command
+/// grammar.
+pub(super) const EXIT_OVERFLOW: u32 = 75;
+
 /// Window while input is clogged: the least for which russh still asks again (it grants when less
 /// than half is left).
 pub(super) const TRICKLE_WINDOW: u32 = 2;

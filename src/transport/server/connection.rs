@@ -10,8 +10,9 @@
 //! **Channels are remembered by russh** until the connection ends if the server closes them first,
 //! so their number is bounded over a connection's life.
 
-use super::channel::{GuestChannel, Purpose, TRICKLE_WINDOW};
+use super::channel::{EXIT_OVERFLOW, GuestChannel, Purpose, TRICKLE_WINDOW};
 use super::context::GuestContext;
+use super::dismissal::Sessions;
 use super::limits::ConnectionPermit;
 use super::outbound::write_output;
 use super::probe::Probe;
@@ -38,10 +39,6 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::SetOnce;
 use tracing::{debug, warn};
 
-/// Exit status of a session whose client ignored flow control; what `busy` means in the command
-/// grammar.
-const EXIT_OVERFLOW: u32 = 75;
-
 /// The other end of one connection.
 pub(crate) struct Guest {
     context: Arc<GuestContext>,
@@ -56,6 +53,7 @@ pub(crate) struct Guest {
     refusals: u32,
     channels: HashMap<ChannelId, GuestChannel>,
     channels_opened: u64,
+    pub(super) sessions: Arc<Sessions>,
 }
 
 impl Guest {
@@ -77,6 +75,7 @@ impl Guest {
             refusals: 0,
             channels: HashMap::new(),
             channels_opened: 0,
+            sessions: Arc::default(),
         }
     }
 
@@ -156,6 +155,9 @@ impl Guest {
         opened.output.set_shortcut(shortcut.clone());
         opened.output.set_probe(Probe(session.handle()));
         let FarEnds { stdin, output, life } = far;
+        if !self.sessions.enter(id, &life, stdin.raw_mode(), session.handle()) {
+            return session.channel_failure(id);
+        }
         let keyboard = terminal.map(|terminal| terminal.keyboard(opened.output.echo()));
         let show = if keyboard.is_some() { to_screen } else { std::convert::identity };
         channel.purpose = Purpose::Session { stdin, life: life.clone(), keyboard };
@@ -204,6 +206,7 @@ impl Guest {
         match &mut channel.purpose {
             // There was no request yet: what the client sends is dropped.
             Purpose::Idle => Ok(()),
+            Purpose::Session { life, .. } if life.is_closed() => Ok(()),
             Purpose::Session { stdin, life, keyboard } => {
                 let taken = match keyboard {
                     Some(keyboard) => keyboard.typed(data, stdin, life),
@@ -242,11 +245,7 @@ impl Guest {
 
 impl Drop for Guest {
     fn drop(&mut self) {
-        for (_, channel) in self.channels.drain() {
-            if let Purpose::Session { life, .. } = channel.purpose {
-                life.close();
-            }
-        }
+        self.sessions.close();
         if self.principal.is_none() {
             self.context.counters.unauthenticated_ended.increment();
             let refusals = self.refusals;

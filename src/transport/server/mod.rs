@@ -9,6 +9,7 @@
 mod channel;
 pub(crate) mod connection;
 pub(crate) mod context;
+mod dismissal;
 mod keepalive;
 mod limits;
 mod outbound;
@@ -40,6 +41,7 @@ use rustix::net::sockopt::set_ipv6_v6only;
 use session::ExecSession;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -405,6 +407,7 @@ async fn serve(
     let visitor = Arc::new(SetOnce::new());
     let crowded_out = place.cut();
     let guest = Guest::new(context.clone(), source, place, control.clone(), visitor.clone());
+    let sessions = Arc::clone(&guest.sessions);
 
     let connection = async {
         let session = tokio::select! {
@@ -418,20 +421,7 @@ async fn serve(
             ended = &mut session => return ended,
             () = stop.cancelled() => {}
         }
-        let reason = "the node is stopping; connect to another one".to_string();
-        let goodbye = async {
-            let disconnect = russh::Disconnect::ByApplication;
-            let _closed = handle.disconnect(disconnect, reason, String::new()).await;
-            session.as_mut().await
-        };
-        match tokio::time::timeout(STOP_GRACE, goodbye).await {
-            Ok(ended) => ended,
-            Err(_) => {
-                // Ends now: its stream fails.
-                control.cut();
-                session.await
-            }
-        }
+        say_goodbye(&handle, session, &control).await
     };
     tokio::pin!(connection);
     let ended = tokio::select! {
@@ -439,6 +429,7 @@ async fn serve(
         why = disowned(context, &visitor, changes) => {
             context.counters.disowned.increment();
             warn!(%source, why, "connection closed: the other end is no longer trusted");
+            sessions.dismiss(&why).await;
             control.cut();
             connection.await
         }
@@ -454,6 +445,28 @@ async fn serve(
     match ended {
         Ok(()) => debug!(%source, "connection ended"),
         Err(error) => debug!(%source, %error, "connection ended"),
+    }
+}
+
+/// Ends a connection of a node that stops.
+async fn say_goodbye(
+    handle: &russh::server::Handle,
+    mut session: Pin<&mut impl Future<Output = Result<(), russh::Error>>>,
+    control: &SocketControl,
+) -> Result<(), russh::Error> {
+    let reason = "the node is stopping; connect to another one".to_string();
+    let goodbye = async {
+        let disconnect = russh::Disconnect::ByApplication;
+        let _closed = handle.disconnect(disconnect, reason, String::new()).await;
+        session.as_mut().await
+    };
+    match tokio::time::timeout(STOP_GRACE, goodbye).await {
+        Ok(ended) => ended,
+        Err(_) => {
+            // Ends now: its stream fails.
+            control.cut();
+            session.await
+        }
     }
 }
 

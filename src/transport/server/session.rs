@@ -263,6 +263,10 @@ impl StdinFeed {
         self.0.lock().is_raw
     }
 
+    pub(super) fn raw_mode(&self) -> RawMode {
+        RawMode(Arc::clone(&self.0))
+    }
+
     /// Whether the sender should be held back.
     pub(super) fn is_clogged(&self) -> bool {
         self.0.waiting.load(Ordering::Relaxed) > STDIN_HIGH_WATER_BYTES
@@ -283,6 +287,15 @@ impl StdinFeed {
 impl Drop for StdinFeed {
     fn drop(&mut self) {
         self.end();
+    }
+}
+
+/// Tells whether [`Stdin::set_raw`] was called.
+pub(super) struct RawMode(Arc<InflowShared>);
+
+impl RawMode {
+    pub(super) fn is_set(&self) -> bool {
+        self.0.lock().is_raw
     }
 }
 

@@ -81,6 +81,42 @@ sidecar_is_a_unit() {
     sidecars_serve "$FIRST" h1 h3
 }
 
+# standby_unit_stops_cleanly: the unit of docs/coordination.md on h1 and h3, through their sidecars.
+# Both a waiter and the active one are inactive after `systemctl stop`, not failed.
+standby_unit_stops_cleanly() {
+    local unit name
+    unit=$(sed -n '/^\[Service\]/,/^```/p' docs/coordination.md | sed -e '$d' \
+        -e 's|PAXOS_SSH_CONFIG=.*|PAXOS_SOCKET=/run/paxos-sidecar/testbed/paxos.sock|' \
+        -e 's|=paxos elect services/|=/opt/paxos-sidecar/testbed/paxos elect /service/|' \
+        -e 's|\./serve|sh -c "touch /run/serves; exec sleep 600"|')
+    # shellcheck disable=SC2016
+    for name in h1 h3; do
+        on $name '
+            printf "%s\n" "$1" >/etc/systemd/system/app.service
+            systemctl daemon-reload
+            systemctl start app
+            paxos="/opt/paxos-sidecar/testbed/paxos --socket /run/paxos-sidecar/testbed/paxos.sock"
+            for _ in $(seq 300); do
+                case $2 in
+                h1) [ ! -e /run/serves ] || exit 0 ;;
+                *) ! $paxos lock --show /service/app | grep -q ^waiter || exit 0 ;;
+                esac
+                sleep 0.1
+            done
+            exit 1
+        ' "$unit" $name || fail "the unit of the manual does not start on $name"
+    done
+    # shellcheck disable=SC2016
+    for name in h3 h1; do
+        on $name '
+            systemctl stop app
+            [ "$(systemctl show -P ActiveState app)" = inactive ]
+            rm /etc/systemd/system/app.service
+        ' || fail "the unit of the manual is left failed on $name"
+    done
+    expect 0 through_sidecar h1 lock /service/app --wait 0s -- true
+}
+
 no_sidecar_left() {
     # shellcheck disable=SC2016
     on "$1" '
@@ -105,7 +141,10 @@ sidecars() {
     cat "$PLACE/operator/status.txt"
     expect 77 through_sidecar h3 put /other value
     sidecar_is_private
-    if [ "$INIT" = systemd ]; then sidecar_is_a_unit; fi
+    if [ "$INIT" = systemd ]; then
+        standby_unit_stops_cleanly
+        sidecar_is_a_unit
+    fi
     say "sidecars get a new operator CA, and then another version"
     expect 0 ctl keys rotate --ca operator
     sidecars_serve "$FIRST" h1 h2 h3

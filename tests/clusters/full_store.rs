@@ -51,6 +51,10 @@ fn a_full_store_takes_reads_and_deletions_and_then_new_data_again() {
     let metrics = cluster.ssh("node2", "paxos metrics").expect(0).out();
     assert!(metrics.contains("\npaxos_store_bytes_max 1048576\n"), "{metrics}");
 
+    // 75 would mean that the command ran, and lost its lock.
+    let mut lock = crate::coordination::shell(&cluster, "paxos lock m -o json -- true");
+    assert_eq!(code(&crate::harness::run(&mut lock, b"").expect(69)), "no_space");
+
     // What is no more data is written.
     put("node3", 5).expect(0);
     for node in &cluster.nodes {

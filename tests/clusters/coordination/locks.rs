@@ -20,8 +20,6 @@ fn the_command_has_its_streams_its_status_and_a_rising_token() {
     assert!(token() < token());
     assert!(sh(&cluster, "paxos lock m -- no-such-program").expect(127).said().contains("no-such"));
     sh(&cluster, "paxos lock m -- sh -c 'kill -9 $$'").expect(137);
-    let left = sh(&cluster, "paxos lock m -- sh -c 'sleep 600 & echo $!'").expect(0).out();
-    assert!(!is_running(left.trim()), "what the command left runs on");
     let socket = cluster.directory("node2").join("paxos.sock");
     sh(&cluster, &format!("paxos --socket {} lock m -- true", socket.display())).expect(0);
     assert_eq!(sh(&cluster, "paxos list m/; paxos lease list").out(), "");

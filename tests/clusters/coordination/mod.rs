@@ -1,7 +1,10 @@
 //! Transactions, watches, leases and locks on clusters of real processes.
 
 mod contention;
+mod flock;
+mod holders;
 mod locks;
+mod processes;
 mod programs;
 mod recipes;
 mod words;

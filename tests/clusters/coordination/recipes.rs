@@ -41,7 +41,7 @@ fn cron_and_standby(cluster: &Cluster) {
     let [cron] = blocks("One cron job on many hosts");
     program(cluster, "report", "echo ran");
     let ran = sh(cluster, &format!("for host in 1 2 3; do ({cron}) & done; wait; {cron}"));
-    assert_eq!(ran.expect(3).out(), "ran\n");
+    assert_eq!((ran.exit(), ran.out().as_str(), &ran.stderr[..]), (0, "ran\n", &b""[..]));
 
     let [unit, observe] = blocks("An active and a standby service");
     let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();

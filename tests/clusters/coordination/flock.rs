@@ -1,0 +1,150 @@
+//! The same scripts under `flock` and under `paxos lock`, in bash and dash, with and without a
+//! terminal. `docs/coordination.md` lists the differences.
+
+use super::shell;
+use crate::beside_others;
+use crate::harness::{Cluster, run};
+use crate::skip::skip;
+use crate::terminal::AtTerminal;
+use std::process::Command;
+
+/// A script writes what it sees to descriptor 3. `$LOCK` and `$OTHER` wait for two locks, and
+/// `$TRY` exits with 9 if the first is held.
+struct Case {
+    script: &'static str,
+    /// Pressed once the script has printed `begun`. Such a case needs a terminal.
+    keys: &'static str,
+    flock: &'static str,
+    paxos: &'static str,
+}
+
+const fn same(script: &'static str, seen: &'static str) -> Case {
+    Case { script, keys: "", flock: seen, paxos: seen }
+}
+
+/// A script that ends at Ctrl-C, and so never reaches its last step.
+const fn stops(script: &'static str) -> Case {
+    Case { keys: "\x03", ..same(script, "") }
+}
+
+const SAME: &[Case] = &[
+    same("$LOCK sh -c 'exit 7'; say $?", "7"),
+    same("$LOCK sh -c 'kill -TERM $$'; say $?", "143"),
+    same("$LOCK sh -c 'kill -INT $$'; say $?", "130"),
+    same("$LOCK sh -c 'exit 130'; say $?", "130"),
+    same("echo in | $LOCK cat >&3; $LOCK sh -c 'echo fd >&3; echo err >&2' 2>&3", "in fd err"),
+    same("$LOCK printf '%s|' '' a,b --help -- >&3", "|a,b|--help|--|"),
+    same("$LOCK yes | head -n 1 >&3", "y"),
+    same("trap '' HUP; $LOCK sh -c 'kill -HUP $$; echo alive >&3'", "alive"),
+    same("$LOCK sh -c '$TRY true; echo $?' >&3 2>&3; $TRY true; say $?", "9 0"),
+    same("$LOCK $OTHER sh -c 'exit 5'; say $?", "5"),
+    same("$LOCK sh -c '(sleep 0.5; echo child >&3) &'; $LOCK echo next >&3", "child next"),
+    same("$LOCK bash -c 'seq 9999 | tee >(gzip >z) >/dev/null'; $LOCK gzip -t z; say $?", "0"),
+    stops("$LOCK sh -c 'echo begun; exec sleep 600'; say next"),
+    stops("$LOCK sh -c 'echo begun; exec sleep 600' | cat; say next"),
+    stops("for n in 1 2; do $LOCK sh -c 'echo begun; exec sleep 600'; say $n; done"),
+    stops("$LOCK sh -c 'trap exit INT; echo begun; while sleep 0.1; do :; done'; say next"),
+    stops("$LOCK $OTHER sh -c 'echo begun; exec sleep 600'; say next"),
+    stops("$LOCK bash -c '(sleep 1; echo begun) & $LOCK true; echo inner >&3'; say next"),
+    Case {
+        keys: "one\ntwo\n",
+        ..same("echo begun; $LOCK head -n 1 >&3; read a; say $a", "one two")
+    },
+];
+
+const DIFFERENT: &[Case] = &[
+    // A child must not outlast the lock, and a lock cannot be inherited as a descriptor is.
+    Case {
+        paxos: "stopped",
+        ..same("$LOCK sh -c 'sleep 600 >&- 2>&- & echo $! >pid'; fate", "runs")
+    },
+    // For the same reason signals are passed on, and the command ends if `paxos` is killed.
+    Case { paxos: "143 stopped", ..same("sleeper; kill $!; wait $!; say $?; fate", "143 runs") },
+    Case {
+        paxos: "9 stopped",
+        ..same("sleeper; kill -9 $!; wait $!; $TRY true; say $?; $WAIT; fate", "9 runs")
+    },
+    // The command has a process group of its own, so that all of it can be stopped.
+    Case {
+        paxos: "other",
+        ..same(
+            r#"[ "$($LOCK sh -c "$GROUP")" = "$(sh -c "$GROUP")" ] && say own || say other"#,
+            "own",
+        )
+    },
+    // As a shell has it. 69 means that no quorum was reached.
+    Case { paxos: "127", ..same("$LOCK no-such-program; say $?", "69") },
+];
+
+const PRELUDE: &str = r#"
+exec 3>seen
+export GROUP='cut -d " " -f 5 /proc/$$/stat'
+say() { echo "$@" >&3; }
+sleeper() {
+    $LOCK sh -c 'echo $$ >pid; exec sleep 600' >/dev/null 2>&1 &
+    until [ -s pid ]; do sleep 0.1; done
+}
+fate() {
+    if grep -qs '^[0-9]* ([^)]*) [^Z]' "/proc/$(cat pid)/stat"
+    then say runs; kill "$(cat pid)"
+    else say stopped
+    fi
+}
+"#;
+
+/// Runs the script in a session and a folder of its own.
+fn seen(cluster: &Cluster, case: &Case, name: &str, is_flock: bool, way: (&str, bool)) -> String {
+    let (interpreter, has_terminal) = way;
+    let folder = cluster.path(name);
+    std::fs::create_dir(&folder).unwrap();
+    let start = format!(
+        "exec env --default-signal setsid {} {interpreter} -c \"$SCRIPT\"",
+        if has_terminal { "--ctty" } else { "" }
+    );
+    let mut command = shell(cluster, &start);
+    command.current_dir(&folder).env("SCRIPT", format!("{PRELUDE}{}", case.script));
+    let words = if is_flock {
+        ["flock a", "flock b", "flock -n -E 9 a", "true"].map(str::to_owned)
+    } else {
+        let ends = ["a --", "b --", "a --wait 0s -q -E 9 --", "a -- true"];
+        ends.map(|end| format!("paxos lock {name}-{end}"))
+    };
+    command.envs(["LOCK", "OTHER", "TRY", "WAIT"].into_iter().zip(words));
+    if has_terminal {
+        let mut terminal = AtTerminal::start(command);
+        if !case.keys.is_empty() {
+            terminal.until_shown("begun");
+            terminal.press(case.keys.as_bytes());
+        }
+        terminal.end();
+    } else {
+        run(&mut command, b"");
+    }
+    let text = std::fs::read_to_string(folder.join("seen")).unwrap();
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn paxos_lock_differs_from_flock_only_where_the_table_says() {
+    let is_missing = |program: &&str| Command::new(program).arg("--version").output().is_err();
+    if let Some(program) = ["bash", "dash", "flock", "setsid", "gzip"].into_iter().find(is_missing)
+    {
+        return skip(&format!("{program} is not installed"));
+    }
+    let _machine = beside_others();
+    let cluster = &Cluster::found();
+    std::thread::scope(|scope| {
+        for way in [("bash", true), ("bash", false), ("dash", true), ("dash", false)] {
+            scope.spawn(move || {
+                let cases = SAME.iter().chain(DIFFERENT).enumerate();
+                for (number, case) in cases.filter(|(_, case)| way.1 || case.keys.is_empty()) {
+                    let both = [true, false].map(|is_flock| {
+                        let name = format!("{}-{}-{number}-{is_flock}", way.0, way.1);
+                        seen(cluster, case, &name, is_flock, way)
+                    });
+                    assert_eq!(both, [case.flock, case.paxos], "{way:?}: {}", case.script);
+                }
+            });
+        }
+    });
+}

@@ -1,5 +1,5 @@
-//! What nodes store from cluster version 5 on: the holders of leases, commands with the scope of
-//! their client, outcomes with kinds of their own, and the limit of the history.
+//! What nodes store from cluster version 5 on: the holders of leases and their notes, commands with
+//! the scope of their client, outcomes with kinds of their own, and the limit of the history.
 //!
 //! Until this version is released, `cluster_version_5/` may be deleted and written again:
 //!
@@ -18,6 +18,7 @@ use paxos_ssh::store::request::{Request, Response};
 use std::path::Path;
 
 const LEASE: LeaseId = LeaseId(7);
+const NOTE: &str = "backup, pid 7 on web1";
 
 fn user(name: &str) -> Caller {
     Caller::new(name, Some(&[KeyRange::prefix(format!("{name}/"))]))
@@ -28,7 +29,7 @@ fn put(key: &str, lease: Attach) -> Request {
 }
 
 fn grant() -> Request {
-    Request::GrantLease { id: Some(LEASE), ttl_seconds: 900, note: String::new() }
+    Request::GrantLease { id: Some(LEASE), ttl_seconds: 900, note: NOTE.to_owned() }
 }
 
 fn write_sample(directory: &Path) {
@@ -43,6 +44,26 @@ fn write_sample(directory: &Path) {
     }
     write_snapshot(directory, &node);
     node.ask_as(&user("app"), put("app/last", Attach::None), None).unwrap();
+}
+
+fn note_of(node: &mut StoredNode) -> Option<String> {
+    let show = Request::ShowLease { id: LEASE, keys: false };
+    match node.ask_as(&Caller::new("root", None), show, None) {
+        Ok(Response::Lease(lease)) => lease.holder?.note,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn below_version_5_a_note_is_dropped() {
+    let directory = tempfile::tempdir().unwrap();
+    write_log(directory.path(), 4);
+    let mut node = StoredNode::start(directory.path(), &owner().cluster_name);
+    node.write(None, Operation::RaiseVersion { to: 4 });
+    node.ask_as(&user("app"), grant(), Some("grant")).unwrap();
+    assert_eq!(note_of(&mut node), None);
+    let retry = Request::GrantLease { id: Some(LEASE), ttl_seconds: 900, note: "other".to_owned() };
+    node.ask_as(&user("app"), retry, Some("grant")).expect("the note is outside the digest");
 }
 
 #[test]
@@ -62,6 +83,7 @@ fn holders_and_outcomes_are_read_from_the_log_and_from_a_snapshot() {
         let mut node =
             StoredNode::start(directory.path(), &owner().cluster_name).with_new_session();
         let digest = node.driver.store().unwrap().digest();
+        assert_eq!(note_of(&mut node), Some(NOTE.to_owned()));
         let foreign = Err(Refusal::ForeignLease(LEASE).into());
         assert_eq!(node.ask_as(&user("db"), Request::RevokeLease(LEASE), None), foreign);
         let again = node.ask_as(&user("app"), grant(), Some("grant"));

@@ -2,10 +2,12 @@
 
 use super::{Running, shell, until_count};
 use crate::beside_others;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, paxos_ctl};
+use crate::skip::skip;
 use paxos_ssh::client::blocking::Client;
 use paxos_ssh::client::{Attach, Compare, Error, KeyRange, LockOptions, Op, Txn, WatchOptions};
 use rustix::process::Signal;
+use std::process::Command;
 use std::time::Duration;
 
 #[test]
@@ -79,4 +81,25 @@ fn the_python_client_has_every_verb() {
     drop(python.process.0.stdin.take());
     assert_eq!(python.exit(), Some(0));
     until_count(&cluster, "m/", 0);
+}
+
+#[test]
+fn the_tests_of_the_python_client_pass() {
+    let ways: [&[&str]; 2] = [&["pytest"], &["python3", "-m", "pytest"]];
+    let command = |way: &[&str]| {
+        let mut command = Command::new(way[0]);
+        command.args(&way[1..]).current_dir(env!("CARGO_MANIFEST_DIR"));
+        command.env("PYTHONDONTWRITEBYTECODE", "1").env("PAXOS_CTL", paxos_ctl());
+        command.env("PAXOS", env!("CARGO_BIN_EXE_paxos"));
+        command
+    };
+    let works =
+        |way: &&[&str]| command(way).arg("--version").output().is_ok_and(|it| it.status.success());
+    let Some(way) = ways.into_iter().find(works) else {
+        return skip("pytest is not installed (python3-pytest, or pip install pytest)");
+    };
+    let _machine = beside_others();
+    let ran = command(way).arg("--quiet").output().unwrap();
+    let [out, err] = [ran.stdout, ran.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
+    assert!(ran.status.success(), "{out}{err}");
 }

@@ -8,7 +8,8 @@
 //! other channels go on, and no more than two windows ever wait. Without it a `batch` fed by a
 //! large file would have to be cut off.
 
-use super::session::{Life, StdinFeed};
+use super::session::Life;
+use super::stdin::StdinFeed;
 use super::terminal::{Keyboard, Terminal};
 use crate::transport::peers::inbound::Link;
 use crate::transport::socket::{BRAKE_PAUSE, TIGHT_BRAKE_PAUSE};

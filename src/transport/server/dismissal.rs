@@ -3,7 +3,8 @@
 //! Its connection is cut. That would leave the terminal of a live view on the alternate screen,
 //! without a reason, so such a session gets last words first. No session is served meanwhile.
 
-use super::session::{Life, RawMode};
+use super::session::Life;
+use super::stdin::RawMode;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::render_failure;
 use crate::wire::words::request::Format;

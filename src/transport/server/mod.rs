@@ -16,6 +16,7 @@ mod outbound;
 mod overload;
 mod probe;
 pub mod session;
+mod stdin;
 mod terminal;
 mod window_reserve;
 

@@ -8,7 +8,8 @@
 //! Of what `stty` can change only the echo is heeded; the keys are those that every system starts
 //! with.
 
-use super::session::{Echo, Life, Pty, StdinFeed, StdinOverflow};
+use super::session::{Echo, Life, Pty};
+use super::stdin::{StdinFeed, StdinOverflow};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::watch;
 

@@ -1,4 +1,4 @@
-# One static program and nothing else, for nodes and sidecars:
+# One static program and its licence notices, for nodes and sidecars:
 #
 #   docker build -t paxos:0.2.0 .
 #
@@ -28,11 +28,20 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo rustc --profile dist --locked --bin paxos-ctl -- -C target-feature=+crt-static && \
     strip -o /paxos-ctl target/dist/paxos-ctl
 
+# It compiles nothing, so it also serves a program that was built elsewhere from these sources.
+FROM rust:1.95-slim-bookworm AS notices
+RUN apt-get update && apt-get install --yes --no-install-recommends python3
+WORKDIR /src
+COPY . .
+RUN install -D -m 644 -t /notices LICENSE && \
+    python3 scripts/release.d/notices.py >/notices/THIRD-PARTY-NOTICES
+
 FROM debian:trixie-slim AS controller
 RUN apt-get update && \
     apt-get install --yes --no-install-recommends kubectl && \
     rm -rf /var/lib/apt/lists/*
 COPY --from=build-controller --chmod=0755 /paxos-ctl /usr/bin/paxos-ctl
+COPY --from=notices /notices /usr/share/doc/paxos-ssh
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/paxos-ctl"]
 
@@ -43,6 +52,7 @@ FROM ${PROGRAM} AS program
 
 FROM scratch
 COPY --from=program --chmod=0755 /paxos /usr/bin/paxos
+COPY --from=notices /notices /usr/share/doc/paxos-ssh
 # So that `kubectl exec POD -- paxos status` finds the program and the node.
 ENV PATH=/usr/bin PAXOS_SOCKET=/var/lib/paxos/paxos.sock
 USER 65532:65532

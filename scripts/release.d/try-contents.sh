@@ -1,0 +1,72 @@
+# shellcheck shell=bash
+# For scripts/try-release: checks which files the packages have, and runs lintian.
+
+# has FOLDER FILE...
+has() {
+    local file
+    for file in "${@:2}"; do
+        [ -s "$1/$file" ] || fail "${1#"$WORK"/} lacks $file"
+    done
+}
+
+# check_notices PREFIX
+check_notices() {
+    local text notices=share/doc/paxos-ssh/THIRD-PARTY-NOTICES
+    local texts=('Component: russh ' 'Component: tokio ' 'Component: Rust standard library'
+        '--- aws-lc/LICENSE' '--- c_src/mimalloc/')
+    has "$1" share/doc/paxos-ssh/LICENSE $notices
+    if [[ $(readelf --program-headers "$1/bin/paxos") != *INTERP* ]]; then
+        texts+=('Component: GNU C Library' 'GNU LESSER GENERAL PUBLIC LICENSE'
+            'Component: GCC runtime library' 'GCC RUNTIME LIBRARY EXCEPTION')
+    fi
+    for text in "${texts[@]}"; do
+        grep -qF -e "$text" "$1/$notices" || fail "the notices of ${1#"$WORK"/} lack \"$text\""
+    done
+}
+
+# check_links FOLDER: each relative link of its pages leads to a file.
+check_links() {
+    local page link
+    while IFS=: read -r page link; do
+        link=${link#']('}
+        [[ $link == *:* ]] || [ -e "${page%/*}/$link" ] ||
+            fail "${page#"$WORK"/} links to $link, which is not packed"
+    done < <(grep -roE --include='*.md' '\]\([^)# ]+' "$1")
+}
+
+# check_installed PREFIX: what both the archive and the .deb have.
+check_installed() {
+    local documents=$1/share/doc/paxos-ssh
+    has "$1" bin/paxos{,-ctl} share/man/man1/paxos{,-ctl}.1.gz \
+        share/bash-completion/completions/paxos{,-ctl}
+    has "$documents" README.md CHANGELOG.md k8s/monitoring/rules.yaml \
+        k8s/monitoring/dashboards/overview.json inventory/{local,three-hosts}.yaml
+    check_notices "$1"
+    check_links "$documents"
+}
+
+try_contents() {
+    local file folder
+    command -v lintian >/dev/null || fail "lintian is missing; install it"
+    (cd "$PACKAGES" && sha256sum --check --quiet SHA256SUMS)
+    for file in "$PACKAGES"/*.deb "$PACKAGES"/*.tar.gz; do
+        folder=$WORK/${file##*/}
+        mkdir "$folder"
+        case ${file##*/} in
+        *.deb)
+            dpkg-deb --extract "$file" "$folder"
+            check_installed "$folder/usr"
+            lintian --allow-root --fail-on error --tag-display-limit 0 "$file" ||
+                fail "lintian reports an error in $file"
+            ;;
+        *-image-*)
+            unpack_image "$file" "$folder"
+            check_notices "$folder/usr"
+            ;;
+        *)
+            tar -xf "$file" -C "$folder" --strip-components 1
+            check_installed "$folder"
+            ;;
+        esac
+    done
+}

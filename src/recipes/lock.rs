@@ -24,6 +24,9 @@ use std::time::Duration;
 /// Shorter than that of other watches: a node that hangs delays a hand-over by this much.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
+/// A person waits so long for a failure before wondering why nothing happens.
+const SILENT_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// Attempts to leave a queue for a client that is gone. After an outage that outlasts them, its key
 /// stays until its lease ends.
 const LEAVE_TRIES: usize = 20;
@@ -129,8 +132,9 @@ impl Place {
             (None, None) => insist_on(cluster, self.contender.join()).await?,
         };
         let mut before = Follower::new(KeyRange::Key(self.key().clone()), 0, false);
-        // A wait with a limit names the key in its failure.
-        let mut has_warned = false;
+        // A short wait names a key that blocks the lock in its failure.
+        let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
+        let mut may_warn = !plan.wait.is_some_and(is_silent);
         loop {
             let next = result.revision + 1;
             self.own.skip_to(next);
@@ -150,8 +154,8 @@ impl Place {
                 before.turn_to(keys, next);
                 let in_sight = in_sight(&result);
                 let intrusion = in_sight.iter().find_map(|item| intrusion(&plan.name, item));
-                if let Some(text) = intrusion.filter(|_| !has_warned && plan.wait.is_none()) {
-                    has_warned = true;
+                if let Some(text) = intrusion.filter(|_| may_warn) {
+                    may_warn = false;
                     cluster.warn(&text).await;
                 }
                 let in_sight: BTreeSet<&Bytes> = in_sight.iter().map(|item| &item.key).collect();

@@ -120,7 +120,11 @@ async fn follow<S: Screen>(
             () = &mut next => {
                 match next.as_mut().take_output().expect("it is done") {
                     // No node lets this key in any more, and none will.
-                    Err(failure) if failure.code == Code::Denied => return Err(failure),
+                    Err(failure) if failure.code == Code::Denied => {
+                        let what = "your key is no longer accepted, as after a revocation";
+                        let message = format!("{what}: {}", failure.message);
+                        return Err(Failure { message, ..failure });
+                    }
                     report => view.take(report),
                 }
                 next = ask(asked.clone(), REFRESH_EVERY);

@@ -118,7 +118,7 @@ fn a_viewer_whose_key_is_revoked_gets_the_terminal_back_and_the_reason() {
     });
     views.iter().for_each(|view| view.until_shown("leader"));
     cluster.keys(&["revoke", "eve", "--yes"]).expect(0);
-    for (view, reason) in views.into_iter().zip(["revoked", "keys diagnose"]) {
+    for (view, reason) in views.into_iter().zip(["revoked", "after a revocation"]) {
         let (exit, screen, said) = view.end();
         let (_, after) = screen.rsplit_once(LEAVES_SCREEN).expect("the screen is restored");
         assert_eq!(exit, Some(77), "{after}{said}");

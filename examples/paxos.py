@@ -243,6 +243,8 @@ def with_base64(value: Any) -> Any:
 
 def as_bytes(text: Text) -> bytes:
     """Text as UTF-8, and bytes as they are."""
+    if not isinstance(text, (str, bytes, bytearray)):
+        raise TypeError(f"a key, value or name is str or bytes, not {type(text).__name__}")
     return text.encode() if isinstance(text, str) else text
 
 

@@ -1,12 +1,19 @@
-//! The ear tells whether Ctrl-C was pressed while the command had the terminal.
+//! The ear is a member of the command's process group, and hears what the terminal signals there.
 //!
-//! The terminal then signals only the command's process group. The command's exit status does not
-//! show it, for many programs catch the signal. So the ear is a member of that group.
+//! `paxos` sees only what becomes of the group's leader, and many programs catch these signals.
+//!
+//! | signal | the ear |
+//! |---|---|
+//! | SIGINT | tells at the end that Ctrl-C was pressed |
+//! | SIGTTIN, SIGTTOU | asks `paxos` for the terminal |
+//! | SIGTSTP | continues the group: suspended, it would hold the lock and the terminal for ever |
 
 use super::spawn::{self, ANSWER_LIMIT, YES};
+use super::terminal::WANTED;
 use crate::ctrl_c::Interrupts;
 use nix::sys::signal::{SigSet, Signal};
-use rustix::process::{Pid, getppid};
+use rustix::process::{self, Pid, getppid, kill_current_process_group, kill_process};
+use signal_hook::iterator::Signals;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use tokio::io::AsyncWriteExt;
@@ -39,10 +46,26 @@ pub(crate) fn run() -> u8 {
 }
 
 fn listen() -> io::Result<()> {
-    let (parent, mut others) = (Pid::as_raw(getppid()), SigSet::all());
+    let (Some(parent), stops) = (getppid(), [Signal::SIGTTIN, Signal::SIGTTOU, Signal::SIGTSTP])
+    else {
+        return Err(io::ErrorKind::NotFound.into());
+    };
     let mut interrupts = Interrupts::new([Signal::SIGINT as i32])?;
-    others.remove(Signal::SIGINT);
-    others.thread_block()?;
+    let mut stopped = Signals::new(stops.map(|signal| signal as i32))?;
+    // Each thread takes only its own signals, so a SIGINT is noted before the answer is given.
+    SigSet::all().thread_block()?;
+    std::thread::Builder::new().spawn(move || {
+        let _never_fails = stops.into_iter().collect::<SigSet>().thread_unblock();
+        for signal in &mut stopped {
+            let _may_be_gone = if signal == Signal::SIGTSTP as i32 {
+                kill_current_process_group(process::Signal::CONT)
+            } else {
+                kill_process(parent, WANTED)
+            };
+        }
+    })?;
+    SigSet::from(Signal::SIGINT).thread_unblock()?;
+    let parent = parent.as_raw_pid();
     let mut link = spawn::ready()?;
     io::copy(&mut link, &mut io::sink())?;
     // `paxos` passes on signals that it gets itself. An inner `paxos lock` passes on a Ctrl-C.

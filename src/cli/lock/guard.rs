@@ -3,6 +3,7 @@
 //!
 //! It ends when the group and those of all inner locks are gone, and says so before.
 
+use super::leftovers;
 use super::nesting::{Inners, Outer};
 use super::spawn::{self, YES};
 use crate::cli::process_group::is_gone;
@@ -157,7 +158,8 @@ impl Duty {
                 orders.kill();
                 was_killed = true;
             } else if is_orphan && deadline.plus(KILLED_WAIT_MAX).left().is_zero() {
-                return false;
+                let is_dead = has_gone || leftovers::are_all_dead(orders.group);
+                return is_dead && self.inners.are_gone().await;
             }
             tokio::select! {
                 line = self.lines.next_line(), if !is_orphan => match line.ok().flatten() {

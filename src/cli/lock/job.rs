@@ -3,7 +3,7 @@
 use super::ear::Ear;
 use super::gate::GATE;
 use super::guard::{Guard, KILLED_WAIT_MAX, LOOK_EVERY, Orders};
-use super::terminal::Terminal;
+use super::terminal::{Terminal, WANTED};
 use super::{leftovers, nesting, spawn};
 use crate::cli::paxos::signals::{ENDING, Signals};
 use crate::cli::process_group::is_gone;
@@ -49,7 +49,7 @@ impl Job {
         plan: &HoldPlan,
         signals: Signals,
     ) -> Result<Job, Failure> {
-        let more = [Signal::CHILD, Signal::USR1, Signal::USR2, Signal::TSTP, Signal::WINCH];
+        let more = [Signal::CHILD, Signal::USR1, Signal::USR2, Signal::TSTP, Signal::WINCH, WANTED];
         let signals = signals.and(Signals::of(&more)?);
         Job::spawn(holder, plan, signals).await.map_err(|error| {
             let message = format!("cannot start the command: {error}");
@@ -68,6 +68,7 @@ impl Job {
         gate.env("PAXOS_LOCK_KEY", OsStr::from_bytes(holder.place.key()));
         gate.env("PAXOS_LOCK_LEASE", holder.tenure.id.to_string());
         gate.env(nesting::VARIABLE, &guard.name);
+        gate.env(crate::ctrl_c::LOCK_PID, std::process::id().to_string());
         let group = Pid::from_child(&gate.spawn()?);
         if !waitpid(Some(group), WaitOptions::UNTRACED)?.is_some_and(|(_, it)| it.stopped()) {
             return Err(io::Error::other("its process ended before it began"));
@@ -133,17 +134,10 @@ impl Job {
 
     /// Reaps all children, also those that were inherited, and notes what has become of the group.
     fn reap(&mut self) {
-        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-            if pid != self.group || self.exit.is_some() {
-                continue;
-            }
-            let by_exit = status.exit_status().and_then(|exit| u8::try_from(exit).ok());
-            self.exit = by_exit.or(status.terminating_signal().map(exit::by_signal));
-            match (status.stopping_signal().and_then(Signal::from_named_raw), &mut self.terminal) {
-                (Some(Signal::TTIN | Signal::TTOU), Some(terminal)) => terminal.is_wanted = true,
-                // Suspended, it would hold the lock and the terminal for ever.
-                (Some(Signal::TSTP), _) => self.signal(Signal::CONT),
-                _ => {}
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            if pid == self.group && self.exit.is_none() {
+                let by_exit = status.exit_status().and_then(|exit| u8::try_from(exit).ok());
+                self.exit = by_exit.or(status.terminating_signal().map(exit::by_signal));
             }
         }
         if self.exit.is_some() && !self.has_group_gone && is_gone(self.group) {
@@ -186,9 +180,7 @@ impl Job {
     async fn attend(&mut self, most: Duration) -> Result<Option<Signal>, Failure> {
         tokio::select! {
             signal = self.signals.next() => {
-                if !matches!(signal, Signal::CHILD | Signal::TSTP) {
-                    self.signal(signal);
-                }
+                self.pass_on(signal);
                 return Ok(Some(signal));
             }
             _ = self.renewals.changed() => {
@@ -204,6 +196,18 @@ impl Job {
             () = tokio::time::sleep(most) => {}
         }
         Ok(None)
+    }
+
+    fn pass_on(&mut self, signal: Signal) {
+        match signal {
+            Signal::CHILD | Signal::TSTP => {}
+            WANTED => self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true),
+            _ => self.signal(signal),
+        }
+        // A command that waits for the terminal is stopped, and would not act on it.
+        if ENDING.contains(&signal) {
+            self.signal(Signal::CONT);
+        }
     }
 
     fn name_leftovers(&mut self) {

@@ -6,7 +6,7 @@
 //! * The [`gate`] becomes the command, once the guard knows its process group.
 //! * The [`guard`] outlives `paxos`, and kills the group at its deadline. Through [`nesting`] it
 //!   passes that deadline on to the guards of locks that the command takes.
-//! * The [`ear`] is in the command's group, and tells whether Ctrl-C was pressed there.
+//! * The [`ear`] is in the command's group, and hears what the terminal signals there.
 //!
 //! What must never happen: the lock is released while a process of the group, or of an inner lock's
 //! group, runs.

@@ -113,6 +113,12 @@ impl Inners {
         self.links.is_empty()
     }
 
+    /// After the deadline, when they end by themselves: whether all their groups are gone.
+    pub(super) async fn are_gone(&mut self) -> bool {
+        let ending = tokio::time::timeout(ANSWER_LIMIT, std::mem::take(&mut self.links).join_all());
+        ending.await.is_ok_and(|gone| !self.has_lost_one && !gone.contains(&false))
+    }
+
     /// Waits until one comes or goes. Cancelling is safe.
     pub(super) async fn changed(&mut self) {
         let Some(listener) = &self.listener else { return std::future::pending().await };

@@ -8,6 +8,14 @@ use tokio::signal::unix::{self, SignalKind};
 /// Those that end a program.
 pub(crate) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
+/// False also where `/proc` does not tell.
+pub(crate) fn is_ignored(signal: Signal) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    ignored >> (signal.as_raw() - 1) & 1 == 1
+}
+
 /// Signals that are caught.
 pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
 
@@ -18,13 +26,8 @@ impl Signals {
 
     /// Leaves out those that the program was started to ignore, as under `nohup`.
     pub(crate) fn of(signals: &[Signal]) -> Result<Signals, Failure> {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let ignored = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
         // Children cannot be waited for while their signal is ignored.
-        let is_wanted = |signal: &&Signal| {
-            **signal == Signal::CHILD || ignored >> (signal.as_raw() - 1) & 1 == 0
-        };
+        let is_wanted = |signal: &&Signal| **signal == Signal::CHILD || !is_ignored(**signal);
         let catch = |signal: &Signal| {
             let caught = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
             if *signal == Signal::INT {

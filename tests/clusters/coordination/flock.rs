@@ -46,6 +46,13 @@ const SAME: &[Case] = &[
     stops("$LOCK sh -c 'trap exit INT; echo begun; while sleep 0.1; do :; done'; say next"),
     stops("$LOCK $OTHER sh -c 'echo begun; exec sleep 600'; say next"),
     stops("$LOCK bash -c '(sleep 1; echo begun) & $LOCK true; echo inner >&3'; say next"),
+    stops(r#"$LOCK bash -c '$OTHER sh -c "echo begun; exec sleep 600"; echo inner >&3' | cat"#),
+    Case { keys: "one\n", ..same("echo begun; $LOCK $OTHER head -n 1 | cat >&3", "one") },
+    Case {
+        keys: "one\n",
+        ..same("echo begun; $LOCK timeout --foreground 600 head -n 1 | cat >&3", "one")
+    },
+    Case { keys: "one\n", ..same("echo begun; trap '' TTIN; say $($LOCK head -n 1)", "one") },
     Case {
         keys: "one\ntwo\n",
         ..same("echo begun; $LOCK head -n 1 >&3; read a; say $a", "one two")

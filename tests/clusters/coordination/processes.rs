@@ -47,6 +47,27 @@ fn ctrl_c_stops_the_script_around_every_verb_that_waits() {
 }
 
 #[test]
+fn a_stopped_command_neither_keeps_the_lock_nor_outlasts_a_signal() {
+    let _machine = beside_others();
+    let cluster = Cluster::found();
+    // Ctrl-Z stops only the child of this leader.
+    let leader = "trap : TSTP; sh -c 'echo begun; read line; echo got $line'; true";
+    let start = r#"exec env --default-signal setsid --ctty paxos lock m -- sh -c "$SCRIPT""#;
+    let mut command = shell(&cluster, start);
+    command.env("SCRIPT", leader);
+    let mut terminal = AtTerminal::start(command);
+    terminal.until_shown("begun");
+    terminal.press(b"\x1aone\n");
+    terminal.until_shown("got one");
+    assert_eq!(terminal.end().0, Some(0));
+
+    let mut holder = Running::sh(&cluster, "paxos lock m -- sh -c 'echo $$; exec sleep 600'");
+    sh(&cluster, &format!("kill -STOP {}", holder.line())).expect(0);
+    holder.signal(Signal::TERM);
+    assert_eq!(holder.exit(), Some(143));
+}
+
+#[test]
 fn a_stream_ends_with_its_reader_and_a_lock_does_not() {
     let _machine = beside_others();
     let cluster = Cluster::found();
@@ -110,7 +131,7 @@ fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
         let inner = inner.replace(" B ", &format!(" b{round} ")).replace(" C ", " c ");
         let inner = inner.replace("paxos", "paxos --to node2");
         let outer = r#"paxos --to node1 lock a --ttl 6s -- sh -c '"$@"; true' -"#;
-        let mut holder = Running::sh(&cluster, &format!("{outer} {inner} {STUBBORN}"));
+        let mut holder = Running::sh(&cluster, &format!("{outer} {inner} {STUBBORN} 2>said"));
         let job = holder.line();
         let look = format!("paxos --to node2 lock a -- sh -c 'cat /proc/{job}/stat 2>&1; true'");
         let mut next = Running::sh(&cluster, &look);
@@ -126,6 +147,8 @@ fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
         if fault != "killed" {
             holder.signal(Signal::CONT);
             assert_eq!(holder.exit(), Some(75), "{fault}");
+            let said = sh(&cluster, "cat said").out();
+            assert!(!said.contains("outlived"), "{fault}: {said}");
         }
     }
 }

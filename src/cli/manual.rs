@@ -49,7 +49,7 @@ fn paxos() -> Command {
         .args(COMMON_FLAGS.iter().map(|spec| flag(spec).global(true)))
         .subcommands(VERBS.iter().map(verb))
         .subcommand(Command::new("node").about("run a node").arg(config))
-        .subcommand(Command::new("sidecar").about("connect an application; see its --help"))
+        .subcommand(super::sidecar::grammar().name("sidecar"))
 }
 
 /// Writes the files below `folder` as they lie below `/usr/share` in Debian.
@@ -100,6 +100,8 @@ mod tests {
             assert!(read(&format!("man/man1/paxos-{name}.1")).contains(&format!("paxos {name}")));
             assert!(completions.contains(&format!("paxos,{name})")), "{name}");
         }
+        assert!(read("man/man1/paxos-sidecar.1").contains("etcd\\-listen"));
+        assert!(completions.contains("--etcd-listen"));
         assert!(read("man/man1/paxos-ctl-deploy.1").contains("dry"));
     }
 }

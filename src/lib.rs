@@ -36,8 +36,8 @@
 //! people write. [`recipes`] has what takes several requests, such as watches and locks, for
 //! [`api`] and [`client`] alike. [`etcd`] has the messages of etcd's API, which the sidecar
 //! serves. [`top`] is the live view, in a node and in the local programs. [`ctrl_c`] ends a
-//! program as a shell expects. `released` keeps the paths, types and functions of released
-//! versions. Only `client::Error`, which is released itself, depends on it.
+//! program as a shell expects, and [`names`] looks up hosts. `released` keeps the paths, types and
+//! functions of released versions. Only `client::Error`, which is released itself, depends on it.
 //!
 //! # Arrows
 //!
@@ -72,7 +72,8 @@
 //!       config        wire           node, api, controller
 //!       recipes       wire, etcd     api, client, sidecar
 //!       top           wire           api
-//!       etcd          nothing        recipes, sidecar
+//!       etcd          names          recipes, sidecar
+//!       names         nothing        etcd, transport, controller
 //!       telemetry     nothing        disk, transport, config and above
 //!       files         nothing        all
 //!       ctrl_c        nothing        controller, cli
@@ -149,6 +150,7 @@ pub mod wire;
 
 mod ctrl_c;
 mod etcd;
+mod names;
 mod recipes;
 mod released;
 mod top;

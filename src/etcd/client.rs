@@ -111,7 +111,8 @@ impl Client {
         let authority = uri.authority().filter(|it| !it.as_str().contains([',', '@']));
         let authority = authority.ok_or(FORMS)?;
         let host = authority.host().trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(DEFAULT_PORT))).await;
+        let addresses = crate::names::look_up(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await;
+        let stream = TcpStream::connect(&addresses.map_err(|error| error.to_string())?[..]).await;
         let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
         let stream = stream.map_err(|error| error.to_string())?;
         let Some(tls) = tls else {

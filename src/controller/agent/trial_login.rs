@@ -132,8 +132,8 @@ fn judge(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
 /// The address from which this host would connect to that one, by the kernel's routes. Sends
 /// nothing.
 async fn source(host: &str, port: u16) -> Option<IpAddr> {
-    let looked_up = tokio::time::timeout(DIAL_LIMIT, tokio::net::lookup_host((host, port)));
-    let address = looked_up.await.ok()?.ok()?.next()?;
+    let looked_up = tokio::time::timeout(DIAL_LIMIT, crate::names::look_up(host, port));
+    let address = *looked_up.await.ok()?.ok()?.first()?;
     let any: IpAddr = match address.ip() {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

@@ -16,7 +16,6 @@ use crate::controller::wait::in_parallel;
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
-use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 /// The longest wait for a resolver. After it the name is assumed to be valid.
@@ -84,7 +83,7 @@ fn unresolved(inventory: &Inventory, plan: &Plan) -> Option<Failure> {
     nodes.retain(|node| node.connection.proxy_command().is_none());
     let errors = in_parallel(&nodes, |node| {
         let (address, (sender, answer)) = (node.address(), std::sync::mpsc::sync_channel(1));
-        std::thread::spawn(move || sender.send(address.to_socket_addrs().err()));
+        std::thread::spawn(move || sender.send(crate::names::resolve_address(&address).err()));
         answer.recv_timeout(RESOLVE_LIMIT).ok().flatten()
     });
     nodes.iter().zip(errors).find_map(|(node, error)| {

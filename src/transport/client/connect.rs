@@ -3,12 +3,13 @@
 use super::proxy::{Through, Way};
 use super::{DialError, Endpoint};
 use crate::files::pod::is_in_pod;
+use crate::names;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 
 /// When an address does not answer at once, the next one is tried beside it after this time.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
@@ -31,10 +32,10 @@ pub(super) async fn reach(
 ) -> Result<Way, DialError> {
     let Some(words) = &endpoint.by_way_of else {
         let (host, port) = (endpoint.host.as_str(), endpoint.port);
-        let own = look_up(host, limit, lookup_host((host, port)));
+        let own = look_up(host, limit, names::look_up(host, port));
         let stream = match service_of_pod(host).filter(|_| is_in_pod()) {
             Some(service) => connect_to_pod((&service, port), own, target).await,
-            None => connect_any(own.await?.collect(), target).await,
+            None => connect_any(own.await?.into(), target).await,
         };
         return stream.map(Way::Dialled);
     };
@@ -66,10 +67,10 @@ fn service_of_pod(host: &str) -> Option<String> {
 /// new attempts are begun until one ends. The dial's deadline bounds their number.
 async fn connect_to_pod(
     service: (&str, u16),
-    own: impl Future<Output = Result<impl Iterator<Item = SocketAddr>, DialError>>,
+    own: impl Future<Output = Result<impl IntoIterator<Item = SocketAddr>, DialError>>,
     target: &str,
 ) -> Result<TcpStream, DialError> {
-    let service = tokio::time::timeout(SERVICE_LOOK_UP_MAX, lookup_host(service));
+    let service = tokio::time::timeout(SERVICE_LOOK_UP_MAX, names::look_up(service.0, service.1));
     let (service, own) = tokio::join!(service, own);
     let mut addresses: VecDeque<SocketAddr> = service.into_iter().flatten().flatten().collect();
     match own {

@@ -196,7 +196,7 @@ impl Server {
         let mut addresses: Vec<SocketAddr> = Vec::new();
         for address in listen {
             // At the start only; the resolver has limits of its own.
-            let resolved = tokio::net::lookup_host(address.as_str())
+            let resolved = crate::names::look_up_address(address)
                 .await
                 .map_err(|source| BindError::Resolve { address: address.clone(), source })?;
             addresses.extend(resolved);

@@ -1,9 +1,9 @@
 //! The programs that a cluster was upgraded to: copies beside the keys, so that a controller that
 //! takes over, and one that goes back, have them at hand.
 //!
-//! A cluster that was never upgraded runs the program that deploys it. From its first upgrade on it
-//! runs the one that it was upgraded to, whichever controller deploys, until the next; the one
-//! before is kept, to go back to.
+//! A cluster that was never upgraded runs the program that deploys it. From its first upgrade or
+//! rollback on it runs the one that was chosen, whichever controller deploys, until the next. In
+//! both cases the one before is kept, to go back to.
 //!
 //! The cost: some thirty megabytes for each of the two, and for each further architecture.
 

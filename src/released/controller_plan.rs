@@ -94,6 +94,7 @@ impl NodeFacts {
         let missing = self.held.extract_if(.., |holder| matches!(holder.process, Some((0, _))));
         facts::NodeFacts {
             missing_addresses: missing.map(|holder| holder.address).collect(),
+            version: None,
             log: self.log,
             genesis_waiting: self.genesis_waiting,
             running: self.running,

@@ -476,20 +476,30 @@ fn rollback_is_possible_until_the_version_is_raised() {
 }
 
 #[test]
-fn an_upgrade_without_a_copy_of_the_old_program_says_so_first() {
+fn a_newer_controller_alone_changes_the_program_and_rolls_it_back() {
     let _share = beside_others();
-    let cluster = Cluster::found();
-    let keys = cluster.path("keys");
-    let second = second_version(&cluster);
-    // By a program: one that this process wrote could still be open for writing in another test's
-    // child.
-    let newer = cluster.path("paxos-ctl");
-    run(Command::new("install").args(["-m", "755"]).arg(&second).arg(&newer), b"").expect(0);
-    let upgrade = ["upgrade", "--binary", second.to_str().unwrap()];
-    for (program, warns) in [(harness::paxos_ctl(), false), (newer.as_path(), true)] {
+    for verbs in [&["upgrade"][..], &["deploy"], &["deploy", "upgrade"]] {
+        let cluster = Cluster::found();
+        let keys = cluster.path("keys");
+        let second = second_version(&cluster);
+        // By a program: one that this process wrote could still be open for writing in another
+        // test's child.
+        let newer = cluster.path("paxos-ctl");
+        run(Command::new("install").args(["-m", "755"]).arg(&second).arg(&newer), b"").expect(0);
+        let by_newer = |words: &[&str]| run(&mut ctl_by(&newer, &cluster, &keys, words), b"");
+        let versions = format!("changes from {} to 0.9.9-", env!("CARGO_PKG_VERSION"));
         // There is no terminal to confirm it on.
-        let shown = run(&mut ctl_by(program, &cluster, &keys, &upgrade), b"").expect(64);
-        assert_eq!(shown.out().contains("rollback will not be possible"), warns, "{}", shown.out());
+        for shown in [by_newer(&["plan"]).expect(2), by_newer(&verbs[..1]).expect(64)] {
+            assert!(shown.out().contains(&versions), "{verbs:?}: {}", shown.out());
+        }
+        assert!(!keys.join("programs").exists(), "a plan has changed something");
+        verbs.iter().for_each(|verb| drop(by_newer(&[verb, "--yes"]).expect(0)));
+        let version = |node| cluster.status(node).expect("it answers")["version"].clone();
+        assert_eq!(NODES.map(version), ["0.9.9"; 3], "{verbs:?}");
+        for words in [["rollback", "--yes"], ["rollback", "--yes"], ["deploy", "--yes"]] {
+            by_newer(&words).expect(0);
+            is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
+        }
     }
 }
 

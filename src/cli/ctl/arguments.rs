@@ -115,14 +115,14 @@ pub(super) enum ClusterVerb {
     Upgrade {
         #[command(flatten)]
         words: Whole,
-        /// The program: a paxos or paxos-ctl built for the hosts
-        #[arg(long, value_name = "FILE", required_unless_present = "raise")]
+        /// The program: a paxos or paxos-ctl built for the hosts [default: this one]
+        #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
         /// Raises the cluster version by one; there is no way back from it
         #[arg(long, conflicts_with = "binary")]
         raise: bool,
     },
-    /// Returns to the program from before the last upgrade
+    /// Returns to the program that the nodes ran before
     Rollback(Whole),
     /// Continues an interrupted or failed run: the last, or the one named
     Resume(Runs),

@@ -67,11 +67,8 @@ fn change_program(
 ) -> Result<Reply, Failure> {
     let (operation, program) = (change.operation(), change.program.name());
     let mut heading = format!("{} to {program}\n", operation.verb());
-    if change.is_irreversible {
-        heading.push_str(
-            "rollback will not be possible: there is no copy of the program that the nodes run. To \
-             keep one, upgrade with the paxos-ctl that deployed it\n",
-        );
+    if let Some(why) = change.why_irreversible() {
+        heading.push_str(&format!("rollback will not return to the old program: {why}\n"));
     }
     let sidecars = &change.sidecars;
     show(cluster, Plans { nodes: &change.preview, sidecars }, given, &heading)?;

@@ -141,8 +141,11 @@ fn carry_out(
         ClusterVerb::Deploy { limit, members, .. } => {
             deploy(&cluster, given, members.options(limit.as_deref()))
         }
-        ClusterVerb::Upgrade { binary: Some(binary), .. } => upgrade(&mut cluster, given, binary),
-        ClusterVerb::Upgrade { binary: None, .. } => raise(&cluster, given, None),
+        ClusterVerb::Upgrade { raise: true, .. } => raise(&cluster, given, None),
+        ClusterVerb::Upgrade { binary, .. } => {
+            let binary = binary.clone().unwrap_or_else(|| cluster.tool.clone());
+            upgrade(&mut cluster, given, &binary)
+        }
         ClusterVerb::Rollback(_) => rollback(&mut cluster, given),
         ClusterVerb::Scale(_) => scale(&cluster, given, &names),
         ClusterVerb::Resume(_) => resume(&mut cluster, given, &names),

@@ -4,12 +4,13 @@ use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::operation::DeployOptions;
-use crate::controller::plan::Plan;
+use crate::controller::deploy::replaced::change_of_program;
 use crate::controller::plan::facts::Facts;
 use crate::controller::plan::gather::facts_for;
 use crate::controller::plan::member_plan::check_options;
 use crate::controller::plan::planner::plan;
 use crate::controller::plan::rehearsal::rehearse;
+use crate::controller::plan::{Action, Plan};
 use crate::controller::sidecars::plan::SidecarPlan;
 use crate::wire::error::Failure;
 use serde_json::{Value, json};
@@ -102,11 +103,21 @@ pub(super) fn make_plan(
     check_options(&cluster.inventory, &facts)?;
     let mut nodes = plan(&cluster.inventory, &facts).limited(only.as_ref());
     rehearse(cluster, &facts, &mut nodes);
+    note_program(cluster, &facts, &mut nodes);
     let sidecars = match nodes.stopper() {
         None => SidecarPlan::of(cluster, only.as_ref())?,
         Some(_) => SidecarPlan::default(),
     };
     Ok((nodes, sidecars, facts))
+}
+
+/// Says so if the plan replaces the program of nodes.
+pub(super) fn note_program(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
+    if plan.steps.iter().any(|step| step.action == Action::SendProgram)
+        && let Some(change) = change_of_program(cluster, facts)
+    {
+        plan.notes.push(format!("{change}; rollback returns to the old one"));
+    }
 }
 
 pub(super) fn show_plan(cluster: &Cluster, options: &DeployOptions) -> Result<Reply, Failure> {

@@ -40,7 +40,8 @@ pub(super) fn scale_to(
         set_voters(state, &cluster.inventory, voters);
     }
     // Sidecars know all nodes, whether they vote or not.
-    let (nodes, sidecars) = (plan(&cluster.inventory, &facts), SidecarPlan::default());
+    let (mut nodes, sidecars) = (plan(&cluster.inventory, &facts), SidecarPlan::default());
+    super::plan::note_program(cluster, &facts, &mut nodes);
     let plan = Plans { nodes: &nodes, sidecars: &sidecars };
     show(cluster, plan, given, &heading(voters))?;
     // From here on every deployment applies this number.

@@ -9,6 +9,7 @@ use super::remains::remains;
 use super::{install, lifecycle, look, probe, test_listener, trial_login};
 use crate::controller::host::agent_call::{Answer, Call};
 use crate::controller::host::lock::{Busy, Holder, Locks};
+use crate::controller::host::operations::FETCH;
 use crate::controller::host::{Host, HostError, Layout, NodePaths, names, system};
 use crate::controller::watch::Watched;
 use std::error::Error;
@@ -70,6 +71,17 @@ impl Host for LocalHost {
             }
             Call::Dial { paths, to } => Answer::Dialled(trial_login::dial_all(&paths, &to)?),
         })
+    }
+
+    fn fetch_executable(
+        &self,
+        paths: &NodePaths,
+        running: Option<u32>,
+        to: &Path,
+    ) -> Result<(), HostError> {
+        let mut sources = paths.program_sources(running).into_iter();
+        let source = sources.find(|file| file.is_file()).unwrap_or_else(|| paths.executable());
+        failed(paths, FETCH, std::fs::copy(source, to)).map(drop)
     }
 
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {

@@ -6,8 +6,9 @@
 //!
 //! * Steps that change members are in `member_steps`, which sends `member_requests`; `moving`
 //!   changes addresses.
-//! * `upgrade` changes the program and `raise` the cluster version. [`restore`] forms a cluster
-//!   from a backup, and `revisions` says where its revisions continue.
+//! * `upgrade` changes the program and `raise` the cluster version; `replaced` keeps the old
+//!   program. [`restore`] forms a cluster from a backup, and `revisions` says where its revisions
+//!   continue.
 //! * `sidecars` deploys the sidecars, and `reconcile` has what the chart's Job adds to a run.
 //! * [`destroy`] deletes the cluster, after `destroy_check` has confirmed that it is the right one.
 //! * The journal records each run with its `operation`, and `resume` finds what is left of one.
@@ -20,6 +21,7 @@ pub(crate) mod moving;
 pub(crate) mod operation;
 pub(crate) mod raise;
 pub(crate) mod reconcile;
+pub(crate) mod replaced;
 pub mod restore;
 pub(crate) mod resume;
 pub(crate) mod revisions;
@@ -36,6 +38,7 @@ use super::placement::homes::note_directories;
 use super::placement::host_notes::note_hosts;
 use super::plan::facts::{Facts, NodeFacts};
 use super::plan::{Action, Blocker, Plan, Step};
+use super::program::Program;
 use super::state::ClusterState;
 use super::wait::in_parallel;
 use crate::controller::host::found::FileState;
@@ -46,6 +49,7 @@ use crate::controller::plan::step::SETTINGS;
 use crate::controller::rotation::commands::KeyManager;
 use crate::wire::error::{Code, Failure};
 use rand::RngExt;
+use replaced::{Fetched, needs_copy};
 use restore::{can_jump, send_backup};
 use revisions::next_revision;
 use std::collections::{BTreeMap, BTreeSet};
@@ -201,6 +205,7 @@ impl<'a> Deployer<'a> {
             // `apply` takes this one.
             Action::CreateKeys => {}
             Action::SendProgram => {
+                self.keep_replaced_program(say)?;
                 let (facts, state) = (self.facts, self.state.as_ref());
                 outcomes = in_parallel(&nodes, |node| {
                     if facts.nodes.get(&node.name).is_some_and(has_settings_too_new) {
@@ -251,6 +256,23 @@ impl<'a> Deployer<'a> {
         }
         let outcomes = step.nodes.iter().zip(outcomes);
         Ok(outcomes.filter_map(|(node, done)| Some((node.clone(), done.err()?))).collect())
+    }
+
+    /// Makes `rollback` possible after a deployment by another `paxos-ctl`. The cluster still runs
+    /// whichever program deploys it.
+    fn keep_replaced_program(&mut self, say: Say<'_>) -> Result<(), Failure> {
+        let cluster = self.cluster;
+        let Some(state) = self.state.as_mut().filter(|_| needs_copy(cluster, self.facts)) else {
+            return Ok(());
+        };
+        let previous = match Fetched::from_hosts(cluster, self.facts)? {
+            Ok(fetched) => fetched.keep(cluster)?,
+            Err(why) => return say(&format!("rollback will not return to the old program: {why}")),
+        };
+        state.previous = Some(previous.clone());
+        state.save(&cluster.keys_dir)?;
+        let _costs_only_space = Program::forget_others(&cluster.keys_dir, &[&previous]);
+        Ok(())
     }
 
     /// This step changes nothing, so a signal ends it at once.

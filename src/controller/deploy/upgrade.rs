@@ -15,9 +15,9 @@
 
 use super::operation::Operation;
 use super::raise::cluster_version;
+use super::replaced::{Fetched, change_of_program, needs_copy};
 use crate::controller::cluster::Cluster;
 use crate::controller::host::NodePaths;
-use crate::controller::host::found::FileState;
 use crate::controller::nodes::NodeManager;
 use crate::controller::plan::Plan;
 use crate::controller::plan::facts::Facts;
@@ -47,10 +47,8 @@ pub(crate) struct ProgramChange {
     pub(crate) preview: Plan,
     /// The steps for the sidecars, which follow those for the nodes.
     pub(crate) sidecars: SidecarPlan,
-    /// Whether it replaces a program of which there is no copy to roll back to.
-    pub(crate) is_irreversible: bool,
-    /// The facts before the change.
-    before: Facts,
+    /// The program that it replaces, if that had to be taken from the hosts; or why they gave none.
+    replaced: Option<Result<Fetched, String>>,
 }
 
 impl ProgramChange {
@@ -78,18 +76,25 @@ impl ProgramChange {
         program: Program,
         binary: PathBuf,
     ) -> Result<Self, Failure> {
-        let before = facts(cluster)?;
-        must_fit_hosts(cluster, &before, &binary)?;
+        must_fit_hosts(cluster, &facts(cluster)?, &binary)?;
         cluster.binary = Some(binary.clone());
         let with_program = facts(cluster);
+        let change = with_program.as_ref().ok().and_then(|facts| change_of_program(cluster, facts));
         let sidecars = SidecarPlan::of(cluster, None);
         cluster.binary = None;
         let sidecars = sidecars?;
         let with_program = with_program?;
         let mut preview = plan(&cluster.inventory, &with_program);
         rehearse(cluster, &with_program, &mut preview);
-        let is_irreversible = !preview.is_empty() && !can_go_back(cluster, &before)?;
-        Ok(ProgramChange { direction, program, binary, preview, sidecars, is_irreversible, before })
+        preview.notes.extend(change);
+        let fetch = || Fetched::from_hosts(cluster, &with_program);
+        let replaced = needs_copy(cluster, &with_program).then(fetch).transpose()?;
+        Ok(ProgramChange { direction, program, binary, preview, sidecars, replaced })
+    }
+
+    /// Why there will be no copy of the replaced program to roll back to, if there will be none.
+    pub(crate) fn why_irreversible(&self) -> Option<&str> {
+        self.replaced.as_ref()?.as_ref().err().map(String::as_str)
     }
 
     /// What the journal records.
@@ -105,7 +110,8 @@ impl ProgramChange {
     /// From here on every deployment installs it.
     pub(crate) fn commit(&self, cluster: &Cluster) -> Result<(Plan, Facts), Failure> {
         let is_back = self.direction == Direction::Rollback;
-        choose(cluster, &self.program, &self.binary, is_back, &self.before)?;
+        let replaced = self.replaced.as_ref().and_then(|fetched| fetched.as_ref().ok());
+        choose(cluster, &self.program, &self.binary, is_back, replaced)?;
         let facts = facts(cluster)?;
         Ok((plan(&cluster.inventory, &facts), facts))
     }
@@ -125,12 +131,6 @@ pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     previous.check_in(&cluster.keys_dir)?;
     must_run(cluster, &previous)?;
     Ok(previous)
-}
-
-/// Whether an upgrade can be undone: there is a copy of the program that the nodes run now. `facts`
-/// are those before the upgrade.
-fn can_go_back(cluster: &Cluster, facts: &Facts) -> Result<bool, Failure> {
-    Ok(cluster.formed()?.program.is_some() || runs_this_program(facts))
 }
 
 /// Refuses a release that has no program for the architecture of some host.
@@ -181,13 +181,13 @@ fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
 }
 
 /// Records the program that the cluster is to run, keeps a copy of `file`, and records whether this
-/// is a rollback. `facts` are those before the change. If it fails, nothing has changed.
+/// is a rollback. If it fails, nothing has changed.
 fn choose(
     cluster: &Cluster,
     program: &Program,
     file: &Path,
     is_back: bool,
-    facts: &Facts,
+    replaced: Option<&Fetched>,
 ) -> Result<(), Failure> {
     let keys_dir = &cluster.keys_dir;
     // Keeps another controller from doing the same.
@@ -197,17 +197,9 @@ fn choose(
         return program.keep_in(file, keys_dir);
     }
     program.keep_in(file, keys_dir)?;
-    state.previous = match state.program.take() {
-        Some(program) => Some(program),
-        // A cluster that was never upgraded runs the program that deployed it: this one, if all
-        // nodes have it.
-        None if runs_this_program(facts) => {
-            let program = Program::of(&cluster.tool)?;
-            program.keep_in(&cluster.tool, keys_dir)?;
-            Some(program)
-        }
-        None => None,
-    };
+    // Without either, a deployment has installed this program, and has kept the one before.
+    let replaced = replaced.map(|fetched| fetched.keep(cluster)).transpose()?;
+    state.previous = state.program.take().or(replaced).or(state.previous.take());
     state.program = Some(program.clone());
     state.is_back = is_back;
     // From now on there is a program to go back to.
@@ -217,9 +209,4 @@ fn choose(
     // Leftover copies only cost space.
     let _left = Program::forget_others(keys_dir, &kept);
     Ok(())
-}
-
-/// Whether all nodes have the program that runs here.
-fn runs_this_program(facts: &Facts) -> bool {
-    facts.nodes.values().all(|node| node.executable == FileState::Same)
 }

@@ -225,6 +225,13 @@ impl NodePaths {
         }
     }
 
+    /// Where the node's program can be read, the best place first. A process may run another
+    /// program than the one that is installed.
+    pub(in crate::controller) fn program_sources(&self, running: Option<u32>) -> Vec<PathBuf> {
+        let of_process = running.map(|pid| PathBuf::from(format!("/proc/{pid}/exe")));
+        of_process.into_iter().chain([self.executable()]).collect()
+    }
+
     /// The attributes that identify the node's process.
     pub fn identity(&self) -> Identity {
         Identity {

@@ -16,6 +16,9 @@ use crate::controller::release;
 use crate::wire::show::report::StatusReport;
 use std::path::{Path, PathBuf};
 
+/// What [`Host::fetch_executable`] tries.
+pub(in crate::controller) const FETCH: &str = "copy its program";
+
 /// A host of nodes.
 pub trait Host: Send + Sync {
     /// Does what a call says.
@@ -29,6 +32,19 @@ pub trait Host: Send + Sync {
     /// # Errors
     /// When it cannot be read here, or not be written there.
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError>;
+
+    /// Copies the program of the process `running`, or else the installed one, to a file here.
+    ///
+    /// # Errors
+    /// When it cannot be read there, or not be written here.
+    fn fetch_executable(
+        &self,
+        paths: &NodePaths,
+        _running: Option<u32>,
+        _to: &Path,
+    ) -> Result<(), HostError> {
+        Err(HostError::new(paths, FETCH, "this kind of host does not give it out", "keep your own"))
+    }
 
     /// The `uname -m` of a host over ssh; none for other hosts, and for one that cannot be reached.
     fn architecture(&self, _paths: &NodePaths) -> Option<String> {

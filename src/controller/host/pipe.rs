@@ -84,6 +84,25 @@ impl Inlet {
         Ok(())
     }
 
+    /// Passes all on until the end, and fails after so many bytes.
+    pub(in crate::controller) fn copy_to(
+        &mut self,
+        to: &mut impl io::Write,
+        mut bytes_max: usize,
+        deadline: Instant,
+    ) -> io::Result<()> {
+        loop {
+            match self.fill(deadline) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+                filled => filled?,
+            }
+            let piece = &self.rest[self.at..];
+            bytes_max = bytes_max.checked_sub(piece.len()).ok_or(io::ErrorKind::FileTooLarge)?;
+            to.write_all(piece)?;
+            self.at = self.rest.len();
+        }
+    }
+
     /// A line without its end.
     pub(crate) fn read_line(&mut self, deadline: Instant) -> io::Result<String> {
         let mut line = Vec::new();

@@ -23,6 +23,8 @@ pub(crate) struct NodeFacts {
     pub waits: bool,
     /// The copy of the executable.
     pub executable: FileState,
+    /// The version of its program, if it answers.
+    pub version: Option<String>,
     /// Its settings.
     pub settings: FileState,
     /// Whether it can reload its new settings: no value changes that needs a restart.

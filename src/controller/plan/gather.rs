@@ -246,6 +246,7 @@ fn ask_running_nodes(
     let epoch = keys.bundle().epoch;
     for (name, found) in &mut facts.nodes {
         let answer = answers.get(name).and_then(|answer| answer.as_ref().ok());
+        found.version = answer.map(|status| status.version.clone());
         let active = answer.and_then(|status| status.bundle.as_ref());
         found.behind =
             active.is_some_and(|bundle| bundle.epoch < epoch || bundle.problem.is_some());

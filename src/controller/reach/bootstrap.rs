@@ -1,5 +1,5 @@
 //! The first exchange with a host: a few lines of POSIX shell that report what machine it is,
-//! receive an executable, and become the agent.
+//! receive an executable or give one out, and become the agent.
 //!
 //! What must never happen: a partial executable is installed, or the shell reads its bytes as
 //! commands.
@@ -12,7 +12,7 @@
 use super::remote_process::RemoteProcess;
 use crate::controller::host::agent_call::Digest;
 use crate::controller::host::connect_error::{ConnectError, SshEnd};
-use crate::controller::host::executable::{ELF_HEADER_BYTES, hex, misfit};
+use crate::controller::host::executable::{ELF_HEADER_BYTES, hex, misfit, sha256};
 use crate::controller::host::login::Login;
 use crate::controller::release;
 use std::fs::File;
@@ -30,6 +30,9 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long an executable may take to arrive: fifty megabytes at a hundred kilobytes a second.
 const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
+
+/// Far more than a program has with all its symbols.
+const FETCHED_BYTES_MAX: usize = 1 << 30;
 
 /// Pieces in which an executable is sent.
 const PIECE_BYTES: usize = 256 << 10;
@@ -87,6 +90,8 @@ while read -r word size sum path; do
       else $run rm -f "$new" 2>/dev/null; say $why; exit 1;
       fi;
     fi ;;
+  get)
+    say "$($run sha256sum "$path" | cut -c1-64)"; exec $run head -c "$size" "$path" ;;
   run) exec $run "$path" "$size" ;;
   *) exit 0 ;;
   esac;
@@ -291,6 +296,24 @@ impl Bootstrap {
                 "see that there is space on the host and the directory can be written",
             )),
         }
+    }
+
+    /// Copies the executable that was found to a file here, and ends the shell.
+    pub(super) fn get_found(mut self, to: &Path) -> Result<(), ConnectError> {
+        let failed = |reason: String| ConnectError::new(reason, "try again");
+        let path = self.found.take().ok_or_else(|| failed("there is none".to_owned()))?;
+        let sum = self.ask(&format!("get {FETCHED_BYTES_MAX} - {}", path.display()))?;
+        let _ends = self.ssh.ends_within(UPLOAD_LIMIT);
+        let here = |error| failed(format!("cannot write {}: {error}", to.display()));
+        let mut file = File::create(to).map_err(here)?;
+        let deadline = Instant::now() + UPLOAD_LIMIT;
+        let copied = self.ssh.output.copy_to(&mut file, FETCHED_BYTES_MAX, deadline);
+        copied.map_err(|error| failed(format!("{} did not arrive: {error}", path.display())))?;
+        if hex(&sha256(to).map_err(here)?) != sum {
+            let said = self.ssh.complaint();
+            return Err(failed(format!("{} did not arrive whole: {said}", path.display())));
+        }
+        Ok(())
     }
 
     /// Turns the shell into the agent that this hidden word starts.

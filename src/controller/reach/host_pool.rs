@@ -20,6 +20,7 @@ use crate::controller::host::agent_call::{Answer, Call};
 use crate::controller::host::connection::Connection;
 use crate::controller::host::examine::{Examined, Unexamined};
 use crate::controller::host::login;
+use crate::controller::host::operations::FETCH;
 use crate::controller::host::{Host, HostError, NodePaths};
 use crate::controller::watch::Watched;
 use std::collections::HashMap;
@@ -80,6 +81,16 @@ impl Host for HostPool {
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
         let receive = || self.host(paths).receive_executable(paths, source);
         self.watched.during(&paths.node, "send the program", receive)
+    }
+
+    fn fetch_executable(
+        &self,
+        paths: &NodePaths,
+        running: Option<u32>,
+        to: &Path,
+    ) -> Result<(), HostError> {
+        let fetch = || self.host(paths).fetch_executable(paths, running, to);
+        self.watched.during(&paths.node, FETCH, fetch)
     }
 
     fn architecture(&self, paths: &NodePaths) -> Option<String> {

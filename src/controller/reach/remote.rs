@@ -7,12 +7,12 @@
 //! What must never happen: it reports that nothing runs on a host that it could not ask.
 
 use super::remote_process::Destination;
-use super::session::Session;
+use super::session::{Session, log_in};
 use crate::controller::host::agent_call::{Answer, Call, Reply};
 use crate::controller::host::connect_error::ConnectError;
 use crate::controller::host::examine::{Examined, FailedAt, Unexamined};
 use crate::controller::host::lock::Holder;
-use crate::controller::host::operations::unexpected;
+use crate::controller::host::operations::{FETCH, unexpected};
 use crate::controller::host::{Halted, Host, HostError, HostState, Layout, NodePaths};
 use crate::controller::release;
 use crate::controller::wait::poll_until;
@@ -64,6 +64,20 @@ impl Host for RemoteHost {
         let executable =
             installed.map_err(|error| error.on_host(paths, "install the executable"))?;
         self.call(Call::Adopt { paths: paths.clone(), executable }).map(|_done| ())
+    }
+
+    fn fetch_executable(
+        &self,
+        paths: &NodePaths,
+        running: Option<u32>,
+        to: &Path,
+    ) -> Result<(), HostError> {
+        let fetch = |login| log_in(login, true, &paths.program_sources(running))?.get_found(to);
+        let fetched = match &self.target {
+            Destination::Host(login) => fetch(login),
+            Destination::Pod(_) => Err(ConnectError::new("it is a pod", "keep its image")),
+        };
+        fetched.map_err(|error| error.on_host(paths, FETCH))
     }
 
     fn architecture(&self, paths: &NodePaths) -> Option<String> {

@@ -182,7 +182,11 @@ impl Session {
 }
 
 /// When many logins come at once an sshd rejects some, and these are repeated.
-fn log_in(login: &Login, private: bool, agents: &[PathBuf]) -> Result<Bootstrap, ConnectError> {
+pub(super) fn log_in(
+    login: &Login,
+    private: bool,
+    agents: &[PathBuf],
+) -> Result<Bootstrap, ConnectError> {
     let mut rejected = None;
     let pause = CROWD_PAUSE.mul_f64(rand::rng().random_range(0.5..1.5));
     let logged_in =

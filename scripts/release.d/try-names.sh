@@ -55,7 +55,8 @@ in_root() {
     echo $OWN_NAME >/proc/sys/kernel/hostname
     mkdir -p "$root"/{etc,proc,dev}
     mount -t proc proc "$root/proc"
-    for device in null urandom; do
+    # Every container runtime provides these.
+    for device in null random urandom; do
         [ -e "$root/dev/$device" ] || touch "$root/dev/$device"
         mount --bind /dev/$device "$root/dev/$device"
     done

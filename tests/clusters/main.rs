@@ -22,6 +22,9 @@ mod interrupted;
 mod keys;
 mod linearizable;
 mod membership;
+#[allow(dead_code, reason = "for the client of etcd that the tests borrow")]
+#[path = "../../src/names/mod.rs"]
+mod names;
 mod pods;
 mod progress;
 #[allow(dead_code, reason = "tests/sim uses more of it")]

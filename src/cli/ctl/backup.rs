@@ -5,9 +5,10 @@ use super::deploy::{Invocation, carry_out, show};
 use super::plan::{Plans, plan_reply};
 use super::reply::Reply;
 use crate::cli::backups::read::{CheckedFile, check};
+use crate::cli::backups::schedules::Schedule;
 use crate::cli::backups::write::{Destination, is_folder};
-use crate::cli::exit;
 use crate::cli::keys::renew::print_or_install;
+use crate::cli::{exit, output};
 use crate::controller::backup::{confirm_at, save_to};
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::operation::Operation;
@@ -15,7 +16,6 @@ use crate::controller::deploy::restore::{self, can_jump, form_from, is_begun};
 use crate::controller::deploy::revisions::next_revision;
 use crate::controller::plan::gather::facts;
 use crate::controller::plan::planner::plan;
-use crate::controller::rotation::schedule::backup_units;
 use crate::controller::sidecars::plan::SidecarPlan;
 use crate::controller::state::{Backup, UNPACKED_BACKUP};
 use crate::wire::error::{Code, Failure};
@@ -65,6 +65,9 @@ pub(crate) struct BackupArgs {
     /// Writes the service and the timer into this directory, such as /etc/systemd/system
     #[arg(long, value_name = "DIR", requires = "schedule")]
     into: Option<PathBuf>,
+    /// Replaces the cluster's first schedule; without it, other times make a further schedule
+    #[arg(long, requires = "schedule")]
+    replace: bool,
 }
 
 /// The words of `restore`.
@@ -158,9 +161,12 @@ fn schedule(cluster: &Cluster, args: &BackupArgs, times: &str) -> Result<Reply, 
         return Err(Failure::usage(format!("{times:?} are no times for a timer"), hint));
     }
     let folder = format!("{}/", folder.display().to_string().trim_end_matches('/'));
-    let keep = args.keep.map(|keep| format!("--keep={keep}"));
-    let words: Vec<String> = keep.into_iter().chain([folder]).collect();
-    print_or_install(backup_units(cluster, times, &words), args.into.as_deref())
+    let (schedule, into) =
+        (Schedule { times, folder, keep: args.keep, replaces: args.replace }, args.into.as_deref());
+    let (units, notes) = schedule.units(cluster, into);
+    // Standard output may be the units.
+    notes.lines().for_each(|note| output::stderr(format!("note: {note}\n").as_bytes()));
+    print_or_install(units, into)
 }
 
 /// Whether systemd takes the text for `OnCalendar`. Without systemd, only its characters count.

@@ -9,7 +9,7 @@ use crate::controller::keys::KeysError;
 use crate::controller::kubernetes::ApplicationSecret;
 use crate::controller::rotation::operation::KeyOperation;
 use crate::controller::rotation::renewal::{Renewal, RenewalRequest};
-use crate::controller::rotation::schedule::{Unit, install, units_of};
+use crate::controller::rotation::schedule::{UNIT_DIRECTORY, Unit, install, units_of};
 use crate::wire::error::Failure;
 use crate::wire::show::escape::harmless;
 use crate::wire::words::request::Format;
@@ -162,9 +162,6 @@ pub(crate) fn print_or_install(
     let json = json!({"ok": true, "units": units.collect::<Vec<_>>(), "directory": directory});
     Ok(Reply { exit: exit::DONE, text, json })
 }
-
-/// Where systemd looks for the units of an administrator.
-const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 
 /// The commands that start a timer whose units were written into this directory.
 fn how_to_start(directory: &Path, units: &[PathBuf], timer: &str) -> String {

@@ -20,6 +20,9 @@ const RUN_LIMIT: Duration = Duration::from_secs(3600);
 /// other clusters renew their certificates.
 const DELAY_MAX: Duration = Duration::from_secs(6 * 3600);
 
+/// Where systemd looks for the units of an administrator.
+pub(crate) const UNIT_DIRECTORY: &str = "/etc/systemd/system";
+
 /// A unit file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unit {
@@ -33,6 +36,8 @@ pub struct Unit {
 struct Job<'a> {
     /// In the units' names.
     name: &'a str,
+    /// After the cluster's name, for a further schedule of the same job.
+    suffix: &'a str,
     /// Followed by the cluster.
     description: &'a str,
     /// As in systemd.time(7).
@@ -42,6 +47,7 @@ struct Job<'a> {
 
 const RENEW: Job<'static> = Job {
     name: "renew",
+    suffix: "",
     description: "Renew the certificates of",
     calendar: "daily",
     delay: DELAY_MAX,
@@ -59,8 +65,8 @@ fn units_for(
     program: &Path,
     words: &[String],
 ) -> [Unit; 2] {
-    let Job { name, description, calendar, delay } = job;
-    let name = format!("paxos-{name}-{cluster}");
+    let Job { name, suffix, description, calendar, delay } = job;
+    let name = format!("paxos-{name}-{cluster}{suffix}");
     let program = word(&program.to_string_lossy());
     // Variables are replaced in all words but the first.
     let words: String =
@@ -116,9 +122,16 @@ pub(crate) fn units_of(cluster: &Cluster, more: &[String]) -> [Unit; 2] {
     of_cluster(cluster, &RENEW, &["keys", "renew", "--yes"], more)
 }
 
-/// The units that run `paxos-ctl backup` with these words, at these times.
-pub(crate) fn backup_units(cluster: &Cluster, calendar: &str, more: &[String]) -> [Unit; 2] {
-    let job = Job { name: "backup", description: "Back up", calendar, delay: Duration::ZERO };
+/// The units that run `paxos-ctl backup` with these words, at these times. `suffix` ends their
+/// names.
+pub(crate) fn backup_units(
+    cluster: &Cluster,
+    calendar: &str,
+    suffix: &str,
+    more: &[String],
+) -> [Unit; 2] {
+    let job =
+        Job { name: "backup", suffix, description: "Back up", calendar, delay: Duration::ZERO };
     of_cluster(cluster, &job, &["backup"], more)
 }
 

@@ -131,7 +131,8 @@ impl<B: Backend> Executor<B> {
         match verb {
             Verb::Status => {
                 let report = Box::new(status::report(&self.backend().status()));
-                Ok(Answer::Status(report, status::coordination(&self.coordination)))
+                let backup = Some(self.last_backup.report());
+                Ok(Answer::Status(report, status::coordination(&self.coordination), backup))
             }
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),
             Verb::Probe(probe) => {

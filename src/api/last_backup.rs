@@ -1,4 +1,5 @@
-//! When a backup was last confirmed to this node, for the metric. A file keeps it over restarts.
+//! When a backup was last confirmed to this node, for `status` and the metric. A file keeps it over
+//! restarts.
 //!
 //! That the node has sent a copy proves nothing: the client's disk may have been full.
 
@@ -6,6 +7,7 @@ use super::access::Access;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::fields::Fields;
+use crate::wire::show::last_backup::LastBackupReport;
 use prometheus_client::metrics::gauge::Gauge;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -27,9 +29,13 @@ impl LastBackup {
         LastBackup { file, seconds }
     }
 
+    pub(super) fn report(&self) -> LastBackupReport {
+        report(&self.seconds)
+    }
+
     pub(super) async fn confirm(&self, access: &Access) -> Result<Answer, Failure> {
         access.back_up()?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let now = now_seconds();
         self.seconds.set(now.cast_signed());
         tracing::info!(principal = access.name(), "a backup was confirmed");
         tokio::fs::write(&self.file, format!("{now}\n")).await.map_err(|error| {
@@ -38,4 +44,14 @@ impl LastBackup {
         })?;
         Ok(Answer::Short(Fields::default().with("timestamp_seconds", now), "recorded".to_owned()))
     }
+}
+
+/// By the metric, in which 0 stands for none.
+pub(super) fn report(seconds: &Gauge) -> LastBackupReport {
+    let at = u64::try_from(seconds.get()).ok().filter(|at| *at > 0);
+    LastBackupReport { age_seconds: at.map(|at| now_seconds().saturating_sub(at)) }
+}
+
+fn now_seconds() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

@@ -6,6 +6,7 @@ use super::load::Point;
 use super::report::{Report, Sample};
 use super::view::View;
 use crate::wire::show::escape::one_line;
+use crate::wire::show::last_backup::LastBackupReport;
 use crate::wire::show::report::{MemberReport, StatusReport, StoreReport, mebibytes};
 use crate::wire::show::table::span;
 use ratatui::buffer::Buffer;
@@ -52,7 +53,10 @@ pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
             Line::from(vec![time_of_day(event.at).dim(), "  ".into(), cell(&event.text)])
         });
     let title = format!(" events at {} ", one_line(&view.report.node.status.node));
-    let block = Block::new().borders(Borders::TOP).border_style(Style::new().dim()).title(title);
+    let backup = LastBackupReport::newest(view.report.samples().filter_map(|it| it.last_backup));
+    let backup = Line::raw(backup.map(|it| format!(" {it} ")).unwrap_or_default()).right_aligned();
+    let block = Block::new().borders(Borders::TOP).border_style(Style::new().dim());
+    let block = block.title(title).title(backup);
     Paragraph::new(newest.collect::<Vec<_>>()).block(block).render(events, buffer);
 }
 

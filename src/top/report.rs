@@ -2,6 +2,7 @@
 
 use crate::wire::error::Failure;
 use crate::wire::show::event::{Moment, ProtocolEvent};
+use crate::wire::show::last_backup::LastBackupReport;
 use crate::wire::show::report::StatusReport;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,8 @@ pub(crate) struct Sample {
     pub(crate) syncs: Latencies,
     pub(crate) watchers: u64,
     pub(crate) watchers_lagging: u64,
+    #[serde(default)]
+    pub(crate) last_backup: Option<LastBackupReport>,
 }
 
 /// A histogram: each bucket's upper bound in microseconds, and its own count.

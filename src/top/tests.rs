@@ -6,6 +6,7 @@ use super::report::*;
 use super::view::{Next, View};
 use super::*;
 use crate::wire::show::event::Moment;
+use crate::wire::show::last_backup::LastBackupReport;
 use proptest::prelude::*;
 use ratatui::layout::Rect;
 use serde_json::json;
@@ -52,6 +53,7 @@ fn sample(id: u64, second: u64) -> Sample {
         syncs: latencies(second * 10),
         watchers: id,
         watchers_lagging: id / 3,
+        last_backup: Some(LastBackupReport { age_seconds: (id > 1).then_some(id * 5_000) }),
     }
 }
 

@@ -79,6 +79,7 @@ impl Samples {
             syncs: merged(std::slice::from_ref(&log.sync_seconds)),
             watchers: count(coordination.watchers.get()),
             watchers_lagging: count(coordination.watchers_lagging.get()),
+            last_backup: Some(crate::api::last_backup::report(&api.last_backup)),
         }
     }
 

@@ -20,12 +20,14 @@ use crate::wire::words::request::Format;
 use serde_json::{Value, json};
 
 pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
-    let (overview, differences) = status::with_differences(cluster)?;
+    let status::Status { overview, differences, last_backup } = status::gather(cluster)?;
     let mut json = json!(overview);
     json["ok"] = json!(true);
     json["differences"] = json!(differences);
     let mut text =
         overview.to_table() + &crate::controller::observe::differences::to_table(&differences);
+    json["last_backup"] = json!(last_backup);
+    text.extend(last_backup.map(|backup| format!("\n{backup}\n")));
     // The exit status stays that of the cluster.
     match sidecars::status::status(cluster) {
         Ok(all) if all.is_empty() => {}

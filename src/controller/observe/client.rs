@@ -12,6 +12,7 @@ use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::host_principal;
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::last_backup::LastBackupReport;
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -149,21 +150,31 @@ impl NodeClient {
     /// Like [`NodeClient::ask`], for nodes that no inventory has to name. Of two contacts of one
     /// name that both answer, either's answer is kept; an answer counts more than none.
     pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeAnswer> {
+        self.ask_with_backup(contacts, limit).0
+    }
+
+    /// The same, and the newest backup that they know of.
+    pub(crate) fn ask_with_backup(
+        &self,
+        contacts: &[Contact],
+        limit: Duration,
+    ) -> (BTreeMap<String, NodeAnswer>, Option<LastBackupReport>) {
         let ask = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
             async move {
                 let said = say(&endpoint, "paxos status -o json", limit).await;
-                (name, said.and_then(read_status))
+                (name, said.as_ref().ok().and_then(read_last_backup), said.and_then(read_status))
             }
         };
-        let asked = futures::future::join_all(contacts.iter().map(ask));
+        let asked = self.runtime.block_on(futures::future::join_all(contacts.iter().map(ask)));
+        let backup = LastBackupReport::newest(asked.iter().filter_map(|(_, backup, _)| *backup));
         let mut answers = BTreeMap::new();
-        for (name, answer) in self.runtime.block_on(asked) {
+        for (name, _, answer) in asked {
             if answer.is_ok() || !answers.contains_key(&name) {
                 answers.insert(name, answer);
             }
         }
-        answers
+        (answers, backup)
     }
 
     /// Gives a node a command as an operator would.
@@ -175,6 +186,14 @@ impl NodeClient {
             _ => Err(String::from_utf8_lossy(&said.stderr).trim().to_owned()),
         }
     }
+}
+
+fn read_last_backup(said: &CommandOutput) -> Option<LastBackupReport> {
+    #[derive(serde::Deserialize)]
+    struct Status {
+        last_backup: LastBackupReport,
+    }
+    serde_json::from_slice::<Status>(&said.stdout).ok().map(|status| status.last_backup)
 }
 
 /// The exit status is not looked at: a node without a quorum answers, and exits with 69.

@@ -24,6 +24,7 @@ use crate::controller::observe::differences;
 use crate::controller::plan::facts::{Facts, NodeFacts};
 use crate::controller::plan::scale::scaled;
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::last_backup::LastBackupReport;
 use overview::{Observed, Overview, overview};
 use std::collections::BTreeMap;
 
@@ -41,16 +42,25 @@ fn runs(found: &Result<HostState, String>) -> bool {
 /// inventory's hosts cannot be looked at from here, or nodes run and cannot be asked for want of
 /// keys: then nothing is known of their health.
 pub(crate) fn look_at(cluster: &Cluster) -> Result<Overview, Failure> {
-    with_differences(cluster).map(|(overview, _)| overview)
+    gather(cluster).map(|status| status.overview)
 }
 
-/// The same, and where the cluster's members differ from the inventory.
-pub(crate) fn with_differences(cluster: &Cluster) -> Result<(Overview, Vec<Difference>), Failure> {
+/// All that `paxos-ctl status` shows of the nodes.
+pub(crate) struct Status {
+    pub(crate) overview: Overview,
+    /// Where the cluster's members differ from the inventory.
+    pub(crate) differences: Vec<Difference>,
+    pub(crate) last_backup: Option<LastBackupReport>,
+}
+
+/// As [`look_at`], with more.
+pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let nodes = cluster.named_nodes(&[])?;
     let mut seen = Observed { found: look(cluster), ..Observed::default() };
     let client = cluster.node_client();
+    let mut last_backup = None;
     if let Ok(client) = &client {
-        seen.answers = client.ask_all(&cluster.contacts(), ASK_LIMIT);
+        (seen.answers, last_backup) = client.ask_with_backup(&cluster.contacts(), ASK_LIMIT);
     }
     let found = nodes.iter().filter_map(|node| {
         let found = seen.found.get(&node.name)?.as_ref().ok()?;
@@ -99,7 +109,7 @@ pub(crate) fn with_differences(cluster: &Cluster) -> Result<(Overview, Vec<Diffe
     {
         overview.next = advice;
     }
-    Ok((overview, differences))
+    Ok(Status { overview, differences, last_backup })
 }
 
 /// Says so if every node's program supports a newer cluster version than the cluster is at.

@@ -7,6 +7,7 @@ use super::coordination::{self, CoordinationReport};
 use super::escape::{harmless, printable, visible, visible_value};
 use super::event::{Columns, ProtocolEvent};
 use super::fields::{Fields, write_bytes};
+use super::last_backup::LastBackupReport;
 use super::probe::ProbeReport;
 use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, StatusReport};
 use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
@@ -25,7 +26,7 @@ use std::io::Write;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Answer {
     /// To `status`; from cluster version 4 on, also about history, watches and leases.
-    Status(Box<StatusReport>, Option<CoordinationReport>),
+    Status(Box<StatusReport>, Option<CoordinationReport>, Option<LastBackupReport>),
     /// To `health`.
     Health(HealthReport),
     /// To `health` with a flag.
@@ -116,7 +117,7 @@ impl Answer {
     /// condition.
     pub(crate) fn exit(&self) -> u8 {
         match self {
-            Answer::Status(report, _) => report::status_exit(&report.health),
+            Answer::Status(report, ..) => report::status_exit(&report.health),
             Answer::Response(both) => match &both.1 {
                 Response::Txn(result) if !result.succeeded => Code::ConditionFailed.exit(),
                 _ => 0,
@@ -145,8 +146,10 @@ impl Answer {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
-            Answer::Status(report, None) => report.to_table(),
-            Answer::Status(report, Some(more)) => report.table_with(more.rows()),
+            Answer::Status(report, more, backup) => {
+                let backup = backup.map(|backup| ("backup", backup.to_string()));
+                report.table_with(more.iter().flat_map(|it| it.rows()).chain(backup).collect())
+            }
             Answer::Response(both) => return coordination::table(&both.0, &both.1).into(),
             Answer::Short(_, line) => format!("{line}\n"),
             Answer::Health(report) => format!("{}\n", report.health),
@@ -269,8 +272,9 @@ fn write_answer<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     let node_id = if in_batch { "node_id" } else { "id" };
     match answer {
-        Answer::Status(report, more) => {
+        Answer::Status(report, more, backup) => {
             write_status(report, node_id, map)?;
+            backup.iter().try_for_each(|backup| map.serialize_entry("last_backup", backup))?;
             more.iter().try_for_each(|more| map.serialize_entry("coordination", more))
         }
         Answer::Response(both) => coordination::fields(&both.0, &both.1).write(map),

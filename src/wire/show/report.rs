@@ -356,7 +356,7 @@ impl StatusReport {
         ];
         let keyed = self.bundle.as_ref().zip(self.certificates.as_ref());
         let more = [
-            keyed.map(|(bundle, certificates)| ("keys", keys(bundle, certificates))),
+            keyed.map(|(bundle, certificates)| ("certs", credentials(bundle, certificates))),
             self.snapshot.as_ref().map(|snapshot| ("snapshot", self.snapshot_row(snapshot))),
             self.store.map(|store| ("store", store.to_text())),
         ];
@@ -417,7 +417,7 @@ fn missing(member: &UnreachableMember) -> String {
     format!("{:<9}{} {since}{error}\n", "missing", member.name)
 }
 
-fn keys(bundle: &BundleReport, certificates: &CertificatesReport) -> String {
+fn credentials(bundle: &BundleReport, certificates: &CertificatesReport) -> String {
     let BundleReport { epoch, revocations, .. } = bundle;
     let revocations = match revocations {
         0 => "nothing revoked".to_owned(),
@@ -548,7 +548,7 @@ node3  3   proposer,acceptor,learner  127.0.0.1:7103  down   -      121     1m13
         report.certificates =
             Some(CertificatesReport { host: life(7, 7_000_000), peer: life(8, 90_000) });
         let table = report.to_table();
-        let shown = "keys     trust bundle 3, 1 revocation; this node's certificates expire in \
+        let shown = "certs    trust bundle 3, 1 revocation; this node's certificates expire in \
                      1d01h\nuptime ";
         assert!(table.contains(shown), "{table}");
         let json = serde_json::to_value(&report).unwrap();

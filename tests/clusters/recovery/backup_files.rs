@@ -103,6 +103,47 @@ fn backups_of_a_lost_cluster_outlast_those_of_its_empty_successor() {
 }
 
 #[test]
+fn an_hourly_schedule_leaves_the_daily_one_and_its_backups_alone() {
+    let _share = beside_others();
+    let cluster = one_node();
+    let schedule = |words: &str| {
+        let script = format!("mkdir -p u; paxos-ctl backup {words} --keep 2 --into u >/dev/null");
+        let seen = r"cd u; grep -o 'OnCalendar=.*\|/all/.*' * | sed 's/paxos-backup-probe//'";
+        sh(&cluster, &format!("{script} && {seen}")).expect(0).out().replace('\n', " ")
+    };
+    let daily = ".service:/all/ .timer:OnCalendar=daily ";
+    let hourly = ".hourly.service:/all/hourly/ .hourly.timer:OnCalendar=hourly ";
+    assert_eq!(schedule("all/ --schedule daily"), daily);
+    for again in ["hourly", "hourly", "daily"] {
+        assert_eq!(schedule(&format!("all/ --schedule {again}")), format!("{hourly}{daily}"));
+    }
+    let replaced = schedule("all/ --schedule 03:15 --replace");
+    assert_eq!(replaced, format!("{hourly}{}", daily.replace("daily", "03:15")));
+}
+
+#[test]
+fn status_and_top_show_the_age_of_the_last_backup() {
+    let _share = beside_others();
+    let cluster = one_node();
+    let shown = || {
+        ["paxos status", "paxos-ctl status", "paxos top"].map(|it| sh(&cluster, it).expect(0).out())
+    };
+    let ages = || {
+        ["paxos status -o json", "paxos-ctl status -o json"]
+            .map(|it| sh(&cluster, it).expect(0).json()["last_backup"]["age_seconds"].as_u64())
+    };
+    assert!(shown().iter().all(|text| text.contains("no backup")), "{:?}", shown());
+    assert_eq!(ages(), [None; 2]);
+    sh(&cluster, "paxos-ctl backup all/").expect(0);
+    assert!(ages().iter().all(|age| age.is_some_and(|age| age < 600)), "{:?}", ages());
+    // The view shares its figures for a moment.
+    poll_until("all show an age", || {
+        let has_age = |line: &str| line.contains("backup") && line.contains(" ago");
+        shown().iter().all(|text| text.lines().any(has_age)).then_some(())
+    });
+}
+
+#[test]
 fn a_folder_keeps_sound_backups_and_those_with_newer_writes() {
     let _share = beside_others();
     let cluster = one_node();

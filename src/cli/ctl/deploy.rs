@@ -12,8 +12,10 @@ use crate::controller::deploy::operation::{DeployOptions, Operation};
 use crate::controller::deploy::raise::{raise_version, version};
 use crate::controller::deploy::upgrade::ProgramChange;
 use crate::controller::deploy::{apply_at, together};
+use crate::controller::host::connect_error::NO_CLIENT;
 use crate::controller::plan::Blocker;
 use crate::controller::plan::facts::Facts;
+use crate::controller::status;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::json;
@@ -164,6 +166,13 @@ pub(super) fn carry_out(
     if changed {
         text.push_str(&format!("cluster {name} runs\n"));
     }
+    if facts.state.is_none() && given.format == Format::Table {
+        // The nodes run; `status` would say what keeps it from asking them.
+        text.extend(status::look_at(cluster).map(|overview| format!("\n{}", overview.to_table())));
+    }
+    if !has_ssh() {
+        text.push_str(&format!("\nssh is missing: {NO_CLIENT}\n"));
+    }
     text.push_str(&format!("\ntry next:\n  {}\n", next.join("\n  ")));
     let mut json = plan_json(plan, name);
     json["changed"] = json!(changed);
@@ -187,6 +196,11 @@ fn apply_to_sidecars(
     }
     let failed = plan.sidecars.apply(cluster, verb, say).err();
     together(foreseen.into_iter().chain(failed).collect()).map_or(nodes, Err)
+}
+
+fn has_ssh() -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|folder| folder.join("ssh").is_file())
 }
 
 /// What to type next, with absolute paths, so that it works in any directory.

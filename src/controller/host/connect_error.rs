@@ -7,7 +7,8 @@ use super::{HostError, NodePaths, child};
 use std::io;
 
 /// The hint for a missing `ssh`.
-pub(crate) const NO_CLIENT: &str = "install the OpenSSH client, and see that it is on the PATH";
+pub(crate) const NO_CLIENT: &str = "install the OpenSSH client (the package openssh-client in \
+    Debian and Ubuntu, openssh-clients in Fedora), and see that it is on the PATH";
 
 /// The hint for a missing `kubectl`.
 pub(crate) const NO_KUBECTL: &str = "install kubectl, and see that it is on the PATH";

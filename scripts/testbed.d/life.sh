@@ -132,6 +132,7 @@ upgrades() {
     expect 0 ctl upgrade --binary "$PLACE/operator/second" --yes
     runs_version "$SECOND"
     expect 0 ctl plan
+    cmp "$KEYS/programs/$FIRST"-*/paxos "$PAXOS_CTL" || fail "the old program was not taken back"
     [ -z "$SLICE" ] || return 0
     expect 0 ctl rollback --yes
     runs_version "$FIRST"

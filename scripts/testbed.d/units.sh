@@ -39,6 +39,7 @@ units() {
     expect 0 ctl upgrade --binary "$PLACE/operator/second" --yes
     upgraded=$(since "$start")
     runs_version "$SECOND"
+    cmp "$KEYS/programs/$FIRST"-*/paxos "$PAXOS_CTL" || fail "the old program was not taken back"
     for name in $HOSTS; do comes_to "$name" "${SERVES[@]}" NRestarts=0; done
     if [ -z "$SLICE" ]; then more_units; fi
     say "a key that is revoked, and no node is restarted for it"

@@ -66,7 +66,7 @@ impl Sessions {
         let Some(handle) = self.lock().handle.take().filter(|_| !views.is_empty()) else { return };
         let message = format!("this node no longer trusts your key: {why}");
         let failure = Failure::new(Code::Denied, message, "ask the operator for a new one");
-        let reason = super::terminal::to_screen(render_failure(&failure, Format::Table).into());
+        let reason = super::terminal::to_screen(render_failure(&failure, Format::Table));
         let words = [RESET_SCREEN, &reason].concat();
         let saying = async {
             for id in views {

@@ -85,6 +85,7 @@ const ASLEEP_MAX: usize = 5_000;
 const DEPTHS_EVERY: u64 = 16;
 
 /// What is due at some time.
+#[expect(clippy::large_enum_variant, reason = "most are deliveries, and a box would slow those")]
 pub enum Action {
     Deliver {
         to: NodeId,

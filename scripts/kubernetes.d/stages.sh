@@ -90,6 +90,32 @@ stage_backups() {
     operate "Backups" 1
     operate "Backups" 2
     paxos snapshot info latest.snapshot
+    backups_outlast_renders
+}
+
+backup_files() { k exec deployment/backup-reader -- ls /backups; }
+
+# As under GitOps: the manifests of the backups are rendered without a cluster, and applied.
+backups_outlast_renders() {
+    local before team
+    helm upgrade paxos k8s/chart -n paxos --reuse-values --set backup.keep=1 --wait
+    k create job --from cronjob/paxos-backup nightly
+    k wait --for condition=Complete --timeout 4m job/nightly
+    k apply -f k8s/tools/backup-reader.yaml
+    k rollout status deployment/backup-reader
+    before=$(backup_files)
+    [[ $before == *paxos-2*Z.snapshot* ]] || fail "there is no nightly backup: $before"
+    helm get values paxos -n paxos -o yaml >values.yaml
+    for team in a b; do
+        helm template paxos k8s/chart -n paxos -f values.yaml --show-only templates/backup.yaml \
+            --set "podLabels.team=$team" | sed -n '/^# The first backup/,$p' >first.yaml
+        k apply -f first.yaml
+        k wait --for condition=Complete --timeout 4m -f first.yaml
+    done
+    [ "$(backup_files | grep -cxFf <(echo "$before"))" = "$(wc -l <<<"$before")" ] ||
+        fail "a render has deleted a backup: $(backup_files)"
+    [ "$(backup_files | grep -c '^first-')" = 2 ] || fail "not one for both: $(backup_files)"
+    k delete -f first.yaml -f k8s/tools/backup-reader.yaml
 }
 
 restart() {

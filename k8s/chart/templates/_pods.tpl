@@ -81,6 +81,9 @@ spec:
   - name: paxos
     image: {{ include "paxos.image" $root }}
     args: {{ concat (list "-F" "/etc/paxos-client/ssh_config") (index . 2) | toJson }}
+    env:
+    - name: POD_NAME
+      valueFrom: {fieldRef: {fieldPath: metadata.name}}
     resources:
       requests: {cpu: 50m, memory: 128Mi}
       limits: {memory: 128Mi}

@@ -40,17 +40,21 @@ spec:
 {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) }}
 ---
 # The first backup. --wait waits until the claim is bound, which may need a pod that uses it.
+# `helm template` and a rollback bring this Job back, so its file has a name that `keep` does not
+# count, and its own name changes only with its pod.
+{{- $saveFirst := list "snapshot" "save" "/backups/first-$(POD_NAME).snapshot" }}
+{{- $first := include "paxos.clientPod" (list . (printf "%s-backup" .Release.Name) $saveFirst $claim) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "paxos.jobName" (list . "backup") }}
+  name: {{ printf "%s-backup-%s" (trunc 44 .Release.Name | trimSuffix "-") (sha256sum $first | trunc 8) | quote }}
   labels:
     {{- include "paxos.jobLabels" . | nindent 4 }}
 spec:
   backoffLimit: 3
   activeDeadlineSeconds: 3600
   template:
-    {{- $pod | nindent 4 }}
+    {{- $first | nindent 4 }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -71,10 +71,13 @@ fn waits_on_the_socket_leave_connections_for_renewals_and_releases() {
     let paxos = |words: &str| {
         sidecar.paxos(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), b"get k\n")
     };
-    for words in
-        ["batch", "--timeout 2s watch k --initial --limit 1", "--timeout 2s lock other --wait 0s"]
-    {
-        let said = paxos(words).expect(75).said();
+    // For a lock, 75 would mean that it was lost.
+    for (words, exit) in [
+        ("batch", 75),
+        ("--timeout 2s watch k --initial --limit 1", 75),
+        ("--timeout 2s lock other --wait 0s", 69),
+    ] {
+        let said = paxos(words).expect(exit).said();
         assert!(said.contains("connections_max"), "{words}: {said}");
     }
     paxos(&format!("lease renew {lease}")).expect(0);

@@ -451,6 +451,7 @@ async fn status_in_both_forms() {
         "log_first_slot",
         "stores_differing",
         "autopilot",
+        "last_backup",
         "age_seconds",
         "uptime_seconds",
         "version",

@@ -108,7 +108,7 @@ backups_outlast_renders() {
     helm get values paxos -n paxos -o yaml >values.yaml
     for team in a b; do
         helm template paxos k8s/chart -n paxos -f values.yaml --show-only templates/backup.yaml \
-            --set "podLabels.team=$team" | sed -n '/^# The first backup/,$p' >first.yaml
+            --set "podLabels.team=$team" | sed -n '/^# The first backup/,/^---/p' >first.yaml
         k apply -f first.yaml
         k wait --for condition=Complete --timeout 4m -f first.yaml
     done
@@ -202,6 +202,31 @@ stage_resize() {
     under_load resize
     under_load regrow
 }
+
+# One node grows to three. Helm gives up when they vote, as --atomic or Flux would, and rolls back.
+stage_rollback() {
+    empty_namespace
+    helm install paxos k8s/chart -n paxos --set controller.enabled=true,replicas=1 --wait
+    k exec paxos-0 -- paxos put before-growth kept
+    ! helm upgrade paxos k8s/chart -n paxos --reuse-values --set replicas=3 --wait --timeout 1s ||
+        fail "the growth did not time out"
+    until_true "another node votes" has_more_voters
+    helm rollback paxos 1 -n paxos --wait
+    k wait --for delete --timeout 2m pod/paxos-1 pod/paxos-2
+    has_voters 1
+    k exec paxos-0 -- paxos put after-rollback kept
+    [ "$(k exec paxos-0 -- paxos get before-growth)" = kept ] || fail "a key is lost"
+    # A rollback that removes no pod does not need the nodes.
+    helm upgrade paxos k8s/chart -n paxos --reuse-values --set image.tag=missing --no-hooks
+    helm rollback paxos 1 -n paxos &
+    until_true "the image is back" says ":$VERSION" \
+        k get statefulset paxos --output 'jsonpath={.spec.template.spec.containers[0].image}'
+    k delete pod paxos-0 --ignore-not-found
+    wait $!
+    has_voters 1
+}
+
+has_more_voters() { grep -q '"acceptors": *[23]\b' <<<"$(status_at paxos-0)"; }
 
 inventory_resize() {
     operate "Grow and shrink with an inventory" 1

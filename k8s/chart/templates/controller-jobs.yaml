@@ -57,6 +57,32 @@ spec:
     {{- include "paxos.controllerPod" (list . $reconcile) | nindent 4 }}
 {{- end }}
 ---
+# The same before a rollback to this revision. Helm does not render anew for that, so this Job looks
+# whether pods would go. It first ends the Job that may still be adding their nodes.
+{{- $set := printf "kubectl get statefulset %s --output" .Release.Name }}
+{{- $rollback := list
+    (printf "replicas=$(%s 'jsonpath={.spec.replicas}' --ignore-not-found)" $set)
+    (printf "[ \"${replicas:-0}\" -gt %d ] || exit 0" (int .Values.replicas))
+    (printf "job=$(%s 'jsonpath={.metadata.annotations.paxos/deploy-job}')" $set)
+    "[ -z \"$job\" ] || kubectl delete job \"$job\" --cascade=foreground --ignore-not-found"
+    (printf "exec %s" (join " " $reconcile)) }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "paxos.jobName" (list . "revert") }}
+  labels:
+    {{- include "paxos.jobLabels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  # The locks of the ended Job may last for half a minute.
+  backoffLimit: 4
+  activeDeadlineSeconds: 3600
+  ttlSecondsAfterFinished: 3600
+  template:
+    {{- include "paxos.controllerPod" (list . (list "sh" "-ec" (join "\n" $rollback))) | nindent 4 }}
+---
 apiVersion: batch/v1
 kind: CronJob
 metadata:

@@ -43,7 +43,11 @@ rules:
 - apiGroups: [batch]
   resources: [jobs]
   resourceNames: [{{ include "paxos.jobName" (list . "deploy") }}]
-  verbs: [get, list, watch]
+  verbs: [get, list, watch, delete]
+- apiGroups: [apps]
+  resources: [statefulsets]
+  resourceNames: [{{ .Release.Name | quote }}]
+  verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -4,6 +4,10 @@ metadata:
   name: {{ .Release.Name | quote }}
   labels:
     {{- include "paxos.labels" . | nindent 4 }}
+  {{- if (.Values.controller).enabled }}
+  annotations:
+    paxos/deploy-job: {{ include "paxos.jobName" (list . "deploy") }}
+  {{- end }}
 spec:
   serviceName: {{ .Release.Name | quote }}
   replicas: {{ .Values.replicas }}

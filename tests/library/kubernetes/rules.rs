@@ -19,7 +19,7 @@ const ENUMS: &[(&str, &[&str])] = &[
     ("seccompProfile.type", &["RuntimeDefault"]),
     ("updateStrategy.type", &["RollingUpdate"]),
     ("concurrencyPolicy", &["Forbid"]),
-    ("verbs", &["create", "get", "list", "patch", "watch"]),
+    ("verbs", &["create", "delete", "get", "list", "patch", "watch"]),
 ];
 
 /// What is applied here. The validator passes over a kind that it does not know.

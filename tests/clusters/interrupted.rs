@@ -503,6 +503,23 @@ fn a_newer_controller_alone_changes_the_program_and_rolls_it_back() {
     }
 }
 
+#[test]
+fn an_abandoned_deployment_does_not_cost_the_last_good_program() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    let keys = cluster.path("keys");
+    let second = second_version(&cluster);
+    for (name, words) in [("bad", &["--limit", "node1"][..]), ("fixed", &[])] {
+        let program = cluster.path(&format!("paxos-ctl-{name}"));
+        let script = r#"{ cat "$0"; echo "$1"; } >"$1" && chmod +x "$1""#;
+        run(Command::new("sh").args(["-c", script]).arg(&second).arg(&program), b"").expect(0);
+        let deploy = [&["deploy", "--yes"], words].concat();
+        run(&mut ctl_by(&program, &cluster, &keys, &deploy), b"").expect(0);
+    }
+    ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(0);
+    is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
+}
+
 /// The epoch of node2's active bundle.
 fn epoch(cluster: &Cluster) -> Option<u64> {
     cluster.status("node2").expect("it answers")["bundle"]["epoch"].as_u64()

@@ -4,7 +4,7 @@ use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::operation::DeployOptions;
-use crate::controller::deploy::replaced::change_of_program;
+use crate::controller::deploy::replaced::{change_of_program, changes_any};
 use crate::controller::plan::facts::Facts;
 use crate::controller::plan::gather::facts_for;
 use crate::controller::plan::member_plan::check_options;
@@ -113,10 +113,9 @@ pub(super) fn make_plan(
 
 /// Says so if the plan replaces the program of nodes.
 pub(super) fn note_program(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
-    if plan.steps.iter().any(|step| step.action == Action::SendProgram)
-        && let Some(change) = change_of_program(cluster, facts)
-    {
-        plan.notes.push(format!("{change}; rollback returns to the old one"));
+    let mut sending = plan.steps.iter().filter(|step| step.action == Action::SendProgram);
+    if sending.any(|step| changes_any(cluster, facts, &step.nodes)) {
+        plan.notes.extend(change_of_program(cluster, facts));
     }
 }
 

@@ -49,7 +49,7 @@ use crate::controller::plan::step::SETTINGS;
 use crate::controller::rotation::commands::KeyManager;
 use crate::wire::error::{Code, Failure};
 use rand::RngExt;
-use replaced::{Fetched, needs_copy};
+use replaced::{Fetched, changes_any, to_copy};
 use restore::{can_jump, send_backup};
 use revisions::next_revision;
 use std::collections::{BTreeMap, BTreeSet};
@@ -205,7 +205,9 @@ impl<'a> Deployer<'a> {
             // `apply` takes this one.
             Action::CreateKeys => {}
             Action::SendProgram => {
-                self.keep_replaced_program(say)?;
+                if changes_any(cluster, self.facts, &step.nodes) {
+                    self.keep_replaced_program(say)?;
+                }
                 let (facts, state) = (self.facts, self.state.as_ref());
                 outcomes = in_parallel(&nodes, |node| {
                     if facts.nodes.get(&node.name).is_some_and(has_settings_too_new) {
@@ -261,14 +263,14 @@ impl<'a> Deployer<'a> {
     /// Makes `rollback` possible after a deployment by another `paxos-ctl`. The cluster still runs
     /// whichever program deploys it.
     fn keep_replaced_program(&mut self, say: Say<'_>) -> Result<(), Failure> {
-        let cluster = self.cluster;
-        let Some(state) = self.state.as_mut().filter(|_| needs_copy(cluster, self.facts)) else {
-            return Ok(());
-        };
-        let previous = match Fetched::from_hosts(cluster, self.facts)? {
-            Ok(fetched) => fetched.keep(cluster)?,
+        let (cluster, nodes) = (self.cluster, to_copy(self.cluster, self.facts));
+        let Some(state) = self.state.as_mut().filter(|_| !nodes.is_empty()) else { return Ok(()) };
+        let new = Program::of(&cluster.executable(Some(state), nodes[0].0))?;
+        let kept = match Fetched::from_hosts(cluster, nodes)? {
+            Ok(fetched) => fetched.keep(cluster, &new)?,
             Err(why) => return say(&format!("rollback will not return to the old program: {why}")),
         };
+        let Some(previous) = kept else { return Ok(()) };
         state.previous = Some(previous.clone());
         state.save(&cluster.keys_dir)?;
         let _costs_only_space = Program::forget_others(&cluster.keys_dir, &[&previous]);

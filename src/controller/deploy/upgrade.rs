@@ -15,7 +15,7 @@
 
 use super::operation::Operation;
 use super::raise::cluster_version;
-use super::replaced::{Fetched, change_of_program, needs_copy};
+use super::replaced::{Fetched, change_of_program, to_copy};
 use crate::controller::cluster::Cluster;
 use crate::controller::host::NodePaths;
 use crate::controller::nodes::NodeManager;
@@ -87,8 +87,8 @@ impl ProgramChange {
         let mut preview = plan(&cluster.inventory, &with_program);
         rehearse(cluster, &with_program, &mut preview);
         preview.notes.extend(change);
-        let fetch = || Fetched::from_hosts(cluster, &with_program);
-        let replaced = needs_copy(cluster, &with_program).then(fetch).transpose()?;
+        let nodes = Some(to_copy(cluster, &with_program)).filter(|nodes| !nodes.is_empty());
+        let replaced = nodes.map(|nodes| Fetched::from_hosts(cluster, nodes)).transpose()?;
         Ok(ProgramChange { direction, program, binary, preview, sidecars, replaced })
     }
 
@@ -197,8 +197,8 @@ fn choose(
         return program.keep_in(file, keys_dir);
     }
     program.keep_in(file, keys_dir)?;
-    // Without either, a deployment has installed this program, and has kept the one before.
-    let replaced = replaced.map(|fetched| fetched.keep(cluster)).transpose()?;
+    // Without either, a deployment has kept the program to return to.
+    let replaced = replaced.map(|fetched| fetched.keep(cluster, program)).transpose()?.flatten();
     state.previous = state.program.take().or(replaced).or(state.previous.take());
     state.program = Some(program.clone());
     state.is_back = is_back;

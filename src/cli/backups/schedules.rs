@@ -6,7 +6,7 @@
 use crate::controller::cluster::Cluster;
 use crate::controller::rotation::schedule::{UNIT_DIRECTORY, Unit, backup_units};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// What `paxos-ctl backup --schedule` asks for.
 pub(crate) struct Schedule<'a> {
@@ -34,10 +34,15 @@ impl Schedule<'_> {
         let times =
             times.and_then(|unit| value(unit, "OnCalendar=")).filter(|it| *it != self.times);
         let (word, mut notes) = (as_word(self.times), String::new());
-        let suffix = match times.filter(|_| !self.replaces) {
+        let suffix = match times {
             None => String::new(),
+            Some(times) if self.replaces => {
+                let warning = "in the same folder, the new --keep also deletes its backups";
+                notes += &format!("this replaces the schedule \"{times}\"; {warning}\n");
+                String::new()
+            }
             Some(times) => {
-                notes += &format!("the schedule \"{times}\" stays; --replace would end it\n");
+                notes += &format!("the schedule \"{times}\" stays, as {}\n", first.name);
                 format!(".{word}")
             }
         };
@@ -74,16 +79,20 @@ fn value<'a>(unit: &'a Unit, key: &str) -> Option<&'a str> {
     unit.text.lines().find_map(|line| line.strip_prefix(key))
 }
 
-fn folder_of(service: &Unit) -> Option<String> {
-    shell_words::split(value(service, "ExecStart=")?).ok()?.pop()
+/// Without links and `..`, as far as it exists.
+fn folder_of(service: &Unit) -> Option<PathBuf> {
+    let folder = PathBuf::from(shell_words::split(value(service, "ExecStart=")?).ok()?.pop()?);
+    let real =
+        |above: &Path| Some(above.canonicalize().ok()?.join(folder.strip_prefix(above).ok()?));
+    folder.ancestors().find_map(real)
 }
 
-/// The times as a part of a unit's or a folder's name; different for different times.
+/// The times as a part of a unit's or a folder's name. A checksum stands for what is left out.
 fn as_word(times: &str) -> String {
-    let part = |byte: u8| match byte {
-        b':' => "-".to_owned(),
-        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
-        _ => format!("_{byte:02x}"),
-    };
-    times.bytes().map(part).collect()
+    let is_plain = |c: char| c.is_ascii_alphanumeric();
+    let parts: Vec<&str> = times.split(|c| !is_plain(c)).filter(|part| !part.is_empty()).collect();
+    if parts.join(":") == times {
+        return parts.join("-");
+    }
+    format!("{}-{:08x}", parts.join("-"), crc32c::crc32c(times.as_bytes()))
 }

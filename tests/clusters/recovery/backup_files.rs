@@ -117,6 +117,9 @@ fn an_hourly_schedule_leaves_the_daily_one_and_its_backups_alone() {
     for again in ["hourly", "hourly", "daily"] {
         assert_eq!(schedule(&format!("all/ --schedule {again}")), format!("{hourly}{daily}"));
     }
+    let linked = "mkdir all; ln -s all link; paxos-ctl backup link/ --keep 2 --schedule 04:00";
+    let units = sh(&cluster, &format!("{linked} --into u -o json; rm u/*04-00*")).expect(0).out();
+    assert!(units.contains("/link/04-00/"), "{units}");
     let replaced = schedule("all/ --schedule 03:15 --replace");
     assert_eq!(replaced, format!("{hourly}{}", daily.replace("daily", "03:15")));
 }

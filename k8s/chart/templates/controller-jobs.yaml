@@ -58,9 +58,11 @@ spec:
 {{- end }}
 ---
 # The same before a rollback to this revision. Helm does not render anew for that, so this Job looks
-# whether pods would go. It first ends the Job that may still be adding their nodes.
+# whether pods would go. It first ends the Job that may still be adding their nodes. It has the
+# rights of the installed revision, and that of an older chart may not look.
 {{- $set := printf "kubectl get statefulset %s --output" .Release.Name }}
 {{- $rollback := list
+    (printf "[ \"$(kubectl auth can-i get statefulset/%s || true)\" != no ] || exit 0" .Release.Name)
     (printf "replicas=$(%s 'jsonpath={.spec.replicas}' --ignore-not-found)" $set)
     (printf "[ \"${replicas:-0}\" -gt %d ] || exit 0" (int .Values.replicas))
     (printf "job=$(%s 'jsonpath={.metadata.annotations.paxos/deploy-job}')" $set)

@@ -203,7 +203,7 @@ stage_resize() {
     under_load regrow
 }
 
-# One node grows to three. Helm gives up when they vote, as --atomic or Flux would, and rolls back.
+# A growth from one node to three times out, and is rolled back once a second node votes.
 stage_rollback() {
     empty_namespace
     helm install paxos k8s/chart -n paxos --set controller.enabled=true,replicas=1 --wait

@@ -1,7 +1,7 @@
 //! Starts this program once more, under a hidden word.
 //!
-//! A helper's standard input is a socket, over which it also answers. It ends when that is closed,
-//! so nobody signals it by a process id that may have been reaped.
+//! A helper's standard input is a socket, over which it also answers. `paxos` ends a helper through
+//! that socket, and never by a signal: once the helper is reaped, its pid may be another process's.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};

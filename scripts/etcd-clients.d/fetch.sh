@@ -10,6 +10,13 @@ fetch_from_conda() {
         --channel conda-forge kubernetes-{server,client}=1.34.3 coredns traefik libprotobuf
 }
 
+fetch_vault() {
+    [ ! -x "$TOOLS/vault/bin/vault" ] || return 0
+    command -v micromamba >/dev/null || lacking "micromamba is missing"
+    micromamba create --quiet --yes --prefix "$TOOLS/vault" --override-channels \
+        --channel conda-forge vault=2.0.1
+}
+
 fetch_with_pip() {
     [ ! -x "$TOOLS/python/bin/patroni" ] || return 0
     python3 -m venv "$TOOLS/python"
@@ -38,6 +45,7 @@ fetch_for() {
     case $1 in
     kubernetes | traefik) fetch_from_conda ;;
     coredns) fetch_from_conda && fetch_with_pip ;;
+    vault) fetch_vault ;;
     python) fetch_with_pip ;;
     rust) fetch_from_conda && fetch_crate ;;
     patroni)

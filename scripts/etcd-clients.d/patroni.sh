@@ -1,12 +1,14 @@
 # shellcheck shell=bash
 # Patroni with two PostgreSQL servers, through the JSON gateway and with a login.
 
+# start_patroni NUMBER [SETTINGS]: the settings say how it reaches etcd.
 start_patroni() {
+    local etcd=${2:-"hosts: '$ENDPOINT'"}
     cat >"patroni$1.yaml" <<END
 scope: test
 name: pg$1
 restapi: {listen: "127.0.0.1:800$1", connect_address: "127.0.0.1:800$1"}
-etcd3: {hosts: "$ENDPOINT", username: patroni, password: secret}
+etcd3: {$etcd, username: patroni, password: secret}
 bootstrap:
   dcs: {ttl: 20, loop_wait: 2, retry_timeout: 8}
 postgresql:

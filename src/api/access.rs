@@ -162,7 +162,7 @@ impl Access {
         }
         let mut allowed = match request {
             // Even one without keys shows the revision.
-            Request::Txn { .. } | Request::Begin => {
+            Request::Txn { .. } | Request::Begin | Request::ImportStep(_) => {
                 self.needs(Rights::may_read_any, "run transactions", "read")
             }
             _ => Ok(()),

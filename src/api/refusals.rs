@@ -16,6 +16,7 @@ use bytes::Bytes;
 pub(super) struct Subject {
     pub(super) key: Bytes,
     kind: Kind,
+    needs_version: u16,
     /// Its lease, if it names only one.
     lease: Option<LeaseId>,
     has_large_value: bool,
@@ -38,7 +39,8 @@ impl Subject {
             lease = Some(*id);
         }
         let lease = lease.filter(|_| !has_several);
-        Subject { key: facts.key.clone(), kind: facts.kind, lease, has_large_value }
+        let needs_version = facts.cluster_version.max(HISTORY_VERSION);
+        Subject { key: facts.key.clone(), kind: facts.kind, needs_version, lease, has_large_value }
     }
 
     /// Whether `--consistency` applies to it.
@@ -108,8 +110,9 @@ impl Subject {
             }
             Refusal::Version(version) => {
                 let message = format!(
-                    "this request needs cluster version {HISTORY_VERSION}, and the cluster is at \
-                     {version}; nothing was written"
+                    "this request needs cluster version {}, and the cluster is at {version}; \
+                     nothing was written",
+                    self.needs_version
                 );
                 Failure::new(Code::ConditionFailed, message, RAISE)
             }

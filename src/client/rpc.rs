@@ -12,8 +12,7 @@ use crate::transport::client::{
 };
 use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut, next_queued};
 use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM, client::ChannelError};
-use crate::wire::client_request::Kind;
-use crate::wire::client_request::{ClientRequest, Response};
+use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::{FrameDecoder, FrameKind};
 use crate::wire::rpc::Dialect;
@@ -333,8 +332,10 @@ impl RpcClient {
         if self.dialect == Dialect::First && !asked.request.note().is_empty() {
             asked.to_mut().request.drop_note();
         }
-        if self.dialect == Dialect::First && asked.request.facts().kind == Kind::History {
-            let message = "history and undo need a newer program than this node or sidecar runs";
+        if self.dialect == Dialect::First
+            && let Some(what) = too_new(&asked.request)
+        {
+            let message = format!("{what} need a newer program than this node or sidecar runs");
             let hint = "upgrade the nodes: see paxos-ctl upgrade --help";
             return Err(RpcError::Failed(Failure::new(Code::ConditionFailed, message, hint)));
         }
@@ -359,6 +360,15 @@ impl RpcClient {
                 }
             }
         }
+    }
+}
+
+/// What a request is for that servers of the first dialect cannot read.
+fn too_new(request: &Request) -> Option<&'static str> {
+    match request {
+        Request::History(_) => Some("history and undo"),
+        Request::ImportStep(_) => Some("--add and --etcd-await-import"),
+        _ => None,
     }
 }
 
@@ -479,7 +489,6 @@ fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::client_request::Request;
     use futures::FutureExt;
 
     impl Sends for mpsc::Sender<Bytes> {

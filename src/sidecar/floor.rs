@@ -41,13 +41,17 @@ impl Floor {
         let revision = match response {
             Response::Written { revision }
             | Response::Counted { revision, .. }
+            | Response::ImportFound { revision, .. }
             | Response::Deleted { revision, .. } => *revision,
             Response::Value(stored) => stored.mod_revision,
             Response::Listed(page) => page.revision,
             Response::Txn(result) => result.revision,
             Response::Events(page) => page.events.last().map_or(0, |event| event.revision),
             Response::Changes(page) => page.last,
-            Response::Missing | Response::Lease(_) | Response::Leases { .. } => 0,
+            Response::Missing
+            | Response::Lease(_)
+            | Response::Leases { .. }
+            | Response::ImportRoom { .. } => 0,
         };
         self.raise_to(revision);
     }

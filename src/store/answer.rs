@@ -9,6 +9,7 @@ use super::cost::{BUDGET_VERSION, Meter, check_budgets, work_of_row};
 use super::engine::ReadEngine;
 use super::history::lookback::Present;
 use super::history::{HISTORY_VERSION, KeyChange, check_revision};
+use super::import::{self, IMPORT_STEPS_VERSION, ImportStep};
 use super::leases::holders::{Insight, LeaseHolder};
 use super::leases::scope::Requester;
 use super::leases::{self, LeaseInfo, holders};
@@ -37,7 +38,7 @@ pub struct Question {
     pub(crate) purpose: Purpose,
     pub(crate) requester: Requester,
     pub(crate) insight: Insight,
-    /// Filled in by the node that answers, for a question about the history.
+    /// Filled in by the node that answers, for a question about the history or an import.
     pub(crate) present: Present,
 }
 
@@ -181,6 +182,7 @@ impl<S: ReadEngine> View<S> {
                 let (now, allows) = ((self.revision(), question.present), |it| meter.allows(it));
                 self.history().look_back(asked, now, allows).map(Response::Changes)
             }
+            Request::ImportStep(step) => self.import_step(step, question.present),
             // Their answers are made elsewhere; only a faulty peer asks for one here.
             Request::Put { .. }
             | Request::Delete { .. }
@@ -191,6 +193,23 @@ impl<S: ReadEngine> View<S> {
             | Request::Compact(_)
             | Request::Begin
             | Request::Import(_) => Ok(Response::Missing),
+        }
+    }
+
+    fn import_step(&self, step: &ImportStep, present: Present) -> Result<Response, Refusal> {
+        let cluster_version = self.cluster_version();
+        match step {
+            ImportStep::Check(size) => {
+                let (needed_bytes, free_bytes) =
+                    (size.memory(present.row_overhead), present.free_bytes);
+                Ok(Response::ImportRoom { needed_bytes, free_bytes, cluster_version })
+            }
+            _ if cluster_version < IMPORT_STEPS_VERSION => Err(Refusal::Version(cluster_version)),
+            ImportStep::Find(prefix) => {
+                let is_complete = import::is_complete(self.rows(), prefix.as_deref());
+                Ok(Response::ImportFound { is_complete, revision: self.revision() })
+            }
+            ImportStep::Adopt { .. } | ImportStep::Complete(_) => Ok(Response::Missing),
         }
     }
 

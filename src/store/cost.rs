@@ -5,6 +5,7 @@
 //! cost of a transaction is known in advance.
 
 use super::engine::{ReadEngine, Space};
+use super::import::ImportStep;
 use super::leases;
 use super::outcome::{Budget, Refusal};
 use super::range::KeyRange;
@@ -155,6 +156,7 @@ impl Request {
         match self {
             Request::Txn { txn, .. } => txn.part_count(),
             Request::Import(part) => (part.items.len() + part.leases.len()) as u64,
+            Request::ImportStep(ImportStep::Adopt { leases, .. }) => leases.len() as u64,
             _ => 0,
         }
     }

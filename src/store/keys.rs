@@ -11,7 +11,7 @@ use super::import::Imported;
 use super::leases::holders::check_leases;
 use super::outcome::Outcome;
 use super::outcome::{Refusal, TxnOutcome};
-use super::range::{Item, LeaseId};
+use super::range::{Item, KeyRange, LeaseId};
 use super::request::{Part, Request};
 use super::rows::{Revisions, encode_key_value, split_key_value};
 use super::txn::compares::Path;
@@ -49,6 +49,7 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
         Request::RevokeLease(id) => digest.words([10, id.0.cast_unsigned()]),
         Request::Compact(revision) => digest.words([11, *revision]),
         Request::Begin => digest.word(12),
+        Request::ImportStep(step) => step.digest(digest),
         Request::Import(part) => {
             digest.words([13, part.revision, part.is_first.into(), part.leases.len() as u64]);
             part.leases.iter().for_each(|(id, ttl)| digest.words([id.0.cast_unsigned(), *ttl]));
@@ -103,9 +104,13 @@ impl<E: Engine> Writer<'_, E> {
                 return self.put_key(key, value, condition, *lease);
             }
             Request::Delete { key, condition } => return self.delete_key(key, condition),
-            Request::DeleteRange(keys) => self
-                .txn(&Txn::of(vec![Op::Delete { keys: keys.clone(), previous: false }]))
-                .map(Outcome::Txn),
+            Request::DeleteRange(keys) => {
+                if let KeyRange::Prefix(prefix) = keys {
+                    self.drop_import_records(prefix);
+                }
+                let delete = Op::Delete { keys: keys.clone(), previous: false };
+                self.txn(&Txn::of(vec![delete])).map(Outcome::Txn)
+            }
             Request::Txn { txn, .. } => self.txn(txn).map(Outcome::Txn),
             Request::GrantLease { id, ttl_seconds, note } => {
                 let granted = self.grant(*id, *ttl_seconds);
@@ -122,6 +127,7 @@ impl<E: Engine> Writer<'_, E> {
                 Ok(written(self.meta.revision))
             }
             Request::Import(part) => return self.import(part),
+            Request::ImportStep(step) => return self.import_step(step),
             Request::Get { .. }
             | Request::List(_)
             | Request::Watch(_)
@@ -139,6 +145,9 @@ impl<E: Engine> Writer<'_, E> {
         let is_in_use = (part.is_first && self.meta.keys > 0) || part.items.iter().any(exists);
         if is_in_use || !part.is_consistent() {
             return Outcome::ConditionFailed { revision: None };
+        }
+        if part.is_first {
+            self.drop_import_records(b"");
         }
         for (id, seconds) in &part.leases {
             if self.grant(Some(*id), *seconds).is_err() {

@@ -12,7 +12,7 @@ use super::command::{
 use super::events::{Events, Poll};
 use super::history::HISTORY_VERSION;
 use super::history::lookback::{Change, Changes, Lookback};
-use super::import::Imported;
+use super::import::{IMPORT_STEPS_VERSION, ImportStep, Imported};
 use super::leases::LeaseInfo;
 use super::leases::holders::{LeaseHolder, NOTE_BYTES_MAX};
 use super::outcome::TxnOutcome;
@@ -116,6 +116,8 @@ pub enum Request {
     Begin,
     /// Add keys of another store, with their revisions.
     Import(Arc<Imported>),
+    /// Another step of an import.
+    ImportStep(ImportStep),
 }
 
 /// What a request gets that succeeds.
@@ -162,6 +164,22 @@ pub enum Response {
         /// How many there are.
         count: u64,
     },
+    /// Whether an import fits into the store.
+    ImportRoom {
+        /// The memory that it would take.
+        needed_bytes: u64,
+        /// The memory that the data leaves at the node that answers.
+        free_bytes: u64,
+        /// The store's.
+        cluster_version: u16,
+    },
+    /// Whether an import is complete.
+    ImportFound {
+        /// It is.
+        is_complete: bool,
+        /// The store's.
+        revision: u64,
+    },
 }
 
 /// About the bytes of their keys and values.
@@ -197,6 +215,8 @@ impl Response {
             Response::Written { .. }
             | Response::Missing
             | Response::Counted { .. }
+            | Response::ImportRoom { .. }
+            | Response::ImportFound { .. }
             | Response::Deleted { .. } => 0,
         }
     }
@@ -292,6 +312,10 @@ impl Request {
             Request::Compact(_) => (Kind::Compact, NEW, &NO_KEY, written),
             Request::Begin => (Kind::Txn, NEW, &NO_KEY, written),
             Request::Import(_) => (Kind::Import, NEW, &NO_KEY, written),
+            Request::ImportStep(step) => {
+                let effect = if step.writes() { written } else { Effect::Query(fresh) };
+                (Kind::Import, IMPORT_STEPS_VERSION, &NO_KEY, effect)
+            }
         };
         Facts { kind, cluster_version, key, effect }
     }
@@ -333,6 +357,7 @@ impl Request {
             }
             Request::Compact(_) => visit(Part::Compacts),
             Request::Begin => {}
+            Request::ImportStep(step) => step.parts(visit),
             Request::Import(part) => {
                 visit(Part::Imports);
                 part.leases.iter().for_each(|(_, seconds)| visit(Part::Grants(*seconds)));

@@ -36,6 +36,9 @@ pub(super) const LEADERSHIP_KEY: Bytes = Bytes::from_static(b"leadership");
 /// The key of the history's limit and of its node, in the meta space; from cluster version 5 on.
 pub(super) const HISTORY_LIMIT_KEY: Bytes = Bytes::from_static(b"history limit");
 
+/// Stands before the prefix of a complete import, in the meta space; from cluster version 5 on.
+pub(super) const IMPORTED_KEY: Bytes = Bytes::from_static(b"imported ");
+
 /// Bytes of the row of the latest leader: configuration, proposal number, incarnation.
 const LEADERSHIP_BYTES: usize = 3 * 8;
 

@@ -14,7 +14,7 @@ pub(crate) use crate::store::history::CHANGE_OVERHEAD;
 pub use crate::store::history::lookback::Change;
 pub(crate) use crate::store::history::lookback::{Changes, Lookback};
 pub(crate) use crate::store::history::undo::{Goal, Part as UndoPart, Step, Undo, Verdict};
-pub(crate) use crate::store::import::Imported;
+pub(crate) use crate::store::import::{IMPORT_STEPS_VERSION, ImportSize, ImportStep, Imported};
 pub use crate::store::leases::LeaseInfo;
 use crate::store::leases::TTL_SECONDS_MAX;
 pub use crate::store::leases::holders::LeaseHolder;

@@ -9,7 +9,7 @@
 use crate::store::command::Condition;
 use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::history::lookback::{Change, Changes, Lookback};
-use crate::store::import::Imported;
+use crate::store::import::{ImportSize, ImportStep, Imported};
 use crate::store::leases::LeaseInfo;
 use crate::store::leases::holders::LeaseHolder;
 use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
@@ -183,6 +183,14 @@ mirrors! {
         Compact(u64),
         Begin,
         Import(#[serde(with = "via")] Arc<Imported>),
+        ImportStep(#[serde(with = "via")] ImportStep),
+    }
+
+    enum ImportStepMirror for ImportStep = "ImportStep" {
+        Check(#[serde(with = "via")] ImportSize),
+        Adopt { revision: u64, #[serde(with = "via")] leases: Vec<(LeaseId, u64)> },
+        Complete(Bytes),
+        Find(Option<Bytes>),
     }
 
     pub(super) enum ResponseMirror for Response = "Response" {
@@ -197,6 +205,8 @@ mirrors! {
         Changes(#[serde(with = "via")] Changes),
         Lease(#[serde(with = "via")] LeaseInfo),
         Leases { #[serde(with = "via")] leases: Vec<LeaseInfo>, count: u64 },
+        ImportRoom { needed_bytes: u64, free_bytes: u64, cluster_version: u16 },
+        ImportFound { is_complete: bool, revision: u64 },
     }
 
     enum ConditionMirror for Condition = "Condition" { Always, Absent, Value(Bytes), Revision(u64) }
@@ -315,6 +325,9 @@ mirrors! {
         #[serde(with = "via")] leases: Vec<(LeaseId, u64)>,
         #[serde(with = "via")] items: Vec<Item>,
     }
+
+    struct ImportSizeMirror for ImportSize = "ImportSize" { keys: u64, bytes: u64 }
+
     struct ItemsMirror for Items = "Items" {
         #[serde(with = "via")] items: Vec<Item>, count: u64, more: bool
     }

@@ -37,7 +37,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     pub(super) fn ask_store(&mut self, mut job: Job) {
-        if let Request::History(_) = job.question.request
+        if let Request::History(_) | Request::ImportStep(_) = job.question.request
             && let Some(budget) = self.history_budget()
         {
             job.question.present = budget.present(self.node.time());

@@ -11,6 +11,7 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::ClusterTime;
 use crate::store::Store;
 use crate::store::cost::BUDGET_VERSION;
+use crate::store::engine::Engine;
 use crate::store::history::FREED_PART;
 use crate::store::history::lookback::Present;
 use crate::store::upkeep::{HistoryLimit, Upkeep};
@@ -72,7 +73,12 @@ impl<'a> HistoryBudget<'a> {
     /// With this node's limit, or the lower one of another.
     pub(crate) fn present(&self, time: ClusterTime) -> Present {
         let named = self.store.history_limit().map_or(u64::MAX, |named| named.bytes);
-        Present { time, bytes_max: self.bytes_max.min(named), free_bytes: self.free_bytes }
+        Present {
+            time,
+            bytes_max: self.bytes_max.min(named),
+            free_bytes: self.free_bytes,
+            row_overhead: MemoryEngine::ROW_OVERHEAD,
+        }
     }
 
     /// The age of the oldest change.

@@ -100,4 +100,6 @@ pub(crate) struct Present {
     pub(crate) bytes_max: u64,
     /// The memory that the data leaves.
     pub(crate) free_bytes: u64,
+    /// The memory that its engine adds to each row.
+    pub(crate) row_overhead: u64,
 }

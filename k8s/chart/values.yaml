@@ -37,6 +37,50 @@ backup:
   # A claim of your own, instead of RELEASE-backups.
   existingClaim: ''
 
+# Sidecars that serve etcd's API over TLS, on port 2379 of a Service; see docs/kubernetes.md.
+etcd:
+  enabled: false
+  replicas: 3
+  # Your Secret with tls.crt and tls.key.
+  tlsSecret: ''
+  # With a Secret here, each client needs a certificate of one of its CAs.
+  clientCA: {secret: '', key: ca.crt}
+  clientCRL: {secret: '', key: ca.crl}
+  # By the name of a login, or the common name of a certificate:
+  #   shop: {rights: 'write:/shop/'}
+  #   reports: {rights: read, password: {secret: etcd-reports, key: password}}
+  users: {}
+  # Instead of users: each certificate of clientCA has all rights of the sidecars.
+  anyCertificate: false
+  # The rights that the controller gives the sidecars. No user has more.
+  rights: write,compact
+  # A Secret of `paxos-ctl k8s secret` instead, with the rights that you issued.
+  credentialsSecret: ''
+  # true, or a prefix: answer "no leader" until an import is complete.
+  awaitImport: false
+  # Of the StatefulSet; RELEASE-etcd if empty.
+  name: ''
+  # The Service for clients; NAME if empty.
+  service: ''
+  serviceType: ClusterIP
+  serviceAnnotations: {}
+  # Members are NAME-0.HEADLESS_SERVICE.NAMESPACE.MEMBER_DOMAIN and so on. NAME-headless if empty;
+  # it may be the same as `service`. To change it, delete the sidecars' StatefulSet first.
+  headlessService: ''
+  memberDomain: svc.cluster.local
+  # The `from` of the NetworkPolicy for port 2379. Every source if empty.
+  allowFrom: []
+  # connections_max and requests_max; for IPv6 also {etcd_listen: '[::]:2379', http: '[::]:7023'}.
+  settings: {}
+  resources:
+    requests:
+      cpu: 100m
+      memory: 256Mi
+    limits:
+      memory: 1Gi
+  # The image, the security contexts and the other values for placement are those of the nodes.
+  affinity: {}
+
 image:
   repository: paxos
   # The version of the chart's program if empty.

@@ -8,6 +8,13 @@
 {{- if (.Values.backup).enabled }}
 {{- $_ := set $all "backup" (dict "rights" "backup" "secret" (printf "%s-backup" .Release.Name)) }}
 {{- end }}
+{{- if and (.Values.etcd).enabled (not .Values.etcd.credentialsSecret) }}
+{{- if hasKey $all "etcd-api" }}
+{{- fail "the sidecars of etcd.enabled use the name etcd-api; rename that application, or set etcd.credentialsSecret" }}
+{{- end }}
+{{- $etcd := include "paxos.etcd" . | fromJson }}
+{{- $_ := set $all "etcd-api" (dict "rights" $etcd.rights "secret" $etcd.credentialsSecret) }}
+{{- end }}
 {{- toJson $all }}
 {{- end }}
 

@@ -359,7 +359,8 @@ fn probes(objects: &[Value]) -> Vec<String> {
 /// The settings name each pod with its DNS name and the port that it listens on.
 fn members(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
-    for set in objects.iter().filter(|object| text(object, "/kind") == "StatefulSet") {
+    let has_nodes = |set: &&Value| all(set, "args").iter().all(|args| args[0] != "sidecar");
+    for set in of_kind(objects, "StatefulSet").filter(has_nodes) {
         let template = &set["spec"]["template"];
         let ports: Vec<&Value> = containers(template).flat_map(|c| items(c, "ports")).collect();
         let port = |name: &str| {

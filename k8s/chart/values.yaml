@@ -49,6 +49,7 @@ etcd:
   # By the name of a login, or the common name of a certificate:
   #   shop: {rights: 'write:/shop/'}
   #   reports: {rights: read, password: {secret: etcd-reports, key: password}}
+  # NAME: false removes a user, also with --reuse-values.
   users: {}
   # Instead of users: each certificate of clientCA has all rights of the sidecars.
   anyCertificate: false

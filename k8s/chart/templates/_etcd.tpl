@@ -13,7 +13,7 @@
 {{- $_ := set $etcd $key $value }}
 {{- end }}
 {{- end }}
-{{- /* `--set etcd.users.NAME=null` can leave the name behind. */}}
+{{- /* `false` removes a user: with `--reuse-values`, Helm keeps one that is set to null. */}}
 {{- $users := dict }}
 {{- range $name, $user := $etcd.users }}
 {{- if $user }}

@@ -76,10 +76,11 @@ install_tools() {
         micromamba create -q -y -p "$tools/conda" --override-channels -c conda-forge \
             kubernetes-{server,node,client}=$version kubernetes-helm coredns
     fi
-    if [ ! -d "$tools/debian" ]; then
+    if [ ! -x "$tools/debian/usr/bin/etcdctl" ]; then
         # Unpacked and not installed: installing would start the servers on the machine itself.
-        local packages=(containerd runc containernetworking-plugins etcd-server busybox-static) file
-        rm -rf "$tools/new" && mkdir -p "$tools/new"
+        local packages=(containerd runc containernetworking-plugins etcd-{server,client}
+            busybox-static) file
+        rm -rf "$tools/new" "$tools/debian" && mkdir -p "$tools/new"
         (cd "$tools/new" && { apt-get download -qq "${packages[@]}" ||
             { apt-get update -qq && apt-get download -qq "${packages[@]}"; }; }) \
             2>"$tools/apt.log" || die "could not download packages; see $tools/apt.log"
@@ -88,7 +89,7 @@ install_tools() {
     fi
     mkdir -p "$tools/bin"
     ln -sf "$tools"/conda/bin/{kube*,helm,coredns} "$tools"/debian/usr/bin/{containerd*,ctr,etcd} \
-        "$tools/debian/usr/sbin/runc" "$tools/bin"
+        "$tools"/debian/usr/{bin/etcdctl,sbin/runc} "$tools/bin"
     [ -x "$tools/pause" ] || gcc -static -Os -s -x c -o "$tools/pause" - <<'END'
 #include <signal.h>
 #include <unistd.h>

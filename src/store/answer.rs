@@ -9,7 +9,8 @@ use super::cost::{BUDGET_VERSION, Meter, check_budgets, work_of_row};
 use super::engine::ReadEngine;
 use super::history::lookback::Present;
 use super::history::{HISTORY_VERSION, KeyChange, check_revision};
-use super::import::{self, IMPORT_STEPS_VERSION, ImportStep};
+use super::import::{IMPORT_STEPS_VERSION, ImportStep};
+use super::import_steps;
 use super::leases::holders::{Insight, LeaseHolder};
 use super::leases::scope::Requester;
 use super::leases::{self, LeaseInfo, holders};
@@ -206,7 +207,7 @@ impl<S: ReadEngine> View<S> {
             }
             _ if cluster_version < IMPORT_STEPS_VERSION => Err(Refusal::Version(cluster_version)),
             ImportStep::Find(prefix) => {
-                let is_complete = import::is_complete(self.rows(), prefix.as_deref());
+                let is_complete = import_steps::is_complete(self.rows(), prefix.as_deref());
                 Ok(Response::ImportFound { is_complete, revision: self.revision() })
             }
             ImportStep::Adopt { .. } | ImportStep::Complete(_) => Ok(Response::Missing),

@@ -1,5 +1,6 @@
 //! What nodes store from cluster version 5 on: the holders of leases and their notes, commands with
-//! the scope of their client, outcomes with kinds of their own, and the limit of the history.
+//! the scope of their client, outcomes with kinds of their own, the limit of the history, and the
+//! steps of an import.
 //!
 //! Until this version is released, `cluster_version_5/` may be deleted and written again:
 //!
@@ -14,6 +15,7 @@ use paxos_ssh::client::{Attach, KeyRange, LeaseId, Op, Txn};
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::store::command::Operation;
 use paxos_ssh::store::history::lookback::Lookback;
+use paxos_ssh::store::import::ImportStep;
 use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::path::Path;
@@ -40,6 +42,8 @@ fn write_sample(directory: &Path) {
     node.ask_as(&user("app"), grant(), Some("grant")).unwrap();
     node.ask_as(&user("db"), put("db/k", Attach::Lease(LEASE)), Some("refused")).unwrap_err();
     node.ask_as(&Caller::claiming("local", "alice"), put("own", Attach::None), None).unwrap();
+    node.ask(Request::ImportStep(ImportStep::Adopt { revision: 1 << 40, leases: Vec::new() }));
+    node.ask(Request::ImportStep(ImportStep::Complete("app/".into())));
     // Long enough for the node to name the limit of the history.
     for _ in 0..30 {
         node.ask_as(&user("app"), put("app/beat", Attach::Ttl(600)), None).unwrap();
@@ -64,7 +68,7 @@ fn login_of(node: &mut StoredNode) -> Option<String> {
 }
 
 #[test]
-fn below_version_5_a_note_and_a_login_name_are_dropped() {
+fn below_version_5_a_note_and_a_login_name_are_dropped_and_no_import_is_recorded() {
     let directory = tempfile::tempdir().unwrap();
     write_log(directory.path(), 4);
     let mut node = StoredNode::start(directory.path(), &owner().cluster_name);
@@ -73,6 +77,10 @@ fn below_version_5_a_note_and_a_login_name_are_dropped() {
     assert_eq!(note_of(&mut node), None);
     node.ask_as(&Caller::claiming("local", "alice"), put("own", Attach::None), None).unwrap();
     assert_eq!(login_of(&mut node), None);
+    for step in [ImportStep::Complete("app/".into()), ImportStep::Find(None)] {
+        let answer = node.ask_as(&Caller::new("root", None), Request::ImportStep(step), None);
+        assert_eq!(answer, Err(Refusal::Version(4).into()));
+    }
     let retry = Request::GrantLease { id: Some(LEASE), ttl_seconds: 900, note: "other".to_owned() };
     node.ask_as(&user("app"), retry, Some("grant")).expect("the note is outside the digest");
 }
@@ -96,6 +104,8 @@ fn holders_and_outcomes_are_read_from_the_log_and_from_a_snapshot() {
         let digest = node.driver.store().unwrap().digest();
         assert_eq!(note_of(&mut node), Some(NOTE.to_owned()));
         assert_eq!(login_of(&mut node).as_deref(), Some("alice"));
+        let found = node.ask(Request::ImportStep(ImportStep::Find(Some("app/".into()))));
+        assert_eq!(found, Response::ImportFound { is_complete: true, revision: (1 << 40) + 32 });
         let foreign = Err(Refusal::ForeignLease(LEASE).into());
         assert_eq!(node.ask_as(&user("db"), Request::RevokeLease(LEASE), None), foreign);
         let again = node.ask_as(&user("app"), grant(), Some("grant"));

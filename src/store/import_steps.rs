@@ -1,0 +1,83 @@
+//! What the steps of an import do to the store.
+
+use super::digest::Digest;
+use super::engine::{Engine, ReadEngine, Space};
+use super::import::{ImportSize, ImportStep, NUMBER_MAX};
+use super::leases::{ATTACHED_MEMORY, LEASE_MEMORY};
+use super::outcome::{Outcome, Refusal};
+use super::range::{Item, KeyRange};
+use super::rows::{IMPORTED_KEY, KEY_VALUE_BYTES};
+use super::writer::Writer;
+use bytes::Bytes;
+
+impl ImportSize {
+    /// `has_new_lease` if no key before it had its lease.
+    pub(crate) fn add(&mut self, item: &Item, has_new_lease: bool) {
+        self.keys += 1;
+        self.bytes += (item.key.len() + KEY_VALUE_BYTES + item.value.len()) as u64
+            + item.lease.map_or(0, |_| ATTACHED_MEMORY + item.key.len() as u64)
+            + u64::from(has_new_lease) * LEASE_MEMORY;
+    }
+
+    pub(super) fn memory(self, row_overhead: u64) -> u64 {
+        self.bytes.saturating_add(self.keys.saturating_mul(row_overhead))
+    }
+}
+
+impl ImportStep {
+    pub(super) fn digest(&self, digest: &mut Digest) {
+        match self {
+            ImportStep::Adopt { revision, leases } => {
+                digest.words([14, *revision]);
+                leases.iter().for_each(|(id, ttl)| digest.words([id.0.cast_unsigned(), *ttl]));
+            }
+            ImportStep::Complete(prefix) => {
+                digest.word(15);
+                digest.bytes(prefix);
+            }
+            ImportStep::Check(_) | ImportStep::Find(_) => {}
+        }
+    }
+}
+
+fn record_key(prefix: &[u8]) -> Bytes {
+    [&IMPORTED_KEY[..], prefix].concat().into()
+}
+
+/// The answer to [`ImportStep::Find`].
+pub(super) fn is_complete(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> bool {
+    let start = record_key(prefix.unwrap_or_default());
+    let fits = |key: &[u8]| if prefix.is_some() { key == start } else { key.starts_with(&start) };
+    rows.peek_from(Space::Meta, &start, fits) == Some(true)
+}
+
+impl<E: Engine> Writer<'_, E> {
+    pub(super) fn import_step(&mut self, step: &ImportStep) -> Outcome {
+        match step {
+            ImportStep::Adopt { revision, leases } => {
+                if *revision >= NUMBER_MAX || leases.iter().any(|(id, _)| id.0 == 0) {
+                    return Outcome::ConditionFailed { revision: None };
+                }
+                if leases.iter().any(|(id, _)| self.lives(*id)) {
+                    return Refusal::LeaseExists.into();
+                }
+                for (id, seconds) in leases {
+                    let _named_twice = self.grant(Some(*id), *seconds);
+                }
+                self.meta.revision = self.meta.revision.max(revision + 1);
+            }
+            ImportStep::Complete(prefix) => {
+                self.put(Space::Meta, &record_key(prefix), &self.meta.revision.to_be_bytes());
+            }
+            ImportStep::Check(_) | ImportStep::Find(_) => unreachable!("the decoder refuses reads"),
+        }
+        Outcome::Written { revision: self.meta.revision }
+    }
+
+    /// Drops the records of imports under this prefix. Else a rehearsal whose keys were deleted
+    /// would count for the real move.
+    pub(super) fn drop_import_records(&mut self, prefix: &[u8]) {
+        let records = KeyRange::Prefix(record_key(prefix));
+        self.drain(Space::Meta, &records, |writer, key, _| writer.delete(Space::Meta, key));
+    }
+}

@@ -2,7 +2,7 @@
 //!
 //! What rights cannot say exactly becomes a comment. What must never happen: a right is widened.
 
-use super::{Source, unread};
+use super::source::{Source, unread};
 use crate::etcd::members::{USER_BYTES_MAX, USERS_MAX};
 use crate::etcd::messages::{Empty, NameList, Named, Permission, Role};
 use crate::etcd::status::{Status, UNAVAILABLE};

@@ -148,6 +148,7 @@ pub(super) const IMPORT: VerbSpec = VerbSpec {
     flags: &[
         switch("--with-leased", "also keys that had a lease; they get none"),
         option("--from-etcd", "ENDPOINT", "copy an etcd whose writers have stopped"),
+        switch("--add", "copy PREFIX into a store that is in use, with new revisions"),
         option("--cacert", "FILE", "the CA of that etcd"),
         option("--cert", "FILE", "a client certificate for it"),
         option("--key", "FILE", "the key of that certificate"),
@@ -159,8 +160,9 @@ pub(super) const IMPORT: VerbSpec = VerbSpec {
     operands: (0, 1),
     details: "All lines and rights are checked before a key is written. Keys get new\n\
               revisions, up to 128 keys in each; other keys stay as they are.\n\
-              With --from-etcd the store must be empty. Keys keep their revisions and\n\
-              leases, and are compared at the end. It needs the right admin.",
+              With --from-etcd the store must be empty, and keys keep their revisions;\n\
+              with --add only PREFIX must be. Keys keep their leases, and are compared\n\
+              at the end. It needs the right admin.",
 };
 
 pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
@@ -309,8 +311,16 @@ pub(super) fn parse_export(given: &Arguments<'_>) -> Result<Meaning, Failure> {
 }
 
 pub(super) fn parse_import(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    const OF_ETCD: [&str; 7] =
-        ["--cacert", "--cert", "--key", "--user", "--password-file", "--dry-run", "--client-certs"];
+    const OF_ETCD: [&str; 8] = [
+        "--add",
+        "--cacert",
+        "--cert",
+        "--key",
+        "--user",
+        "--password-file",
+        "--dry-run",
+        "--client-certs",
+    ];
     alone(given, "--from-etcd", &["--with-leased"])?;
     let without = |given: &str, missing: &str| {
         Failure::usage(format!("{given} is given without {missing}"), "give both, or neither")
@@ -333,7 +343,12 @@ pub(super) fn parse_import(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     if let Some(flag) = lacking.filter(|_| given.has("--client-certs")) {
         return Err(without("--client-certs", flag));
     }
+    if given.has("--add") && operand(given, 0).is_empty() {
+        let hint = "name the keys to add: paxos import PREFIX --add --from-etcd ENDPOINT";
+        return Err(Failure::usage("--add is given without a prefix", hint));
+    }
     let source = EtcdSource {
+        adds: given.has("--add"),
         is_dry_run: given.has("--dry-run"),
         clients: given.value("--client-certs").map(path),
         endpoint,

@@ -87,6 +87,8 @@ pub(crate) struct EtcdSource {
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
     /// A user, and the file with the password.
     pub(crate) login: Option<(String, PathBuf)>,
+    /// Into a store that is in use.
+    pub(crate) adds: bool,
     pub(crate) is_dry_run: bool,
     /// A file with certificates of its clients, for a dry run.
     pub(crate) clients: Option<PathBuf>,

@@ -1,0 +1,170 @@
+//! `--add`: the import of a further prefix into a store that is in use.
+//!
+//! The revision is raised above etcd's first, so that no fencing token falls. The keys are then
+//! written by ordinary transactions. What must never happen: a key or a lease of another client is
+//! replaced or deleted, also while a failed import is cleaned up.
+
+use super::parts::{Compared, Part, Parts, compare};
+use super::source::Source;
+use super::{count_keys, delete_command, incomplete, write};
+use crate::recipes::watch::Pages;
+use crate::recipes::{Ask, txn};
+use crate::wire::client_request::{
+    Attach, Compare, ImportStep, Item, KeyRange, LeaseId, LeaseInfo, Op, Request, Response,
+    TXN_OPERATIONS_MAX, Txn,
+};
+use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::mismatch;
+use futures::future::try_join_all;
+use std::collections::BTreeSet;
+
+/// Questions about leases at a time: few enough for one user's share of a node.
+const AT_ONCE: usize = 32;
+
+/// Keys that one transaction cleans up. Each takes a nested one, which counts too.
+const DELETES_MAX: usize = TXN_OPERATIONS_MAX / 2;
+
+/// Makes a request for each of these leases, and returns those that exist.
+async fn living(
+    cluster: &impl Ask,
+    ids: impl IntoIterator<Item = &LeaseId>,
+    request: impl Fn(LeaseId) -> Request,
+) -> Result<Vec<LeaseInfo>, Failure> {
+    let ask = async |id| match cluster.ask(request(id), cluster.timeout()).await {
+        Ok(Response::Lease(lease)) => Ok(Some(lease)),
+        Ok(_) => Err(mismatch()),
+        Err(failure) if failure.code == Code::NoLease => Ok(None),
+        Err(failure) => Err(failure),
+    };
+    let mut found = Vec::new();
+    for ids in Vec::from_iter(ids).chunks(AT_ONCE) {
+        found.extend(try_join_all(ids.iter().map(|id| ask(**id))).await?.into_iter().flatten());
+    }
+    Ok(found)
+}
+
+/// Refuses ids that the cluster has given to leases of its own.
+pub(super) async fn check_leases(
+    cluster: &impl Ask,
+    ids: &BTreeSet<LeaseId>,
+) -> Result<(), Failure> {
+    let in_use = living(cluster, ids, |id| Request::ShowLease { id, keys: false }).await?;
+    let Some(LeaseInfo { id, .. }) = in_use.first() else { return Ok(()) };
+    Err(Failure::new(
+        Code::ConditionFailed,
+        format!("nothing was written: the id of etcd's lease {id} is in use here"),
+        format!("let one of the two leases end; this shows the one here: paxos lease show {id}"),
+    ))
+}
+
+struct Addition<'a, A> {
+    cluster: &'a A,
+    keys: KeyRange,
+    /// etcd's.
+    revision: u64,
+    /// The leases and the revisions that this import has made.
+    leases: BTreeSet<LeaseId>,
+    revisions: BTreeSet<u64>,
+}
+
+impl<A: Ask> Addition<'_, A> {
+    async fn adopt(&mut self, leases: Vec<(LeaseId, u64)>) -> Result<u64, Failure> {
+        let step = ImportStep::Adopt { revision: self.revision, leases: leases.clone() };
+        let revision = write(self.cluster, Request::ImportStep(step)).await?;
+        self.leases.extend(leases.into_iter().map(|(id, _)| id));
+        Ok(revision)
+    }
+
+    async fn write(&mut self, Part { items, leases }: Part) -> Result<(), Failure> {
+        let (known, new): (Vec<_>, Vec<_>) =
+            leases.into_iter().partition(|(id, _)| self.leases.contains(id));
+        let renewed = living(self.cluster, known.iter().map(|it| &it.0), Request::RenewLease);
+        let mut alive: BTreeSet<_> = renewed.await?.iter().map(|lease| lease.id).collect();
+        if !new.is_empty() {
+            alive.extend(new.iter().map(|(id, _)| id));
+            self.adopt(new).await?;
+        }
+        let mut puts = Txn::default();
+        for item in items.iter().filter(|item| item.lease.is_none_or(|id| alive.contains(&id))) {
+            let lease = item.lease.map_or(Attach::None, Attach::Lease);
+            puts.compares.push(Compare::absent(&item.key));
+            puts.then.push(Op::put_with(&item.key, &item.value, lease));
+        }
+        if puts.then.is_empty() {
+            return Ok(());
+        }
+        let result = txn(self.cluster, puts).await?;
+        if !result.succeeded {
+            let message = "another client has written under the prefix meanwhile";
+            return Err(Failure::new(Code::ConditionFailed, message, "stop its writers"));
+        }
+        self.revisions.insert(result.revision);
+        Ok(())
+    }
+
+    async fn run(&mut self, source: &mut Source<'_>) -> Result<(Compared, u64), Failure> {
+        let raised = self.adopt(Vec::new()).await?;
+        let mut parts = Parts::new(source, self.revision, TXN_OPERATIONS_MAX);
+        while let Some(part) = parts.next(source).await? {
+            self.write(part).await?;
+        }
+        let (theirs, ours) = ((&*source, self.revision), (self.cluster, self.keys.clone()));
+        let is_copy = |item: &Item| self.revisions.contains(&item.revision);
+        let are_equal = |a: &Item, b: &Item| (&a.value, a.lease) == (&b.value, b.lease);
+        let compared = compare(theirs, ours, is_copy, are_equal).await?;
+        Ok((compared, self.revisions.last().copied().unwrap_or(raised)))
+    }
+
+    /// Deletes the keys that are as it wrote them, and its leases that have no keys then. Returns
+    /// the number of keys that are left under the prefix.
+    async fn clean_up(&self) -> Result<u64, Failure> {
+        let mut pages = Pages::new(self.keys.clone(), None);
+        let delete = |item: &Item| {
+            let compares = vec![Compare::revision(&item.key, item.revision)];
+            Op::Txn(Txn { compares, ..Txn::of(vec![Op::delete(&item.key)]) })
+        };
+        // All pages first: the deletions may compact the revision at which they are read.
+        let mut deletes = Vec::new();
+        while let Some(items) = pages.next(self.cluster).await? {
+            let own = items.iter().filter(|item| self.revisions.contains(&item.revision));
+            deletes.extend(own.map(delete));
+        }
+        for deletes in deletes.chunks(DELETES_MAX) {
+            txn(self.cluster, Txn::of(deletes.to_vec())).await?;
+        }
+        for id in &self.leases {
+            let shown = living(self.cluster, [id], |id| Request::ShowLease { id, keys: true });
+            if shown.await?.iter().any(|lease| lease.keys.is_empty()) {
+                let revoked = write(self.cluster, Request::RevokeLease(*id)).await;
+                revoked.err().filter(|it| it.code != Code::NoLease).map_or(Ok(()), Err)?;
+            }
+        }
+        count_keys(self.cluster, self.keys.clone()).await
+    }
+}
+
+/// Copies and compares the keys at etcd's `revision`. Also returns the store's revision.
+pub(super) async fn copy(
+    cluster: &impl Ask,
+    source: &mut Source<'_>,
+    revision: u64,
+) -> Result<(Compared, u64), Failure> {
+    let (keys, (leases, revisions)) = (KeyRange::prefix(&source.plan.prefix), Default::default());
+    let mut addition = Addition { cluster, keys, revision, leases, revisions };
+    let failure = match addition.run(source).await {
+        Ok(done) => return Ok(done),
+        Err(failure) => failure,
+    };
+    let left = match addition.clean_up().await {
+        Ok(0) if failure.code != Code::UnknownOutcome => {
+            let message = format!("the import failed, and left no key: {}", failure.message);
+            return Err(Failure { message, ..failure });
+        }
+        Ok(0) => "a last write may still be applied".to_owned(),
+        Ok(keys) => format!("its own keys are deleted, and {keys} others are under the prefix"),
+        Err(failure) => format!("its keys could not be deleted ({})", failure.message),
+    };
+    let delete = delete_command(source.plan);
+    let hint = format!("{left}; if no client needs those keys, import again after: {delete}");
+    Err(incomplete(failure, hint))
+}

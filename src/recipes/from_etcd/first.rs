@@ -1,0 +1,74 @@
+//! The import into an empty store: keys keep their revisions, and the history begins after them.
+
+use super::parts::{Compared, Part, Parts, compare};
+use super::source::Source;
+use super::{delete_command, incomplete, write};
+use crate::recipes::Ask;
+use crate::wire::client_request::{Imported, Item, KeyRange, Request};
+use crate::wire::error::{Code, Failure};
+
+/// Leases without keys in one part.
+const PART_LEASES: usize = 1024;
+
+struct Copy<'a, A> {
+    cluster: &'a A,
+    /// etcd's.
+    revision: u64,
+    has_written: bool,
+}
+
+impl<A: Ask> Copy<'_, A> {
+    async fn write(&mut self, Part { items, leases }: Part) -> Result<(), Failure> {
+        let (revision, is_first) = (self.revision, !self.has_written);
+        let part = Imported { revision, is_first, leases: leases.into_iter().collect(), items };
+        write(self.cluster, Request::Import(part.into())).await.map_err(|failure| {
+            let message = "another client has written to the store meanwhile";
+            match failure.code {
+                Code::ConditionFailed => Failure::new(failure.code, message, "stop all writers"),
+                _ => failure,
+            }
+        })?;
+        self.has_written = true;
+        Ok(())
+    }
+
+    async fn run(&mut self, source: &mut Source<'_>) -> Result<(Compared, u64), Failure> {
+        let (mut parts, mut last) = (Parts::new(source, self.revision, usize::MAX), None);
+        // Each part makes a revision, so the last one also takes the leases without keys.
+        while let Some(next) = parts.next(source).await? {
+            if let Some(part) = last.replace(next) {
+                self.write(part).await?;
+            }
+        }
+        let mut last = last.unwrap_or_default();
+        if source.plan.prefix.is_empty() {
+            for id in source.other_leases().await? {
+                if last.leases.len() >= PART_LEASES {
+                    self.write(std::mem::take(&mut last)).await?;
+                }
+                last.leases.extend(source.lease(id).await?.map(|seconds| (id, seconds)));
+            }
+        }
+        self.write(last).await?;
+        let revision = write(self.cluster, Request::Begin).await?;
+        let (theirs, ours) = ((&*source, self.revision), (self.cluster, KeyRange::prefix("")));
+        let is_copy = |item: &Item| item.revision <= self.revision;
+        Ok((compare(theirs, ours, is_copy, Item::eq).await?, revision))
+    }
+}
+
+/// Copies and compares the keys at etcd's `revision`. Also returns the store's revision.
+pub(super) async fn copy(
+    cluster: &impl Ask,
+    source: &mut Source<'_>,
+    revision: u64,
+) -> Result<(Compared, u64), Failure> {
+    let mut copy = Copy { cluster, revision, has_written: false };
+    match copy.run(source).await {
+        Err(failure) if copy.has_written || failure.code == Code::UnknownOutcome => {
+            let hint = "if no other client uses this cluster, delete the copy and import again";
+            Err(incomplete(failure, format!("{hint}: {}", delete_command(source.plan))))
+        }
+        done => done,
+    }
+}

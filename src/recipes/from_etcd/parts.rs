@@ -1,0 +1,99 @@
+//! Cuts the keys of an etcd into parts that fit a request, and compares the copy with them.
+
+use super::source::{Reader, Source};
+use crate::recipes::Ask;
+use crate::recipes::watch::Pages;
+use crate::wire::client_request::{Item, KeyRange, LeaseId};
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::escape::printable;
+use std::collections::{BTreeMap, VecDeque};
+
+/// A part takes no more keys from this size on; with one of the largest it stands alone.
+const PART_BYTES: usize = 384 << 10;
+
+/// Keys in order, and the seconds of their leases.
+#[derive(Default)]
+pub(super) struct Part {
+    pub(super) items: Vec<Item>,
+    pub(super) leases: BTreeMap<LeaseId, u64>,
+}
+
+/// The parts at one revision, without the keys whose lease has ended since.
+pub(super) struct Parts {
+    reader: Reader,
+    revision: u64,
+    keys_max: usize,
+    /// It did not fit into the last part.
+    ahead: Option<Item>,
+}
+
+pub(super) fn changed(key: &[u8]) -> Failure {
+    let message = format!("\"{}\" was changed meanwhile", printable(key));
+    Failure::new(Code::ConditionFailed, message, "stop all writers")
+}
+
+impl Parts {
+    pub(super) fn new(source: &Source<'_>, revision: u64, keys_max: usize) -> Parts {
+        Parts { reader: source.reader(revision.cast_signed()), revision, keys_max, ahead: None }
+    }
+
+    pub(super) async fn next(&mut self, source: &mut Source<'_>) -> Result<Option<Part>, Failure> {
+        let (mut part, mut bytes) = (Part::default(), 0);
+        while part.items.len() < self.keys_max {
+            if self.ahead.is_none() {
+                self.ahead = source.next(&mut self.reader).await?;
+            }
+            let fits = |item: &mut Item| bytes == 0 || bytes + item.bytes() <= PART_BYTES;
+            let Some(item) = self.ahead.take_if(fits) else { break };
+            if item.revision > self.revision {
+                return Err(changed(&item.key));
+            }
+            if let Some(id) = item.lease {
+                let Some(seconds) = source.lease(id).await? else { continue };
+                part.leases.insert(id, seconds);
+            }
+            bytes += item.bytes();
+            part.items.push(item);
+        }
+        Ok(Some(part).filter(|part| !part.items.is_empty()))
+    }
+}
+
+/// What a comparison found.
+#[derive(Default)]
+pub(super) struct Compared {
+    pub(super) equal: u64,
+    /// Keys whose lease has ended in one of the stores.
+    pub(super) ended: u64,
+}
+
+/// Compares both stores as they are now. etcd must have no key newer than `revision`, and the
+/// cluster none among `keys` that is no copy.
+pub(super) async fn compare(
+    (source, revision): (&Source<'_>, u64),
+    (cluster, keys): (&impl Ask, KeyRange),
+    is_copy: impl Fn(&Item) -> bool,
+    are_equal: impl Fn(&Item, &Item) -> bool,
+) -> Result<Compared, Failure> {
+    let (mut reader, mut pages) = (source.reader(0), Pages::new(keys, None));
+    let (mut theirs, mut ours) = (source.next(&mut reader).await?, VecDeque::new());
+    let mut compared = Compared::default();
+    loop {
+        if ours.is_empty() {
+            ours = pages.next(cluster).await?.unwrap_or_default().into();
+        }
+        let keys = theirs.iter().chain(ours.front()).map(|item| &item.key);
+        let Some(key) = keys.min().cloned() else { return Ok(compared) };
+        let there = theirs.take_if(|item| item.key == key);
+        if there.is_some() {
+            theirs = source.next(&mut reader).await?;
+        }
+        match (there, ours.pop_front_if(|item| item.key == key)) {
+            (Some(there), _) if there.revision > revision => return Err(changed(&key)),
+            (_, Some(here)) if !is_copy(&here) => return Err(changed(&key)),
+            (Some(there), Some(here)) if are_equal(&there, &here) => compared.equal += 1,
+            (Some(only), None) | (None, Some(only)) if only.lease.is_some() => compared.ended += 1,
+            _ => return Err(changed(&key)),
+        }
+    }
+}

@@ -3,7 +3,7 @@
 use super::daemon::stop::LOG_LINES_MAX;
 use super::output;
 use crate::sidecar::etcd_settings::EtcdSettings;
-use crate::sidecar::settings::{SETTINGS, Settings, Values};
+use crate::sidecar::settings::{AWAIT_IMPORT, SETTINGS, Settings, Values};
 use crate::telemetry::logging::{self, LogFormat};
 use crate::telemetry::{log_file, log_lines};
 use crate::wire::error::{Code, Failure};
@@ -29,7 +29,11 @@ pub fn grammar() -> Command {
     let config = Arg::new("config").long("config").value_name("FILE").help("A file of settings");
     let setting = |setting: &'static crate::sidecar::settings::Setting| {
         let help = format!("{} [default: {}]", setting.summary, setting.default);
-        Arg::new(setting.flag).long(setting.flag).value_name(setting.value).help(help)
+        let flag = Arg::new(setting.flag).long(setting.flag).value_name(setting.value).help(help);
+        match setting.flag {
+            AWAIT_IMPORT => flag.num_args(0..=1).default_missing_value("true"),
+            _ => flag,
+        }
     };
     let command = Command::new("paxos sidecar").about(about).after_help(ENVIRONMENT);
     command.arg(config).args(SETTINGS.iter().map(setting))

@@ -1,6 +1,6 @@
 //! Where etcd's API is served, and who is let in. [`Settings`] is released and gets no new fields.
 
-use super::settings::{Given, Settings, Values, address};
+use super::settings::{AWAIT_IMPORT, Given, Settings, Values, address};
 use crate::api::socket::Access;
 use crate::etcd::members::{MEMBERS_MAX, member_url};
 use crate::files::home_path;
@@ -24,6 +24,13 @@ const NEEDS: [(&str, &str); 8] = [
 pub(crate) struct EtcdSettings {
     pub(super) socket: Option<PathBuf>,
     pub(super) port: Option<Port>,
+    pub(super) import: Option<AwaitedImport>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct AwaitedImport {
+    /// None if any import will do.
+    pub(super) prefix: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,7 +108,19 @@ impl Values {
         let advertised = self.optional("etcd-advertise", |given| url(given, &given.text))?;
         let members = self.members(advertised.as_ref())?;
         let port = address.map(|address| Port { address, tls, login, advertised, members });
-        Ok(EtcdSettings { socket: self.file("etcd-socket"), port })
+        Ok(EtcdSettings { socket: self.file("etcd-socket"), port, import: self.import()? })
+    }
+
+    fn import(&self) -> Result<Option<AwaitedImport>, Failure> {
+        let given = self.given(AWAIT_IMPORT);
+        match given.text.to_ascii_lowercase().as_str() {
+            "off" | "false" | "no" | "0" => Ok(None),
+            _ if !self.is_on("etcd-socket") && !self.is_on("etcd-listen") => {
+                Err(given.wrong("also give --etcd-listen or --etcd-socket"))
+            }
+            "on" | "true" | "yes" | "1" | "" => Ok(Some(AwaitedImport { prefix: None })),
+            _ => Ok(Some(AwaitedImport { prefix: Some(given.text) })),
+        }
     }
 
     fn file(&self, flag: &str) -> Option<PathBuf> {

@@ -195,14 +195,18 @@ fn is_served(path: &Path) -> bool {
 }
 
 async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
-    let bound = TcpListener::bind(address).await.and_then(|listener| {
-        rustix::net::listen(&listener, BACKLOG)?;
-        Ok(listener)
-    });
-    bound.map_err(|error| {
-        let message = format!("cannot listen on {address}: {error}");
-        Failure::new(Code::Busy, message, "name an address of this machine that is free")
-    })
+    try_listen(address).await.map_err(|error| cannot_listen(address, &error))
+}
+
+async fn try_listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let listener = TcpListener::bind(address).await?;
+    rustix::net::listen(&listener, BACKLOG)?;
+    Ok(listener)
+}
+
+fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
+    let message = format!("cannot listen on {address}: {error}");
+    Failure::new(Code::Busy, message, "name an address of this machine that is free")
 }
 
 #[cfg(test)]

@@ -20,6 +20,9 @@ pub const VARIABLE: &str = "PAXOS_CFG__";
 /// Stands for a part of the sidecar that is not wanted.
 const OFF: &str = "off";
 
+/// The one flag whose value may be left out, and is then `true`.
+pub(crate) const AWAIT_IMPORT: &str = "etcd-await-import";
+
 /// One setting.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -73,6 +76,12 @@ pub const SETTINGS: &[Setting] = &[
     setting("etcd-users", "FILE", OFF, "the users of etcd_listen, with rights and password files"),
     setting("etcd-advertise", "URL", OFF, "the URL of etcd_listen in the list of members"),
     setting("etcd-members", "URLS", OFF, "the URLs of all sidecars that advertise, with commas"),
+    setting(
+        AWAIT_IMPORT,
+        "PREFIX",
+        OFF,
+        "wait for the port, and answer \"no leader\" until an import (of this prefix) is complete",
+    ),
     setting(
         "token-file",
         "FILE",

@@ -28,10 +28,11 @@ const CLIENT_CA: &str = "paxos_sidecar_etcd_client_ca";
 const CLIENT_CRL: &str = "paxos_sidecar_etcd_client_crl";
 const ADDRESS: &str = "paxos_sidecar_etcd_address";
 const ADVERTISE: &str = "paxos_sidecar_etcd_advertise";
+const AWAIT_IMPORT: &str = "paxos_sidecar_etcd_await_import";
 const USERS: &str = "paxos_sidecar_users";
 
-pub(super) const VARIABLES: [&str; 7] =
-    [CERT, KEY, CLIENT_CA, CLIENT_CRL, ADDRESS, ADVERTISE, USERS];
+pub(super) const VARIABLES: [&str; 8] =
+    [CERT, KEY, CLIENT_CA, CLIENT_CRL, ADDRESS, ADVERTISE, AWAIT_IMPORT, USERS];
 
 /// Each variable, and the one without which it has no meaning.
 const NEEDS: [(&str, &str); 8] = [
@@ -53,6 +54,8 @@ pub(crate) struct EtcdPort {
     pub(crate) advertised: Option<String>,
     /// The URLs of all sidecars that advertise; empty unless this one does.
     pub(crate) members: Vec<String>,
+    /// A truth value or a prefix, as the sidecar reads it.
+    pub(crate) awaited_import: Option<String>,
     /// By name, with their password files.
     pub(crate) users: Option<BTreeMap<String, (Rights, Option<PathBuf>)>>,
 }
@@ -88,6 +91,7 @@ impl Checker {
         }
         port.address = self.parsed(host, ADDRESS, "an IP address", |text| text.parse().ok());
         port.advertised = self.parsed(host, ADVERTISE, "https://HOST:PORT", member_url);
+        port.awaited_import = self.text(host, AWAIT_IMPORT).map(|(text, _)| text);
         port.users = host.variables.get(USERS).map(|setting| self.sidecar_users(setting));
         if is_open && (has(USERS) || !(port.address().is_loopback() || has(CLIENT_CA))) {
             let wanted = "left out: users, and clients on other hosts, need a proof";

@@ -141,6 +141,9 @@ pub(in crate::controller) fn setup(place: &Place, spec: &SidecarSpec) -> Setup {
         set("etcd_advertise", url);
         set("etcd_members", &spec.etcd.members.join(","));
     }
+    if let Some(import) = &spec.etcd.awaited_import {
+        set("etcd_await_import", import);
+    }
     if needs_token {
         set("token_file", &place.file(TOKEN).display());
     }

@@ -176,7 +176,7 @@ async fn admit(
         return Err(Status::TOO_MANY_REQUESTS);
     }
     let is_early =
-        etcd.is_starting() && !matches!(method, Method::HealthCheck | Method::HealthWatch);
+        etcd.waits_for().is_some() && !matches!(method, Method::HealthCheck | Method::HealthWatch);
     if is_early || (needs_leader && !*etcd.has_leader.borrow()) {
         return Err(Status::NO_LEADER);
     }

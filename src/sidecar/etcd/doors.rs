@@ -2,6 +2,7 @@
 
 use super::gate::{Guard, Proof};
 use super::server::{Door, serve};
+use super::tcp_port::TcpPort;
 use super::tls::TlsListener;
 use super::token::Token;
 use super::users::Users;
@@ -9,7 +10,7 @@ use super::{Etcd, member};
 use crate::api::socket::Socket;
 use crate::sidecar::etcd_settings::{EtcdSettings, Login, Port};
 use crate::sidecar::settings::Settings;
-use crate::sidecar::{bind, listen, token};
+use crate::sidecar::{bind, token};
 use crate::wire::error::Failure;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -18,11 +19,16 @@ use tracing::info;
 /// Adds the tasks that serve them. Returns the token of the port, if it has one.
 pub(in crate::sidecar) async fn open(
     mut etcd: Etcd,
-    (settings, EtcdSettings { socket, port }): (&Settings, EtcdSettings),
+    (settings, EtcdSettings { socket, port, import }): (&Settings, EtcdSettings),
     serving: &mut JoinSet<()>,
 ) -> Result<Option<Token>, Failure> {
     etcd.advertised_id = port.as_ref().and_then(|it| it.advertised.as_deref()).map(member::id_of);
+    let awaits_import = import.is_some();
+    etcd.awaits_import = Arc::new(awaits_import.into());
     let etcd = Arc::new(etcd);
+    if let Some(import) = import {
+        serving.spawn(Arc::clone(&etcd).await_import(import));
+    }
     let door = |url: String, members, guard| {
         info!(url, "etcd's API is served");
         Door { etcd: Arc::clone(&etcd), url, members, guard }
@@ -48,8 +54,8 @@ pub(in crate::sidecar) async fn open(
             Some(Proof::Users(users))
         }
     };
-    let (listener, guard) = (listen(address).await?, proof.map(Guard::new));
-    let address = listener.local_addr().unwrap_or(address);
+    let (listener, guard) = (TcpPort::open(address, awaits_import).await?, proof.map(Guard::new));
+    let address = listener.address;
     if let Some(files) = tls {
         let listener = TlsListener::start(listener, files).await?;
         let door = door(format!("https://{address}"), members, guard);

@@ -5,6 +5,7 @@
 use super::Etcd;
 use super::delays::Delays;
 use super::server::Connection;
+use super::tcp_port::TcpPort;
 use super::token::Token;
 use super::users::Users;
 use crate::api::http::Listener;
@@ -18,7 +19,7 @@ use sha2::{Digest, Sha256};
 use std::net::IpAddr;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 /// What is known of a client when it has connected.
 #[derive(Default)]
@@ -43,7 +44,7 @@ pub(super) trait Entrance: Listener {
 
 impl Entrance for Socket {}
 
-impl Entrance for TcpListener {
+impl Entrance for TcpPort {
     fn visitor(stream: &TcpStream) -> Visitor {
         let source = stream.peer_addr().ok().map(|address| source_of(address.ip()));
         Visitor { source, ..Visitor::default() }

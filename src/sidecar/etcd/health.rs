@@ -26,8 +26,7 @@ const SERVICE_UNKNOWN: i32 = 3;
 impl Etcd {
     async fn is_ready(&self, consistency: Consistency) -> Result<(), Failure> {
         self.run(Arc::default(), consistency).await?;
-        if self.is_starting() {
-            let message = "no node has named the cluster's id yet";
+        if let Some(message) = self.waits_for() {
             return Err(Failure::new(Code::NoQuorum, message, "ask again"));
         }
         Ok(())
@@ -84,7 +83,7 @@ impl Etcd {
         let mut sent = None;
         loop {
             let is_ready = *self.has_leader.borrow() && self.cluster.state().trouble.is_none();
-            let status = match is_ready && !self.is_starting() {
+            let status = match is_ready && self.waits_for().is_none() {
                 _ if !request.service.is_empty() => SERVICE_UNKNOWN,
                 true => SERVING,
                 false => NOT_SERVING,

@@ -2,9 +2,9 @@
 //!
 //! The sidecar only translates: the store has etcd's model, and no state here decides anything.
 //!
-//! * [`doors`] opens the socket and the port, and [`gate`] decides who gets in at the port:
+//! * [`doors`] opens the socket and the [`tcp_port`], and [`gate`] decides who gets in there:
 //!   by its [`token`] or its [`users`], with [`delays`] for a source that guesses. [`tls`] finishes
-//!   handshakes, within the bounds of [`handshakes`].
+//!   handshakes, within the bounds of [`handshakes`]. [`import`] holds calls back during a move.
 //! * [`server`] accepts connections, [`calls`] routes and guards each call, and [`bodies`] reads
 //!   and writes its messages. [`memory`] bounds what they hold. [`authority`] mends a header
 //!   that some clients get wrong.
@@ -20,6 +20,7 @@ mod doors;
 mod gate;
 mod handshakes;
 mod health;
+mod import;
 mod kv;
 mod leases;
 mod locks;
@@ -28,6 +29,7 @@ mod memory;
 mod pages;
 mod requests;
 mod server;
+mod tcp_port;
 mod tls;
 mod token;
 mod users;
@@ -50,7 +52,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use memory::Account;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -87,6 +89,7 @@ pub(super) struct Etcd {
     revoked: CancellationToken,
     /// Its id in a list of several sidecars.
     advertised_id: Option<u64>,
+    awaits_import: Arc<AtomicBool>,
     cluster: Arc<Cluster>,
     room: Arc<Room>,
     metrics: Arc<Metrics>,
@@ -110,6 +113,7 @@ impl Etcd {
             user: None,
             revoked: CancellationToken::new(),
             advertised_id: None,
+            awaits_import: Arc::default(),
             cluster,
             room,
             metrics,
@@ -211,9 +215,14 @@ impl Etcd {
         self.advertised_id.unwrap_or(MEMBER_ID)
     }
 
-    /// A member of a list must name the same cluster as the others, so it has to know that first.
-    fn is_starting(&self) -> bool {
-        self.advertised_id.is_some() && self.cluster.floor().cluster.get().is_none()
+    /// Why it serves no calls yet.
+    fn waits_for(&self) -> Option<&'static str> {
+        if self.awaits_import.load(Ordering::Acquire) {
+            return Some("this sidecar waits for an import from etcd");
+        }
+        // A member of a list must name the same cluster as the others.
+        let lacks_id = self.advertised_id.is_some() && self.cluster.floor().cluster.get().is_none();
+        lacks_id.then_some("no node has named the cluster's id yet")
     }
 
     fn header_at(&self, revision: u64) -> Option<Header> {

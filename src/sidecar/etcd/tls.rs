@@ -3,6 +3,7 @@
 use super::gate::{Entrance, Visitor};
 use super::handshakes::Handshakes;
 use super::server::ACCEPT_PAUSE;
+use super::tcp_port::TcpPort;
 use crate::api::http::Listener;
 use crate::etcd::tls::{self, Pem};
 use crate::etcd::x509::Facts;
@@ -15,7 +16,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -84,10 +85,7 @@ impl Contents {
 }
 
 impl TlsListener {
-    pub(super) async fn start(
-        listener: TcpListener,
-        files: TlsFiles,
-    ) -> Result<TlsListener, Failure> {
+    pub(super) async fn start(listener: TcpPort, files: TlsFiles) -> Result<TlsListener, Failure> {
         let unusable = |why| {
             let hint = "give --etcd-cert, --etcd-key and --etcd-client-ca the files that etcd has \
                         in --cert-file, --key-file and --trusted-ca-file";
@@ -122,7 +120,7 @@ async fn follow(files: TlsFiles, mut used: Contents, config: Arc<ArcSwap<ServerC
 }
 
 async fn accept(
-    listener: TcpListener,
+    listener: TcpPort,
     config: Arc<ArcSwap<ServerConfig>>,
     finished: mpsc::Sender<TlsStream<TcpStream>>,
 ) {
@@ -179,6 +177,6 @@ impl Entrance for TlsListener {
         let (socket, session) = stream.get_ref();
         let certificate = session.peer_certificates().and_then(<[_]>::first);
         let name = certificate.and_then(|it| Facts::of(it)?.common_name).map(str::to_owned);
-        Visitor { name, has_certificate: certificate.is_some(), ..TcpListener::visitor(socket) }
+        Visitor { name, has_certificate: certificate.is_some(), ..TcpPort::visitor(socket) }
     }
 }

@@ -8,6 +8,7 @@ mod differential;
 mod generate;
 mod import;
 mod limits;
+mod moving;
 mod renewals;
 mod services;
 mod tls;
@@ -45,7 +46,10 @@ impl Server {
     }
 
     fn sidecar_with(cluster: &Cluster, flags: &[&str]) -> Server {
-        let address = format!("127.0.0.1:{}", free_port());
+        Server::sidecar_at(cluster, format!("127.0.0.1:{}", free_port()), flags)
+    }
+
+    fn sidecar_at(cluster: &Cluster, address: String, flags: &[&str]) -> Server {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
         command.args(["sidecar", "--socket=off", "--api-socket=off", "--etcd-listen", &address]);
         command.env("PAXOS_CFG__SSH_CONFIG", cluster.ssh_config()).env_remove("SSH_AUTH_SOCK");

@@ -1,0 +1,212 @@
+//! Sidecars that wait for an import, and imports into a store that is in use. The sidecar of a
+//! second cluster stands in for etcd.
+
+use super::api::client::Client;
+use super::api::messages::{
+    Done, GrantRequest, Lease, PutRequest, RangeRequest, Renewed, WatchResponse,
+};
+use super::api::methods::Method;
+use super::api::status::Status;
+use super::services::one_node;
+use super::{Server, Stream, all_changes, all_keys, block_on, put, range, until};
+use crate::beside_others;
+use crate::coordination::shell;
+use crate::harness::{Cluster, Ran, poll_until, run};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+/// More than a page of the import, with values that make several parts of one.
+const KEYS: i64 = 600;
+const VALUE_BYTES: usize = 2000;
+
+const LEASE: i64 = 1 << 40;
+
+struct Move {
+    cluster: Cluster,
+    source: Server,
+    old: Cluster,
+}
+
+async fn grant(client: &Client) {
+    client.call::<Renewed>(Method::Grant, &GrantRequest { ttl: 600, id: LEASE }).await.unwrap();
+}
+
+async fn read(sidecar: &Server) -> Result<(), Status> {
+    let stale = RangeRequest { serializable: true, count_only: true, ..all_keys() };
+    sidecar.grpc().await.call::<Done>(Method::Range, &stale).await.map(drop)
+}
+
+impl Move {
+    async fn new() -> Move {
+        let (cluster, old) = (one_node(), one_node());
+        let source = Server::sidecar(&old);
+        let client = source.grpc().await;
+        put(&client, "first/k", "v").await;
+        for number in 0..KEYS {
+            put(&client, &format!("app/{number:03}"), vec![7; VALUE_BYTES]).await;
+        }
+        grant(&client).await;
+        for key in ["app/000", "app/300"] {
+            let leased = PutRequest { key: key.into(), lease: LEASE, ..Default::default() };
+            client.call::<Done>(Method::Put, &leased).await.unwrap();
+        }
+        Move { cluster, source, old }
+    }
+
+    fn sh(&self, script: &str) -> Ran {
+        run(&mut shell(&self.cluster, script), b"")
+    }
+
+    fn import(&self, words: &str) -> Ran {
+        self.sh(&format!("paxos import {words} --from-etcd {}", self.source.address))
+    }
+
+    /// Calls `meanwhile` when the import has copied a page and asks for the next.
+    async fn import_around(&self, words: &str, meanwhile: impl Fn()) -> Ran {
+        let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let script = format!("paxos import {words} --from-etcd {}", relay.local_addr().unwrap());
+        let mut command = shell(&self.cluster, &script);
+        let import = tokio::task::spawn_blocking(move || run(&mut command, b""));
+        let (mut requests, mut back) = super::soon(relay.accept()).await.unwrap().0.into_split();
+        let (mut answers, mut forth) =
+            TcpStream::connect(&self.source.address).await.unwrap().into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut answers, &mut back).await });
+        let (mut buffer, mut second_pages) = (vec![0; 1 << 16], 0);
+        while let Ok(length @ 1..) = requests.read(&mut buffer).await {
+            if buffer[..length].windows(8).any(|bytes| bytes == b"app/499\0") {
+                second_pages += 1;
+                (second_pages == 2).then(&meanwhile);
+            }
+            forth.write_all(&buffer[..length]).await.unwrap();
+        }
+        assert!(second_pages >= 2);
+        import.await.unwrap()
+    }
+
+    fn waiting(&self, flag: &str) -> Server {
+        Server::sidecar_with(&self.cluster, &["--etcd-auth=none", flag])
+    }
+}
+
+#[test]
+fn a_waiting_sidecar_takes_the_port_and_serves_only_after_a_complete_import() {
+    let _others = beside_others();
+    block_on(async {
+        let it = Move::new().await;
+        // A rehearsal does not count once its keys are deleted.
+        it.import("").expect(0);
+        it.sh("paxos delete --prefix '' --all").expect(0);
+        let taken = std::net::TcpListener::bind(("127.0.0.1", super::free_port())).unwrap();
+        let socket = it.cluster.path("own.sock");
+        let own = format!("--etcd-socket={}", socket.display());
+        let flags = ["--etcd-await-import", "--etcd-auth=none", &own];
+        let any = Server::sidecar_at(&it.cluster, taken.local_addr().unwrap().to_string(), &flags);
+        poll_until("it runs", || socket.exists().then_some(()));
+        let second = it.waiting("--etcd-await-import=app/");
+        drop(taken);
+        until("it has the port", async || TcpStream::connect(&any.address).await.is_ok()).await;
+
+        let change = || drop(it.old.ssh("node1", "paxos put app/001 late").expect(0));
+        assert!(it.import_around("app/", change).await.expect(3).said().contains("incomplete"));
+        it.sh("paxos delete --prefix app/").expect(0);
+        assert_eq!(read(&any).await, Err(Status::NO_LEADER));
+        assert_eq!(any.gateway().await.post("/health", "").await.0, 503);
+
+        it.import("first/").expect(0);
+        let restarted = it.waiting("--etcd-await-import");
+        for sidecar in [&any, &restarted] {
+            until("it serves", async || read(sidecar).await.is_ok()).await;
+        }
+        any.grpc().await.call::<Done>(Method::Revoke, &Lease { id: LEASE }).await.unwrap();
+        assert_eq!(read(&second).await, Err(Status::NO_LEADER));
+        it.import("app/ --add").expect(0);
+        until("it serves", async || read(&second).await.is_ok()).await;
+    });
+}
+
+#[test]
+fn a_further_prefix_gets_higher_revisions_and_the_history_stays() {
+    let _others = beside_others();
+    block_on(async {
+        let it = Move::new().await;
+        let sidecar = Server::sidecar(&it.cluster);
+        let ours = sidecar.grpc().await;
+        let before = put(&ours, "own", "old").await;
+        put(&ours, "own", "new").await;
+        let mut watch = Stream::watch(&ours, all_changes()).await;
+        it.import("--add").expect(64);
+        assert!(it.import("app/").expect(3).said().contains("--add"));
+        grant(&ours).await;
+        for words in ["app/ --add --dry-run", "app/ --add"] {
+            assert!(it.import(words).expect(3).said().contains("is in use here"));
+        }
+        ours.call::<Done>(Method::Revoke, &Lease { id: LEASE }).await.unwrap();
+        assert_eq!(range(&ours, all_keys()).await.header.unwrap().revision, before + 1);
+
+        let done = it.import("app/ --add -o json").expect(0).json();
+        assert_eq!([&done["imported"], &done["leases"]], [KEYS, 1]);
+        assert!(done["note"].as_str().unwrap().contains("locks must be taken again"));
+        let mut keys = Vec::new();
+        while keys.len() < KEYS as usize {
+            keys.extend(
+                watch.next::<WatchResponse>().await.events.into_iter().flat_map(|it| it.kv),
+            );
+        }
+        assert!(keys.iter().all(|key| Some(key.create_revision) > done["etcd_revision"].as_i64()));
+        assert_eq!(keys.iter().filter(|key| key.lease == LEASE).count(), 2);
+        for (revision, value) in [(before, "old"), (before + 100, "new")] {
+            let past = range(&ours, RangeRequest { revision, ..all_keys() }).await;
+            assert_eq!((past.count, &past.kvs[0].value[..]), (1, value.as_bytes()));
+        }
+        assert!(it.import("app/ --add").expect(3).said().contains("prefix must be empty"));
+    });
+}
+
+#[test]
+fn a_failed_addition_deletes_only_its_own_unchanged_keys() {
+    let _others = beside_others();
+    block_on(async {
+        let it = Move::new().await;
+        let intrude = || drop(it.sh("paxos put app/001 mine && paxos put app/599 mine").expect(0));
+        let said = it.import_around("app/ --add", intrude).await.expect(3).said();
+        assert!(said.contains("2 others are under the prefix"), "{said}");
+        it.sh("paxos delete app/001 && paxos delete app/599").expect(0);
+        let change = || drop(it.old.ssh("node1", "paxos delete app/002").expect(0));
+        let said = it.import_around("app/ --add", change).await.expect(3).said();
+        assert!(said.contains("left no key"), "{said}");
+        assert_eq!(it.import("app/ --add -o json").expect(0).json()["imported"], KEYS - 1);
+    });
+}
+
+#[test]
+fn a_compaction_of_the_source_does_not_stop_an_import() {
+    let _others = beside_others();
+    block_on(async {
+        let it = Move::new().await;
+        let compact = || {
+            let written = it.old.ssh("node1", "paxos put other v -o json").expect(0).json();
+            it.old.ssh("node1", &format!("paxos compact {}", written["revision"])).expect(0);
+        };
+        let done = it.import_around("app/ -o json", compact).await.expect(0).json();
+        assert_eq!(done["imported"], KEYS);
+    });
+}
+
+#[test]
+fn a_dry_run_finds_a_missing_right_and_a_store_that_is_too_small() {
+    let _others = beside_others();
+    let it = block_on(Move::new());
+    it.cluster.keys(&["issue", "app", "--role", "write"]).expect(0);
+    let text = it.cluster.ctl(&["ssh-config", "--person", "app"]).expect(0).stdout;
+    std::fs::write(it.cluster.path("keys/app.config"), text).unwrap();
+    let as_app = "PAXOS_SSH_CONFIG=keys/app.config paxos import --dry-run --from-etcd";
+    assert!(it.sh(&format!("{as_app} {}", it.source.address)).expect(77).said().contains("admin"));
+
+    let file = it.cluster.directory("node1").join("config.yaml");
+    let settings = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, format!("{settings}store_bytes_max: 1MiB\n")).unwrap();
+    let limit = || it.cluster.status("node1")?["store"]["bytes_max"].as_u64();
+    poll_until("the limit is loaded", || limit().filter(|bytes| *bytes == 1 << 20));
+    assert_eq!(it.import("--dry-run -o json").json()["error"]["code"], "no_space");
+    it.import("first/ --dry-run").expect(0);
+}

@@ -36,6 +36,7 @@ const RETRIES_MAX: usize = 4;
 /// The pause while progress waits for a node that lags, or for a watch that begins in the future.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(50);
 
+const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const ID_IN_USE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
@@ -150,6 +151,7 @@ impl Stream<'_> {
             Ok(result) => result.revision,
             Err(failure) => match Status::from(failure) {
                 status if status.code == UNAVAILABLE => return Err(status),
+                status if status == Status::DENIED => return Ok(Err(DENIED.to_owned())),
                 status => return Ok(Err(status.message.into())),
             },
         };

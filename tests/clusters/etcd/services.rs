@@ -86,7 +86,7 @@ fn the_sidecar_is_an_etcd_of_one_member_with_the_rights_of_its_key() {
         assert_eq!(client.call::<Done>(Method::Range, &all_keys()).await, Err(Status::DENIED));
         let mut watch = Stream::open(&client, Method::Watch, &create(all_changes())).await;
         let refused: WatchResponse = watch.next().await;
-        assert!(refused.canceled && refused.cancel_reason == Status::DENIED.message);
+        assert!(refused.canceled && refused.cancel_reason.ends_with("permission denied"));
 
         let status: StatusResponse = client.call(Method::Status, &Empty {}).await.unwrap();
         let (_, list) = gateway.post("/v3/cluster/member/list", "").await;

@@ -36,7 +36,7 @@ fn sidecar(cluster: &Cluster, flags: &[&str]) -> Server {
     certificates::sidecar(cluster, "client-ca=ca.pem users=users", &flags)
 }
 
-async fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, Status> {
+pub(super) async fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, Status> {
     let login = AuthenticateRequest { name: name.into(), password: password.into() };
     let answer: AuthenticateResponse = client.call(Method::Authenticate, &login).await?;
     let mut client = client.clone();
@@ -77,7 +77,7 @@ fn a_user_has_the_rights_that_both_its_entry_and_the_sidecar_have() {
         assert_eq!(greedy.call::<Done>(Method::Compact, &AtRevision { revision: 2 }).await, denied);
         let plan = WatchCreate { key: count.key, range_end: count.range_end, ..all_changes() };
         let mut watch = Stream::open(&bob, Method::Watch, &create(plan)).await;
-        assert_eq!(watch.next::<WatchResponse>().await.cancel_reason, Status::DENIED.message);
+        assert!(watch.next::<WatchResponse>().await.cancel_reason.ends_with("permission denied"));
 
         // A lease of alice, first without keys and then with one.
         let grant = async |client: &Client| {

@@ -19,7 +19,7 @@ pub use crate::store::leases::LeaseInfo;
 use crate::store::leases::TTL_SECONDS_MAX;
 pub use crate::store::leases::holders::LeaseHolder;
 pub(crate) use crate::store::leases::holders::NOTE_BYTES_MAX;
-pub(crate) use crate::store::leases::scope::LoginName;
+pub(crate) use crate::store::leases::scope::{LoginName, Scope};
 pub(crate) use crate::store::locks::{
     Contender, Standing, first_of, holder_count, lock_of, lock_prefix, trusted_millis,
 };

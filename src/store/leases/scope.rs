@@ -45,7 +45,7 @@ impl Scope {
     }
 
     /// Whether it has every key from `start` up to `end`.
-    pub(super) fn covers(&self, start: &[u8], end: Option<&[u8]>) -> bool {
+    pub(crate) fn covers(&self, start: &[u8], end: Option<&[u8]>) -> bool {
         self.span_at(start).is_some_and(|(_, own_end)| match own_end {
             Some(own_end) => end.is_some_and(|end| *end <= **own_end),
             None => true,

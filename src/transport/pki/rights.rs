@@ -7,7 +7,7 @@
 //! right to copy all data. Nothing here grants anything to a node: nodes speak the protocol and
 //! have no rights in the store.
 
-use crate::wire::client_request::KeyRange;
+use crate::wire::client_request::{KeyRange, Scope};
 use std::fmt;
 use std::str::FromStr;
 
@@ -200,11 +200,18 @@ impl Rights {
     }
 
     pub(crate) fn may_read_all(&self, keys: KeyRange<&[u8]>) -> bool {
-        self.has(Access::Read, |grant| grant.covers(keys))
+        self.has_all(Access::Read, keys)
     }
 
     pub(crate) fn may_write_all(&self, keys: KeyRange<&[u8]>) -> bool {
-        self.has(Access::Write, |grant| grant.covers(keys))
+        self.has_all(Access::Write, keys)
+    }
+
+    /// A range may span grants that touch, such as those of the prefixes `a` and `b`.
+    fn has_all(&self, access: Access, keys: KeyRange<&[u8]>) -> bool {
+        self.has(access, |grant| grant.covers(keys))
+            || matches!(keys, KeyRange::Between(start, end) if start < end
+                && self.ranges(access).is_some_and(|all| Scope::of(&all).covers(start, Some(end))))
     }
 
     /// The ranges of the keys that they may write; none if they may write all.

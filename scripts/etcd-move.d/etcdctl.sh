@@ -1,0 +1,41 @@
+# shellcheck shell=bash
+# etcdctl, as the user that its certificate names.
+
+app() { as app "$PUBLIC" --dial-timeout 2s --command-timeout 2s "$@"; }
+
+write_etcdctl() { app put "/app/$1" v; }
+list_etcdctl() { app get --prefix /app/ --keys-only | sed -n 's|^/app/||p'; }
+
+is_empty_etcdctl() {
+    local found
+    found=$(app get /app/0 --consistency s) && [ -z "$found" ]
+}
+
+check_members_and_rights() {
+    as root "$PUBLIC" endpoint health --cluster
+    as root "$PUBLIC" endpoint status --cluster | tee members
+    [ "$(cut -d , -f 1 members | sort | paste -sd ,)" = "$(urls "$PUBLIC")" ] ||
+        fail "the list of members is wrong"
+    [ "$(grep -c ', true,' members)" = 1 ] || fail "there is not exactly one leader"
+    says 'permission denied' app get --prefix /vault/
+}
+
+start_watch() {
+    app get /app/0 -w json | jq .header.revision >watch.start
+    app watch --prefix /app/ --rev "$(<watch.start)" -w json >watch.json 2>watch.log &
+}
+
+watch_begins_with() {
+    cmp "$1" <(jq '.Events[]?.kv.mod_revision' watch.json | head -n "$(wc -l <"$1")")
+}
+
+# Each key is written once, so the keys' revisions are those of the events.
+check_watch() {
+    local sidecars
+    app get --prefix /app/ -w json |
+        jq "[.kvs[].mod_revision | select(. >= $(<watch.start))] | sort[]" >watch.expected
+    await 30 "the watch has each event once, in order" watch_begins_with watch.expected
+    sidecars=$(grep -o '"member_id":[0-9]*' watch.json | sort -u | wc -l)
+    ((sidecars > 1)) || fail "inconclusive: the watch did not move"
+    echo "one watch got all $(wc -l <watch.expected) events in order, from $sidecars sidecars"
+}

@@ -1,0 +1,47 @@
+# shellcheck shell=bash
+# The network and the certificates. The servers have the addresses 1 to 3 on a bridge; each host of
+# clients is a network namespace at that bridge, and has no other route.
+
+readonly NET=192.0.2
+
+make_hosts() {
+    local n host
+    # Keeps the names of the namespaces out of the machine's /run.
+    mount -t tmpfs tmpfs /run
+    ip link set lo up
+    ip link add name servers up address 02:00:00:00:00:01 type bridge
+    for n in 1 2 3; do ip address add $NET.$n/24 dev servers; done
+    n=11
+    for host in kubernetes patroni vault etcdctl; do
+        ip netns add $host
+        ip link add name $host up master servers type veth peer name eth0 netns $host
+        ip -n $host address add $NET.$((n++))/24 dev eth0
+        ip -n $host link set eth0 up
+        ip -n $host link set lo up
+    done
+}
+
+# on HOST FUNCTION ARGUMENT…
+on() { nsenter --net="/run/netns/$1" "$SELF" --call "${@:2}"; }
+
+# urls PORT
+urls() { echo "https://$NET.1:$1,https://$NET.2:$1,https://$NET.3:$1"; }
+
+# issue NAME SUBJECT: a client certificate from the CA that kubeadm has made for etcd.
+issue() {
+    openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "$2" -keyout "pki/$1.key" |
+        openssl x509 -req -CA pki/etcd/ca.crt -CAkey pki/etcd/ca.key -out "pki/$1.crt" \
+            -extfile <(echo extendedKeyUsage=clientAuth)
+}
+
+make_certificates() {
+    kubeadm_config "local: {serverCertSANs: [$NET.1, $NET.2, $NET.3]}" >stacked.yaml
+    kubeadm init phase certs all --config stacked.yaml
+    issue root /CN=root
+    issue app /CN=app
+    issue vault /CN=vault
+    # etcd's JSON gateway refuses a certificate that has a common name.
+    issue patroni /O=patroni
+    chown nobody pki/patroni.key
+    echo secret >password
+} >certificates.log 2>&1

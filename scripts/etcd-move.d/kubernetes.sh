@@ -1,0 +1,58 @@
+# shellcheck shell=bash
+# The API server with kubeadm's certificates, and kubeadm's check of an external etcd.
+
+# kubeadm_config ETCD. With a version in it, kubeadm looks none up.
+kubeadm_config() {
+    cat <<END
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+localAPIEndpoint: {advertiseAddress: $NET.11}
+nodeRegistration: {name: localhost, criSocket: "unix://$PWD/no-runtime.sock"}
+---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: ClusterConfiguration
+kubernetesVersion: v1.34.3
+certificatesDir: $PWD/pki
+etcd: {$1}
+END
+}
+
+# The checks of the kubelet and the container runtime fail here; only that of etcd counts.
+check_preflight() {
+    kubeadm_config "external: {endpoints: [$(urls "$PUBLIC")], caFile: $PWD/pki/etcd/ca.crt,
+        certFile: $PWD/pki/apiserver-etcd-client.crt,
+        keyFile: $PWD/pki/apiserver-etcd-client.key}" >external.yaml
+    KUBEADM_INIT_DRYRUN_DIR=$PWD timeout 120 kubeadm init phase preflight --config external.yaml \
+        --dry-run --ignore-preflight-errors all -v 1 >preflight.log 2>&1 ||
+        fail "kubeadm failed; see preflight.log"
+    says 'validating the external etcd version' cat preflight.log
+    ! grep ExternalEtcd preflight.log || fail "kubeadm's preflight refuses the endpoints"
+    echo "kubeadm's preflight accepts the endpoints"
+}
+
+install_kubernetes() {
+    check_preflight
+    echo secret,admin,1,system:masters >tokens.csv
+    kube-apiserver --etcd-servers="$(urls "$PUBLIC")" --etcd-cafile=pki/etcd/ca.crt \
+        --etcd-certfile=pki/apiserver-etcd-client.crt --etcd-keyfile=pki/apiserver-etcd-client.key \
+        --advertise-address="$NET.11" --tls-cert-file=pki/apiserver.crt \
+        --tls-private-key-file=pki/apiserver.key --token-auth-file=tokens.csv \
+        --authorization-mode=RBAC --service-account-issuer=test \
+        --service-account-key-file=pki/sa.pub --service-account-signing-key-file=pki/sa.key \
+        --service-cluster-ip-range=10.96.0.0/12 --etcd-compaction-interval=20s &>api.log &
+    await 300 "the API server is ready" api readyz
+}
+
+# The watch of etcdctl began after the import, which compacts too.
+check_compaction() {
+    await 90 "the API server has compacted the history" says 'has been compacted' \
+        app get /app/0 --rev "$(<watch.start)"
+    ! grep -m 3 'permission denied' api.log || fail "the API server lacks a right"
+}
+
+api() { http "https://$NET.11:6443/$1" --cacert pki/ca.crt --oauth2-bearer secret "${@:2}"; }
+config_maps() { api "api/v1/namespaces/default/configmaps$1" "${@:2}"; }
+
+write_kubernetes() { config_maps '' -d "{\"metadata\": {\"name\": \"$1\"}}"; }
+list_kubernetes() { config_maps '?resourceVersion=0' | jq -r '.items[].metadata.name'; }
+is_empty_kubernetes() { has_status 404 config_maps /0; }

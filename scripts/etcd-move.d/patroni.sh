@@ -1,0 +1,46 @@
+# shellcheck shell=bash
+# Patroni with two servers, a certificate and a password. The client `patroni` changes the
+# configuration that Patroni keeps in etcd; `postgres` inserts rows at the primary.
+
+install_patroni() {
+    local etcd="hosts: '$NET.1:$PUBLIC,$NET.2:$PUBLIC,$NET.3:$PUBLIC', protocol: https,
+        cacert: $PWD/pki/etcd/ca.crt, cert: $PWD/pki/patroni.crt, key: $PWD/pki/patroni.key"
+    install -d -o nobody -m 700 postgres
+    start_patroni 1 "$etcd"
+    await 120 "the first server is the primary" is_primary 1
+    start_patroni 2 "$etcd"
+    await 120 "the second server follows" is_streaming 2
+    primary 'create table written (n integer)' >/dev/null
+    look_for_two_primaries &
+}
+
+write_patroni() { http 127.0.0.1:8001/config -X PATCH -d "{\"written\": {\"$1\": 1}}"; }
+list_patroni() { http 127.0.0.1:8002/config | jq -r '.written | keys[]'; }
+# Patroni writes its keys to an empty store at once, and then the import fails.
+is_empty_patroni() { false; }
+
+primary() {
+    timeout 5 psql -Atc "$1" \
+        'postgresql://postgres@127.0.0.1:5431,127.0.0.1:5432/?target_session_attrs=read-write'
+}
+
+write_postgres() { primary "insert into written values ($1)"; }
+list_postgres() { primary 'select n from written'; }
+# PostgreSQL does not read etcd.
+is_empty_postgres() { false; }
+
+switch_patroni_over() {
+    local from=1 to=2
+    is_primary 1 || from=2 to=1
+    timeout 120 patronictl -c patroni1.yaml switchover --leader pg$from --candidate pg$to --force \
+        &>switchover.log
+    await 60 "the switchover is done" is_primary $to
+}
+
+has_a_replica() { is_streaming 1 || is_streaming 2; }
+
+check_patroni() {
+    await 120 "PostgreSQL has a replica" has_a_replica
+    [ ! -e two-primaries ] || fail "there were two primaries"
+    echo "PostgreSQL is on timeline $(http 127.0.0.1:8001/patroni | jq .timeline)"
+}

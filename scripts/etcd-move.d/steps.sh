@@ -1,0 +1,128 @@
+# shellcheck shell=bash
+# What the operator does, and the faults.
+
+deploy() { timeout 180 paxos-ctl deploy --yes >>deploy.log 2>&1 || fail "$(tail deploy.log)"; }
+
+inventory_of_nodes() {
+    local n
+    echo "all:
+  vars: {paxos_cluster: move, ansible_connection: local, paxos_address: 127.0.0.1}
+  hosts:"
+    for n in 1 2 3; do echo "    n$n: {paxos_id: $n, paxos_port: 700$n}"; done
+}
+
+# The users that the dry run has listed, with passwords for those that have one in etcd.
+users_of_sidecars() {
+    sed -n 's/^".*}$/      &/p' dry-run |
+        sed -E "/^ *\"(patroni|vault)\"/s|\}$|, password_file: $PWD/password}|"
+}
+
+# inventory_with_sidecars PORT AWAIT_IMPORT
+inventory_with_sidecars() {
+    local n
+    inventory_of_nodes
+    echo "paxos_sidecars:
+  vars:
+    paxos_sidecar_rights: write,compact
+    paxos_sidecar_etcd_await_import: $2
+    paxos_sidecar_etcd_port: $1
+    paxos_sidecar_etcd_cert: $PWD/pki/etcd/server.crt
+    paxos_sidecar_etcd_key: $PWD/pki/etcd/server.key
+    paxos_sidecar_etcd_client_ca: $PWD/pki/etcd/ca.crt
+    paxos_sidecar_users:
+$(users_of_sidecars)
+  hosts:"
+    for n in 1 2 3; do
+        echo "    s$n:
+      paxos_sidecar_etcd_address: $NET.$n
+      paxos_sidecar_etcd_advertise: https://$NET.$n:$PUBLIC"
+    done
+}
+
+# import PORT FLAG…
+import() {
+    timeout 180 paxos import --from-etcd "https://$NET.1:$1" --cacert pki/etcd/ca.crt \
+        --cert pki/root.crt --key pki/root.key "${@:2}"
+}
+
+prepare_the_move() {
+    inventory_of_nodes >inventory.yaml
+    deploy
+    cat pki/{apiserver-etcd-client,app,patroni,vault}.crt >clients.pem
+    import "$PUBLIC" --dry-run --client-certs clients.pem | tee dry-run
+    inventory_with_sidecars "$PUBLIC" true >inventory.yaml
+    deploy
+}
+
+move() {
+    stop_etcd
+    start_etcd "$PRIVATE"
+    await 30 "a sidecar has the port" says 'no leader' on etcdctl write_etcdctl early
+    import "$PRIVATE" | sed -n 1p
+}
+
+finish_the_move() {
+    stop_etcd
+    inventory_with_sidecars "$PUBLIC" false >inventory.yaml
+    deploy
+}
+
+kill_sidecar() { kill -KILL "$(<"state/paxos/move/sidecar@$1/sidecar.pid")"; }
+
+kill_a_sidecar_and_the_leader() {
+    local leader
+    leader=$(paxos status -o json | jq -r .leader)
+    kill_sidecar s1
+    kill -KILL "$(<"state/paxos/move/$leader/paxos.pid")"
+}
+
+# So every stream has to move, whichever sidecar it began at.
+kill_the_other_sidecars() {
+    local sidecar
+    for sidecar in s2 s3; do
+        deploy
+        kill_sidecar $sidecar
+        await_writes
+    done
+    deploy
+}
+
+# The standbys have been waiting since before the move.
+change_leaders_of_clients() {
+    on patroni switch_patroni_over
+    on vault step_vault_down
+}
+
+# Makes back.db from the keys in keys.json that have no lease.
+make_snapshot() {
+    local line pid url=http://127.0.0.1:$PRIVATE
+    etcd --data-dir empty.etcd --listen-client-urls "$url" --advertise-client-urls "$url" \
+        --listen-peer-urls http://127.0.0.1:2480 &
+    pid=$!
+    await 60 "the empty etcd serves" etcdctl --endpoints "$url" endpoint health
+    jq -c '.kvs[] | select(.lease == null) | {key, value}' keys.json | while read -r line; do
+        curl -fsS -m 10 "$url/v3/kv/put" --data-binary @- <<<"$line" >/dev/null
+    done
+    etcdctl --endpoints "$url" --command-timeout 60s snapshot save back.db
+    kill $pid
+} >>back.log 2>&1
+
+go_back() {
+    local n revision hidden=2579
+    # Another port stops the writers.
+    inventory_with_sidecars $hidden false >inventory.yaml
+    deploy
+    as root $hidden get --prefix '' -w json >keys.json
+    revision=$(jq .header.revision keys.json)
+    make_snapshot
+    for n in 1 2 3; do
+        rm -r e$n.etcd
+        (for_member $n etcdutl snapshot restore back.db --mark-compacted \
+            --bump-revision "$revision") >>back.log 2>&1
+    done
+    install_etcd
+    (($(as root "$PUBLIC" get none -w json | jq .header.revision) > revision)) ||
+        fail "the revision fell"
+    timeout 180 paxos-ctl destroy --confirm move >>deploy.log 2>&1
+    echo "copied $(jq '[.kvs[] | select(.lease == null)] | length' keys.json) keys"
+}

@@ -10,12 +10,14 @@ use super::api::messages::{
     WatchCreate, WatchRequest, WatchResponse,
 };
 use super::api::methods::Method;
-use super::generate::Generator;
+use super::generate::{Generator, LEASES};
+use super::users::log_in;
 use super::{Gateway, Server, Stream, ask_for_progress, block_on, create};
-use crate::harness::{ALL_ROLES, Cluster, Quorums};
+use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
 use crate::{beside_others, times_from_environment};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::time::Duration;
 
 /// Requests between two comparisons of the watches' events.
@@ -24,7 +26,18 @@ const ROUND: usize = 150;
 /// etcd is silent about progress while a watch catches up, and has to be asked again.
 const PROGRESS_AGAIN: Duration = Duration::from_millis(50);
 
+/// Each has its name as its password.
+const USERS: [(&str, &str); 4] = [
+    ("root", "write,compact"),
+    ("alice", "write-prefix:a,read-prefix:b,read-prefix:z"),
+    ("bob", "write:a/,write-prefix:b,write-prefix:c,read-prefix:z"),
+    ("carol", "write:a/,read-prefix:z"),
+];
+const ROOT: usize = 0;
+
 struct Side {
+    /// Those of [`USERS`]; empty without users.
+    logins: Vec<String>,
     server: Server,
     grpc: Client,
     gateway: Gateway,
@@ -47,6 +60,8 @@ fn number(value: &Value) -> i64 {
 fn normalise(value: &mut Value) {
     if let Some(object) = value.as_object_mut() {
         object.retain(|name, _| !["cluster_id", "member_id", "raft_term"].contains(&name.as_str()));
+        // Patroni reads these, which only older gateways have.
+        object.retain(|name, _| name != "grpc_code" && name != "http_code");
         let granted = object.get("grantedTTL").map(number);
         if let Some(ttl) = object.get_mut("TTL").filter(|ttl| number(ttl) > 0) {
             // An answer that took long has whole seconds less.
@@ -64,9 +79,18 @@ fn normalise(value: &mut Value) {
 }
 
 impl Side {
-    async fn new(server: Server) -> Side {
+    async fn new(server: Server, users: &[(&str, &str)]) -> Side {
         let (grpc, gateway) = (server.grpc().await, server.gateway().await);
-        Side { server, grpc, gateway, stream: None, events: BTreeMap::new() }
+        let mut logins = Vec::new();
+        for (name, _) in users {
+            logins.extend(log_in(&grpc, name, name).await.unwrap().token);
+        }
+        Side { logins, server, grpc, gateway, stream: None, events: BTreeMap::new() }
+    }
+
+    fn act_as(&mut self, user: usize) {
+        self.grpc.token = self.logins.get(user).cloned();
+        self.gateway.header = self.grpc.token.clone().map(|login| ("authorization", login));
     }
 
     async fn call<A: Message>(&mut self, how: (Method, Format), request: &impl Message) -> Value {
@@ -130,6 +154,7 @@ impl Side {
     /// The answers to a watch at the gateway up to its end, or up to the event of this revision.
     async fn replay(&self, plan: &WatchCreate, last: i64) -> Vec<Value> {
         let (mut gateway, mut all) = (self.server.gateway().await, Vec::new());
+        gateway.header.clone_from(&self.gateway.header);
         let body = Format::Json.encode(&create(plan.clone()));
         let (_, mut objects) = gateway.open("/v3/watch", body).await;
         while !all.last().is_some_and(|it: &Value| {
@@ -154,6 +179,31 @@ struct Run {
 }
 
 impl Run {
+    fn act_as(&mut self, user: usize) {
+        self.sides.iter_mut().for_each(|side| side.act_as(user));
+    }
+
+    /// A listed difference: an empty lease is its holder's.
+    async fn leave_empty_leases_to_root(&mut self, request: &impl Json) {
+        let (mut root, text) = (self.sides[0].grpc.clone(), as_json(request).to_string());
+        let Some(login) = self.sides[0].logins.get(ROOT) else { return };
+        root.token = Some(login.clone());
+        for id in LEASES.into_iter().filter(|id| text.contains(&format!("\"{id}\""))) {
+            let asked = TimeToLiveRequest { id, keys: true };
+            let lease: TimeToLiveResponse = root.call(Method::TimeToLive, &asked).await.unwrap();
+            if lease.ttl > 0 && lease.keys.is_empty() {
+                self.act_as(ROOT);
+            }
+        }
+    }
+
+    fn pick_user(&mut self) {
+        if !self.sides[0].logins.is_empty() {
+            let user = self.generator.below(USERS.len() as i64);
+            self.act_as(user as usize);
+        }
+    }
+
     #[track_caller]
     fn compare(
         &mut self,
@@ -171,9 +221,23 @@ impl Run {
     }
 
     async fn both<A: Message>(&mut self, method: Method, request: &impl Message) -> Value {
+        self.leave_empty_leases_to_root(request).await;
         let how = (method, if self.generator.one_in(2) { Format::Grpc } else { Format::Json });
         let [theirs, ours] = &mut self.sides;
         let answers = tokio::join!(theirs.call::<A>(how, request), ours.call::<A>(how, request));
+        // A listed difference: leases are shown, but without foreign keys.
+        let is_denied = answers.0.to_string().contains("permission denied");
+        if is_denied && [Method::TimeToLive, Method::Leases].contains(&method) {
+            for key in answers.1["keys"].as_array().into_iter().flatten() {
+                let read = theirs.gateway.post("/v3/kv/range", json!({"key": key}).to_string());
+                assert_eq!(
+                    read.await.0,
+                    200,
+                    "a lease shows {key}, which etcd keeps from the user"
+                );
+            }
+            return answers.1;
+        }
         self.compare(&format!("{method:?}"), request, answers)
     }
 
@@ -189,6 +253,7 @@ impl Run {
     }
 
     async fn step(&mut self) {
+        self.pick_user();
         let it = self.generator.fresh();
         let (lease, keys) = (Lease { id: it.lease() }, it.one_in(2));
         macro_rules! send {
@@ -202,7 +267,11 @@ impl Run {
             22..47 => send!(Range, RangeResponse, it.range()),
             47..52 => send!(Delete, DeleteResponse, it.delete()),
             52..82 => send!(Txn, TxnResponse, it.txn(2)),
-            82..87 => send!(Grant, Renewed, it.grant()),
+            82..87 => {
+                let grant = it.grant();
+                self.act_as(ROOT);
+                send!(Grant, Renewed, grant);
+            }
             87..89 => send!(Revoke, Done, lease),
             89..91 => send!(KeepAlive, Renewed, lease),
             91..94 => {
@@ -228,10 +297,12 @@ impl Run {
     }
 
     async fn round(&mut self) {
+        self.pick_user();
         self.watch(WatchCreate { key: "z".into(), ..Default::default() }).await;
         for _ in 0..ROUND {
             self.step().await;
         }
+        self.act_as(ROOT);
         // Beyond the start of every watch.
         let last = PutRequest { key: "z".into(), ..Default::default() };
         for _ in 0..2 {
@@ -259,22 +330,60 @@ impl Run {
     }
 }
 
+/// Gives etcd these users, and starts a sidecar that has them too.
+fn sidecar_like(etcd: &Server, cluster: &Cluster, users: &[(&str, &str)]) -> Server {
+    if users.is_empty() {
+        return Server::sidecar(cluster);
+    }
+    let etcdctl = |words: String| {
+        let mut command = Command::new("etcdctl");
+        run(command.args(["--endpoints", &etcd.address]).args(words.split(' ')), b"").expect(0);
+    };
+    let mut list = String::new();
+    for (name, rights) in users {
+        etcdctl(format!("user add {name}:{name}"));
+        etcdctl(format!("role add {name}"));
+        etcdctl(format!("user grant-role {name} {name}"));
+        for (right, prefix) in rights.split(',').filter_map(|right| right.split_once(':')) {
+            let right = if right.starts_with("read") { "read" } else { "readwrite" };
+            etcdctl(format!("role grant-permission {name} --prefix {right} {prefix}"));
+        }
+        std::fs::write(cluster.path(name), name).unwrap();
+        list += &format!("{name}: {{rights: \"{rights}\", password_file: {name}}}\n");
+    }
+    etcdctl("auth enable".to_owned());
+    std::fs::write(cluster.path("users"), list).unwrap();
+    Server::sidecar_with(cluster, &["--etcd-users", cluster.path("users").to_str().unwrap()])
+}
+
 #[test]
 fn answers_are_those_of_etcd() {
+    compare_with_etcd(&[]);
+}
+
+#[test]
+fn users_get_the_refusals_of_etcd() {
+    compare_with_etcd(&USERS);
+}
+
+fn compare_with_etcd(users: &[(&str, &str)]) {
     let _others = beside_others();
     let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     let Some(etcd) = Server::etcd(&cluster, "http", &[]) else { return };
     let seed = times_from_environment("PAXOS_ETCD_SEED", 1);
     let requests = times_from_environment("PAXOS_ETCD_REQUESTS", 2000) as usize;
     block_on(async {
-        let sides = [Side::new(etcd).await, Side::new(Server::sidecar(&cluster)).await];
+        let sidecar = sidecar_like(&etcd, &cluster, users);
+        let sides = [Side::new(etcd, users).await, Side::new(sidecar, users).await];
         let (generator, (compacted, watches, seen)) =
-            (Generator::new(seed.into()), Default::default());
+            (Generator::new(seed.into(), !users.is_empty()), Default::default());
         let mut run = Run { sides, generator, compacted, watches, seen, requests: 0 };
         while run.requests < requests {
             Box::pin(run.round()).await;
         }
         println!("seed {seed}: {} requests without a difference: {:#?}", run.requests, run.seen);
         assert!(run.seen.len() > 20 && run.seen["events"] > 100, "the requests are too alike");
+        let denied = run.seen.keys().filter(|end| end.ends_with("permission denied")).count();
+        assert!(users.is_empty() || denied >= 5, "too few kinds of requests were refused");
     });
 }

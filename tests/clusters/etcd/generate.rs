@@ -24,11 +24,14 @@ pub struct Generator {
     pub revision: i64,
     /// The transaction that is being made has an operation that the store may refuse.
     may_fail: bool,
+    /// etcd judges the right to a range without keys by its ends, so users send none. Nor do
+    /// they start a watch at a negative revision, which could be a second fault.
+    has_users: bool,
 }
 
 impl Generator {
-    pub fn new(seed: u64) -> Generator {
-        Generator { random: StdRng::seed_from_u64(seed), revision: 1, may_fail: false }
+    pub fn new(seed: u64, has_users: bool) -> Generator {
+        Generator { random: StdRng::seed_from_u64(seed), revision: 1, may_fail: false, has_users }
     }
 
     pub fn below(&mut self, end: i64) -> i64 {
@@ -51,8 +54,11 @@ impl Generator {
         if self.one_in(200) { Bytes::new() } else { self.pick(&KEYS).into() }
     }
 
-    fn range_end(&mut self) -> Bytes {
-        self.sometimes(2, |it| if it.one_in(4) { ZERO } else { it.key() })
+    fn keys(&mut self, ranges_one_in: i64) -> (Bytes, Bytes) {
+        let key = self.key();
+        let end = self.sometimes(ranges_one_in, |it| if it.one_in(4) { ZERO } else { it.key() });
+        let is_empty = end != ZERO && end <= key;
+        (key, if is_empty && self.has_users { Bytes::new() } else { end })
     }
 
     pub fn lease(&mut self) -> i64 {
@@ -84,9 +90,10 @@ impl Generator {
         let sort_target = if sort_order == 0 && limit > 0 { 0 } else { self.below(5) as i32 };
         let mut bound = || self.sometimes(8, |it| if it.one_in(9) { -1 } else { it.recent() });
         let bounds = [(); 4].map(|()| bound());
+        let (key, range_end) = self.keys(2);
         RangeRequest {
-            key: self.key(),
-            range_end: self.range_end(),
+            key,
+            range_end,
             limit,
             revision: if self.may_add_fault(4) { self.recent() } else { 0 },
             sort_order,
@@ -115,13 +122,13 @@ impl Generator {
     }
 
     pub fn delete(&mut self) -> DeleteRequest {
-        let range_end = self.sometimes(3, Generator::range_end);
-        DeleteRequest { key: self.key(), range_end, prev_kv: self.one_in(2) }
+        let (key, range_end) = self.keys(6);
+        DeleteRequest { key, range_end, prev_kv: self.one_in(2) }
     }
 
     fn compare(&mut self) -> Compare {
         let (result, target) = (self.below(4) as i32, self.below(5) as i32);
-        let (key, range_end) = (self.key(), self.sometimes(2, Generator::range_end));
+        let (key, range_end) = self.keys(4);
         let zero = Compare { result, target, key, range_end, ..Default::default() };
         let revision = if self.one_in(3) { self.below(2) - 1 } else { self.recent() };
         match if self.one_in(20) { self.below(5) as i32 } else { target } {
@@ -175,11 +182,13 @@ impl Generator {
 
     /// It begins at `oldest` or later, and at the next revision but one at the latest.
     pub fn watch(&mut self, oldest: i64) -> WatchCreate {
+        let (key, range_end) = self.keys(2);
         WatchCreate {
-            key: self.key(),
-            range_end: self.range_end(),
+            key,
+            // etcd judges the right to a watch without an end by its first key.
+            range_end: if self.has_users && range_end == ZERO { Bytes::new() } else { range_end },
             start_revision: match self.below(30) {
-                0 => -1,
+                0 if !self.has_users => -1,
                 1..15 => self.recent().max(oldest),
                 _ => 0,
             },

@@ -6,5 +6,5 @@ mod gossip;
 mod health;
 mod of_other_modules;
 mod roles;
-mod soak;
+pub mod soak;
 mod three_nodes;

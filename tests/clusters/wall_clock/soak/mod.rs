@@ -18,11 +18,11 @@
 mod dialler;
 mod disks;
 mod faults;
-mod proxy;
+pub mod proxy;
 mod report;
-mod rig;
+pub mod rig;
 mod stage;
-mod stream;
+pub mod stream;
 mod truth;
 
 use self::faults::Kind;

@@ -6,6 +6,7 @@
 
 use super::dialler;
 use super::stream::{Shape, carry};
+use crate::harness::Cluster;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -57,6 +58,15 @@ struct Live {
 }
 
 impl Network {
+    /// For the nodes of a planned cluster.
+    pub fn around(cluster: &Cluster, ports: &[Ports]) -> Network {
+        // As the kernel tells it, for executables are found by it.
+        let root = std::fs::canonicalize(cluster.path("")).expect("it was made");
+        let directories = cluster.directories();
+        let below = directories.strip_prefix(cluster.path("")).expect("it lies in it");
+        Network::start(root.join(below), &cluster.nodes, ports)
+    }
+
     /// Starts to listen at every node's known port.
     pub fn start(directory: PathBuf, nodes: &[&'static str], ports: &[Ports]) -> Network {
         let runtime =

@@ -26,11 +26,7 @@ impl Rig {
         let mut cluster = Cluster::planned(NODES.to_vec());
         cluster.keep_when_it_fails();
         let ports = NODES.map(|_| Ports { known: free_port(), own: free_port() });
-        // As the kernel tells it, for executables are found by it.
-        let root = std::fs::canonicalize(cluster.path("")).expect("it was made");
-        let directories = cluster.directories();
-        let below = directories.strip_prefix(cluster.path("")).expect("it lies in it");
-        let network = Network::start(root.join(below), &NODES, &ports);
+        let network = Network::around(&cluster, &ports);
         let disks = fills_disks.and_then(|()| Disks::mount(&cluster));
         let rig = Rig { cluster, network, disks };
         rig.cluster.found_by(&inventory(&ports));
@@ -51,7 +47,8 @@ impl Drop for Rig {
     }
 }
 
-fn inventory(ports: &[Ports]) -> String {
+/// For as many nodes as there are ports.
+pub fn inventory(ports: &[Ports]) -> String {
     let mut text = format!(
         "all:\n  vars:\n    paxos_cluster: {CLUSTER}\n    ansible_connection: local\n    \
          paxos_address: 127.0.0.1\n  hosts:\n"

@@ -7,6 +7,7 @@ pub mod certificates;
 mod differential;
 mod generate;
 mod import;
+mod known_faults;
 mod limits;
 mod moving;
 mod renewals;

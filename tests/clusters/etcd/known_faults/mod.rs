@@ -1,0 +1,116 @@
+//! The situations in which etcd has broken its guarantees. `docs/etcd-faults.md` lists the reports.
+
+mod crashes;
+mod lagging;
+mod rig;
+mod streams;
+
+use super::api::client::Client;
+use super::api::frames::Message;
+use super::api::messages::{
+    AtRevision, Compare, Done, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+    WatchCreate, WatchResponse,
+};
+use super::api::methods::Method;
+use super::api::status::{Status, UNAVAILABLE};
+use super::{Stream, all_changes, all_keys, soon};
+use futures::future::join_all;
+use std::ops::RangeInclusive;
+
+/// The `watch_id` of a requested progress notification.
+const PROGRESS: i64 = -1;
+
+/// Repeats an idempotent call while the cluster is unavailable.
+async fn retried<A: Message>(
+    client: &Client,
+    method: Method,
+    request: &impl Message,
+) -> Result<A, Status> {
+    let asking = async {
+        loop {
+            match client.call(method, request).await {
+                Err(status) if status.code == UNAVAILABLE => {}
+                answer => return answer,
+            }
+        }
+    };
+    soon(Box::pin(asking)).await
+}
+
+async fn read_all(client: &Client, serializable: bool) -> RangeResponse {
+    retried(client, Method::Range, &RangeRequest { serializable, ..all_keys() }).await.unwrap()
+}
+
+fn revision_of(found: &RangeResponse) -> i64 {
+    found.header.as_ref().unwrap().revision
+}
+
+/// Waits until the stores behind these sidecars are at the newest revision, and compares them.
+async fn equal_stores(clients: &[Client]) -> RangeResponse {
+    let level = async {
+        loop {
+            let newest = read_all(&clients[0], false).await;
+            let stores = join_all(clients.iter().map(|client| read_all(client, true))).await;
+            if stores.iter().all(|store| revision_of(store) == revision_of(&newest)) {
+                stores.iter().for_each(|store| assert_eq!(store.kvs, newest.kvs));
+                return newest;
+            }
+        }
+    };
+    soon(level).await
+}
+
+fn put_op(key: String, bytes: usize) -> RequestOp {
+    let put = PutRequest { key: key.into(), value: vec![0; bytes].into(), ..Default::default() };
+    RequestOp { request_put: Some(Box::new(put)), ..Default::default() }
+}
+
+/// The keys that [`write`] creates in this revision.
+fn keys_of(revision: i64) -> [String; 2] {
+    ["a", "b"].map(|last| format!("{revision}/{last}"))
+}
+
+/// Makes exactly these revisions, each by a transaction that puts two values of so many bytes.
+async fn write(client: &Client, revisions: RangeInclusive<i64>, bytes: usize) {
+    for revision in revisions {
+        let keys = keys_of(revision);
+        let is_absent = Compare { key: keys[0].clone().into(), ..Default::default() };
+        let success = keys.map(|key| put_op(key, bytes)).into();
+        let txn = TxnRequest { compare: vec![is_absent], success, failure: Vec::new() };
+        let done: Done = retried(client, Method::Txn, &txn).await.unwrap();
+        assert_eq!(done.header.unwrap().revision, revision);
+    }
+}
+
+async fn compact(client: &Client, revision: i64) {
+    if let Err(status) = retried::<Done>(client, Method::Compact, &AtRevision { revision }).await {
+        assert_eq!(status, Status::COMPACTED, "only a repeated call may fail");
+    }
+}
+
+fn changes_from(start_revision: i64) -> WatchCreate {
+    WatchCreate { start_revision, ..all_changes() }
+}
+
+/// Checks that a message continues the events of [`write`] after `reached`, and advances that.
+fn advance(reached: &mut i64, message: &WatchResponse) {
+    assert!(!message.canceled, "{message:?}");
+    if message.events.is_empty() {
+        assert_eq!(message.header.as_ref().unwrap().revision, *reached, "progress is out of place");
+    }
+    for events in message.events.chunks(2) {
+        *reached += 1;
+        let changed = events.iter().map(|event| event.kv.clone().unwrap());
+        let changed: Vec<_> = changed.map(|it| (it.key, it.mod_revision)).collect();
+        assert_eq!(changed, keys_of(*reached).map(|key| (key.into(), *reached)));
+    }
+}
+
+/// The next events are those of these revisions, each once and in order.
+async fn expect_events(stream: &mut Stream, revisions: RangeInclusive<i64>) {
+    let mut reached = revisions.start() - 1;
+    while reached < *revisions.end() {
+        advance(&mut reached, &stream.next().await);
+    }
+    assert_eq!(reached, *revisions.end());
+}

@@ -1,0 +1,131 @@
+//! Three nodes that can be partitioned, each with a sidecar that reaches no other node.
+//!
+//! A sidecar learns all members and leaves a node in trouble, which would hide that node's state.
+//! So the members' addresses lead through a network that resets the connections of clients, and
+//! each sidecar is given the port behind it.
+
+use super::{equal_stores, put_op, retried};
+use crate::etcd::api::client::Client;
+use crate::etcd::api::messages::{Done, TxnRequest};
+use crate::etcd::api::methods::Method;
+use crate::etcd::{Server, block_on};
+use crate::harness::{Cluster, NODES, free_port, poll_until};
+use crate::wall_clock::soak::proxy::{Network, Ports};
+use crate::wall_clock::soak::rig::inventory;
+use crate::wall_clock::soak::stream::Shape;
+use std::fs;
+
+/// A snapshot is due after 64 MiB of entries.
+const SNAPSHOT_AFTER_MIB: usize = 64;
+
+pub(super) struct Rig {
+    pub(super) cluster: Cluster,
+    network: Network,
+}
+
+fn cut() -> Shape {
+    Shape { cut: true, ..Shape::default() }
+}
+
+fn peers(node: usize) -> [usize; 2] {
+    [1, 2].map(|step| (node + step) % NODES.len())
+}
+
+/// Runs a test with a client for each node. The store is empty, at revision 1.
+pub(super) fn with_rig(test: impl AsyncFnOnce(&Rig, &[Client])) {
+    let _others = crate::beside_others();
+    let rig = Rig::found();
+    let sidecars = [0, 1, 2].map(|node| rig.sidecar(&[node], "--etcd-auth=none"));
+    block_on(async {
+        let clients = futures::future::join_all(sidecars.iter().map(Server::grpc)).await;
+        equal_stores(&clients).await;
+        Box::pin(test(&rig, &clients)).await;
+    });
+}
+
+impl Rig {
+    fn found() -> Rig {
+        let cluster = Cluster::planned(NODES.to_vec());
+        let ports = NODES.map(|_| Ports { known: free_port(), own: free_port() });
+        let network = Network::around(&cluster, &ports);
+        cluster.found_by(&inventory(&ports));
+        let mut config = fs::read_to_string(cluster.ssh_config()).unwrap();
+        for (node, Ports { known, own }) in ports.iter().enumerate() {
+            config = config.replace(&format!("Port {known}\n"), &format!("Port {own}\n"));
+            network.shape(
+                network.clients(),
+                node,
+                Shape { reset_per_mille: 1000, ..Shape::default() },
+            );
+        }
+        fs::write(cluster.ssh_config(), config).unwrap();
+        Rig { cluster, network }
+    }
+
+    /// A sidecar that reaches only these nodes.
+    pub(super) fn sidecar(&self, nodes: &[usize], flag: &str) -> Server {
+        let config = format!("\n{}", fs::read_to_string(self.cluster.ssh_config()).unwrap());
+        let block = |node: &usize| {
+            let block = config.split("\nHost ").find(|block| block.starts_with(NODES[*node]));
+            format!("Host {}\n", block.unwrap())
+        };
+        let port = free_port();
+        let path = self.cluster.path(&format!("ssh_config.{port}"));
+        fs::write(&path, nodes.iter().map(block).collect::<String>()).unwrap();
+        let flags = ["--ssh-config", path.to_str().unwrap(), flag];
+        Server::sidecar_at(&self.cluster, format!("127.0.0.1:{port}"), &flags)
+    }
+
+    fn shape_links(&self, node: usize, incoming: Shape, outgoing: Shape) {
+        for peer in peers(node) {
+            self.network.shape(peer, node, incoming);
+            self.network.shape(node, peer, outgoing);
+        }
+    }
+
+    /// Cuts the node off from its peers, but not from its sidecar.
+    pub(super) fn isolate(&self, node: usize) {
+        self.shape_links(node, cut(), cut());
+        self.network.reset(node);
+    }
+
+    /// Delays the messages of peers to the node until it rejoins.
+    pub(super) fn hold_messages_to(&self, node: usize) {
+        self.shape_links(node, cut(), Shape::default());
+    }
+
+    pub(super) fn rejoin(&self, node: usize) {
+        self.shape_links(node, Shape::default(), Shape::default());
+    }
+
+    fn metric(&self, node: usize, name: &str) -> u64 {
+        poll_until(name, || {
+            let page = self.cluster.ssh(NODES[node], "paxos metrics --format prometheus").out();
+            page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+        })
+    }
+
+    /// Makes these nodes take a snapshot and truncate their logs. The revision stays as it is.
+    pub(super) async fn truncate_logs(&self, client: &Client, nodes: &[usize]) {
+        let first_slot = |node: &usize| self.metric(*node, "paxos_log_first_slot");
+        let before = nodes.iter().map(first_slot).max().unwrap();
+        // The branch is not taken, so the value is in the log only.
+        let failure = vec![put_op("padding".to_owned(), 1 << 20)];
+        let padding = TxnRequest { failure, ..Default::default() };
+        for _ in 0..=SNAPSHOT_AFTER_MIB {
+            retried::<Done>(client, Method::Txn, &padding).await.unwrap();
+        }
+        for node in nodes {
+            poll_until("the log is truncated", || (first_slot(node) > before).then_some(()));
+        }
+    }
+
+    /// Ends the isolation of a node in such a way that it must install a snapshot of a peer.
+    pub(super) async fn rejoin_by_snapshot(&self, node: usize, clients: &[Client]) {
+        let installed = || self.metric(node, "paxos_snapshots_installed_total");
+        let (before, peers) = (installed(), peers(node));
+        self.truncate_logs(&clients[peers[0]], &peers).await;
+        self.rejoin(node);
+        poll_until("a snapshot is installed", || (installed() > before).then_some(()));
+    }
+}

@@ -66,7 +66,8 @@ impl<V: Value> Replica<V> {
         let has_begun = self.learner.chosen() >= leading.first_noop;
         let is_changing = governing.number != leading.configuration || self.is_changing();
         let is_settled = has_begun && (!is_changing || planted!(ReadsDuringChange));
-        let still_leads = promised.max(self.promised()) <= leading.ballot;
+        let still_leads =
+            promised.max(self.promised()) <= leading.ballot || planted!(ReadIgnoresPromise);
         (are_witnesses && is_settled && still_leads).then(|| proposer.last_proposed())
     }
 }

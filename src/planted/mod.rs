@@ -135,6 +135,8 @@ mod switch {
         NeverCatchesUp = "never-catches-up",
         /// A leader answers reads without asking whether it still leads.
         ReadUnconfirmed = "read-unconfirmed",
+        /// A leader confirms a read without a round, whatever the follower has promised.
+        ReadIgnoresPromise = "read-ignores-promise",
         /// A leader answers reads before its first no-op is chosen.
         ReadBeforeFirstNoop = "read-before-first-noop",
         /// A read waits only for what the leader knows chosen, not for what it proposed.

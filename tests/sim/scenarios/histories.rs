@@ -54,8 +54,7 @@ pub fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
 
 pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
     let began = Instant::now();
-    let total =
-        runner.add_up(SEEDS, |seed, tape| history(seed, Shape::draw(&mut Random::new(seed)), tape));
+    let total = runner.add_up(SEEDS, |seed, tape| history(seed, Shape::ordinary(seed), tape));
     total.print(began.elapsed());
     assert!(total.acknowledged >= total.seeds, "the clients hardly got anything done");
     assert!(total.given_up * 1_000 <= total.seeds, "the search of histories gives up too often");
@@ -90,7 +89,7 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
 pub fn one_seed_is_one_history(runner: &Runner) {
     let tell = |seed| {
         let tape = Tape::raw();
-        history(seed, Shape::draw(&mut Random::new(seed)), &tape);
+        history(seed, Shape::ordinary(seed), &tape);
         tape.text()
     };
     runner.for_each_seed(10, |seed, _| {
@@ -103,11 +102,10 @@ pub fn one_seed_is_one_history(runner: &Runner) {
 
 /// What a person reads of a failure is written while the history is the same.
 pub fn recording_events_does_not_change_a_history(runner: &Runner) {
-    let shape = |seed| Shape::draw(&mut Random::new(seed));
     runner.for_each_seed(5, |seed, _| {
         let told = Tape::told();
-        let with = history(seed, shape(seed), &told);
-        let without = history(seed, shape(seed), &Tape::off());
+        let with = history(seed, Shape::ordinary(seed), &told);
+        let without = history(seed, Shape::ordinary(seed), &Tape::off());
         assert_eq!((with.events, with.acknowledged), (without.events, without.acknowledged));
         let text = told.text();
         assert!(text.contains("Accept") && text.lines().count() > 100, "{text}");

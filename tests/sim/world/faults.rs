@@ -260,11 +260,19 @@ impl World {
 
     fn pause(&mut self, length: u64) -> bool {
         let machine = self.any_machine();
+        let is_frozen = self.freeze(machine);
+        if is_frozen {
+            self.after(length, Action::Resume(machine));
+        }
+        is_frozen
+    }
+
+    /// Stops a process until it is resumed. Returns whether it was awake.
+    pub(super) fn freeze(&mut self, machine: Machine) -> bool {
         let is_awake = self.is_awake(machine);
         if is_awake {
             self.note(&format!("pause {machine}"));
             self.nodes.get_mut(&machine).unwrap().paused = true;
-            self.after(length, Action::Resume(machine));
         }
         is_awake
     }

@@ -9,6 +9,7 @@ pub mod clients;
 pub mod coordination;
 pub mod disk;
 pub mod disk_faults;
+mod episodes;
 pub mod faults;
 pub mod joining;
 pub mod losses;
@@ -30,6 +31,7 @@ use crate::world::atlas::Atlas;
 use crate::world::clients::Clients;
 use crate::world::coordination::Actors;
 use crate::world::disk::SimDisk;
+use crate::world::episodes::Step;
 use crate::world::network::{Fate, Link, Network, Parcel, Weather};
 use crate::world::node::{SimDriver, SimNode, StartError};
 use crate::world::requests::Pending;
@@ -159,6 +161,7 @@ pub enum Action {
         length: u64,
     },
     Fault,
+    Episode(Step),
     Operate,
     Join,
     Client(u64),
@@ -257,6 +260,9 @@ impl World {
         world.add_actors();
         if world.shape.fault_every_millis < u64::MAX {
             world.after(world.shape.fault_every_millis * 1000, Action::Fault);
+        }
+        for (millis, episode) in world.shape.episodes.clone() {
+            world.after(millis * 1000, Action::Episode(Step::Begin(episode)));
         }
         if world.shape.version > 1 {
             world.after(world.shape.raised_after_millis * 1000, Action::Operate);
@@ -760,6 +766,7 @@ impl World {
                 }
             }
             Action::Fault => self.fault(),
+            Action::Episode(step) => self.episode(step),
             Action::Operate => self.operate(),
             Action::Join => self.join(),
             Action::Client(id) => self.client(id),

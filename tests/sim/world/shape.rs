@@ -5,6 +5,7 @@
 //! each other are thus apart in many seeds, and together in some.
 
 use crate::random::Random;
+use crate::world::episodes::Episode;
 use crate::world::faults::Kind;
 use paxos_ssh::node::snapshots::schedule::SNAPSHOT_AFTER;
 use paxos_ssh::wire::build::{CLUSTER_VERSIONS, SNAPSHOTS_VERSION};
@@ -47,6 +48,10 @@ pub enum Changes {
 pub struct Load {
     pub transactors: u64,
     pub watchers: u64,
+    /// They compact, and watch from around that revision.
+    pub replayers: u64,
+    /// They read, and try another node when one does not answer at once.
+    pub readers: u64,
     /// They undo what the transactors write.
     pub undoers: u64,
     pub lessees: u64,
@@ -66,16 +71,15 @@ impl Load {
         let announcers = some(1, 1);
         let (contenders, holders) = (some(3, 4), random.between(1, 2));
         let history_limit = random.per_mille(500).then(|| draw_size((2 << 10, 64 << 10), random));
-        let undoers = 0;
         Load {
             transactors,
             watchers,
-            undoers,
             lessees,
             announcers,
             contenders,
             holders,
             history_limit,
+            ..Load::default()
         }
     }
 }
@@ -130,6 +134,8 @@ pub struct Shape {
     pub fault_every_millis: u64,
     /// The kinds that happen, each as often as it is listed.
     pub kinds: Vec<Kind>,
+    /// Each with the millisecond at which it begins.
+    pub episodes: Vec<(u64, Episode)>,
     /// By how many parts in a thousand a node's clock may run fast or slow.
     pub drift_per_mille: u64,
     pub clients: u64,
@@ -234,6 +240,16 @@ const NARROW_PER_MILLE: u64 = 150;
 const BYTES_PER_SECOND: (u64, u64) = (125_000, 125_000_000);
 const BULKY_BYTES_PER_SECOND_MIN: u64 = 3_750_000;
 
+/// Of ordinary histories from cluster version 4 on, so many have a client that replays, so many an
+/// outage, and so many leaders that come back.
+const REPLAY_PER_MILLE: u64 = 150;
+const OUTAGE_PER_MILLE: u64 = 150;
+const COMEBACK_PER_MILLE: u64 = 300;
+
+/// An episode needs a cluster that works, so other faults are rare in so many of its histories.
+const QUIET_PER_MILLE: u64 = 600;
+const QUIET_FAULT_EVERY_MILLIS: u64 = 2_000;
+
 /// Any size between these, small ones as often as large ones: each doubling is as likely as the
 /// next.
 fn draw_size((least, most): (u64, u64), random: &mut Random) -> u64 {
@@ -288,6 +304,37 @@ fn draw_kinds(random: &mut Random) -> Vec<Kind> {
 }
 
 impl Shape {
+    /// The ordinary history of a seed: that of the default scenario, and of hunts.
+    pub fn ordinary(seed: u64) -> Shape {
+        let random = &mut Random::new(seed);
+        let mut shape = Shape::draw(random);
+        if shape.version < COORDINATION {
+            return shape;
+        }
+        let (load, raised) = (&mut shape.coordination, shape.raised_after_millis);
+        if random.per_mille(REPLAY_PER_MILLE) {
+            (load.replayers, load.transactors) = (1, load.transactors.max(1));
+        }
+        if random.per_mille(OUTAGE_PER_MILLE) {
+            load.lessees = 3;
+            shape.episodes.push((random.between(raised + 1_000, 5_500), Episode::Outage));
+        }
+        let proposers = shape.roles.iter().filter(|mix| mix.proposes).count();
+        let acceptors = shape.roles.iter().filter(|mix| mix.accepts).count();
+        let has_successor = proposers > 1 && acceptors > shape.phase1.max(shape.phase2).into();
+        if has_successor && random.per_mille(COMEBACK_PER_MILLE) {
+            (load.readers, load.transactors) = (3, load.transactors.max(1));
+            for millis in (raised + 1_000..7_000).step_by(1_500) {
+                shape.episodes.push((millis + random.below(500), Episode::Comeback));
+            }
+        }
+        if !shape.episodes.is_empty() && random.per_mille(QUIET_PER_MILLE) {
+            shape.fault_every_millis = QUIET_FAULT_EVERY_MILLIS;
+        }
+        shape
+    }
+
+    /// What ordinary histories share with the scenarios that change a drawn shape.
     pub fn draw(random: &mut Random) -> Shape {
         let roles = draw_roles(random);
         let acceptors = roles.iter().filter(|mix| mix.accepts).count() as u16;
@@ -304,6 +351,7 @@ impl Shape {
             sync_max_micros: [300, 5_000, 60_000][random.below(3) as usize],
             fault_every_millis: [100, 300, 900][random.below(3) as usize],
             kinds: draw_kinds(random),
+            episodes: Vec::new(),
             drift_per_mille: [0, 0, 50, 400][random.below(4) as usize],
             clients: random.between(1, 6),
             coordination: Load::default(),
@@ -415,6 +463,7 @@ impl Shape {
             sync_max_micros: 500,
             fault_every_millis: u64::MAX,
             kinds: Vec::new(),
+            episodes: Vec::new(),
             drift_per_mille: 0,
             clients: 0,
             coordination: Load::default(),

@@ -151,6 +151,12 @@ impl World {
         for _ in 0..load.watchers {
             self.add_actor(true, watchers::watch);
         }
+        for _ in 0..load.replayers {
+            self.add_actor(false, watchers::replay);
+        }
+        for _ in 0..load.readers {
+            self.add_actor(false, transactions::read_impatiently);
+        }
         for _ in 0..load.undoers {
             self.add_actor(false, undoers::undo);
         }

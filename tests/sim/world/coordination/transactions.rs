@@ -9,11 +9,15 @@ use paxos_ssh::client::{
 use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
+use std::time::Duration;
 
 const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b", "b/1", "c"];
 
 /// How far back a read of the past goes at most.
 const PAST_REVISIONS: u64 = 60;
+
+/// An impatient reader's timeout is between these.
+const PATIENCE_MILLIS: (u64, u64) = (20, 120);
 
 fn shared(name: &str) -> Bytes {
     format!("{SHARED}{name}").into()
@@ -152,8 +156,29 @@ pub(super) async fn transact(desk: Rc<Desk>) {
     }
 }
 
+/// Begins new reads during a change of leaders, when all other clients wait for old requests.
+pub(super) async fn read_impatiently(desk: Rc<Desk>) {
+    first_revision(&desk).await;
+    let millis = desk.random.borrow_mut().between(PATIENCE_MILLIS.0, PATIENCE_MILLIS.1);
+    desk.timeout.set(Some(Duration::from_millis(millis)));
+    loop {
+        desk.sleep(desk.below(20_000)).await;
+        let txn = Txn::of(vec![Op::Get(RangeRead::new(draw_range(&desk)))]);
+        let (request, floor) = (Request::txn(txn.clone()), desk.floor.get());
+        match desk.try_once(&request, None).await {
+            Some(Ok(Response::Txn(result))) => {
+                let checks = &mut *desk.checks();
+                checks.transactions.answered(&checks.truth, &txn, floor, &result);
+                checks.count("impatient reads", 1);
+            }
+            None | Some(Err(Refusal::Version(_))) => {}
+            Some(other) => unexpected(&request, &other),
+        }
+    }
+}
+
 /// What is read at the revision of a compaction is still there.
-async fn compact(desk: &Desk, revision: u64) {
+pub(super) async fn compact(desk: &Desk, revision: u64) {
     if desk.write(&Request::Compact(revision)).await.is_ok() {
         let mut read = RangeRead::new(KeyRange::Prefix(shared("")));
         read.revision = Some(revision);

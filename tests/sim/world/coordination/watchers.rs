@@ -1,6 +1,6 @@
 //! Clients that follow keys, at any node, and fall behind at times.
 
-use super::transactions::{draw_range, first_revision};
+use super::transactions::{compact, draw_range, first_revision};
 use super::{Desk, unexpected};
 use crate::checks::coordination::{ROOT, watches};
 use paxos_ssh::client::KeyRange;
@@ -23,6 +23,25 @@ pub(super) async fn watch(desk: Rc<Desk>) {
         if !follow(&desk, &mut poll).await {
             desk.checks().count("watches that were too late", 1);
         }
+    }
+}
+
+/// Compacts, and watches from that revision or one just before it. A watcher that keeps up hardly
+/// ever meets the start of the history.
+pub(super) async fn replay(desk: Rc<Desk>) {
+    let (first, watcher) = (first_revision(&desk).await + 1, desk.unique());
+    loop {
+        desk.sleep(desk.below(400_000)).await;
+        let revision = desk.floor.get().saturating_sub(desk.below(20));
+        if revision < first {
+            continue;
+        }
+        compact(&desk, revision).await;
+        let from = Position::at(revision.saturating_sub(desk.below(8)).max(first));
+        let (keys, previous) = (KeyRange::prefix(ROOT), desk.per_mille(500));
+        let mut poll = Poll { watcher, keys, from, previous, wait_millis: WAIT_MILLIS };
+        while !follow(&desk, &mut poll).await {}
+        desk.checks().count("replays", 1);
     }
 }
 

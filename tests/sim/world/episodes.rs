@@ -1,0 +1,134 @@
+//! Faults that need several nodes to fail together or in order, which independent faults hardly
+//! ever do. They happen beside those of `faults`, at times that the seed draws.
+
+use crate::checks::Machine;
+use crate::world::requests::{Pending, put};
+use crate::world::{Action, World};
+use paxos_ssh::store::command::Outcome;
+
+/// Longer than the two seconds that an outage may take from a lease.
+const OUTAGE_MICROS: (u64, u64) = (2_200_000, 4_500_000);
+
+/// So many outages freeze the nodes. Then the leader stays, and its next stamp jumps; a new leader
+/// mostly sets its clock back to a stamp from before the outage.
+const FREEZES_PER_MILLE: u64 = 750;
+
+/// A frozen leader waits for a successor for so many looks.
+const LOOKS: u64 = 100;
+const LOOK_MICROS: u64 = 20_000;
+
+/// How long the successor leads before its last write, and how long it is down.
+const TERM_MICROS: (u64, u64) = (50_000, 400_000);
+const DOWN_MICROS: (u64, u64) = (200_000, 900_000);
+
+/// The old leader can send at once, and receives from each peer within this time.
+const RECONNECT_MICROS: u64 = 200_000;
+
+/// See the module's documentation.
+#[derive(Debug, Clone, Copy)]
+pub enum Episode {
+    /// All nodes are frozen, or all are cut off, while their clocks run.
+    Outage,
+    /// The leader is frozen and cut off until its successor fails just after it answers a write. It
+    /// returns with its old ballot to followers that have promised a higher one.
+    Comeback,
+}
+
+/// What an episode does next.
+pub enum Step {
+    Begin(Episode),
+    AwaitSuccessor { old: Machine, looks: u64 },
+    Write { old: Machine, new: Machine },
+    AwaitAnswer { old: Machine, new: Machine, write: Pending<Outcome> },
+}
+
+impl World {
+    pub(super) fn episode(&mut self, step: Step) {
+        if !self.faulty {
+            return;
+        }
+        match step {
+            Step::Begin(Episode::Outage) => self.outage(),
+            Step::Begin(Episode::Comeback) => self.freeze_leader(),
+            Step::AwaitSuccessor { old, looks: 0 } => self.come_back(old),
+            Step::AwaitSuccessor { old, looks } => {
+                if let Some(new) = self.newest_leader().filter(|new| *new != old) {
+                    let term = self.random.between(TERM_MICROS.0, TERM_MICROS.1);
+                    return self.after(term, Action::Episode(Step::Write { old, new }));
+                }
+                let next = Step::AwaitSuccessor { old, looks: looks - 1 };
+                self.after(LOOK_MICROS, Action::Episode(next));
+            }
+            Step::Write { old, new } if !self.is_awake(new) => self.come_back(old),
+            Step::Write { old, new } => {
+                let write = self.send_write(new, put("last", ""), None, self.answers_within());
+                self.episode(Step::AwaitAnswer { old, new, write });
+            }
+            Step::AwaitAnswer { old, new, write } if !write.is_over() => {
+                // Sooner than most messages arrive.
+                let micros = self.shape.delay_max_micros / 5;
+                self.after(micros, Action::Episode(Step::AwaitAnswer { old, new, write }));
+            }
+            Step::AwaitAnswer { old, new, write } => {
+                if let Some(Ok(Outcome::Put { revision })) = write.take() {
+                    self.checks.acknowledged.changed(revision);
+                }
+                self.crash_successor(new);
+                self.come_back(old);
+            }
+        }
+    }
+
+    /// Its last messages are lost with it, so its peers do not learn that the write is chosen.
+    fn crash_successor(&mut self, new: Machine) {
+        let length = self.random.between(DOWN_MICROS.0, DOWN_MICROS.1);
+        if !self.crash_for(new, length) {
+            return;
+        }
+        for at in self.peers_of(new) {
+            self.undialled.insert((new, at));
+            self.after(0, Action::Evidence { at, about: new });
+        }
+        *self.stats.faults.entry("comeback").or_default() += 1;
+    }
+
+    fn peers_of(&self, machine: Machine) -> Vec<Machine> {
+        self.nodes.keys().copied().filter(|peer| *peer != machine).collect()
+    }
+
+    fn outage(&mut self) {
+        let length = self.random.between(OUTAGE_MICROS.0, OUTAGE_MICROS.1);
+        let machines: Vec<Machine> = self.nodes.keys().copied().collect();
+        let freezes = self.random.per_mille(FREEZES_PER_MILLE);
+        for machine in machines {
+            if freezes && self.freeze(machine) {
+                self.after(length, Action::Resume(machine));
+            } else {
+                self.isolate(machine, length);
+            }
+        }
+        *self.stats.faults.entry("outage").or_default() += 1;
+    }
+
+    fn freeze_leader(&mut self) {
+        let Some(old) = self.newest_leader() else { return };
+        if !self.freeze(old) {
+            return;
+        }
+        self.note(&format!("{old} is cut off"));
+        for peer in self.peers_of(old) {
+            self.network.cut((old, peer));
+            self.network.cut((peer, old));
+        }
+        self.episode(Step::AwaitSuccessor { old, looks: LOOKS });
+    }
+
+    fn come_back(&mut self, old: Machine) {
+        for peer in self.peers_of(old) {
+            self.network.mend((old, peer));
+            let micros = self.random.below(RECONNECT_MICROS);
+            self.after(micros, Action::Mend((peer, old)));
+        }
+        self.resume(old);
+    }
+}

@@ -61,6 +61,9 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 3, requires = "hunt")]
     #[arg(value_parser = value_parser!(u64).range(1..=1_000))]
     pub hunts: u64,
+    /// Hunt only in the histories of the default scenario, without special schedules
+    #[arg(long, requires = "hunt")]
+    pub ordinary: bool,
 }
 
 #[derive(Clone)]
@@ -146,6 +149,7 @@ pub mod tests {
             ("--scenario amnesia", "several scenarios"),
             ("--threads 0", "not in 1..=1024"),
             ("--resume", "--seeds"),
+            ("--ordinary", "--hunt"),
             ("--hunt all --plant no-jitter", "cannot be used with"),
         ] {
             let error = seeds(line).expect_err(line);

@@ -74,7 +74,7 @@ fn run(options: &Options) -> Result<bool, String> {
         return Ok(true);
     }
     if !options.hunt.is_empty() {
-        return planted::hunt_named(&options.hunt, options.hunts, seeds, threads);
+        return planted::hunt_named(options, seeds);
     }
     if let Some(bug) = &options.plant {
         planted::plant_named(bug)?;
@@ -137,6 +137,7 @@ fn print_replay(options: &Options, seeds: Option<&Range<u64>>) {
 /// Takes the place of `planted.rs` in a build without planted bugs.
 #[cfg(not(feature = "planted"))]
 mod planted {
+    use crate::command_line::Options;
     use std::ops::Range;
 
     const MISSING: &str = "this build has no planted bugs; give the same flags to scripts/sim, \
@@ -150,7 +151,7 @@ mod planted {
         Err(MISSING.to_owned())
     }
 
-    pub fn hunt_named(_: &[String], _: u64, _: Option<Range<u64>>, _: u64) -> Result<bool, String> {
+    pub fn hunt_named(_: &Options, _: Option<Range<u64>>) -> Result<bool, String> {
         Err(MISSING.to_owned())
     }
 }

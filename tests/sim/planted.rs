@@ -4,12 +4,13 @@
 //! A hunt begins with the schedule that was written for its bug, if there is one. Then come a few
 //! random histories, elections among five nodes, partitions, restored old logs, and more random
 //! histories. It ends at the first finding. Each bug is hunted from several starting seeds, and the
-//! score is the median number of seeds that it took.
+//! score is the median number of seeds that it took. With `--ordinary`, a hunt has only the random
+//! histories.
 //!
 //! A finding counts only if the same seed is clean without the bug. That control runs after all
 //! hunts for the bug, because a bug is in force in the whole process.
 
-use crate::random::Random;
+use crate::command_line::Options;
 use crate::runner::{in_parallel, panic_text};
 use crate::scenarios::elections::connectivity;
 use crate::scenarios::histories::{check_elections, history};
@@ -105,7 +106,7 @@ impl Place {
     fn visit(self) {
         match self {
             Place::History(seed) => {
-                drop(history(seed, Shape::draw(&mut Random::new(seed)), &Tape::off()));
+                drop(history(seed, Shape::ordinary(seed), &Tape::off()));
             }
             Place::Election(seed) => drop(elect(seed)),
             Place::Elections(first) => {
@@ -160,8 +161,9 @@ struct Catch {
     finding: Finding,
 }
 
-fn hunt(bug: Bug, first: u64, histories: u64) -> Option<Catch> {
+fn hunt(bug: Bug, first: u64, histories: u64, is_ordinary: bool) -> Option<Catch> {
     Place::all(bug, first, histories)
+        .filter(|place| !is_ordinary || matches!(place, Place::History(_)))
         .zip(1..)
         .find_map(|(place, seeds)| Some(Catch { seeds, place, finding: place.finding()? }))
 }
@@ -176,9 +178,11 @@ struct Score {
 }
 
 impl Score {
-    fn of(bug: Bug, hunts: u64, seeds: &Range<u64>, threads: u64) -> Score {
+    fn of(bug: Bug, seeds: &Range<u64>, options: &Options) -> Score {
+        let (hunts, threads, histories) =
+            (options.hunts, options.threads(), seeds.end - seeds.start);
         plant(Some(bug));
-        let one = |nth: u64| hunt(bug, seeds.start + nth * APART, seeds.end - seeds.start);
+        let one = |nth: u64| hunt(bug, seeds.start + nth * APART, histories, options.ordinary);
         let caught = in_parallel(threads, 0..hunts, |nth| Some(one(nth)));
         plant(None);
         let caught: Vec<Catch> = caught.into_iter().flatten().collect();
@@ -287,13 +291,9 @@ pub fn plant_named(name: &str) -> Result<(), String> {
     named(name).map(|bug| plant(Some(bug)))
 }
 
-/// Hunts these bugs, prints the score, and returns whether all were found. Fails on a wrong name.
-pub fn hunt_named(
-    names: &[String],
-    hunts: u64,
-    seeds: Option<Range<u64>>,
-    threads: u64,
-) -> Result<bool, String> {
+/// Hunts the bugs, prints the score, and returns whether all were found. Fails on a wrong name.
+pub fn hunt_named(options: &Options, seeds: Option<Range<u64>>) -> Result<bool, String> {
+    let (names, hunts) = (&options.hunt[..], options.hunts);
     let bugs: Vec<Bug> = match names {
         [only] if only == "all" => Bug::ALL.to_vec(),
         _ => names.iter().map(|name| named(name)).collect::<Result<_, _>>()?,
@@ -302,7 +302,7 @@ pub fn hunt_named(
     std::panic::set_hook(Box::new(keep_place));
     let mut scores = Vec::new();
     for bug in bugs {
-        let score = Score::of(bug, hunts, &seeds, threads);
+        let score = Score::of(bug, &seeds, options);
         println!("{}", score.line());
         score.unsound.iter().for_each(|what| println!("  {what}"));
         scores.push(score);

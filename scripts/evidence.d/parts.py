@@ -1,0 +1,268 @@
+"""The parts of the evidence: the command of each piece, and the figures in its output."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from argparse import Namespace
+from collections import Counter
+from dataclasses import dataclass, field
+
+CARGO_TEST = ["cargo", "test", "--release", "--locked", "--test"]
+
+
+@dataclass
+class Piece:
+    """One run of a program, which covers `size` seeds, minutes or requests from `offset` on."""
+
+    offset: int
+    size: int
+    bug: str = ""
+    profile: str = ""
+    hardware: str = ""
+    seconds: float = 0
+    figures: dict[str, int] = field(default_factory=dict)
+    failure: str = ""
+    earlier_failures: int = 0
+
+
+class Failed(Exception):
+    """A program found a fault, or did not print its result."""
+
+
+def counted(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
+def covered(pieces: list[Piece]) -> int:
+    return sum(piece.size for piece in pieces)
+
+
+class Part:
+    name: str
+    title: str
+    piece_size: int
+    # Each must match, and its matches are added up. `summary` uses their names.
+    patterns: dict[str, str]
+    summary: str
+
+    def __init__(self, options: Namespace, first_seed: int, goal: int) -> None:
+        self.options, self.first_seed, self.goal = options, first_seed, goal
+
+    def profile(self) -> str:
+        return "release"
+
+    def prepare(self) -> None:
+        """Builds first, so that a broken build does not count as a finding."""
+        subprocess.run([*CARGO_TEST, "clusters", "--no-run"], check=True)
+
+    def initial(self) -> list[Piece]:
+        return []
+
+    def next_piece(self, done: list[Piece]) -> Piece | None:
+        left = self.goal - covered(done)
+        return Piece(covered(done), min(left, self.piece_size)) if left > 0 else None
+
+    def command(self, piece: Piece) -> list[str]:
+        raise NotImplementedError
+
+    def short_seed(self, piece: Piece) -> str:
+        """The soak takes nine digits. Odd and even alternate, for three nodes and five."""
+        return str(self.first_seed % 99_999_989 + piece.offset + piece.offset // self.piece_size)
+
+    def read(self, status: int, output: str) -> dict[str, int]:
+        if status != 0:
+            seeds = sorted(set(re.findall(r"^seed \d+(?= failed)", output, re.M)))
+            raise Failed(", ".join(seeds) or f"exit status {status}")
+        figures = {}
+        for name, pattern in self.patterns.items():
+            matches = re.findall(pattern, output, re.M)
+            if not matches:
+                raise Failed(f"no count of {name} in the output")
+            figures[name] = sum(map(int, matches))
+        return figures
+
+    def extent(self, done: list[Piece]) -> str:
+        return f"{counted(covered(done), 'minute')} in {counted(len(done), 'run')}"
+
+    def result(self, passed: list[Piece]) -> str:
+        totals = {name: sum(piece.figures[name] for piece in passed) for name in self.patterns}
+        return self.summary.format(**totals)
+
+    def has_passed(self, done: list[Piece]) -> bool:
+        return not any(piece.failure for piece in done)
+
+
+class Simulator(Part):
+    name, title = "sim", "[simulator](#simulator)"
+    # The checks of totals need at least 1,000.
+    piece_size = 2_000
+    patterns = {"seeds": r"^(\d+) seeds, ", "writes": r"(\d+) acknowledged writes",
+                "reads": r"(\d+) reads, ", "snapshots": r"(\d+) installed from peers",
+                "changes": r"(\d+) changes of members"}
+    summary = ("{seeds:,} clean: {writes:,} acknowledged writes, {reads:,} reads, "
+               "{snapshots:,} snapshots installed, {changes:,} changes of members")
+
+    def profile(self) -> str:
+        return "release" if self.options.release else "dist"
+
+    def script(self) -> list[str]:
+        return ["scripts/sim", *(["--release"] if self.options.release else [])]
+
+    def seeds(self, piece: Piece) -> list[str]:
+        first = self.first_seed + piece.offset
+        return ["--seeds", f"{first}..{first + piece.size}"]
+
+    def prepare(self) -> None:
+        subprocess.run([*self.script(), "--help"], check=True, stdout=subprocess.DEVNULL)
+
+    def command(self, piece: Piece) -> list[str]:
+        threads = ["--threads", str(self.options.threads)] if self.options.threads else []
+        return [*self.script(), *self.seeds(piece), "--keep-going", *threads]
+
+    def extent(self, done: list[Piece]) -> str:
+        return f"{counted(covered(done), 'seed')} from {self.first_seed}"
+
+
+class Hunt(Simulator):
+    name, title = "hunt", "[planted bugs](#planted-bugs), with special schedules"
+    first_piece_size, piece_size = 25, 500
+
+    def prepare(self) -> None:
+        build = [*self.script(), "--hunt", "all", "--help"]
+        subprocess.run(build, check=True, stdout=subprocess.DEVNULL)
+
+    def initial(self) -> list[Piece]:
+        """An empty piece for each bug, so that an unfinished hunt counts all of them."""
+        listed = subprocess.check_output(["target/sim/planted/paxos-sim", "--list"], text=True)
+        return [Piece(0, 0, bug) for bug in re.findall(r"^bug (\S+)$", listed, re.M)]
+
+    def missing(self, done: list[Piece]) -> dict[str, int]:
+        """The bugs that are not found yet, and the seeds that each has had."""
+        found = {piece.bug for piece in done if piece.figures}
+        tried: Counter[str] = Counter()
+        for piece in done:
+            tried[piece.bug] += piece.size
+        return {bug: seeds for bug, seeds in tried.items() if bug not in found}
+
+    def next_piece(self, done: list[Piece]) -> Piece | None:
+        """Bugs take turns, so that a rare one does not hold up the others."""
+        missing = [(seeds, bug) for bug, seeds in self.missing(done).items() if seeds < self.goal]
+        if not missing:
+            return None
+        seeds, bug = min(missing)
+        size = min(3 * seeds or self.first_piece_size, self.piece_size, self.goal - seeds)
+        return Piece(seeds, size, bug)
+
+    def command(self, piece: Piece) -> list[str]:
+        return [*self.script(), *self.seeds(piece), "--hunt", piece.bug, "--hunts", "1"]
+
+    def read(self, status: int, output: str) -> dict[str, int]:
+        if unsound := re.search(r"the program itself fails at seed \d+", output):
+            raise Failed(unsound[0])
+        if status == 0 and (found := re.search(r"^\S+ +(\d+) seeds  by ", output, re.M)):
+            return {"seeds": int(found[1])}
+        if re.search(r"^\S+ +MISSED by ", output, re.M):
+            return {}
+        raise Failed(f"no score, and exit status {status}")
+
+    def extent(self, done: list[Piece]) -> str:
+        return counted(len({piece.bug for piece in done}), "bug")
+
+    def result(self, passed: list[Piece]) -> str:
+        clauses = [f"{sum(bool(piece.figures) for piece in passed)} found"]
+        missing = self.missing(passed)
+        for seeds in sorted(set(missing.values()), reverse=True):
+            bugs = [f"`{bug}`" for bug in missing if missing[bug] == seeds]
+            what = f"missed in {counted(seeds, 'seed')}" if seeds else "not hunted"
+            names = f" ({', '.join(bugs)})" if len(bugs) <= 5 else ""
+            clauses.append(f"{len(bugs)} {what}{names}")
+        return "; ".join(clauses)
+
+    def has_passed(self, done: list[Piece]) -> bool:
+        return super().has_passed(done) and not self.missing(done)
+
+
+class OrdinaryHunt(Hunt):
+    name, title = "ordinary", "planted bugs, ordinary histories only"
+
+    def command(self, piece: Piece) -> list[str]:
+        return [*super().command(piece), "--ordinary"]
+
+    def has_passed(self, done: list[Piece]) -> bool:
+        """A miss only lowers the score: some bugs break a bound that only their schedule checks."""
+        return Part.has_passed(self, done)
+
+
+class Model(Part):
+    name, title, piece_size = "model", "[model checker](#model-checker)", 1
+    patterns = {"states": r": (\d+) states"}
+    summary = "no violation in {states:,} states, summed over the runs"
+
+    def prepare(self) -> None:
+        subprocess.run([*CARGO_TEST, "model", "--no-run"], check=True)
+
+    def command(self, piece: Piece) -> list[str]:
+        tests = ["deep"] if piece.offset else ["--skip", "deep"]
+        return [*CARGO_TEST, "model", "--", "--include-ignored", "--nocapture", *tests]
+
+    def extent(self, done: list[Piece]) -> str:
+        return "all runs" if len(done) > 1 else "all runs but `deep`"
+
+
+class Soak(Part):
+    name, title = "soak", "[soak](#real-processes)"
+    # From ten minutes on, a run must see every kind of fault.
+    piece_size = 10
+    patterns = {"faults": r"^faults: (\d+)$", "writes": r"^writes: (\d+) acknowledged",
+                "lost": r"^lost: (\d+),", "twice": r"applied twice: (\d+)",
+                "operations": r"(\d+) operations, all linearizable"}
+    summary = ("{faults:,} faults; {writes:,} acknowledged writes, {lost} lost, "
+               "{twice} applied twice; {operations:,} operations, all linearizable")
+
+    def command(self, piece: Piece) -> list[str]:
+        flags = ["--minutes", str(piece.size), "--seed", self.short_seed(piece)]
+        return ["scripts/soak", *flags, *(["--without-disks"] * self.options.without_disks)]
+
+    def read(self, status: int, output: str) -> dict[str, int]:
+        full = re.search(r"^disks: (\d+) were full", output, re.M)
+        return {**super().read(status, output), "full": int(full[1]) if full else 0}
+
+    def result(self, passed: list[Piece]) -> str:
+        full = sum(piece.figures["full"] for piece in passed)
+        return f"{super().result(passed)}; {counted(full, 'full disk')}"
+
+
+class Nemesis(Part):
+    name, title, piece_size = "nemesis", "[faults in namespaces](nemesis.md)", 10
+    patterns = {figure: rf"^right .* {figure}=(\d+)"
+                for figure in ("faults", "holders", "transfers", "events", "leases")}
+    summary = ("{faults:,} faults; no violation in {holders:,} lock holders, "
+               "{transfers:,} transfers, {events:,} events and {leases:,} leases")
+
+    def command(self, piece: Piece) -> list[str]:
+        programs = f"{os.environ.get('CARGO_TARGET_DIR', 'target')}/release"
+        flags = ["--seconds", str(60 * piece.size), "--seed", self.short_seed(piece)]
+        return ["scripts/nemesis", *flags, "--programs", programs]
+
+
+class Differential(Part):
+    name, title, piece_size = "differential", "[comparison with etcd](#etcds-api)", 25_000
+    patterns = {"requests": r"(\d+) requests without a difference"}
+    summary = "no difference in {requests:,} requests"
+
+    def command(self, piece: Piece) -> list[str]:
+        return ["scripts/etcd-differential", str(piece.size), self.short_seed(piece)]
+
+    def extent(self, done: list[Piece]) -> str:
+        return f"{counted(len(done), 'seed')}, with and without users"
+
+
+def all_parts(options: Namespace, first_seed: int) -> list[Part]:
+    goals: dict[type[Part], int] = {
+        Simulator: options.seeds, Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
+        Model: 1 if options.without_deep else 2, Soak: options.minutes, Nemesis: options.minutes,
+        Differential: options.requests,
+    }
+    return [part(options, first_seed, goal) for part, goal in goals.items()]

@@ -1,0 +1,101 @@
+"""Runs a copy of the script in a small repository, whose programs are stand-ins."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+from table import BEGIN, END, PAGE
+
+HERE = Path(__file__).resolve().parent
+PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-differential",
+            "target/cargo", "target/sim/planted/paxos-sim"]
+
+
+class EvidenceTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.root = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, self.root)
+        self.env = {"PATH": f"{self.root}/target:{os.environ['PATH']}", "HOME": str(self.root)}
+        shutil.copytree(HERE, self.root / "scripts/evidence.d")
+        shutil.copy(HERE.with_name("evidence"), self.root / "scripts")
+        self.shell("git init -q; mkdir -p src docs target/sim/planted; echo target >.gitignore")
+        for program in PROGRAMS:
+            shutil.copy(HERE / "stand-in.sh", self.root / program)
+        (self.root / PAGE).write_text(f"before\n{BEGIN}\n{END}\nafter\n")
+        self.commit("src/lib.rs")
+
+    def shell(self, line: str) -> None:
+        subprocess.run(["sh", "-ec", line], cwd=self.root, env=self.env, check=True)
+
+    def commit(self, path: str) -> None:
+        self.shell(f"echo x >>{path}; git add .; git -c user.name=t -c user.email=t commit -qm t")
+
+    def page_after(self, flags: str, status: int = 0, when: str = "", then: str = "") -> str:
+        (self.root / "target/calls").write_text("")
+        ended = subprocess.run(["scripts/evidence", *flags.split()], cwd=self.root, text=True,
+                               env={**self.env, "WHEN": when, "THEN": then}, capture_output=True)
+        self.assertEqual(ended.returncode, status, ended.stderr)
+        self.calls = (self.root / "target/calls").read_text()
+        return (self.root / PAGE).read_text()
+
+    def test_all_parts_run_once_and_are_added_up(self) -> None:
+        page = self.page_after("")
+        for words in ["before\n", "20,000 clean: 7,000 ack", "| 2 bugs | 2 found | dist",
+                      "1 found; 1 missed in 1,000 seeds (`hard`)", "1,200 states", "3 full disks",
+                      "30 minutes in 3 runs | 12 faults", "in 100,000 requests", "\nafter\n"]:
+            self.assertIn(words, page)
+        self.assertEqual((self.page_after(""), self.calls), (page, ""))
+
+    def test_small_sizes_are_stated_and_can_be_extended(self) -> None:
+        page = self.page_after("sim --seeds 30 --release model --without-deep")
+        self.assertRegex(page, r"(?s)\| 30 seeds from .* but `deep`")
+        self.assertEqual((page.count("not run"), page.count("dist")), (5, 0))
+        self.assertRegex(self.page_after("sim --seeds 50"), "50 clean.*dist, release")
+        self.assertRegex(self.calls, r"030\.\.\d+050 ")
+
+    def test_a_kill_loses_only_one_piece(self) -> None:
+        self.assertIn("| 4,000 clean", self.page_after("sim", -9, "04000..", "kill -9 $PPID"))
+        self.assertIn("| 6,000 clean", self.page_after("sim", 69, "06000..", "kill -9 $$"))
+        self.assertIn("| 20,000 clean", self.page_after("sim"))
+        self.assertEqual(self.calls.count("--seeds"), 7)
+        self.assertIn("1 found; 1 not hunted", self.page_after("hunt", -9, "hard", "kill -9 $PPID"))
+
+    def test_a_failure_stays_in_the_table(self) -> None:
+        self.page_after("sim", 1, "04000..", "echo seed 7 failed: x; exit 1")
+        page = self.page_after("sim --seeds 1", 1)
+        self.assertIn("FAILED**: seed 7. The other runs: 18,000 clean", page)
+        self.assertRegex(self.page_after("sim --retry"), "20,000 clean.*1 failed run repeated")
+
+    def test_silence_a_miss_and_a_failed_control_do_not_pass(self) -> None:
+        self.assertIn("no count of requests", self.page_after("differential", 1, "etcd", "exit"))
+        self.page_after("hunt --hunt-seeds 9", 1, "hard", "echo hard MISSED by 1; exit 1")
+        self.page_after("ordinary", 1, "hard", "echo the program itself fails at seed 3")
+
+    def test_a_part_that_cannot_run_is_not_run(self) -> None:
+        self.page_after("soak", 69, "--no-run", "exit 101")
+        self.assertEqual(self.page_after("nemesis", 69, "nemesis", "exit 69").count("not run"), 7)
+
+    def test_results_follow_the_code_and_seeds_follow_src(self) -> None:
+        seeds = re.findall(r"from \d+", self.page_after("sim --seeds 1"))[0]
+        self.commit("README.md")
+        self.assertIn(seeds, self.page_after("--table"))
+        self.commit("test.rs")
+        self.assertEqual(self.page_after("--table").count("not run"), 7)
+        self.assertIn(seeds, self.page_after("sim --seeds 1"))
+        self.commit("src/lib.rs")
+        self.assertNotIn(seeds, self.page_after("sim --seeds 1"))
+
+    def test_a_dirty_tree_and_wrong_input_are_refused(self) -> None:
+        for change in ["echo >>src/lib.rs", "touch new", f"echo >>{PAGE}", f"echo >{PAGE}"]:
+            self.shell(change)
+            self.page_after("", 64)
+            self.shell("git checkout -q .; rm -f new")
+        for flags in ["nonesuch", "--seeds 0", "--minutes x"]:
+            self.page_after(flags, 64)
+        self.assertNotIn("clean", self.page_after("sim", 64, "--seeds", "echo >>src/lib.rs"))

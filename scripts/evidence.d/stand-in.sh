@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Takes the place of every program in the self-test. A call that contains $WHEN runs $THEN first.
+
+call="${0##*/} $*"
+echo "$call" >>target/calls
+if [[ -n $WHEN && $call == *"$WHEN"* ]]; then eval "${THEN:?}"; fi
+
+case $call in
+*--help | *--no-run) ;;
+*--list) printf 'histories::some\nbug easy\nbug hard\n' ;;
+*"--hunt hard"*--ordinary) echo "hard    MISSED by 1 of 1 hunts" && exit 1 ;;
+*--hunt*) echo "bug      3 seeds  by 1 x watches: wrong" ;;
+sim*)
+    [[ $call =~ ([0-9]+)\.\.([0-9]+) ]]
+    echo "$((BASH_REMATCH[2] - BASH_REMATCH[1])) seeds, 700 acknowledged writes (1 repeated" \
+        "elsewhere, 2 although answered), 30 reads, 9 messages"
+    echo "8 snapshots, 4 installed from peers; 5 changes of members"
+    ;;
+cargo*) echo "learning: 600 states, 900 transitions, 9 moves deep, of 7 states of nodes" ;;
+soak*)
+    printf '%s\n' "faults: 5" "writes: 11 acknowledged (3 of them" "lost: 0, applied twice: 0," \
+        "histories: 2 keys with 20 operations, all linearizable" "disks: 1 were full"
+    ;;
+nemesis*) echo "right seed=1 faults=4 holders=2 transfers=3 events=9 leases=6" ;;
+etcd*) echo "seed $2: $1 requests without a difference: {" ;;
+esac

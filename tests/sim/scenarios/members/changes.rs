@@ -8,7 +8,7 @@ use crate::scenarios::requests::lost_proposal::{
 };
 use crate::tape::Tape;
 use crate::world::World;
-use crate::world::shape::{Mix, Shape};
+use crate::world::shape::{Mix, NEWEST, Shape};
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
@@ -48,8 +48,8 @@ fn begin_change(world: &mut World, leader: NodeId, change: MemberChange) {
 }
 
 /// Two leaders are lost, each with a successor of the same configuration. The third finds both.
-fn an_overtaken_change_has_no_effect(seed: u64, tape: &Tape) {
-    let mut world = World::new(seed, shape(&[]), tape);
+fn an_overtaken_change_has_no_effect(seed: u64, version: u16, tape: &Tape) {
+    let mut world = World::new(seed, Shape { version, ..shape(&[]) }, tape);
     let first = world.run_until_raised();
     write(&mut world, first, 0);
     rest(&mut world, MOMENT);
@@ -127,7 +127,10 @@ fn a_read_waits_for_the_next_ballot(seed: u64, tape: &Tape) {
 
 /// One history of each kind; panics if something is wrong in one.
 pub fn schedule(seed: u64, tape: &Tape) {
-    an_overtaken_change_has_no_effect(seed, tape);
+    // From version 4 on the overtaken entry is void, which hides the check of its number.
+    for version in [3, NEWEST] {
+        an_overtaken_change_has_no_effect(seed, version, tape);
+    }
     a_second_change_waits_for_the_first(seed, tape);
     a_change_waits_for_the_first_noop(seed, tape);
     a_read_waits_for_the_next_ballot(seed, tape);

@@ -20,6 +20,7 @@ use crate::controller::sidecars::removal::remove_from_host;
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 use std::fs;
+use std::time::Duration;
 
 impl SidecarPlan {
     /// Carries out the plan for the command `verb`. The error has all failures and blockers.
@@ -68,7 +69,8 @@ fn deploy_all(
     let has_steps = wanted.iter().any(|work| !work.steps.is_empty());
     let _exclusive =
         has_steps.then(|| Exclusive::of_installed(cluster, verb, false)).transpose()?;
-    let mut deployer = Deployer { cluster, issuer: &issuer, failed_restart: None };
+    let mut deployer =
+        Deployer { cluster, issuer: &issuer, failed_restart: None, has_restarted_member: false };
     for work in wanted {
         let Some(spec) = &work.sidecar.spec else { continue };
         set_aside(deployer.deploy(work, spec, say), failures)?;
@@ -81,9 +83,22 @@ struct Deployer<'a> {
     issuer: &'a Issuer,
     /// The sidecar that did not come back from its restart.
     failed_restart: Option<String>,
+    /// It has restarted a sidecar that serves other hosts.
+    has_restarted_member: bool,
 }
 
+/// Between the restarts of two such sidecars. gRPC clients dial again after about 1 s and 2.6 s,
+/// and must be back at the one before they lose the next.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(4);
+
 impl Deployer<'_> {
+    #[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]
+    fn let_clients_return(&mut self, spec: &SidecarSpec) {
+        if !spec.etcd.tls.is_empty() && std::mem::replace(&mut self.has_restarted_member, true) {
+            std::thread::sleep(RECONNECT_PAUSE);
+        }
+    }
+
     fn deploy(&mut self, work: &Work, spec: &SidecarSpec, say: Say<'_>) -> Result<(), Failure> {
         let (cluster, keys) = (self.cluster, self.issuer.keys());
         let mut sidecar = work.sidecar.clone();
@@ -110,6 +125,9 @@ impl Deployer<'_> {
                     sidecar.save(cluster, keys, |record| record.delivered = delivered)?;
                 }
                 Step::Start | Step::Restart => {
+                    if *step == Step::Restart {
+                        self.let_clients_return(spec);
+                    }
                     let started = link.ask(Action::Start(files::setup(&sidecar.place, spec)));
                     if started.is_err() && *step == Step::Restart {
                         self.failed_restart = Some(spec.name.clone());

@@ -330,6 +330,9 @@ impl Access {
     }
 
     fn hint_for_keys(&self, right: &str) -> String {
+        if self.account.is_none() && self.caller().requester().login.is_some() {
+            return format!("if it needs them, give {right}:PREFIX to the user and to its sidecar");
+        }
         let hint =
             format!("use a key with the right {right}, or {right}:PREFIX for a prefix of it");
         self.hint(right, hint)

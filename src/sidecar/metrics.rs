@@ -54,6 +54,7 @@ pub struct Metrics {
     pub certificate_expiry: Gauge,
     /// Requests that are not answered yet.
     pub requests_in_progress: Gauge,
+    pub(super) awaits_import: Gauge,
     requests: Family<RequestLabels, Counter>,
     seconds: Family<WayLabels, Histogram>,
     registry: Registry,
@@ -80,6 +81,7 @@ impl Default for Metrics {
             certificate_start: Gauge::default(),
             certificate_expiry: Gauge::default(),
             requests_in_progress: Gauge::default(),
+            awaits_import: Gauge::default(),
             requests: Family::default(),
             seconds: Family::default(),
             registry: Registry::with_prefix("paxos_sidecar"),
@@ -132,6 +134,7 @@ impl Metrics {
             "requests not yet answered",
             self.requests_in_progress.clone(),
         );
+        r.register("awaits_import", "1 while etcd's API waits", self.awaits_import.clone());
         r.register("requests", "requests answered, by interface and code", self.requests.clone());
         r.register("request_seconds", "from request to answer", self.seconds.clone());
     }

@@ -210,7 +210,9 @@ impl<S: ReadEngine> View<S> {
                 let is_complete = import_steps::is_complete(self.rows(), prefix.as_deref());
                 Ok(Response::ImportFound { is_complete, revision: self.revision() })
             }
-            ImportStep::Adopt { .. } | ImportStep::Complete(_) => Ok(Response::Missing),
+            ImportStep::Begin(_) | ImportStep::Adopt { .. } | ImportStep::Complete(_) => {
+                Ok(Response::Missing)
+            }
         }
     }
 

@@ -48,6 +48,8 @@ impl Imported {
 pub enum ImportStep {
     /// Tell how much memory keys with these totals would take, and how much is free.
     Check(ImportSize),
+    /// Drop the record of an earlier import of this prefix.
+    Begin(Bytes),
     /// Continue above the revision of the other store, and make its leases, which have no holder.
     /// The history stays. Nothing changes if one of the ids is in use.
     Adopt {
@@ -57,7 +59,8 @@ pub enum ImportStep {
         leases: Vec<(LeaseId, u64)>,
     },
     /// Record that all keys of this prefix are there. The record ends when the prefix is deleted
-    /// as a whole, or an import into the empty store begins.
+    /// as a whole, or an import into the empty store begins. It does not count while all keys are
+    /// gone.
     Complete(Bytes),
     /// Tell whether that is recorded for this prefix, or for any.
     Find(Option<Bytes>),
@@ -73,7 +76,7 @@ pub struct ImportSize {
 
 impl ImportStep {
     pub(super) fn writes(&self) -> bool {
-        matches!(self, ImportStep::Adopt { .. } | ImportStep::Complete(_))
+        matches!(self, ImportStep::Begin(_) | ImportStep::Adopt { .. } | ImportStep::Complete(_))
     }
 
     pub(super) fn parts<'a>(&'a self, visit: &mut impl FnMut(Part<'a>)) {
@@ -83,7 +86,7 @@ impl ImportStep {
                 visit(Part::Imports);
                 leases.iter().for_each(|(_, seconds)| visit(Part::Grants(*seconds)));
             }
-            ImportStep::Complete(prefix) => {
+            ImportStep::Begin(prefix) | ImportStep::Complete(prefix) => {
                 visit(Part::Imports);
                 visit(Part::Reads(KeyRange::Prefix(prefix)));
             }

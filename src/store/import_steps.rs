@@ -6,9 +6,10 @@ use super::import::{ImportSize, ImportStep, NUMBER_MAX};
 use super::leases::{ATTACHED_MEMORY, LEASE_MEMORY};
 use super::outcome::{Outcome, Refusal};
 use super::range::{Item, KeyRange};
-use super::rows::{IMPORTED_KEY, KEY_VALUE_BYTES};
+use super::rows::{IMPORTED_KEY, KEY_VALUE_BYTES, decode_number};
 use super::writer::Writer;
 use bytes::Bytes;
+use std::ops::Bound;
 
 impl ImportSize {
     /// `has_new_lease` if no key before it had its lease.
@@ -35,11 +36,20 @@ impl ImportStep {
                 digest.word(15);
                 digest.bytes(prefix);
             }
+            ImportStep::Begin(prefix) => {
+                digest.word(16);
+                digest.bytes(prefix);
+            }
             ImportStep::Check(_) | ImportStep::Find(_) => {}
         }
     }
 }
 
+fn keys_under(rows: &impl ReadEngine, prefix: &[u8]) -> u64 {
+    rows.count_between(Space::Keys, prefix, KeyRange::Prefix(prefix).end().as_deref())
+}
+
+/// Its row holds the number of keys that were imported.
 fn record_key(prefix: &[u8]) -> Bytes {
     [&IMPORTED_KEY[..], prefix].concat().into()
 }
@@ -48,7 +58,10 @@ fn record_key(prefix: &[u8]) -> Bytes {
 pub(super) fn is_complete(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> bool {
     let start = record_key(prefix.unwrap_or_default());
     let fits = |key: &[u8]| if prefix.is_some() { key == start } else { key.starts_with(&start) };
-    rows.peek_from(Space::Meta, &start, fits) == Some(true)
+    let mut records = rows.range(Space::Meta, Bound::Included(&start)).take_while(|it| fits(&it.0));
+    records.any(|(key, row)| {
+        decode_number(&row) == 0 || keys_under(rows, &key[IMPORTED_KEY.len()..]) > 0
+    })
 }
 
 impl<E: Engine> Writer<'_, E> {
@@ -67,8 +80,9 @@ impl<E: Engine> Writer<'_, E> {
                 self.meta.revision = self.meta.revision.max(revision + 1);
             }
             ImportStep::Complete(prefix) => {
-                self.put(Space::Meta, &record_key(prefix), &self.meta.revision.to_be_bytes());
+                self.put(Space::Meta, &record_key(prefix), &keys_under(self, prefix).to_be_bytes());
             }
+            ImportStep::Begin(prefix) => self.drop_import_records(prefix),
             ImportStep::Check(_) | ImportStep::Find(_) => unreachable!("the decoder refuses reads"),
         }
         Outcome::Written { revision: self.meta.revision }

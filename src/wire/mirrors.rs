@@ -188,6 +188,7 @@ mirrors! {
 
     enum ImportStepMirror for ImportStep = "ImportStep" {
         Check(#[serde(with = "via")] ImportSize),
+        Begin(Bytes),
         Adopt { revision: u64, #[serde(with = "via")] leases: Vec<(LeaseId, u64)> },
         Complete(Bytes),
         Find(Option<Bytes>),

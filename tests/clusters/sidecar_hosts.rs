@@ -236,6 +236,10 @@ fn the_inventory_gives_sidecars_tls_users_and_a_list_of_members() {
     set_sidecars(&cluster, &[&host("one", ports[0], "other"), &two]);
     assert!(cluster.deploy().said().contains("is not the key of"));
     assert!(runs(&pid), "a wrong file stops no sidecar");
+    let waiting = one.replacen('{', "{paxos_sidecar_etcd_await_import: yes, ", 1);
+    set_sidecars(&cluster, &[&waiting, &two]);
+    cluster.deploy().expect(0);
+    poll_until("it waits", || (first(&cluster)["health"] == "awaits_import").then_some(()));
     set_sidecars(&cluster, &[]);
     cluster.deploy().expect(0);
     assert!(!directory(&cluster, "one").exists());

@@ -22,6 +22,7 @@ pub(in crate::controller) struct Report {
     pub(in crate::controller) is_connected: bool,
     /// Why it serves no requests, if it does not.
     pub(in crate::controller) trouble: Option<String>,
+    pub(in crate::controller) awaits_import: bool,
     /// The end of the certificate in use, as Unix time.
     pub(in crate::controller) expiry: Option<u64>,
     /// How often it has loaded new keys.
@@ -47,6 +48,7 @@ impl Report {
             version: version.map(str::to_owned),
             is_connected: number("connected ")? == 1,
             trouble: failed.map(why),
+            awaits_import: number("awaits_import ") == Some(1),
             expiry: number("certificate_expiry_timestamp_seconds ").filter(|time| *time > 0),
             reloads: number("keys_reloads_total ")?,
             refuses_keys: number("keys_last_reload_successful ")? == 0,

@@ -55,6 +55,7 @@ fn describe(
         Ok(Found { report: None, .. }) => ("silent", None),
         Ok(Found { report: Some(report), .. }) => match &report.trouble {
             Some(why) => ("not_ready", Some(format!("sidecar {}: {why}", sidecar.name()))),
+            None if report.awaits_import => ("awaits_import", None),
             None => ("ready", None),
         },
     };

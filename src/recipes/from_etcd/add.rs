@@ -11,7 +11,7 @@ use crate::recipes::watch::Pages;
 use crate::recipes::{Ask, txn};
 use crate::wire::client_request::{
     Attach, Compare, ImportStep, Item, KeyRange, LeaseId, LeaseInfo, Op, Request, Response,
-    TXN_OPERATIONS_MAX, Txn,
+    TXN_OPERATIONS_MAX, Txn, lock_of,
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
@@ -52,8 +52,14 @@ pub(super) async fn check_leases(
     let Some(LeaseInfo { id, .. }) = in_use.first() else { return Ok(()) };
     Err(Failure::new(
         Code::ConditionFailed,
-        format!("nothing was written: the id of etcd's lease {id} is in use here"),
-        format!("let one of the two leases end; this shows the one here: paxos lease show {id}"),
+        format!(
+            "nothing was written: the id of etcd's lease {id} is in use here, {} in all",
+            in_use.len()
+        ),
+        format!(
+            "let one of the two end. If \"paxos lease show {id}\" names no holder and no key, an \
+             earlier import has left it: paxos lease revoke {id}"
+        ),
     ))
 }
 
@@ -103,9 +109,22 @@ impl<A: Ask> Addition<'_, A> {
     }
 
     async fn run(&mut self, source: &mut Source<'_>) -> Result<(Compared, u64), Failure> {
+        let begin = ImportStep::Begin(source.plan.prefix.clone());
+        write(self.cluster, Request::ImportStep(begin)).await?;
         let raised = self.adopt(Vec::new()).await?;
         let mut parts = Parts::new(source, self.revision, TXN_OPERATIONS_MAX);
-        while let Some(part) = parts.next(source).await? {
+        let mut contenders = Vec::new();
+        while let Some(mut part) = parts.next(source).await? {
+            let is_contender = |it: &mut Item| it.lease.is_some() && lock_of(&it.key).is_some();
+            for item in part.items.extract_if(.., is_contender) {
+                let leases = item.lease.map(|id| (id, part.leases[&id])).into_iter().collect();
+                contenders.push(Part { items: vec![item], leases });
+            }
+            self.write(part).await?;
+        }
+        // The key with the lowest create revision holds a lock, so each gets one of its own.
+        contenders.sort_by_key(|part| part.items[0].create_revision);
+        for part in contenders {
             self.write(part).await?;
         }
         let (theirs, ours) = ((&*source, self.revision), (self.cluster, self.keys.clone()));
@@ -165,6 +184,6 @@ pub(super) async fn copy(
         Err(failure) => format!("its keys could not be deleted ({})", failure.message),
     };
     let delete = delete_command(source.plan);
-    let hint = format!("{left}; if no client needs those keys, import again after: {delete}");
+    let hint = format!("{left}; if no client needs those keys, then to start over {delete}");
     Err(incomplete(failure, hint))
 }

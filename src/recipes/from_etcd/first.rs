@@ -66,8 +66,8 @@ pub(super) async fn copy(
     let mut copy = Copy { cluster, revision, has_written: false };
     match copy.run(source).await {
         Err(failure) if copy.has_written || failure.code == Code::UnknownOutcome => {
-            let hint = "if no other client uses this cluster, delete the copy and import again";
-            Err(incomplete(failure, format!("{hint}: {}", delete_command(source.plan))))
+            let hint = "if no other client uses this cluster, then to start over";
+            Err(incomplete(failure, format!("{hint} {}", delete_command(source.plan))))
         }
         done => done,
     }

@@ -30,6 +30,9 @@ use std::collections::BTreeSet;
 const AFTER_ADDING: &str =
     "the keys have new revisions: watchers must list them again, and locks must be taken again";
 
+const NOT_RECORDED: &str = "below cluster version 5, sidecars with --etcd-await-import never learn \
+                            of an import; start them afterwards, without that flag";
+
 /// What etcd has at one revision.
 #[derive(Default)]
 struct Survey {
@@ -76,9 +79,10 @@ async fn count_keys(cluster: &impl Ask, keys: KeyRange) -> Result<u64, Failure> 
 async fn check_empty(cluster: &impl Ask, plan: &EtcdSource) -> Result<(), Failure> {
     let (what, prefix, hint) = if plan.adds {
         let hint = "if an interrupted import left them, and no client uses them";
-        ("prefix", &plan.prefix[..], format!("{hint}: {}", delete_command(plan)))
+        ("prefix", &plan.prefix[..], format!("{hint}, {}", delete_command(plan)))
     } else {
-        let hint = "check that this is the right cluster; name a prefix and --add to keep its keys";
+        let hint = "check that this is the right cluster. Delete what an interrupted import \
+                    left; for a second application, name its prefix and --add";
         ("store", &[][..], hint.to_owned())
     };
     match count_keys(cluster, KeyRange::prefix(prefix)).await? {
@@ -124,7 +128,7 @@ async fn check_cluster(
 fn delete_command(plan: &EtcdSource) -> String {
     let all = if plan.prefix.is_empty() { " --all" } else { "" };
     format!(
-        "paxos delete --prefix {}{all}",
+        "run this at the same cluster: paxos delete --prefix {}{all}",
         shell_words::quote(&String::from_utf8_lossy(&plan.prefix))
     )
 }
@@ -142,6 +146,9 @@ pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answ
     let mut source = Source::open(plan).await?;
     let Survey { revision: at, size, leases } = survey(&source).await?;
     let is_recorded = check_cluster(cluster, plan, size).await?;
+    if !is_recorded {
+        cluster.warn(NOT_RECORDED).await;
+    }
     if plan.adds {
         add::check_leases(cluster, &leases).await?;
     }

@@ -26,11 +26,16 @@ pub(in crate::sidecar) async fn open(
     let awaits_import = import.is_some();
     etcd.awaits_import = Arc::new(awaits_import.into());
     let etcd = Arc::new(etcd);
+    let mut listener = None;
+    if let Some(port) = &port {
+        listener = Some(TcpPort::open(port.address, awaits_import).await?);
+    }
     if let Some(import) = import {
-        serving.spawn(Arc::clone(&etcd).await_import(import));
+        etcd.metrics.awaits_import.set(1);
+        serving.spawn(Arc::clone(&etcd).await_import(import, listener.clone()));
     }
     let door = |url: String, members, guard| {
-        info!(url, "etcd's API is served");
+        info!(url, "etcd's API {} served", if awaits_import { "will be" } else { "is" });
         Door { etcd: Arc::clone(&etcd), url, members, guard }
     };
     if let Some(path) = socket {
@@ -40,7 +45,9 @@ pub(in crate::sidecar) async fn open(
         serving.spawn(serve(socket, door, settings.connections_max));
     }
     serving.spawn(Arc::clone(&etcd).follow_quorum());
-    let Some(Port { address, tls, login, members, .. }) = port else { return Ok(None) };
+    let Some((Port { tls, login, members, .. }, listener)) = port.zip(listener) else {
+        return Ok(None);
+    };
     let mut kept = None;
     let proof = match login {
         Login::None => None,
@@ -54,8 +61,7 @@ pub(in crate::sidecar) async fn open(
             Some(Proof::Users(users))
         }
     };
-    let (listener, guard) = (TcpPort::open(address, awaits_import).await?, proof.map(Guard::new));
-    let address = listener.address;
+    let (address, guard) = (listener.address, proof.map(Guard::new));
     if let Some(files) = tls {
         let listener = TlsListener::start(listener, files).await?;
         let door = door(format!("https://{address}"), members, guard);

@@ -2,6 +2,7 @@
 //!
 //! A client that saw the empty store would act on it: Patroni would bootstrap a new database.
 
+use super::tcp_port::TcpPort;
 use super::{Etcd, TIMEOUT};
 use crate::sidecar::etcd_settings::AwaitedImport;
 use crate::sidecar::keys;
@@ -18,10 +19,18 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 impl Etcd {
     /// Asks until the import is complete, or the sidecar stops. The answer raises the sidecar's
     /// revision, so not even a stale read shows the store as it was before.
-    pub(super) async fn await_import(self: Arc<Etcd>, AwaitedImport { prefix }: AwaitedImport) {
+    pub(super) async fn await_import(
+        self: Arc<Etcd>,
+        AwaitedImport { prefix }: AwaitedImport,
+        port: Option<TcpPort>,
+    ) {
         info!(prefix, "etcd's API answers \"no leader\" until an import from etcd is complete");
         let find = Request::ImportStep(ImportStep::Find(prefix.map(Into::into)));
         let asking = async {
+            // While etcd has the port it takes writes, so an import can only be a rehearsal.
+            while port.as_ref().is_some_and(|port| !port.is_taken()) {
+                tokio::time::sleep(ASK_EVERY).await;
+            }
             let mut said = None;
             loop {
                 match keys::ask(&self.cluster, &mut find.clone().into(), TIMEOUT).await {
@@ -37,6 +46,7 @@ impl Etcd {
             }
             info!("the import is complete");
             self.awaits_import.store(false, Ordering::Release);
+            self.metrics.awaits_import.set(0);
         };
         self.stop.run_until_cancelled(asking).await;
     }

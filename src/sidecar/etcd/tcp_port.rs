@@ -5,6 +5,7 @@ use crate::sidecar::{cannot_listen, try_listen};
 use crate::wire::error::Failure;
 use std::io::{self, ErrorKind::AddrInUse};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OnceCell;
@@ -13,9 +14,10 @@ use tracing::{info, warn};
 /// Clients find the port closed for at most this long.
 const BIND_EVERY: Duration = Duration::from_millis(50);
 
+#[derive(Clone)]
 pub(super) struct TcpPort {
     pub(super) address: SocketAddr,
-    listener: OnceCell<TcpListener>,
+    listener: Arc<OnceCell<TcpListener>>,
 }
 
 impl TcpPort {
@@ -24,14 +26,18 @@ impl TcpPort {
         match try_listen(address).await {
             Ok(listener) => {
                 let address = listener.local_addr().unwrap_or(address);
-                Ok(TcpPort { address, listener: listener.into() })
+                Ok(TcpPort { address, listener: Arc::new(listener.into()) })
             }
             Err(error) if may_wait && error.kind() == AddrInUse => {
                 warn!(%address, "another process has the port of etcd's API; waiting for it");
-                Ok(TcpPort { address, listener: OnceCell::new() })
+                Ok(TcpPort { address, listener: Arc::default() })
             }
             Err(error) => Err(cannot_listen(address, &error)),
         }
+    }
+
+    pub(super) fn is_taken(&self) -> bool {
+        self.listener.initialized()
     }
 
     async fn take(&self) -> io::Result<TcpListener> {

@@ -95,7 +95,7 @@ fn a_waiting_sidecar_takes_the_port_and_serves_only_after_a_complete_import() {
         let it = Move::new().await;
         // A rehearsal does not count once its keys are deleted.
         it.import("").expect(0);
-        it.sh("paxos delete --prefix '' --all").expect(0);
+        it.sh("paxos delete --prefix app/ && paxos delete first/k").expect(0);
         let taken = std::net::TcpListener::bind(("127.0.0.1", super::free_port())).unwrap();
         let socket = it.cluster.path("own.sock");
         let own = format!("--etcd-socket={}", socket.display());
@@ -209,4 +209,24 @@ fn a_dry_run_finds_a_missing_right_and_a_store_that_is_too_small() {
     poll_until("the limit is loaded", || limit().filter(|bytes| *bytes == 1 << 20));
     assert_eq!(it.import("--dry-run -o json").json()["error"]["code"], "no_space");
     it.import("first/ --dry-run").expect(0);
+}
+
+#[test]
+fn the_contenders_of_an_added_lock_keep_their_order() {
+    let _others = beside_others();
+    block_on(async {
+        let it = Move::new().await;
+        let theirs = it.source.grpc().await;
+        for id in [0x30, 0x10, 0x20] {
+            theirs.call::<Renewed>(Method::Grant, &GrantRequest { ttl: 600, id }).await.unwrap();
+            let key = format!("lock/{id:x}").into();
+            let contender = PutRequest { key, lease: id, ..Default::default() };
+            theirs.call::<Done>(Method::Put, &contender).await.unwrap();
+        }
+        it.import("lock/ --add").expect(0);
+        let sidecar = Server::sidecar(&it.cluster);
+        let keys = range(&sidecar.grpc().await, all_keys()).await.kvs;
+        let [first, second, third] = [2, 0, 1].map(|at| keys[at].create_revision);
+        assert!(first < second && second < third, "{keys:?}");
+    });
 }

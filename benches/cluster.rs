@@ -18,6 +18,7 @@ mod faults;
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../tests/clusters/harness.rs"]
 mod harness;
+#[allow(dead_code, reason = "other benchmarks use more of it")]
 mod measure;
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../tests/clusters/workload.rs"]

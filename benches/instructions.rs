@@ -1,21 +1,31 @@
-//! Instructions and allocations of three nodes together for a put, a linearizable get and a local
-//! get.
+//! Instructions and allocations of three nodes together for each kind of request. Through etcd's
+//! API, those of the sidecar count too.
 //!
-//! `cargo bench --bench instructions`. The nodes run under Valgrind's callgrind, and 64 clients
-//! with a connection each send values of 256 bytes. The ticks of the nodes' clocks are left out.
-//! Unlike a time, the count hardly depends on the machine's speed.
+//! `cargo bench --bench instructions [WORD]` counts the rows that have this word, or all.
+//!
+//! The nodes run under Valgrind's callgrind, and 64 clients with a connection each send values of
+//! 256 bytes. The ticks of the nodes' clocks are left out. Unlike a time, the count hardly depends
+//! on the machine's speed.
 //!
 //! `PAXOS_TEST_CTL` names another build to measure. `PAXOS_BENCH_PROFILES` names a folder that gets
 //! the profiles, for `callgrind_annotate`.
 
+#[path = "measure/batch.rs"]
+mod batch;
+#[allow(dead_code, reason = "other benchmarks use more of it")]
+#[path = "measure/grpc.rs"]
+mod grpc;
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../tests/clusters/harness.rs"]
 mod harness;
 #[allow(dead_code, reason = "other benchmarks use more of it")]
 mod measure;
 
-use harness::{Cluster, Guarded, poll_until, poll_within, run};
-use measure::{KEYS, NodeClient, To, connect, fill};
+use batch::{BatchClient, Holder};
+use futures::future::join_all;
+use grpc::{EtcdClient, Tls, as_sidecar};
+use harness::{Cluster, Guarded, free_port, poll_until, poll_within, run};
+use measure::{KEYS, To, connect, fill};
 use paxos_ssh::controller::bench::load::{Client, Kind};
 use paxos_ssh::wire::words::request::Consistency;
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,7 +34,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::runtime::Runtime;
-use tokio::task::JoinSet;
 
 const CLIENTS: usize = 64;
 
@@ -45,7 +54,7 @@ const TICKS: [&str; 3] = [
     "paxos_ssh::disk::log::reader::Reader::scrub",
 ];
 
-/// A node under callgrind.
+/// A node or a sidecar under callgrind.
 struct Counted {
     name: &'static str,
     process: Guarded,
@@ -54,24 +63,28 @@ struct Counted {
 }
 
 impl Counted {
-    fn start(cluster: &Cluster, name: &'static str) -> Counted {
+    fn node(cluster: &Cluster, name: &'static str) -> Counted {
         let config = cluster.directory(name).join("config.yaml");
         let text = fs::read_to_string(&config).expect("it was deployed");
         // A slow leader must not be replaced. Heartbeats keep their usual pace.
         let text = format!("{text}\nelection_timeout: {{min: 3s}}\nheartbeat_interval: 50ms\n");
         fs::write(&config, text).expect("the directory is ours");
+        Counted::start(cluster, name, |command| _ = command.args(["node", "--config"]).arg(config))
+    }
+
+    fn start(cluster: &Cluster, name: &'static str, add: impl FnOnce(&mut Command)) -> Counted {
         // The deployed program has no symbols.
         let program = std::env::var_os("PAXOS_TEST_CTL");
         let program = program.map_or_else(|| env!("CARGO_BIN_EXE_paxos").into(), PathBuf::from);
         let (link, profile) = (cluster.path("paxos"), cluster.path(&format!("{name}.profile")));
         let _made_for_the_first_node = std::os::unix::fs::symlink(program, &link);
-        let log = fs::File::create(cluster.directory(name).join("paxos.log"));
+        let log = fs::File::create(cluster.path(&format!("{name}.log")));
         let mut command = Command::new("valgrind");
         command.args(["--quiet", "--tool=callgrind"]);
         command.args(TICKS.map(|function| format!("--toggle-collect={function}")));
         command.args(["--collect-atstart=yes", "--fair-sched=yes"]);
         command.arg(format!("--callgrind-out-file={}", profile.display()));
-        command.arg(link).args(["node", "--config"]).arg(config);
+        add(command.arg(link));
         command.stdin(Stdio::null()).stderr(log.expect("the directory is ours"));
         let process = Guarded(command.spawn().expect("valgrind is installed"));
         Counted { name, process, profile, dumps: 0 }
@@ -125,15 +138,67 @@ impl Drop for Counted {
 }
 
 /// Each client sends so many requests, one after the other.
-async fn send(clients: &[NodeClient], kind: Kind, requests: u64) {
-    let share = |(place, mut client): (u64, NodeClient)| async move {
+async fn send(clients: &mut [impl Client], kind: Kind, requests: u64) {
+    let shares = (0..).zip(clients).map(|(place, client)| async move {
         for nth in 0..requests {
             // A large prime spreads the requests over the keys.
             let key = (place * REQUESTS + nth) * 7919 % KEYS;
             client.request(kind, key).await.expect("the cluster is healthy");
         }
-    };
-    (0..).zip(clients.to_vec()).map(share).collect::<JoinSet<()>>().join_all().await;
+    });
+    join_all(shares).await;
+}
+
+fn is_wanted(row: &str) -> bool {
+    std::env::args().skip(1).all(|word| word.starts_with('-') || row.contains(&word))
+}
+
+async fn count(row: &str, all: &mut [Counted], mut clients: Vec<impl Client>, kind: Kind) {
+    send(&mut clients, kind, REQUESTS / 10).await;
+    let mut lowest = [u64::MAX; 2];
+    for _ in 0..ROUNDS {
+        all.iter().for_each(|process| process.tell("zero"));
+        send(&mut clients, kind, REQUESTS).await;
+        let counts = all.iter_mut().map(|process| process.count(row));
+        lowest = lowest.min(counts.fold([0; 2], |[a, b], [c, d]| [a + c, b + d]));
+    }
+    let [instructions, allocations] = lowest.map(|all| all / (CLIENTS as u64 * REQUESTS));
+    println!("{row}: {instructions} instructions, {allocations} allocations");
+}
+
+async fn count_rows(cluster: &Cluster, mut all: Vec<Counted>) {
+    let open = |consistency| connect(cluster, CLIENTS, To::All, consistency);
+    let fresh = Consistency::Linearizable;
+    let of_rust = [
+        ("put", Kind::Put, fresh),
+        ("linearizable get", Kind::Get, fresh),
+        ("local get", Kind::Get, Consistency::Local),
+    ];
+    for (row, kind, consistency) in of_rust.into_iter().filter(|it| is_wanted(it.0)) {
+        count(row, &mut all, open(consistency).await, kind).await;
+    }
+    let of_batch = [("batch put", Kind::Put), ("batch get", Kind::Get)];
+    for (row, kind) in of_batch.into_iter().filter(|it| is_wanted(it.0)) {
+        let clients = join_all(open(fresh).await.into_iter().map(BatchClient::beside)).await;
+        count(row, &mut all, clients, kind).await;
+    }
+    if is_wanted("batch renewal") {
+        let holders = join_all(open(fresh).await.into_iter().map(Holder::beside)).await;
+        count("batch renewal", &mut all, holders, Kind::Put).await;
+    }
+    let tls = Tls::new(cluster);
+    let of_etcd = [("etcd put", "sidecar", None), ("etcd put with TLS", "tls", Some(&tls))];
+    for (row, name, tls) in of_etcd.into_iter().filter(|it| is_wanted(it.0)) {
+        let (port, mut clients) = (free_port(), Vec::new());
+        all.push(Counted::start(cluster, name, |command| as_sidecar(command, cluster, port, tls)));
+        let listens = || std::net::TcpStream::connect(("127.0.0.1", port)).ok();
+        poll_within(START_LIMIT, "the sidecar listens under callgrind", listens);
+        for _ in 0..CLIENTS {
+            clients.push(EtcdClient::connect_with(port, tls).await);
+        }
+        count(row, &mut all, clients, Kind::Put).await;
+        all.pop();
+    }
 }
 
 fn main() {
@@ -142,28 +207,12 @@ fn main() {
     let open = |consistency| runtime.block_on(connect(&cluster, CLIENTS, To::All, consistency));
     runtime.block_on(fill(open(Consistency::Linearizable)));
     cluster.nodes.iter().for_each(|node| cluster.kill(node));
-    let mut nodes: Vec<_> = cluster.nodes.iter().map(|n| Counted::start(&cluster, n)).collect();
+    let nodes = cluster.nodes.iter().map(|node| Counted::node(&cluster, node)).collect();
     for node in &cluster.nodes {
         let is_healthy = || cluster.status(node).filter(|status| status["health"] == "healthy");
         poll_within(START_LIMIT, "the node is healthy under callgrind", is_healthy);
     }
-    for (row, kind, consistency) in [
-        ("put", Kind::Put, Consistency::Linearizable),
-        ("linearizable get", Kind::Get, Consistency::Linearizable),
-        ("local get", Kind::Get, Consistency::Local),
-    ] {
-        let clients = open(consistency);
-        runtime.block_on(send(&clients, kind, REQUESTS / 10));
-        let round = |_| {
-            nodes.iter().for_each(|node| node.tell("zero"));
-            runtime.block_on(send(&clients, kind, REQUESTS));
-            nodes
-                .iter_mut()
-                .map(|node| node.count(row))
-                .fold([0; 2], |[a, b], [c, d]| [a + c, b + d])
-        };
-        let all = (0..ROUNDS).map(round).min().expect("there are rounds");
-        let [instructions, allocations] = all.map(|all| all / (CLIENTS as u64 * REQUESTS));
-        println!("{row}: {instructions} instructions, {allocations} allocations");
-    }
+    // A sidecar uses the first node, and its requests cost less if that leads.
+    cluster.ssh("node1", "paxos leader transfer node1 --timeout 60s").expect(0);
+    runtime.block_on(Box::pin(count_rows(&cluster, nodes)));
 }

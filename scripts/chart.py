@@ -24,7 +24,7 @@ def read_table() -> Tuple[List[str], List[Row]]:
     lines = section[section.index("\n|") + 1 :].split("\n\n")[0].splitlines()
     head, _, *body = [[cell.strip() for cell in line.split("|")[1:5]] for line in lines]
     rows = [
-        (work[: -len(SUFFIX)], [int(cell.replace(",", "")) for cell in cells])
+        (work[: -len(SUFFIX)], [int(cell.split()[0].replace(",", "")) for cell in cells])
         for work, *cells in body
         if work.endswith(SUFFIX)
     ]

@@ -73,7 +73,7 @@ pub struct NodeClient {
     client: RpcClient,
     consistency: Consistency,
     /// Kept for as long as the client is used.
-    _connection: Arc<Connection>,
+    pub connection: Arc<Connection>,
 }
 
 impl Client for NodeClient {
@@ -117,7 +117,7 @@ pub async fn connect(
                 let connection = dialled.unwrap_or_else(|error| panic!("{}: {error}", node.name));
                 let client = RpcClient::open(&connection).await.expect("the channel opens");
                 let value = Bytes::from_static(VALUE);
-                NodeClient { value, client, consistency, _connection: Arc::new(connection) }
+                NodeClient { value, client, consistency, connection: Arc::new(connection) }
             }
         });
         open.extend(futures::future::join_all(dials).await);
@@ -202,4 +202,23 @@ pub fn pids(cluster: &Cluster) -> Vec<u32> {
 
 pub fn from_environment(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+/// The median of the figures of several runs, with the lowest and the highest; empty without any.
+pub fn with_range(figures: impl Iterator<Item = f64>) -> String {
+    let mut figures: Vec<f64> = figures.collect();
+    figures.sort_by(f64::total_cmp);
+    let text = |figure: f64| match figure.round() as u64 {
+        ..10 => format!("{figure:.2}"),
+        10..100 => format!("{figure:.1}"),
+        whole @ 100..1000 => whole.to_string(),
+        whole => format!("{},{:03}", whole / 1000, whole % 1000),
+    };
+    match figures[..] {
+        [] => String::new(),
+        [only] => text(only),
+        [low, .., high] => {
+            format!("{} ({} to {})", text(figures[figures.len() / 2]), text(low), text(high))
+        }
+    }
 }

@@ -2,11 +2,11 @@
 //! clients are spread over the nodes.
 
 use super::etcd::calls::EtcdNode;
-use super::processes::Peer;
 use crate::harness::Cluster;
 use crate::measure::{VALUE, pids, processor_time};
 use futures::stream::{ReadyChunks, StreamExt};
 use paxos_ssh::client::{Attach, Client, KeyRange, Lease, Lock, Watch};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -230,7 +230,8 @@ fn measure<C: Coordinator>(node: impl Fn(usize) -> C, pids: &[u32], length: Dura
 }
 
 /// Of this project, and of etcd.
-pub fn run(cluster: &Cluster, etcd: &Peer, length: Duration) -> [[f64; 7]; 2] {
+pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 7]; 2] {
+    let etcd = super::etcd::start(cluster, program, None);
     // A client takes the first node of its ssh_config, so each node gets a file of its own.
     let config = std::fs::read_to_string(cluster.ssh_config()).expect("it was deployed");
     let file_of = |node: &&str| {

@@ -2,14 +2,15 @@
 //! All clients use the one sidecar; etcd's are spread over its nodes.
 
 use super::coordination::{Coordinator, events_per_second};
-use super::etcd::EtcdClient;
 use super::etcd::calls::EtcdNode;
 use super::processes::{Peer, member};
+use crate::grpc::{EtcdClient, Tls, as_sidecar};
 use crate::harness::{Cluster, free_port, paxos_ctl};
 use crate::measure::{FILLING, fill, measure, pids};
 use paxos_ssh::controller::bench::load::{Client, Kind};
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
@@ -23,26 +24,25 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 const ATTEMPT_MAX: Duration = Duration::from_millis(200);
 
 /// The rows of the table.
-pub const ROWS: [&str; 5] = [
+pub const ROWS: [&str; 6] = [
     "put, 64 clients, per second",
+    "the same with TLS and client certificates",
     "linearizable get, 64 clients, per second",
     "100 watchers and 16 writers, events per second",
     "32 clients of 9 transactions and a list, beside 16 watchers, per second",
     "from `kill -9` of the leader to the next write, ms",
 ];
 
-fn start_sidecar(cluster: &Cluster) -> Peer {
+fn start_sidecar(cluster: &Cluster, tls: Option<&Tls>) -> Peer {
     let (port, mut command) = (free_port(), Command::new(paxos_ctl()));
-    command.arg0("paxos").args(["sidecar", "--socket=off", "--api-socket=off", "--etcd-auth=none"]);
-    command.arg(format!("--etcd-listen=127.0.0.1:{port}"));
-    command.arg("--ssh-config").arg(cluster.ssh_config());
-    let members = vec![member(command, &cluster.path("sidecar.log"), port)];
+    as_sidecar(command.arg0("paxos"), cluster, port, tls);
+    let members = vec![member(command, &cluster.path(&format!("sidecar{port}.log")), port)];
     Peer { members, request: "GET /readyz HTTP/1.0\r\n\r\n", serves: "\r\nok\n", leads: "" }
 }
 
-async fn connect(ports: &[u16], clients: usize) -> Vec<EtcdClient> {
+async fn connect(ports: &[u16], clients: usize, tls: Option<&Tls>) -> Vec<EtcdClient> {
     let ports = ports.iter().cycle().take(clients);
-    futures::future::join_all(ports.map(|port| EtcdClient::connect(*port))).await
+    futures::future::join_all(ports.map(|port| EtcdClient::connect_with(*port, tls))).await
 }
 
 /// A load like that of Kubernetes: conditional writes, pages of 100 keys, and watchers of them all.
@@ -81,15 +81,22 @@ async fn mixed(node: &impl Fn(usize) -> EtcdNode, length: Duration) -> f64 {
     requests as f64 / started.elapsed().as_secs_f64()
 }
 
-fn throughput(ports: &[u16], pids: &[u32], length: Duration) -> [f64; 4] {
+fn throughput(
+    ports: &[u16],
+    (tls, tls_ports): (&Tls, &[u16]),
+    pids: &[u32],
+    length: Duration,
+) -> [f64; 5] {
     Runtime::new().expect("threads can be started").block_on(async {
-        fill(connect(ports, FILLING).await).await;
-        let puts = measure(connect(ports, 64).await, Kind::Put, pids, length).await;
-        let gets = measure(connect(ports, 64).await, Kind::Get, pids, length).await;
-        assert_eq!(puts.failed + gets.failed, 0, "requests failed");
+        fill(connect(ports, FILLING, None).await).await;
+        let puts = measure(connect(ports, 64, None).await, Kind::Put, pids, length).await;
+        let secured = connect(tls_ports, 64, Some(tls)).await;
+        let secured = measure(secured, Kind::Put, pids, length).await;
+        let gets = measure(connect(ports, 64, None).await, Kind::Get, pids, length).await;
+        assert_eq!(puts.failed + secured.failed + gets.failed, 0, "requests failed");
         let node = |number: usize| EtcdNode::new(ports[number % ports.len()]);
         let events = events_per_second(&node, length).await;
-        [puts.per_second, gets.per_second, events, mixed(&node, length).await]
+        [puts.per_second, secured.per_second, gets.per_second, events, mixed(&node, length).await]
     })
 }
 
@@ -109,18 +116,29 @@ fn pause_after_killing(leader: u32, port: u16) -> f64 {
 }
 
 /// Of this project, and of etcd.
-pub fn run(cluster: &Cluster, etcd: &Peer, length: Duration) -> [[f64; 5]; 2] {
-    let sidecar = start_sidecar(cluster);
+pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 6]; 2] {
+    let (tls, tls_ports) = (&Tls::new(cluster), [(); 3].map(|()| free_port()));
+    let etcd = &super::etcd::start(cluster, program, Some((tls, tls_ports)));
+    let [with_tls, sidecar] = [Some(tls), None].map(|tls| start_sidecar(cluster, tls));
     [&sidecar, etcd].into_iter().for_each(Peer::wait);
-    let [puts, gets, events, mixed] = throughput(&sidecar.ports(), &pids(cluster), length);
+    let [puts, secured, gets, events, mixed] =
+        throughput(&sidecar.ports(), (tls, &with_tls.ports()), &pids(cluster), length);
     let leader = cluster.pid(cluster.leader()).expect("it runs");
-    let ours = [puts, gets, events, mixed, pause_after_killing(leader, sidecar.ports()[0])];
+    let ours =
+        [puts, secured, gets, events, mixed, pause_after_killing(leader, sidecar.ports()[0])];
     let (ports, pids) = (etcd.ports(), etcd.pids());
-    let [puts, gets, events, mixed] = throughput(&ports, &pids, length);
+    let [puts, secured, gets, events, mixed] = throughput(&ports, (tls, &tls_ports), &pids, length);
     let leader = etcd.leader();
     let at = ports.iter().position(|port| *port == leader).expect("it is one of them");
     [
         ours,
-        [puts, gets, events, mixed, pause_after_killing(pids[at], ports[(at + 1) % ports.len()])],
+        [
+            puts,
+            secured,
+            gets,
+            events,
+            mixed,
+            pause_after_killing(pids[at], ports[(at + 1) % ports.len()]),
+        ],
     ]
 }

@@ -5,7 +5,7 @@
 //! otherwise. Values, keys, clients and the loop that sends requests are the same for all. All
 //! nodes run all the time; those that are not asked are idle. The first run of each is a warm-up,
 //! which the virtual machine of ZooKeeper needs to compile its code, and is not counted. The table
-//! has the medians of the others.
+//! has the medians of the others, with their ranges. A ratio is taken within each run.
 //!
 //! | variable | default | |
 //! |---|---|---|
@@ -21,6 +21,8 @@ mod coordination;
 mod etcd;
 mod etcd_api;
 mod floor;
+#[path = "../measure/grpc.rs"]
+mod grpc;
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../../tests/clusters/harness.rs"]
 mod harness;
@@ -31,16 +33,16 @@ mod pipeline;
 mod processes;
 mod zookeeper;
 
-use etcd::EtcdClient;
 use floor::FloorClient;
+use grpc::EtcdClient;
 use harness::Cluster;
-use measure::{FILLING, Row, To, connect, fill, from_environment, measure, pids};
+use measure::{FILLING, Row, To, connect, fill, from_environment, measure, pids, with_range};
 use paxos_ssh::controller::bench::load::{Client, Kind};
 use paxos_ssh::wire::words::request::Consistency;
 use pipeline::Shared;
 use processes::Peer;
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zookeeper::ZookeeperClient;
 
@@ -134,7 +136,7 @@ fn main() {
         return;
     }
     let cluster = Cluster::found();
-    let etcd = etcd::start(&cluster, &program);
+    let etcd = etcd::start(&cluster, &program, None);
     let zookeeper = zookeeper::start(&cluster, &class_path);
     let bench = Bench { etcd, zookeeper, floor: floor::start(&cluster), cluster, length };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -155,26 +157,24 @@ fn main() {
 
 /// Each run has new clusters, for it measures memory or kills a node.
 fn compare_with_etcd<const ROWS: usize>(
-    program: &std::path::Path,
+    program: &Path,
     (runs, length): (u64, Duration),
     rows: [&str; ROWS],
-    measure: fn(&Cluster, &Peer, Duration) -> [[f64; ROWS]; 2],
+    measure: fn(&Cluster, &Path, Duration) -> [[f64; ROWS]; 2],
 ) {
     let run = |run| {
         let cluster = Cluster::found();
-        let figures = measure(&cluster, &etcd::start(&cluster, program), length);
+        let figures = measure(&cluster, program, length);
         eprintln!("run {run}: {figures:.2?}");
         figures
     };
     let measured: Vec<_> = (1..=runs).map(run).collect();
     println!("| work | this | etcd | ratio |\n|---|---|---|---|");
     for (row, what) in rows.into_iter().enumerate() {
-        let [this, etcd] = [0, 1].map(|system| {
-            let mut figures: Vec<f64> = measured.iter().map(|run| run[system][row]).collect();
-            figures.sort_by(f64::total_cmp);
-            figures[figures.len() / 2]
-        });
-        println!("| {what} | {this:.2} | {etcd:.2} | {:.2} |", this / etcd);
+        let [this, etcd] =
+            [0, 1].map(|system| with_range(measured.iter().map(|it| it[system][row])));
+        let ratio = with_range(measured.iter().map(|[this, etcd]| this[row] / etcd[row]));
+        println!("| {what} | {this} | {etcd} | {ratio} |");
     }
 }
 
@@ -260,25 +260,15 @@ async fn open<C: Client>(peer: &Peer, clients: usize, connect: impl AsyncFn(u16)
     open
 }
 
-/// The median of a figure over all runs; not a number without any.
-fn median(rows: &[Row], figure: fn(&Row) -> f64) -> f64 {
-    let mut figures: Vec<f64> = rows.iter().map(figure).collect();
-    figures.sort_by(f64::total_cmp);
-    figures.get(figures.len() / 2).copied().unwrap_or(f64::NAN)
-}
-
 /// What was measured, each system's median, and ours and the floor as ratios to the better peer.
 fn cells(line: &Line, measured: &[Runs; WORKS.len()]) -> [String; 7] {
     let (what, work, (figure, more_is_better)) = *line;
     let at = WORKS.iter().position(|known| *known == work).expect("it is measured");
-    let [ours, etcd, zookeeper, floor] = measured[at].each_ref().map(|rows| median(rows, figure));
-    let better = if more_is_better { etcd.max(zookeeper) } else { etcd.min(zookeeper) };
-    let text = |figure| match figure {
-        ..10.0 => format!("{figure:.2}"),
-        10.0.. => format!("{figure:.0}"),
-        _ => String::new(),
-    };
-    let (what, ratio) = (what.to_owned(), |figure: f64| text(figure / better));
+    let [ours, etcd, zookeeper, floor] = &measured[at];
+    let better = if more_is_better { f64::max } else { f64::min };
+    let peers = || etcd.iter().zip(zookeeper).map(|(a, b)| better(figure(a), figure(b)));
+    let (what, text) = (what.to_owned(), |rows: &[Row]| with_range(rows.iter().map(figure)));
+    let ratio = |rows: &[Row]| with_range(rows.iter().zip(peers()).map(|(a, b)| figure(a) / b));
     [what, text(ours), text(etcd), text(zookeeper), ratio(ours), text(floor), ratio(floor)]
 }
 

@@ -1,8 +1,12 @@
 //! etcd's watches, locks and leases. Field numbers are those of its `rpc.proto` and `v3lock.proto`.
 
-use super::{DATA, END, END_HEADERS, EtcdClient, HEADERS, PREFIX_BYTES, put_field, put_frame};
 use crate::coordination::{Coordinator, LEASE_TTL};
+use crate::grpc::{
+    DATA, END, END_HEADERS, EtcdClient, HEADERS, PREFIX_BYTES, headers, put_field, put_frame,
+    with_prefix,
+};
 use crate::measure::VALUE;
+use std::sync::LazyLock;
 use tokio::time::{Instant, sleep_until};
 
 const BROKE: &str = "the connection to etcd holds";
@@ -65,12 +69,16 @@ fn range_of(prefix: &str) -> Vec<u8> {
 impl Stream {
     async fn open(port: u16, method: &str) -> Stream {
         let mut client = EtcdClient::connect(port).await;
-        put_frame(&mut client.out, HEADERS, END_HEADERS, 1, &super::headers(method));
+        put_frame(&mut client.out, HEADERS, END_HEADERS, 1, &headers(method));
         Stream { client, buffer: Vec::new() }
     }
 
+    fn queue(&mut self, message: &[u8]) {
+        put_frame(&mut self.client.out, DATA, 0, 1, &with_prefix(message));
+    }
+
     async fn send(&mut self, message: &[u8]) {
-        put_frame(&mut self.client.out, DATA, 0, 1, &super::with_prefix(message));
+        self.queue(message);
         self.client.flush().await.expect(BROKE);
     }
 
@@ -79,11 +87,13 @@ impl Stream {
             let length = self.buffer.get(1..).and_then(<[u8]>::first_chunk).copied();
             let end = length.map(|length| PREFIX_BYTES + u32::from_be_bytes(length) as usize);
             if let Some(end) = end.filter(|end| *end <= self.buffer.len()) {
-                return self.buffer.drain(..end).skip(PREFIX_BYTES).collect();
+                return self.buffer.drain(..end).as_slice()[PREFIX_BYTES..].to_vec();
             }
             let (kind, flags, stream, body) = self.client.next_frame().await.expect(BROKE);
             assert!(stream == 0 || flags & END == 0, "etcd has ended a stream");
-            self.buffer.extend(body.into_iter().filter(|_| kind == DATA));
+            if kind == DATA {
+                self.buffer.extend_from_slice(&body);
+            }
             self.client.grant_window(Some(1));
             self.client.flush().await.expect(BROKE);
         }
@@ -100,7 +110,7 @@ impl EtcdNode {
             self.client = Some(EtcdClient::connect(self.port).await);
         }
         let client = self.client.as_mut().expect("it was just made");
-        let answer = client.call(&super::headers(method), message).await.expect(BROKE);
+        let answer = client.call(&headers(method), message).await.expect(BROKE);
         assert!(!answer.is_empty(), "etcd refused {method}; see its log");
         answer
     }
@@ -172,17 +182,31 @@ impl Coordinator for EtcdNode {
         let mut stream = Stream::open(self.port, "etcdserverpb.Lease/LeaseKeepAlive").await;
         let (queue, mut due) = tokio::sync::mpsc::channel::<(Instant, u64)>(keys.len());
         let (again, every) = (queue.clone(), LEASE_TTL / 3);
+        // Our client sends the renewals of an eighth of that time together, so this one does too.
+        static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+        let step = every / 8;
+        let next_due = move || *EPOCH + step * (EPOCH.elapsed().div_duration_f64(step) as u32 + 8);
         tokio::spawn(async move {
-            while let Some((at, id)) = due.recv().await {
+            let mut next = due.recv().await;
+            while let Some((at, _)) = next {
                 sleep_until(at).await;
-                stream.send(&number_field(1, id)).await;
-                stream.next().await;
-                again.try_send((at + every, id)).expect("each lease is queued once");
+                let mut ids = Vec::new();
+                while let Some((_, id)) = next.take_if(|(due, _)| *due <= at) {
+                    stream.queue(&number_field(1, id));
+                    ids.push(id);
+                    next = due.try_recv().ok();
+                }
+                stream.client.flush().await.expect(BROKE);
+                for id in ids {
+                    stream.next().await;
+                    again.try_send((at + step * 8, id)).expect("each lease is queued once");
+                }
+                next = next.or_else(|| due.try_recv().ok());
             }
         });
         for key in keys {
             let id = self.grant(LEASE_TTL.as_secs()).await;
-            queue.try_send((Instant::now() + every, id)).expect("each lease is queued once");
+            queue.try_send((next_due(), id)).expect("each lease is queued once");
             self.call(
                 "etcdserverpb.KV/Put",
                 &[field(1, key.as_bytes()), number_field(3, id)].concat(),

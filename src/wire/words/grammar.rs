@@ -466,6 +466,9 @@ fn flag_value<'w>(
 
 fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<(), Failure> {
     let (fewest, most) = spec.operands;
+    if (fewest..=most).contains(&operands.len()) {
+        return Ok(());
+    }
     let forms = forms(spec).join(" or ");
     let sign = other_tools::sign(operands.iter().map(Vec::as_slice));
     if operands.len() < fewest {
@@ -478,20 +481,17 @@ fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<(), Failure> 
             sign.unwrap_or_else(|| format!("write {forms}")),
         ));
     }
-    if operands.len() > most {
-        let message = match &operands[most..] {
-            [extra] => format!("{} got a word too many, \"{}\"", spec.name, printable(extra)),
-            extra => format!(
-                "{} got {} words too many, from \"{}\" on",
-                spec.name,
-                extra.len(),
-                printable(&extra[0])
-            ),
-        };
-        let hint = sign.unwrap_or_else(|| format!("write {forms}. {}", quotes_hint(spec)));
-        return Err(Failure::usage(message, hint));
-    }
-    Ok(())
+    let message = match &operands[most..] {
+        [extra] => format!("{} got a word too many, \"{}\"", spec.name, printable(extra)),
+        extra => format!(
+            "{} got {} words too many, from \"{}\" on",
+            spec.name,
+            extra.len(),
+            printable(&extra[0])
+        ),
+    };
+    let hint = sign.unwrap_or_else(|| format!("write {forms}. {}", quotes_hint(spec)));
+    Err(Failure::usage(message, hint))
 }
 
 /// The hint for quotes that got lost: ssh joins its words by blanks, and the far end cuts anew.

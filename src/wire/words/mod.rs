@@ -72,8 +72,9 @@ fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, Words
     let mut words = Vec::new();
     // `None` between words; `''` is a word, and an empty one.
     let mut word: Option<Vec<u8>> = None;
-    let mut bytes = line.iter().copied();
-    while let Some(byte) = bytes.next() {
+    let mut bytes = line;
+    while let from @ [byte, rest @ ..] = bytes {
+        bytes = rest;
         match byte {
             b'\r' if !may_return => return Err(WordsError::Return),
             b' ' | b'\t' | b'\n' | b'\r' if words.len() > most => break,
@@ -81,37 +82,34 @@ fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, Words
             b'\'' => single_quoted(&mut bytes, word.get_or_insert_default())?,
             b'"' => double_quoted(&mut bytes, word.get_or_insert_default())?,
             b'\\' => {
-                let escaped = bytes.next().ok_or(WordsError::Backslash)?;
+                let escaped = *bytes.split_off_first().ok_or(WordsError::Backslash)?;
                 word.get_or_insert_default().push(escaped);
             }
-            other => word.get_or_insert_default().push(other),
+            _ => {
+                // All bytes with a meaning, and a few others.
+                let plain = rest.iter().position(|byte| matches!(byte, 0..=b'\'' | b'\\'));
+                let plain = 1 + plain.unwrap_or(rest.len());
+                word.get_or_insert_default().extend_from_slice(&from[..plain]);
+                bytes = &from[plain..];
+            }
         }
     }
     words.extend(word);
     Ok(words)
 }
 
-fn single_quoted(
-    bytes: &mut impl Iterator<Item = u8>,
-    word: &mut Vec<u8>,
-) -> Result<(), WordsError> {
-    for byte in bytes {
-        if byte == b'\'' {
-            return Ok(());
-        }
-        word.push(byte);
-    }
-    Err(WordsError::Unclosed('\''))
+fn single_quoted(bytes: &mut &[u8], word: &mut Vec<u8>) -> Result<(), WordsError> {
+    let end = memchr::memchr(b'\'', bytes).ok_or(WordsError::Unclosed('\''))?;
+    word.extend_from_slice(&bytes[..end]);
+    *bytes = &bytes[end + 1..];
+    Ok(())
 }
 
-fn double_quoted(
-    bytes: &mut impl Iterator<Item = u8>,
-    word: &mut Vec<u8>,
-) -> Result<(), WordsError> {
-    while let Some(byte) = bytes.next() {
+fn double_quoted(bytes: &mut &[u8], word: &mut Vec<u8>) -> Result<(), WordsError> {
+    while let Some(&byte) = bytes.split_off_first() {
         match byte {
             b'"' => return Ok(()),
-            b'\\' => match bytes.next() {
+            b'\\' => match bytes.split_off_first().copied() {
                 Some(escaped @ (b'"' | b'\\' | b'$' | b'`')) => word.push(escaped),
                 Some(other) => word.extend([b'\\', other]),
                 None => break,

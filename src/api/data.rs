@@ -32,14 +32,15 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) -> Option<Box<ClientRequest>> {
-        if asked.request.facts().scan().is_some() || access.filters_answer(&asked.request) {
+        if needs_task(access, &asked) {
             return Some(Box::new(asked));
         }
         self.hand_on(access, asked, deadline, done);
         None
     }
 
-    fn hand_on(
+    /// The same for a request that needs no task.
+    pub(super) fn hand_on(
         &self,
         access: &Access,
         ClientRequest { request, request_id }: ClientRequest,
@@ -129,7 +130,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<Response, Failure> {
         self.admit(access, &asked)?;
-        if asked.request.facts().scan().is_some() || access.filters_answer(&asked.request) {
+        if needs_task(access, &asked) {
             return Box::pin(self.finish(access, asked, deadline)).await;
         }
         self.wait_for(access, asked, deadline).await
@@ -147,6 +148,11 @@ impl<B: Backend> Executor<B> {
         self.count(name, started, result.as_ref().err());
         result
     }
+}
+
+/// Whether more is to be done than to pass on the node's response.
+pub(super) fn needs_task(access: &Access, asked: &ClientRequest) -> bool {
+    asked.request.facts().scan().is_some() || access.filters_answer(&asked.request)
 }
 
 /// The verb under which the request is counted.

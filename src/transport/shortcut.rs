@@ -21,6 +21,7 @@ type Writing = BoxFuture<'static, ()>;
 /// A direct way into the queue of one channel.
 pub(crate) struct Shortcut {
     write: Box<dyn Fn(Bytes) -> Writing + Send + Sync>,
+    has_window: Box<dyn Fn() -> bool + Send + Sync>,
     state: Mutex<State>,
     was_left: Notify,
 }
@@ -52,8 +53,26 @@ impl Shortcut {
         })
     }
 
+    /// The same, but closed unless the longest message would leave as much of the window again.
+    pub(super) fn within_window<M>(half: &Arc<ChannelWriteHalf<M>>) -> Shortcut
+    where
+        M: From<(ChannelId, ChannelMsg)> + Send + Sync + 'static,
+    {
+        let (shortcut, half) = (Shortcut::to(half), Arc::clone(half));
+        let window = move || unconstrained(half.writable_packet_size()).now_or_never();
+        Shortcut {
+            has_window: Box::new(move || window() >= Some(2 * SHORTCUT_BYTES_MAX)),
+            ..shortcut
+        }
+    }
+
     fn new(write: impl Fn(Bytes) -> Writing + Send + Sync + 'static) -> Shortcut {
-        Shortcut { write: Box::new(write), state: Mutex::default(), was_left: Notify::new() }
+        Shortcut {
+            write: Box::new(write),
+            has_window: Box::new(|| true),
+            state: Mutex::default(),
+            was_left: Notify::new(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -63,7 +82,7 @@ impl Shortcut {
     /// Never waits. False if the bytes must go the usual way.
     pub(crate) fn try_write(&self, bytes: Bytes) -> bool {
         let mut state = self.lock();
-        if state.holds > 0 {
+        if state.holds > 0 || !(self.has_window)() {
             return false;
         }
         let mut writing = (self.write)(bytes);

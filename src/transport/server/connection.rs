@@ -149,7 +149,9 @@ impl Guest {
         let terminal = channel.terminal.as_ref().filter(|_| words);
         let pty = terminal.map(|terminal| terminal.pty.clone());
         let write = Arc::new(write);
-        let shortcut = (!words).then(|| Arc::new(Shortcut::to(&write)));
+        let has_reserve = words && is_needed_for(session.remote_sshid());
+        let shortcut = if has_reserve { Shortcut::within_window } else { Shortcut::to };
+        let shortcut = terminal.is_none().then(|| Arc::new(shortcut(&write)));
         let (mut opened, far) =
             ExecSession::open(principal, self.source, request, pty, self.control.holder());
         opened.output.no_color = channel.no_color;
@@ -163,7 +165,7 @@ impl Guest {
         let show = if keyboard.is_some() { to_screen } else { std::convert::identity };
         channel.purpose = Purpose::Session { stdin, life: life.clone(), keyboard };
         session.channel_success(id)?;
-        channel.granted = (words && is_needed_for(session.remote_sshid())).then(Arc::default);
+        channel.granted = has_reserve.then(Arc::default);
         let reserve = channel.granted.clone().map(WindowReserve::new);
         tokio::spawn(write_output(write, shortcut, reserve, output, life, show));
         self.context.sessions.start(opened);

@@ -34,6 +34,7 @@ pub(super) async fn write_output(
     let shortcut = shortcut.as_deref();
     let writing = async {
         let mut next = next_queued(&mut queue, shortcut).await;
+        let mut written = 0;
         let exit = loop {
             if let Some(shortcut) = shortcut {
                 shortcut.finish().await;
@@ -49,8 +50,10 @@ pub(super) async fn write_output(
             if !send(&write, reserve.as_mut(), stderr, bytes).await? {
                 break EXIT_UNREAD;
             }
-            if let Some(shortcut) = shortcut {
-                shortcut.release(length);
+            written += length;
+            let is_probing = reserve.as_ref().is_some_and(WindowReserve::is_probing);
+            if let Some(shortcut) = shortcut.filter(|_| !is_probing) {
+                shortcut.release(std::mem::take(&mut written));
             }
             next = match after {
                 Some(event) => Some(event),

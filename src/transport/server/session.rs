@@ -156,6 +156,11 @@ impl Output {
         self.shortcut = shortcut;
     }
 
+    /// Whether [`Output::try_stdout`] can ever succeed.
+    pub(crate) fn has_shortcut(&self) -> bool {
+        self.shortcut.is_some()
+    }
+
     /// Sends to standard output without a wait, if nothing else is on its way; else false.
     pub(crate) fn try_stdout(&self, bytes: Bytes) -> bool {
         self.shortcut.as_ref().is_some_and(|shortcut| shortcut.try_write(bytes))

@@ -45,6 +45,11 @@ impl WindowReserve {
         WindowReserve { granted, packet: 0, probed: None }
     }
 
+    /// Whether it compares the window, which no other writer may use meanwhile.
+    pub(super) fn is_probing(&self) -> bool {
+        self.probed.is_some()
+    }
+
     /// Waits until some bytes may be sent, and returns how many; none if the reader is gone.
     pub(super) async fn room(&mut self, write: &ChannelWriteHalf<Msg>) -> Option<usize> {
         let probe_at = Instant::now() + PROBE_EVERY;

@@ -1,0 +1,144 @@
+//! Reads the lines of a batch, and begins each when the window has room for it.
+
+use super::job::Job;
+use super::lines::{InputLine, Lines};
+use super::window::Batch;
+use crate::api::load::size::INLINE_REQUEST_BYTES_MAX;
+use crate::api::node::Backend;
+use crate::transport::holdings::Held;
+use crate::transport::server::session::Stdin;
+use crate::wire::words::line::Line;
+use crate::wire::words::request::{LINE_BYTES_MAX, Verb};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Lines that begin before other tasks run: the driver may share this thread.
+const TURN_LINES_MAX: usize = 128;
+
+struct Input<B> {
+    batch: Arc<Batch<B>>,
+    lines: Lines,
+    /// A line for another thread to parse. No other begins before it has.
+    large: Option<InputLine>,
+    is_parsing: bool,
+    /// The memory of a long line that is still arriving.
+    reserved: Option<Held>,
+}
+
+/// What the reader does next.
+enum Next {
+    Parse(InputLine),
+    Reserve,
+    Wait,
+}
+
+impl<B: Backend> Input<B> {
+    fn is_long(&self) -> bool {
+        self.lines.waiting_bytes() > INLINE_REQUEST_BYTES_MAX
+    }
+
+    fn lacks_memory(&self) -> bool {
+        self.is_long() && !self.lines.has_line() && self.reserved.is_none()
+    }
+
+    /// Takes all of a piece or none of it, and answers how many bytes that is.
+    fn take(&mut self, piece: &[u8]) -> usize {
+        if self.lines.has_line() || self.is_parsing || self.lacks_memory() {
+            return 0;
+        }
+        self.lines.push(piece);
+        self.begin_lines();
+        piece.len()
+    }
+
+    fn begin_lines(&mut self) {
+        let mut left = TURN_LINES_MAX;
+        while !self.is_parsing && self.lines.has_line() && self.batch.may_begin() {
+            if left == 0 {
+                self.batch.to_reader.notify_one();
+                break;
+            }
+            left -= 1;
+            let line = self.lines.next().expect("it has one");
+            if line.bytes.len() > INLINE_REQUEST_BYTES_MAX {
+                (self.large, self.is_parsing) = (Some(line), true);
+                self.batch.to_reader.notify_one();
+            } else if let Some(job) = Job::new(line, self.batch.way) {
+                self.batch.begin(job, self.lines.has_line());
+            }
+        }
+        if !self.is_long() && self.reserved.take().is_some() {
+            self.lines.shrink();
+        }
+    }
+
+    fn next(&mut self, has_ended: bool) -> Next {
+        if has_ended && !self.lines.has_ended {
+            self.lines.end();
+            self.begin_lines();
+        }
+        if let Some(line) = self.large.take() {
+            return Next::Parse(line);
+        }
+        if has_ended && !self.lines.has_line() {
+            self.batch.end_input();
+        }
+        if self.lacks_memory() { Next::Reserve } else { Next::Wait }
+    }
+}
+
+fn lock<B>(input: &Mutex<Input<B>>) -> MutexGuard<'_, Input<B>> {
+    input.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Resumes input that had to wait, for as long as the batch lasts.
+pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Infallible {
+    let (lines, large, reserved) = (Lines::new(batch.way.raw), None, None);
+    let input = Input { batch: Arc::clone(batch), lines, large, is_parsing: false, reserved };
+    let input = Arc::new(Mutex::new(input));
+    let taker = Arc::clone(&input);
+    stdin.divert(move |piece| lock(&taker).take(piece));
+    loop {
+        lock(&input).begin_lines();
+        // The input of a client that was killed ends too, perhaps within a line.
+        let has_ended = stdin.resume() && !batch.output.is_closed();
+        let next = lock(&input).next(has_ended);
+        match next {
+            Next::Parse(line) => {
+                if let Some(job) = parse_large(batch, line).await {
+                    batch.begin(job, true);
+                }
+                lock(&input).is_parsing = false;
+            }
+            Next::Reserve => {
+                let reserved = batch.output.holder().reserve(LINE_BYTES_MAX).await;
+                lock(&input).reserved = Some(reserved);
+            }
+            Next::Wait => {
+                tokio::task::yield_now().await;
+                // A client may pause between two lines as long as it likes.
+                tokio::select! {
+                    () = stdin.changed() => {}
+                    () = batch.to_reader.notified() => {}
+                }
+            }
+        }
+    }
+}
+
+/// Parses and admits a line on another thread.
+async fn parse_large<B: Backend>(batch: &Batch<B>, line: InputLine) -> Option<Job> {
+    let (executor, access, way) = (Arc::clone(&batch.executor), batch.access.clone(), batch.way);
+    let _held = batch.output.holder().hold(line.bytes.len());
+    let parse = move || {
+        let mut job = Job::new(line, way)?;
+        if let Ok(Line { verb: Verb::Data(words), .. }) = &job.request {
+            match executor.admit_counted(&access, &words.asked) {
+                Ok(()) => job.is_admitted = true,
+                Err(failure) => job.request = Err(failure),
+            }
+        }
+        Some(job)
+    };
+    batch.executor.turns.run(batch.access.name(), parse).await
+}

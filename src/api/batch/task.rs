@@ -1,0 +1,132 @@
+//! The work of a batch that waits: lines that are more than one request, and writing the answers.
+
+use super::window::{Batch, Deferred, Entry};
+use crate::api::executor::GRACE;
+use crate::api::load::size::{INLINE_REQUEST_BYTES_MAX, Size};
+use crate::api::node::Backend;
+use crate::api::{data, send};
+use crate::transport::server::session::Gone;
+use crate::wire::error::Failure;
+use crate::wire::show::answer::{Answer, write_line};
+use crate::wire::words::data_words::DataWords;
+use crate::wire::words::line::{self, Line};
+use crate::wire::words::request::Verb;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+/// Answers that are ready go out together, up to about this many bytes.
+const OUTPUT_BYTES: usize = 64 << 10;
+
+impl<B: Backend> Batch<B> {
+    /// Runs the lines that need a task, and detects a stuck driver by one timer.
+    pub(super) async fn run_deferred(&self) -> Infallible {
+        let mut running = FuturesUnordered::new();
+        let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
+        loop {
+            let (deferred, alarm) = {
+                let window = &mut *self.lock();
+                (window.deferred.take(), window.alarm)
+            };
+            if let Some(Deferred { ticket, line, is_admitted }) = deferred.map(|it| *it) {
+                let result = self.execute(Ok(line), is_admitted);
+                running.push(async move { self.end(ticket, result.await) });
+                self.to_reader.notify_one();
+            }
+            if let Some(alarm) = alarm.filter(|alarm| timer.deadline().into_std() != *alarm) {
+                timer.as_mut().reset(alarm.into());
+            }
+            tokio::select! {
+                biased;
+                Some(()) = running.next() => {}
+                () = &mut timer, if alarm.is_some() => self.end_overdue(timer.deadline().into_std()),
+                () = self.to_runner.notified() => {}
+            }
+        }
+    }
+
+    /// Writes answers in the order of their lines, until the input has ended and all are written.
+    pub(super) async fn write_answers(&self) -> Result<(), Gone> {
+        while !self.lock().is_finished() {
+            // Each line ends by its deadline.
+            self.to_writer.notified().await;
+            self.lock().is_writing = true;
+            let (mut out, next) = (Vec::new(), || self.lock().pop());
+            while let Some(done) = next() {
+                match &done.result {
+                    Some(result) if !done.size.is_large() => {
+                        write_line(&mut out, Some(&done.id), result.as_ref());
+                    }
+                    _ => out = Box::pin(self.write_large(done, out)).await,
+                }
+                if out.len() >= OUTPUT_BYTES {
+                    send(&self.output, std::mem::take(&mut out).into()).await?;
+                }
+            }
+            send(&self.output, out.into()).await?;
+            self.lock().is_writing = false;
+            self.to_reader.notify_one();
+        }
+        Ok(())
+    }
+
+    async fn execute(
+        &self,
+        request: Result<Line, Failure>,
+        is_admitted: bool,
+    ) -> Result<Answer, Failure> {
+        let Line { verb, timeout, .. } = request?;
+        match verb {
+            Verb::Data(words) if words.listing().is_some() => {
+                Box::pin(self.list(words, timeout)).await
+            }
+            Verb::Data(words) if is_admitted => {
+                Box::pin(self.executor.run_admitted(&self.access, words, Instant::now() + timeout))
+                    .await
+            }
+            other => self.executor.run(&self.access, other, Instant::now() + timeout).await,
+        }
+    }
+
+    async fn list(&self, words: DataWords, timeout: Duration) -> Result<Answer, Failure> {
+        let (executor, asked) = (&self.executor, &words.asked);
+        executor.admit_counted(&self.access, asked)?;
+        let _turn = self.lists.acquire().await;
+        let (started, deadline) = (Instant::now(), Instant::now() + timeout);
+        if asked.request.facts().scan().is_none() {
+            return executor.run_admitted(&self.access, words, deadline).await;
+        }
+        let listed = executor.run_list(&self.access, asked, deadline, self.output.holder()).await;
+        executor.count(data::name(asked), started, listed.as_ref().err());
+        Ok(Answer::of(words.asked.request, listed?, words.raw))
+    }
+
+    /// Appends an answer that is large, or was dropped.
+    async fn write_large(&self, done: Entry, mut out: Vec<u8>) -> Vec<u8> {
+        let Entry { id, mut result, read, mut held, .. } = done;
+        if let (None, Some(line)) = (&result, read) {
+            let (timeout, bytes) = (self.way.timeout, line.len());
+            let parse = move || line::of_batch(&line, timeout).expect("it was parsed before").1;
+            let request = match bytes > INLINE_REQUEST_BYTES_MAX {
+                true => self.executor.turns.run(self.access.name(), parse).await,
+                false => parse(),
+            };
+            result = Some(self.execute(request, true).await);
+            held = self.output.holder().hold(held.bytes() + size_of(&result).own);
+        }
+        let size = size_of(&result);
+        let write = move || {
+            result.inspect(|result| write_line(&mut out, Some(&id), result.as_ref()));
+            out
+        };
+        if !size.is_large() {
+            return write();
+        }
+        let _held = (held, self.output.holder().reserve(size.total()).await);
+        self.executor.turns.run(self.access.name(), write).await
+    }
+}
+
+fn size_of(result: &Option<Result<Answer, Failure>>) -> Size {
+    result.iter().flatten().next().map(Size::of_answer).unwrap_or_default()
+}

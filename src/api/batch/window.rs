@@ -1,0 +1,265 @@
+//! The lines of a batch from their beginning until their answers are written.
+
+use super::job::{Job, Way};
+use crate::api::access::Access;
+use crate::api::data;
+use crate::api::executor::{Executor, GRACE};
+use crate::api::load::size::Size;
+use crate::api::load::{self, LISTS_MAX};
+use crate::api::node::Backend;
+use crate::transport::client_threads::Mailbox;
+use crate::transport::holdings::Held;
+use crate::transport::server::session::Output;
+use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
+use crate::wire::error::Failure;
+use crate::wire::show::answer::{Answer, LineId, write_line};
+use crate::wire::words::data_words::DataWords;
+use crate::wire::words::line::Line;
+use crate::wire::words::request::Verb;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+use tokio::sync::{Notify, Semaphore};
+
+/// A line or an answer up to this size is bounded by the window alone.
+const SMALL_BYTES: usize = 1024;
+
+/// An answer takes about so many bytes beside its value.
+const ANSWER_BYTES: usize = 192;
+
+/// A line whose answer is not written yet.
+pub(super) struct Entry {
+    pub(super) id: LineId,
+    is_done: bool,
+    /// None until it is done, or if the answer was dropped.
+    pub(super) result: Option<Result<Answer, Failure>>,
+    /// The line, if it only reads.
+    pub(super) read: Option<Vec<u8>>,
+    /// The memory of the line, and that of an answer that is not small.
+    bytes: usize,
+    pub(super) size: Size,
+    pub(super) held: Held,
+    call: Option<Call>,
+}
+
+/// A request that waits for the driver.
+struct Call {
+    name: &'static str,
+    writes: bool,
+    started: Instant,
+    /// From when on the driver counts as stuck.
+    overdue: Instant,
+}
+
+/// A line that needs the batch's task.
+pub(super) struct Deferred {
+    pub(super) ticket: u64,
+    pub(super) line: Line,
+    pub(super) is_admitted: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Window {
+    entries: VecDeque<Entry>,
+    /// That of the first entry.
+    ticket: u64,
+    /// The sums over the entries.
+    line_bytes: usize,
+    unsent_bytes: usize,
+    /// No line passes it before it has begun.
+    pub(super) deferred: Option<Box<Deferred>>,
+    /// No line begins while an answer waits for the client or for another thread.
+    pub(super) is_writing: bool,
+    /// More lines wait, so the next answer must wake the task.
+    has_more: bool,
+    has_ended: bool,
+    /// When the task looks for overdue requests next.
+    pub(super) alarm: Option<Instant>,
+}
+
+impl Window {
+    /// The first line, if it is done.
+    pub(super) fn pop(&mut self) -> Option<Entry> {
+        let entry = self.entries.pop_front_if(|entry| entry.is_done)?;
+        self.ticket += 1;
+        self.line_bytes -= entry.bytes;
+        self.unsent_bytes -= entry.size.total();
+        Some(entry)
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.has_ended && self.entries.is_empty()
+    }
+}
+
+/// What the lines of one batch share.
+pub(super) struct Batch<B> {
+    pub(super) executor: Arc<Executor<B>>,
+    pub(super) access: Access,
+    pub(super) way: Way,
+    pub(super) output: Output,
+    pub(super) lists: Semaphore,
+    window: Mutex<Window>,
+    /// Each wakes one part of the batch's task.
+    pub(super) to_reader: Notify,
+    pub(super) to_runner: Notify,
+    pub(super) to_writer: Notify,
+    /// That of the connection's thread, if the driver has another.
+    mailbox: Option<Arc<Mailbox>>,
+}
+
+impl<B: Backend> Batch<B> {
+    pub(super) fn new(
+        executor: &Arc<Executor<B>>,
+        access: &Access,
+        way: Way,
+        output: &Output,
+    ) -> Arc<Batch<B>> {
+        Arc::new(Batch {
+            executor: Arc::clone(executor),
+            access: access.clone(),
+            way,
+            output: output.clone(),
+            lists: Semaphore::new(LISTS_MAX),
+            window: Mutex::default(),
+            to_reader: Notify::new(),
+            to_runner: Notify::new(),
+            to_writer: Notify::new(),
+            mailbox: Mailbox::own(),
+        })
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Window> {
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether there is room for a line that waits. If not, the reader is woken when there may be.
+    pub(super) fn may_begin(&self) -> bool {
+        let window = &mut *self.lock();
+        window.has_more = true;
+        let bytes = window.line_bytes.max(window.unsent_bytes);
+        window.entries.len() < self.way.window
+            && !window.is_writing
+            && window.deferred.is_none()
+            && !load::is_full(bytes, self.output.holder())
+    }
+
+    /// All lines have begun.
+    pub(super) fn end_input(&self) {
+        if !std::mem::replace(&mut self.lock().has_ended, true) {
+            self.to_writer.notify_one();
+        }
+    }
+
+    pub(super) fn begin(self: &Arc<Self>, job: Job, has_more: bool) {
+        let Job { id, request, is_admitted, read, bytes } = job;
+        let held =
+            if bytes > SMALL_BYTES { self.output.holder().hold(bytes) } else { Held::default() };
+        let enter = |call| {
+            let (is_done, result, size) = (false, None, Size::default());
+            self.enter(Entry { id, is_done, result, read, bytes, size, held, call }, has_more)
+        };
+        match request {
+            Ok(Line { verb: Verb::Data(words), timeout, .. })
+                if words.listing().is_none() && !data::needs_task(&self.access, &words.asked) =>
+            {
+                let (name, writes) = (data::name(&words.asked), words.asked.writes());
+                let started = Instant::now();
+                let overdue = started + timeout + GRACE;
+                let ticket = enter(Some(Call { name, writes, started, overdue }));
+                self.call(ticket, words, is_admitted, started + timeout);
+            }
+            Ok(line) => {
+                let ticket = enter(None);
+                self.lock().deferred = Some(Box::new(Deferred { ticket, line, is_admitted }));
+                self.to_runner.notify_one();
+            }
+            Err(failure) => self.end(enter(None), Err(failure)),
+        }
+    }
+
+    fn enter(&self, entry: Entry, has_more: bool) -> u64 {
+        let window = &mut *self.lock();
+        if let Some(call) = &entry.call
+            && window.alarm.is_none_or(|alarm| call.overdue < alarm)
+        {
+            window.alarm = Some(call.overdue);
+            self.to_runner.notify_one();
+        }
+        window.has_more = has_more;
+        window.line_bytes += entry.bytes;
+        window.entries.push_back(entry);
+        window.ticket + window.entries.len() as u64 - 1
+    }
+
+    fn call(self: &Arc<Self>, ticket: u64, words: DataWords, is_admitted: bool, deadline: Instant) {
+        let DataWords { asked, raw, .. } = words;
+        if !is_admitted && let Err(failure) = self.executor.admit(&self.access, &asked) {
+            return self.end(ticket, Err(failure));
+        }
+        // The driver must not keep the batch of a client that is gone.
+        let (batch, request) = (Arc::downgrade(self), asked.request.clone());
+        self.executor.hand_on(&self.access, asked, deadline, move |result| {
+            let Some(batch) = batch.upgrade() else { return };
+            let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
+            let end = move || batch.end(ticket, result.map(|it| Answer::of(request, it, raw)));
+            match mailbox {
+                Some(mailbox) => mailbox.post(Box::new(end)),
+                None => end(),
+            }
+        });
+    }
+
+    /// A line has its answer, unless it was given up before.
+    pub(super) fn end(&self, ticket: u64, result: Result<Answer, Failure>) {
+        let (window, holder) = (&mut *self.lock(), self.output.holder());
+        let is_alone = window.entries.len() == 1
+            && !(window.has_more || window.has_ended || window.is_writing);
+        let place = ticket.checked_sub(window.ticket);
+        let entry = place.and_then(|place| window.entries.get_mut(place as usize));
+        let Some(entry) = entry.filter(|entry| !entry.is_done) else { return };
+        entry.is_done = true;
+        if let Some(call) = entry.call.take() {
+            self.executor.count(call.name, call.started, result.as_ref().err());
+        }
+        let size = result.as_ref().map(Size::of_answer).unwrap_or_default();
+        if is_alone && self.send_at_once(&entry.id, &result, ANSWER_BYTES + size.total()) {
+            window.pop();
+            return;
+        }
+        let may_drop = entry.read.is_some() && self.way.window > 1;
+        if size.total() <= SMALL_BYTES {
+            entry.result = Some(result);
+        } else if !(may_drop && load::is_full(window.unsent_bytes, holder)) {
+            window.unsent_bytes += size.total();
+            entry.held = holder.hold(entry.held.bytes() + size.own);
+            (entry.result, entry.size) = (Some(result), size);
+        }
+        if place == Some(0) {
+            self.to_writer.notify_one();
+        }
+    }
+
+    fn send_at_once(&self, id: &LineId, result: &Result<Answer, Failure>, bytes: usize) -> bool {
+        self.output.has_shortcut() && bytes <= SHORTCUT_BYTES_MAX && {
+            let mut out = Vec::with_capacity(bytes);
+            write_line(&mut out, Some(id), result.as_ref());
+            out.len() <= SHORTCUT_BYTES_MAX && self.output.try_stdout(out.into())
+        }
+    }
+
+    /// Gives up the requests that the driver should have answered, and sets the next alarm.
+    pub(super) fn end_overdue(&self, now: Instant) {
+        let late: Vec<(u64, bool)> = {
+            let window = &mut *self.lock();
+            let entries = (window.ticket..).zip(&window.entries);
+            let calls = entries.filter_map(|(ticket, entry)| Some((ticket, entry.call.as_ref()?)));
+            let (late, others): (Vec<_>, Vec<_>) = calls.partition(|(_, call)| call.overdue <= now);
+            window.alarm = others.iter().map(|(_, call)| call.overdue).min();
+            late.iter().map(|(ticket, call)| (*ticket, call.writes)).collect()
+        };
+        for (ticket, writes) in late {
+            self.end(ticket, Err(data::unanswered(writes)));
+        }
+    }
+}

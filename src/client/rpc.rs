@@ -392,6 +392,8 @@ async fn write(
 ) {
     let writing = async {
         while let Some(first) = next_queued(&mut requests, shared.shortcut.as_ref()).await {
+            // tokio runs a woken task next. Callers that are ready go first, and share the packet.
+            tokio::task::yield_now().await;
             let (mut out, mut next) = (Vec::new(), Some(first));
             while let Some(Framed { id, timeout, asked }) = next.take() {
                 // Its caller may have given up meanwhile.

@@ -1,7 +1,7 @@
 //! How a call fails: a gRPC code and a text. Clients recognise etcd's errors by their whole text.
 
 use hyper::StatusCode;
-use hyper::header::{HeaderMap, HeaderValue};
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 use std::borrow::Cow;
 
@@ -96,7 +96,11 @@ impl Status {
     /// As the trailers of gRPC.
     pub(crate) fn to_headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::with_capacity(2);
-        headers.insert("grpc-status", u16::from(self.code).into());
+        let code = match self.code {
+            OK => const { HeaderValue::from_static("0") },
+            code => u16::from(code).into(),
+        };
+        headers.insert(const { HeaderName::from_static("grpc-status") }, code);
         if !self.message.is_empty() {
             let escaped = utf8_percent_encode(&self.message, ESCAPED).to_string();
             let value = HeaderValue::try_from(escaped).expect("all else is escaped");

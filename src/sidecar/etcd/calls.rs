@@ -14,7 +14,7 @@ use crate::etcd::status::{
 use crate::sidecar::waits::WaitPermit;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HeaderMap, ORIGIN};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, ORIGIN};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub(super) async fn answer(
             return door.etcd.page(&head.uri).await.unwrap_or_else(|| refuse(status));
         }
     };
-    let needs_leader = has_header(&head.headers, ["hasleader", "grpc-metadata-hasleader"]);
+    let needs_leader = needs_leader(&head.headers);
     let (etcd, place) = match admit(&call.0, method, &head.headers, needs_leader).await {
         Ok(admitted) => admitted,
         Err(status) => return Answer::error(format, &status, method.is_stream()),
@@ -107,7 +107,7 @@ fn by_head(head: &Parts, format: Format) -> Option<Response<Answer>> {
 /// The time that the client gives its call. Most clients cancel the call then, but one that hangs
 /// or is cut off cannot.
 fn time_limit(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let text = headers.get(const { HeaderName::from_static("grpc-timeout") })?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {
         "H" => Duration::from_secs(3600),
@@ -121,8 +121,10 @@ fn time_limit(headers: &HeaderMap) -> Option<Duration> {
     unit.checked_mul(number.parse().ok()?)
 }
 
-fn has_header(headers: &HeaderMap, names: [&str; 2]) -> bool {
-    names.into_iter().any(|name| headers.get(name).is_some_and(|value| value == "true"))
+fn needs_leader(headers: &HeaderMap) -> bool {
+    headers.iter().any(|(name, value)| {
+        matches!(name.as_str(), "hasleader" | "grpc-metadata-hasleader") && value == "true"
+    })
 }
 
 fn method_at(format: Format, path: &str) -> Result<Method, Status> {

@@ -242,6 +242,8 @@ async fn converse(peer: &Peer, connection: &Arc<Connection>) {
     builder.http1().half_close(connection.may_half_close);
     builder.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
     builder.http2().max_header_list_size(HEAD_BYTES_MAX);
+    // gRPC has no use for a date, and each one stays in the table that all later headers search.
+    builder.http2().auto_date_header(false);
     builder.http2().initial_stream_window_size(STREAM_WINDOW);
     builder.http2().initial_connection_window_size(CONNECTION_WINDOW);
     // A client that ends may cancel all of its calls at once.

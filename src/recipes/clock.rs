@@ -34,6 +34,12 @@ impl Moment {
         Moment(self.0.map(|time| time.saturating_add(span)))
     }
 
+    /// The last moment up to this one at which the first clock shows a multiple of `step`.
+    pub(crate) fn rounded_down(self, step: Duration) -> Moment {
+        let beyond = self.0[0].as_nanos().checked_rem(step.as_nanos()).unwrap_or(0);
+        Moment(self.0.map(|time| time.saturating_sub(Duration::from_nanos(beyond as u64))))
+    }
+
     /// Until one of the clocks shows this moment.
     pub(crate) fn left(self) -> Duration {
         let ([raw, boot], [raw_now, boot_now]) = (self.0, Moment::now().0);

@@ -16,6 +16,11 @@ use tokio::sync::watch;
 /// A lease is renewed so many times in its TTL, so that one renewal may fail.
 const RENEWALS_PER_TTL: u32 = 3;
 
+/// A renewal is early by up to this part of its interval, and by no more than this time. So the
+/// renewals of one machine fall together, and share an entry of the log and a sync.
+const EARLY_PART: u32 = 8;
+const EARLY_MAX: Duration = Duration::from_millis(500);
+
 /// A holder gets a fifth of the TTL to stop, but no more than this.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -84,11 +89,16 @@ impl Tenure {
         let _the_sender_is_ours = self.renewals().wait_for(is_fresh).await.is_ok();
     }
 
+    fn next_renewal(&self) -> Moment {
+        let every = self.ttl() / RENEWALS_PER_TTL;
+        self.sent.borrow().plus(every).rounded_down(EARLY_MAX.min(every / EARLY_PART))
+    }
+
     /// Renews the lease until the cluster refuses that, through outages too.
     pub(crate) async fn renew(&self, cluster: &impl Ask) -> Failure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
-            Moment::reach(|| self.sent.borrow().plus(every)).await;
+            Moment::reach(|| self.next_renewal()).await;
             // Taken before the probe, so that the lease never outlasts the client's own count.
             let sent = Moment::now();
             cluster.holder_answers().await;
@@ -163,6 +173,16 @@ mod tests {
         fn timeout(&self) -> Duration {
             Duration::from_secs(5)
         }
+    }
+
+    #[test]
+    fn renewals_fall_together_and_none_is_late() {
+        let next = |millis| {
+            let sent = watch::Sender::new(Moment([Duration::from_millis(millis); 2]));
+            let next = Tenure { id: LeaseId(1), ttl_seconds: 6, sent }.next_renewal();
+            next.0[1].as_millis()
+        };
+        assert_eq!([1000, 1001, 1249, 1250].map(next), [3000, 3000, 3000, 3250]);
     }
 
     #[tokio::test]

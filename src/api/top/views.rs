@@ -2,7 +2,7 @@
 
 use crate::api::load::places::Places;
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -45,6 +45,19 @@ impl Views {
 /// The views' thread has the lowest priority, and a busy machine leaves it a hundredth of the time.
 const BACKGROUND_LIMIT: Duration = Duration::from_secs(60);
 
+/// That thread rests so many times as long as it has worked, but lets each view have its frame in
+/// every second.
+const REST_TIMES: u32 = 8;
+const REST_MAX: Duration = Duration::from_millis(500 / VIEWS_MAX as u64);
+
+/// Views get their figures at the same moment. In one burst, their frames would hold up requests.
+#[expect(clippy::disallowed_methods, reason = "the thread does nothing else")]
+fn work_and_rest(work: impl FnOnce()) {
+    let started = Instant::now();
+    work();
+    std::thread::sleep(REST_MAX.min(started.elapsed() * REST_TIMES));
+}
+
 /// Runs work on the one thread of all views, so that they never take more than one processor. None
 /// if that thread cannot be started, or has not done the work in time.
 pub(super) async fn in_background<T: Send + 'static>(
@@ -59,8 +72,7 @@ pub(super) async fn in_background<T: Send + 'static>(
                     let _only_a_hint = rustix::process::setpriority_process(None, 19);
                 }
                 while let Some(work) = waiting.blocking_recv() {
-                    work();
-                    std::thread::yield_now();
+                    work_and_rest(work);
                 }
             });
         queue

@@ -119,6 +119,9 @@ pub trait Log: Send {
     /// from now on, so that older ones can be deleted without room for another segment.
     fn expect_truncation(&mut self) {}
 
+    /// Notes that the cluster version allows segments in which large values are written only once.
+    fn allow_sparse_segments(&mut self) {}
+
     /// Damage in a segment that the log still needs.
     fn damage(&self) -> Option<LogDamage> {
         None

@@ -50,7 +50,7 @@ enum Deed {
 }
 
 fn deed() -> impl Strategy<Value = Deed> {
-    let record = (any::<u8>(), any::<u8>(), prop_oneof![4 => 0..40usize, 1 => 0..2500usize]);
+    let record = (any::<u8>(), any::<u8>(), prop_oneof![3 => 0..40usize, 2 => 0..2500usize]);
     prop_oneof![
         8 => vec(record, 1..6).prop_map(Deed::Append),
         4 => (1..8u8).prop_map(Deed::Steps),
@@ -224,11 +224,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
     #[test]
-    fn what_was_durable_comes_back_and_nothing_else(deeds in vec(deed(), 1..40)) {
+    fn what_was_durable_comes_back_and_nothing_else(
+        deeds in vec(deed(), 1..60),
+        allows_sparse: bool,
+    ) {
         let disk = PowerDisk::default();
         let mut model = Model::default();
         let (mut log, mut writer, _) = open(&disk);
         for deed in deeds {
+            if allows_sparse {
+                log.allow_sparse_segments();
+            }
             match deed {
                 Deed::Append(draws) => {
                     let mut records = Vec::new();

@@ -30,6 +30,7 @@ mod retention;
 pub(crate) mod segment;
 pub(crate) mod segment_reader;
 mod spare;
+mod sparse;
 pub(crate) mod thread;
 pub mod writer;
 
@@ -352,6 +353,10 @@ impl Log for DiskLog {
 
     fn read_for_peer(&mut self, read: LogRead) {
         self.requests.push(read);
+    }
+
+    fn allow_sparse_segments(&mut self) {
+        self.shared.allow_sparse_segments();
     }
 
     fn expect_truncation(&mut self) {

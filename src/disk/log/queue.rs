@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     lacks_room: AtomicBool,
     /// See [`crate::disk::Log::expect_truncation`].
     expects_truncation: AtomicBool,
+    /// See [`crate::disk::Log::allow_sparse_segments`].
+    allows_sparse: AtomicBool,
     pub metrics: LogMetrics,
     /// The writer's watchdog beat.
     pub beat: Beat,
@@ -83,8 +85,8 @@ impl Shared {
             is_damage_new: false,
         };
         let (state, wake) = (Mutex::new(state), Condvar::new());
-        let (lacks_room, expects_truncation) = (AtomicBool::new(false), AtomicBool::new(false));
-        Shared { state, wake, lacks_room, expects_truncation, metrics, beat }
+        let (lacks_room, expects_truncation, allows_sparse) = Default::default();
+        Shared { state, wake, lacks_room, expects_truncation, allows_sparse, metrics, beat }
     }
 
     fn state(&self) -> MutexGuard<'_, QueueState> {
@@ -142,6 +144,14 @@ impl Shared {
 
     pub(crate) fn expect_truncation(&self) {
         self.expects_truncation.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn allows_sparse_segments(&self) -> bool {
+        self.allows_sparse.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn allow_sparse_segments(&self) {
+        self.allows_sparse.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn extent(&self) -> Extent {

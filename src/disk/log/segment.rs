@@ -21,7 +21,8 @@
 //! the last bytes shows. A record's value could imitate the pattern only by knowing the seed.
 //!
 //! The cost: a new segment is written twice, once with the pattern. That also keeps its size and
-//! extents stable, which spares every sync a journal commit of the file system.
+//! extents stable, which spares every sync a journal commit of the file system. For large
+//! values there are [sparse](super::sparse) segments: **version 3**, or **4** with a checkpoint.
 //!
 //! No input makes this module panic; lengths are used only after their checksum held.
 
@@ -37,9 +38,11 @@ use std::path::{Path, PathBuf};
 /// Room for a segment's header: one page, never written again once blocks follow it.
 pub(super) const HEADER_BYTES: usize = 4096;
 
-/// The layout versions described above, without a checkpoint and with one.
+/// The layout versions described above: the first, what each feature adds to it, and the last.
 const PLAIN_VERSION: u32 = 1;
-pub(super) const FORMAT_VERSION: u32 = 2;
+const WITH_CHECKPOINT: u32 = 1;
+const SPARSE: u32 = 2;
+pub(super) const FORMAT_VERSION: u32 = PLAIN_VERSION + WITH_CHECKPOINT + SPARSE;
 
 /// The suffix of a segment's file name. The number before it is padded, so that names sort
 /// numerically.
@@ -95,6 +98,8 @@ pub(crate) struct SegmentHeader {
     /// For a segment that begins with a checkpoint: the highest slot of which any earlier segment
     /// holds a value. Once snapshots hold that slot, the earlier segments are obsolete.
     pub highest_before: Option<Slot>,
+    /// See [`super::sparse`].
+    pub is_sparse: bool,
 }
 
 /// Why a page is not a valid header.
@@ -115,7 +120,9 @@ impl SegmentHeader {
         );
         let mut page = Vec::with_capacity(HEADER_BYTES);
         page.extend(MAGIC);
-        let version = if self.highest_before.is_some() { FORMAT_VERSION } else { PLAIN_VERSION };
+        let version = PLAIN_VERSION
+            + WITH_CHECKPOINT * u32::from(self.highest_before.is_some())
+            + SPARSE * u32::from(self.is_sparse);
         page.extend(version.to_le_bytes());
         for field in [self.number, self.first.0, self.seed, self.bytes, self.owner.node.0] {
             page.extend(field.to_le_bytes());
@@ -143,13 +150,15 @@ impl SegmentHeader {
         let name_bytes = usize::from(u16::from_le_bytes([page[NAME_AT - 2], page[NAME_AT - 1]]));
         let name = page.get(NAME_AT..NAME_AT + name_bytes).ok_or(HeaderError::Name)?;
         let cluster_name = String::from_utf8(name.to_vec()).map_err(|_| HeaderError::Name)?;
+        let has = |feature: u32| (version - PLAIN_VERSION) & feature != 0;
         Ok(SegmentHeader {
             number: read_u64(page, 12),
             first: LogPosition(read_u64(page, 20)),
             seed: read_u64(page, 28),
             bytes: read_u64(page, 36),
             owner: LogOwner { cluster_name, node: NodeId(read_u64(page, 44)) },
-            highest_before: (version == FORMAT_VERSION).then(|| Slot(read_u64(page, HIGHEST_AT))),
+            highest_before: has(WITH_CHECKPOINT).then(|| Slot(read_u64(page, HIGHEST_AT))),
+            is_sparse: has(SPARSE),
         })
     }
 }
@@ -179,7 +188,7 @@ pub(super) fn is_pattern(seed: u64, offset: u64, range: &[u8]) -> bool {
 
 /// The length of the shortest prefix of `range` after which there is only pattern. `range` begins
 /// at the aligned `offset`.
-fn written_bytes(seed: u64, offset: u64, range: &[u8]) -> usize {
+pub(super) fn written_bytes(seed: u64, offset: u64, range: &[u8]) -> usize {
     let words = range.chunks(WORD_BYTES).enumerate();
     for (index, word) in words.rev() {
         let at = index * WORD_BYTES;
@@ -453,10 +462,13 @@ pub(super) fn judge(seed: u64, offset: u64, tail: &[u8]) -> Tail {
 
 /// Whether some block begins in `range`. Its header was written for that very place, so no value
 /// imitates it.
-fn has_block(seed: u64, offset: u64, range: &[u8]) -> bool {
+pub(super) fn has_block(seed: u64, offset: u64, range: &[u8]) -> bool {
     let starts = range.chunks_exact(BLOCK_ALIGNMENT).enumerate();
     let mut headers = starts.filter_map(|(index, start)| {
         let header = start.first_chunk::<BLOCK_HEADER_BYTES>()?;
+        // Among millions of places, a checksum of 32 bits alone may hold by chance.
+        let content_bytes = BLOCK_HEADER_BYTES + read_u32(header, 4) as usize;
+        (read_u32(header, 0) as usize == finished_bytes(content_bytes)).then_some(())?;
         BlockHeader::decode(header, seed, offset + (index * BLOCK_ALIGNMENT) as u64)
     });
     headers.next().is_some()

@@ -8,6 +8,7 @@ use super::segment::{
     BLOCK_HEADER_BYTES, BlockHeader, FORMAT_VERSION, Frame, HEADER_BYTES, HeaderError,
     SegmentHeader, Tail, fill_with_pattern, frames, is_pattern, judge, segment_path,
 };
+use super::sparse::{self, MARK_BYTES};
 use crate::disk::files::{Handle, Storage};
 use crate::disk::{LogError, LogOwner};
 use crate::paxos::checkpoint::Checkpoint;
@@ -33,6 +34,8 @@ pub(crate) struct Segment {
     pub header: SegmentHeader,
     /// Where the next block goes.
     pub offset: u64,
+    /// Up to where the pattern follows it.
+    pub horizon: u64,
 }
 
 /// A file that is read from its beginning to its end.
@@ -59,11 +62,13 @@ pub(crate) struct SegmentReader {
     pub header: SegmentHeader,
     /// Where the next block begins.
     offset: u64,
+    /// Up to where the pattern followed it.
+    horizon: u64,
     /// The position of the next record.
     position: LogPosition,
     /// How many bytes at `offset` must be reset to the pattern.
     torn_bytes: usize,
-    /// The last good block, and where it is.
+    /// The last write of the last good block, and where it is.
     last_block: Option<(u64, Bytes)>,
 }
 
@@ -107,7 +112,17 @@ impl SegmentReader {
         let ahead = usize::try_from(bytes).map_or(READ_AHEAD_BYTES, |b| b.min(READ_AHEAD_BYTES));
         let (offset, position) = (HEADER_BYTES as u64, header.first);
         let input = BufReader::with_capacity(ahead, Sequential { file, bytes, at: offset });
-        Ok(SegmentReader { path, input, header, offset, position, torn_bytes: 0, last_block: None })
+        let horizon = sparse::first_horizon(&header, offset);
+        Ok(SegmentReader {
+            path,
+            input,
+            header,
+            offset,
+            horizon,
+            position,
+            torn_bytes: 0,
+            last_block: None,
+        })
     }
 
     /// The checkpoint with which the segment begins, if it has one. To be called once, before its
@@ -128,6 +143,7 @@ impl SegmentReader {
             LogError::Record { path, offset, error }
         })?;
         (self.position, self.last_block) = (self.header.first, None);
+        self.horizon = sparse::first_horizon(&self.header, self.offset);
         Ok(Some(checkpoint))
     }
 
@@ -140,18 +156,42 @@ impl SegmentReader {
         let (seed, offset) = (self.header.seed, self.offset);
         let mut start = [0; BLOCK_HEADER_BYTES];
         self.fill(&mut start)?;
+        if !is_last_segment && is_pattern(seed, offset, &start) {
+            return Ok(None);
+        }
+        if !self.header.is_sparse || start != sparse::mark(seed, offset) {
+            return self.block(start, is_last_segment);
+        }
+        if room < sparse::MARGIN_BYTES as u64 {
+            return Err(self.cut_short());
+        }
+        let mark = Bytes::copy_from_slice(&start);
+        self.offset += MARK_BYTES as u64;
+        self.fill(&mut start)?;
+        // It was durable before its mark was written.
+        let block = self.block(start, false)?;
+        let block_bytes = self.offset - offset - MARK_BYTES as u64;
+        self.horizon = sparse::horizon_after(&self.header, block_bytes, self.offset);
+        self.last_block = Some((offset, mark));
+        Ok(block)
+    }
+
+    /// Reads the rest of the block that begins with these bytes.
+    fn block(
+        &mut self,
+        start: [u8; BLOCK_HEADER_BYTES],
+        may_be_torn: bool,
+    ) -> Result<Option<Block>, LogError> {
+        let (seed, offset, room) = (self.header.seed, self.offset, self.header.bytes - self.offset);
         let Some(header) = BlockHeader::decode(&start, seed, offset) else {
-            if !is_last_segment && is_pattern(seed, offset, &start) {
-                return Ok(None);
-            }
-            return self.end(is_last_segment, "the block's header does not match its checksum");
+            return self.end(may_be_torn, "the block's header does not match its checksum");
         };
         if u64::from(header.block_bytes) > room || header.first != self.position {
-            return self.end(is_last_segment, "the block does not follow the one before it");
+            return self.end(may_be_torn, "the block does not follow the one before it");
         }
         let mut block = vec![0; header.block_bytes as usize];
         let Some((block_start, rest)) = block.split_first_chunk_mut::<BLOCK_HEADER_BYTES>() else {
-            return self.end(is_last_segment, "the block is shorter than its header");
+            return self.end(may_be_torn, "the block is shorter than its header");
         };
         *block_start = start;
         self.fill(rest)?;
@@ -163,7 +203,7 @@ impl SegmentReader {
                 self.position = LogPosition(self.position.0 + frames.len() as u64);
                 Ok(Some(Block { offset, frames }))
             }
-            Err((_, why)) => self.end(is_last_segment, why),
+            Err((_, why)) => self.end(may_be_torn, why),
         }
     }
 
@@ -185,13 +225,13 @@ impl SegmentReader {
     }
 
     /// Handles an offset at which no good block begins: the end of the log, or damage.
-    fn end(&mut self, is_last_segment: bool, why: &str) -> Result<Option<Block>, LogError> {
+    fn end(&mut self, may_be_torn: bool, why: &str) -> Result<Option<Block>, LogError> {
         let damaged = |why: &str| LogError::Corrupt {
             path: self.path.clone(),
             offset: self.offset,
             why: why.to_owned(),
         };
-        if !is_last_segment {
+        if !may_be_torn {
             return Err(damaged(why));
         }
         let room = usize::try_from(self.header.bytes - self.offset)
@@ -202,7 +242,15 @@ impl SegmentReader {
             path: self.path.clone(),
             source,
         })?;
-        match judge(self.header.seed, self.offset, &tail) {
+        let (seed, offset) = (self.header.seed, self.offset);
+        let tail = match self.header.is_sparse {
+            false => judge(seed, offset, &tail),
+            true if sparse::needs_mark(&self.header, self.horizon, offset) => {
+                Tail::Damaged("the block before it lacks its mark")
+            }
+            true => sparse::judge(seed, offset, &tail, (self.horizon - offset) as usize),
+        };
+        match tail {
             Tail::Clean => Ok(None),
             Tail::Torn(bytes) => {
                 self.torn_bytes = bytes;
@@ -241,12 +289,18 @@ impl SegmentReader {
             file.write(start, self.offset).map_err(failed("repair"))?;
         }
         if planted!(NotSyncedAtStart) {
-            return Ok(Segment { file, path, header: self.header, offset: self.offset });
+            return Ok(Segment {
+                file,
+                path,
+                header: self.header,
+                offset: self.offset,
+                horizon: self.horizon,
+            });
         }
         if let Some((offset, block)) = self.last_block {
             file.write(&block, offset).map_err(failed("write again the last records of"))?;
         }
         file.sync().map_err(failed("sync"))?;
-        Ok(Segment { file, path, header: self.header, offset: self.offset })
+        Ok(Segment { file, path, header: self.header, offset: self.offset, horizon: self.horizon })
     }
 }

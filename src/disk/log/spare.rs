@@ -3,6 +3,7 @@
 use super::LogSettings;
 use super::segment::{SegmentHeader, checkpoint_block, fill_with_pattern, segment_path};
 use super::segment_reader::Segment;
+use super::sparse;
 use crate::disk::files::{Handle, Storage};
 use crate::disk::{LogError, LogOwner};
 use crate::paxos::ballot::Slot;
@@ -45,7 +46,7 @@ pub(crate) fn first_segment(
     storage: &dyn Storage,
 ) -> Result<Segment, LogError> {
     let beginning = Beginning { number: 1, first: LogPosition(0), owner, checkpoint: None };
-    Spare::make(directory, settings.segment_bytes, storage)
+    Spare::make(directory, settings.segment_bytes, false, storage)
         .and_then(|spare| spare.take_into_use(directory, &beginning, storage))
         .map_err(|source| LogError::Io {
             action: "create the first segment in",
@@ -54,18 +55,25 @@ pub(crate) fn first_segment(
         })
 }
 
-/// A segment full of pattern, without a header and a name yet.
+/// A segment without a header and a name yet.
 pub struct Spare {
     file: Box<dyn Handle>,
     path: PathBuf,
     seed: u64,
     bytes: u64,
+    /// Otherwise it is full of pattern.
+    is_sparse: bool,
 }
 
 impl Spare {
-    pub(crate) fn make(directory: &Path, bytes: u64, storage: &dyn Storage) -> io::Result<Spare> {
+    pub(crate) fn make(
+        directory: &Path,
+        bytes: u64,
+        is_sparse: bool,
+        storage: &dyn Storage,
+    ) -> io::Result<Spare> {
         let path = directory.join(SPARE_NAME);
-        let made = Spare::fill(&path, bytes, storage);
+        let made = Spare::fill(&path, bytes, is_sparse, storage);
         if made.is_err() {
             // The file may have taken the last free space, which other users of this disk need too.
             let _none_is_left = storage.remove(&path);
@@ -73,10 +81,14 @@ impl Spare {
         made
     }
 
-    fn fill(path: &Path, bytes: u64, storage: &dyn Storage) -> io::Result<Spare> {
+    fn fill(path: &Path, bytes: u64, is_sparse: bool, storage: &dyn Storage) -> io::Result<Spare> {
         let file = storage.create(path)?;
         file.allocate(bytes)?;
         let seed = storage.seed();
+        // Where the file system reserves nothing, only writing shows whether there is room.
+        if is_sparse && file.length()? == bytes {
+            return Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse });
+        }
         let mut piece = vec![0; FILL_BYTES.min(usize::try_from(bytes).unwrap_or(FILL_BYTES))];
         let mut offset = 0;
         while offset < bytes {
@@ -89,7 +101,7 @@ impl Spare {
             }
             file.sync()?;
         }
-        Ok(Spare { file, path: path.to_owned(), seed, bytes })
+        Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse: false })
     }
 
     /// Writes the header and the checkpoint, then renames the file: a file with a segment's name
@@ -101,7 +113,7 @@ impl Spare {
         beginning: &Beginning<'_>,
         storage: &dyn Storage,
     ) -> io::Result<Segment> {
-        let Spare { file, path: spare_path, seed, bytes } = self;
+        let Spare { file, path: spare_path, seed, bytes, is_sparse } = self;
         let Beginning { number, first, owner, checkpoint } = *beginning;
         let checkpoint = checkpoint.and_then(|(checkpoint, highest)| {
             let bytes_max = usize::try_from(bytes / CHECKPOINT_PART).unwrap_or(usize::MAX);
@@ -109,9 +121,14 @@ impl Spare {
         });
         let highest_before = checkpoint.as_ref().map(|(_, highest)| *highest);
         let owner = owner.clone();
-        let header = SegmentHeader { number, first, seed, bytes, owner, highest_before };
+        let header = SegmentHeader { number, first, seed, bytes, owner, highest_before, is_sparse };
         let mut start = header.encode();
         start.extend(checkpoint.into_iter().flat_map(|(block, _)| block));
+        let offset = start.len() as u64;
+        let horizon = sparse::first_horizon(&header, offset);
+        if is_sparse {
+            start.extend(sparse::pattern_ahead(seed, offset, horizon));
+        }
         file.write(&start, 0)?;
         if !planted!(SegmentHeaderNotSynced) {
             file.sync()?;
@@ -121,6 +138,6 @@ impl Spare {
         if !planted!(NameNotSynced) {
             storage.sync_directory(directory)?;
         }
-        Ok(Segment { file, path, header, offset: start.len() as u64 })
+        Ok(Segment { file, path, header, offset, horizon })
     }
 }

@@ -23,10 +23,11 @@ use super::LogSettings;
 use super::queue::{Shared, Written};
 pub use super::retention::Removal;
 use super::retention::Retention;
-use super::segment::{BLOCK_BYTES_MAX, BlockBuilder};
+use super::segment::{BLOCK_BYTES_MAX, BlockBuilder, HEADER_BYTES};
 use super::segment_reader::Segment;
 use super::spare::Beginning;
 pub use super::spare::Spare;
+use super::sparse::{self, MARK_BYTES};
 use crate::disk::LogEvent;
 use crate::disk::files::{Storage, is_no_room};
 use crate::disk::scrub::Extent;
@@ -49,7 +50,7 @@ const PREPARED_AT_PART: u64 = 2;
 pub enum Step {
     /// There was nothing to do.
     Idle,
-    /// A block was written; the next step syncs it.
+    /// A block was written; further steps make it durable.
     Written,
     /// Every record before this position will survive a crash.
     Durable(LogPosition),
@@ -89,6 +90,10 @@ pub struct Writer {
     batch: VecDeque<Record<Bytes>>,
     /// The records in the block, kept until it is durable.
     written: Vec<Written>,
+    /// For a block that needs a mark: the horizon after it.
+    next_horizon: Option<u64>,
+    /// How long the first of its two syncs took.
+    first_sync: Duration,
     state: WriterState,
     spare: Option<Spare>,
     /// Whether the node was told that there is no room.
@@ -104,7 +109,11 @@ enum WriterState {
     Between,
     /// Write the block that is filled.
     Filled,
-    /// Sync the block that is written.
+    /// Sync a block that needs a mark, and write that.
+    Unmarked,
+    /// Write the mark, for which there was no room.
+    Marking,
+    /// Sync the block or the mark that is written.
     Unsynced,
     /// Begin a new segment.
     SegmentFull,
@@ -133,6 +142,8 @@ impl Writer {
             block: BlockBuilder::default(),
             batch: VecDeque::new(),
             written: Vec::new(),
+            next_horizon: None,
+            first_sync: Duration::ZERO,
             state: WriterState::Between,
             spare: None,
             full: false,
@@ -163,14 +174,27 @@ impl Writer {
     /// Begins a new segment early. Without room the log goes on in the current one.
     fn leave_segment(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::NewSegment);
-        let make = || Spare::make(&self.directory, self.settings.segment_bytes, &*self.storage);
-        self.spare = self.spare.take().or_else(|| make().ok());
+        self.spare = self.take_spare().ok();
         if self.spare.is_none() {
             self.state = WriterState::Between;
             return self.step();
         }
         self.state = WriterState::SegmentFull;
         self.rotate()
+    }
+
+    /// Whether the next segment should be sparse, by the records in this one.
+    fn wants_sparse(&self) -> bool {
+        let Segment { header, offset, .. } = &self.segment;
+        let (records, bytes) = (self.position.0 - header.first.0, offset - HEADER_BYTES as u64);
+        self.shared.allows_sparse_segments() && sparse::is_worthwhile(records, bytes, header.bytes)
+    }
+
+    /// The segment that is prepared, or else a new one.
+    fn take_spare(&mut self) -> io::Result<Spare> {
+        let (bytes, is_sparse) = (self.settings.segment_bytes, self.wants_sparse());
+        let make = || Spare::make(&self.directory, bytes, is_sparse, &*self.storage);
+        self.spare.take().map_or_else(make, Ok)
     }
 
     /// Whether all records taken from the queue are durable, so that the next step would take more.
@@ -208,6 +232,12 @@ impl Writer {
                 self.write_block()
             }
             WriterState::Filled => self.write_block(),
+            WriterState::Unmarked => {
+                self.sync()?;
+                self.state = WriterState::Marking;
+                self.write_mark()
+            }
+            WriterState::Marking => self.write_mark(),
             WriterState::Unsynced => self.sync_block(),
             WriterState::SegmentFull => self.rotate(),
             WriterState::SegmentDamaged => self.leave_segment(),
@@ -226,7 +256,9 @@ impl Writer {
                 );
                 on_event(LogEvent::Full);
             }
+            Step::Written if self.next_horizon.is_some() => self.first_sync = took,
             Step::Durable(position) => {
+                let took = took + std::mem::take(&mut self.first_sync);
                 self.shared.metrics.sync_seconds.observe(took);
                 if self.full {
                     self.full = false;
@@ -250,8 +282,9 @@ impl Writer {
         }
         let (directory, storage) = (self.directory.clone(), self.storage.clone());
         let (bytes, shared) = (self.settings.segment_bytes, Arc::clone(&self.shared));
+        let is_sparse = self.wants_sparse();
         Some(move || {
-            let made = Spare::make(&directory, bytes, &*storage);
+            let made = Spare::make(&directory, bytes, is_sparse, &*storage);
             shared.found_room(!made.as_ref().is_err_and(is_no_room));
             made
         })
@@ -276,7 +309,9 @@ impl Writer {
     /// Moves as many records into a block as fit in what is left of the segment; none if not even
     /// one does.
     fn fill_block(&mut self) {
-        let room = self.segment.header.bytes - self.segment.offset;
+        let Segment { header, offset, horizon, .. } = &self.segment;
+        let for_mark = if header.is_sparse { MARK_BYTES as u64 } else { 0 };
+        let room = (header.bytes - offset).saturating_sub(for_mark);
         let bytes_max = usize::try_from(room).map_or(BLOCK_BYTES_MAX, |r| r.min(BLOCK_BYTES_MAX));
         self.written = Vec::with_capacity(self.batch.len());
         self.block.start();
@@ -291,43 +326,70 @@ impl Writer {
         let is_stuck = self.written.is_empty() && is_new;
         assert!(!is_stuck, "a record is larger than a segment or a block");
         if !self.written.is_empty() {
-            let Segment { header, offset, .. } = &self.segment;
-            self.block.finish(header.seed, *offset, self.position);
+            let bytes = self.block.finished_bytes() as u64;
+            self.next_horizon = sparse::needs_mark(header, *horizon, offset + bytes)
+                .then(|| sparse::horizon_after(header, bytes, offset + for_mark + bytes));
+            self.block.finish(header.seed, self.block_offset(), self.position);
         }
+    }
+
+    /// Where the block that is filled begins.
+    fn block_offset(&self) -> u64 {
+        self.segment.offset + self.next_horizon.map_or(0, |_| MARK_BYTES as u64)
     }
 
     fn write_block(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::Writing);
         self.state = WriterState::Filled;
-        let Segment { file, offset, path, .. } = &self.segment;
-        match file.write(self.block.bytes(), *offset) {
-            Ok(()) => {
-                self.state = WriterState::Unsynced;
+        let Segment { file, header, .. } = &self.segment;
+        let written = file.write(self.block.bytes(), self.block_offset());
+        let Some(horizon) = self.next_horizon else {
+            return self.after_write(written, WriterState::Unsynced);
+        };
+        let end = self.block_offset() + self.block.bytes().len() as u64;
+        let ahead = sparse::pattern_ahead(header.seed, end, horizon);
+        self.after_write(written.and_then(|()| file.write(&ahead, end)), WriterState::Unmarked)
+    }
+
+    fn write_mark(&mut self) -> Result<Step, Failure> {
+        self.shared.beat.busy(Work::Writing);
+        let Segment { file, header, offset, .. } = &self.segment;
+        let written = file.write(&sparse::mark(header.seed, *offset), *offset);
+        self.after_write(written, WriterState::Unsynced)
+    }
+
+    fn after_write(&mut self, written: io::Result<()>, next: WriterState) -> Result<Step, Failure> {
+        match written {
+            Err(error) if !is_no_room(&error) => {
+                Err(Failure { action: "write to", path: self.segment.path.clone(), error })
+            }
+            Err(_) if !planted!(FullIsWritten) => Ok(Step::NoRoom),
+            _ => {
+                self.state = next;
                 Ok(Step::Written)
             }
-            Err(error) if is_no_room(&error) && planted!(FullIsWritten) => {
-                self.state = WriterState::Unsynced;
-                Ok(Step::Written)
-            }
-            Err(error) if is_no_room(&error) => Ok(Step::NoRoom),
-            Err(error) => Err(Failure { action: "write to", path: path.clone(), error }),
         }
     }
 
-    fn sync_block(&mut self) -> Result<Step, Failure> {
+    fn sync(&self) -> Result<(), Failure> {
         self.shared.beat.busy(Work::Syncing);
-        let Segment { file, header, offset, path } = &mut self.segment;
+        let Segment { file, path, .. } = &self.segment;
         let mut synced = if planted!(SyncSkipped) { Ok(()) } else { file.sync() };
         if synced.is_err() && planted!(SyncTriedAgain) {
             synced = file.sync();
         }
-        synced.map_err(|error| Failure { action: "sync", path: path.clone(), error })?;
-        let block_bytes = self.block.bytes().len() as u64;
+        synced.map_err(|error| Failure { action: "sync", path: path.clone(), error })
+    }
+
+    fn sync_block(&mut self) -> Result<Step, Failure> {
+        self.sync()?;
+        let (offset, block_bytes) = (self.block_offset(), self.block.bytes().len() as u64);
         let metrics = &self.shared.metrics;
         metrics.written_bytes.inc_by(block_bytes);
         metrics.records.inc_by(self.written.len() as u64);
-        self.shared.settle(&self.written, header.number, *offset);
-        *offset += block_bytes;
+        self.shared.settle(&self.written, self.segment.header.number, offset);
+        self.segment.offset = offset + block_bytes;
+        self.segment.horizon = self.next_horizon.unwrap_or(self.segment.horizon);
         self.position = LogPosition(self.position.0 + self.written.len() as u64);
         self.retention.settle();
         self.publish_extent();
@@ -341,11 +403,8 @@ impl Writer {
     /// Continues in a new segment.
     fn rotate(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::NewSegment);
+        let spare = self.take_spare();
         let (directory, storage) = (&self.directory, &*self.storage);
-        let spare = match self.spare.take() {
-            Some(spare) => Ok(spare),
-            None => Spare::make(directory, self.settings.segment_bytes, storage),
-        };
         let Segment { header, .. } = &self.segment;
         let beginning = Beginning {
             number: header.number + 1,

@@ -33,6 +33,7 @@ use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::record::LogPosition;
+use crate::store::cost::BUDGET_VERSION;
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -163,6 +164,9 @@ impl NodeSnapshots {
         let now = node.now();
         if logs_end {
             log.expect_truncation();
+        }
+        if node.applied.writable_version() >= BUDGET_VERSION {
+            log.allow_sparse_segments();
         }
         self.follow_role(node);
         let received = self.transfer.progress().map(|progress| progress.received_bytes);

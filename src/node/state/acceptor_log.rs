@@ -80,6 +80,11 @@ impl<L: Log> AcceptorLog<L> {
         self.log.expect_truncation();
     }
 
+    /// See [`Log::allow_sparse_segments`].
+    pub(crate) fn allow_sparse_segments(&mut self) {
+        self.log.allow_sparse_segments();
+    }
+
     /// See [`Log::damage`].
     pub(crate) fn damage(&self) -> Option<LogDamage> {
         self.log.damage()

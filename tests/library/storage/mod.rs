@@ -4,3 +4,4 @@ pub mod disk;
 pub mod log_truncation;
 pub mod restored;
 pub mod snapshots;
+pub mod sparse;

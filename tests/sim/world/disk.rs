@@ -124,6 +124,8 @@ impl File {
             _ => self.unsynced.push((offset, self.cache[offset..end].to_vec())),
         }
         self.cache[offset..end].copy_from_slice(bytes);
+        // A sparse segment gets its header without being filled.
+        self.filled |= bytes.starts_with(b"PAXOSLOG");
         if self.filled {
             self.used = self.used.max(end);
         }

@@ -61,6 +61,10 @@ impl<L: Log> Log for Tap<L> {
         self.log.read_for_peer(read);
     }
 
+    fn allow_sparse_segments(&mut self) {
+        self.log.allow_sparse_segments();
+    }
+
     fn expect_truncation(&mut self) {
         self.log.expect_truncation();
     }

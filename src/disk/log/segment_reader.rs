@@ -159,13 +159,11 @@ impl SegmentReader {
         if !is_last_segment && is_pattern(seed, offset, &start) {
             return Ok(None);
         }
-        if !self.header.is_sparse || start != sparse::mark(seed, offset) {
+        let may_be_marked = self.header.is_sparse && room >= sparse::MARGIN_BYTES as u64;
+        if !may_be_marked || !self.is_mark(start)? {
             return self.block(start, is_last_segment);
         }
-        if room < sparse::MARGIN_BYTES as u64 {
-            return Err(self.cut_short());
-        }
-        let mark = Bytes::copy_from_slice(&start);
+        let mark = Bytes::copy_from_slice(&sparse::mark(seed, offset));
         self.offset += MARK_BYTES as u64;
         self.fill(&mut start)?;
         // It was durable before its mark was written.
@@ -174,6 +172,18 @@ impl SegmentReader {
         self.horizon = sparse::horizon_after(&self.header, block_bytes, self.offset);
         self.last_block = Some((offset, mark));
         Ok(block)
+    }
+
+    fn is_mark(&self, start: [u8; MARK_BYTES]) -> Result<bool, LogError> {
+        let mark = sparse::mark(self.header.seed, self.offset);
+        if start == mark || !sparse::is_part_of(mark, start) {
+            return Ok(start == mark);
+        }
+        // The first bytes of a torn header may look the same, but no block follows those.
+        let (mut next, next_at) = ([0; BLOCK_HEADER_BYTES], self.offset + MARK_BYTES as u64);
+        let failed = |source| LogError::Io { action: "read", path: self.path.clone(), source };
+        self.input.get_ref().file.read(&mut next, next_at).map_err(failed)?;
+        Ok(BlockHeader::decode(&next, self.header.seed, next_at).is_some())
     }
 
     /// Reads the rest of the block that begins with these bytes.

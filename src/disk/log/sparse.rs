@@ -11,13 +11,13 @@
 //! 1. The block is written 32 bytes further on, with new pattern behind it.
 //! 2. The *mark* is written in front of it.
 //!
-//! Where the mark still shows pattern, the block was never reported as durable, and is dropped.
-//! Behind a whole mark it was durable, so any fault in it is damage. The horizon is not stored: it
-//! follows from the sizes of the segment and of the last marked block.
+//! Where the mark is still all pattern, the block was never reported as durable, and is dropped.
+//! Behind any part of a mark it was durable, so a fault in it is damage. The horizon is not stored:
+//! it follows from the sizes of the segment and of the last marked block.
 
 use super::segment::{
     BLOCK_ALIGNMENT, BLOCK_HEADER_BYTES, SegmentHeader, Tail, fill_with_pattern, has_block,
-    written_bytes,
+    is_pattern, written_bytes,
 };
 
 pub(super) const MARK_BYTES: usize = BLOCK_ALIGNMENT;
@@ -72,7 +72,14 @@ pub(super) fn mark(seed: u64, offset: u64) -> [u8; MARK_BYTES] {
     pattern.map(|byte| !byte)
 }
 
-/// As [`super::segment::judge`], for a tail without a whole mark, of which only so many bytes had
+/// Whether some of the bytes are those of the mark, and all others pattern.
+pub(super) fn is_part_of(mark: [u8; MARK_BYTES], found: [u8; MARK_BYTES]) -> bool {
+    let mut bytes = found.into_iter().zip(mark);
+    bytes.clone().all(|(found, marked)| found == marked || found == !marked)
+        && bytes.any(|(found, marked)| found == marked)
+}
+
+/// As [`super::segment::judge`], for a tail without a mark, of which only so many bytes had
 /// the pattern.
 pub(super) fn judge(seed: u64, offset: u64, tail: &[u8], patterned: usize) -> Tail {
     let later = tail.get(MARGIN_BYTES..).unwrap_or_default();
@@ -80,8 +87,7 @@ pub(super) fn judge(seed: u64, offset: u64, tail: &[u8], patterned: usize) -> Ta
         return Tail::Damaged("a bad or missing block is followed by others");
     }
     let tail = &tail[..patterned];
-    let mut start = tail.iter().zip(mark(seed, offset));
-    if !start.all(|(found, marked)| *found == marked || *found == !marked) {
+    if !is_pattern(seed, offset, &tail[..MARK_BYTES]) {
         return super::segment::judge(seed, offset, tail);
     }
     match written_bytes(seed, offset, tail) {

@@ -186,7 +186,7 @@ fn a_zeroed_sector_and_a_lost_mark_before_other_blocks_are_damage() {
 }
 
 #[test]
-fn a_block_or_a_mark_that_is_torn_at_any_byte_is_dropped() {
+fn a_torn_block_is_dropped_and_one_with_a_part_of_its_mark_is_kept() {
     let mut rig = Rig::tiny(&[3000, 1100]);
     rig.append(1200);
     let mut stages = vec![rig.last_segment()];
@@ -194,14 +194,15 @@ fn a_block_or_a_mark_that_is_torn_at_any_byte_is_dropped() {
         stages.push(rig.last_segment());
     }
     assert_eq!(stages.len(), 3);
-    for (old, new) in stages.iter().zip(&stages[1..]) {
+    let kept = [&[3000, 1100][..], &[3000, 1100, 1200]];
+    for ((old, new), kept) in stages.iter().zip(&stages[1..]).zip(kept) {
         for at in (0..old.len()).filter(|at| old[*at] != new[*at]).skip(1) {
             for torn in [[&new[..at], &old[at..]], [&old[..at], &new[at..]]] {
-                assert_eq!(rig.start_with(&torn.concat()).unwrap(), [3000, 1100], "byte {at}");
+                assert_eq!(rig.start_with(&torn.concat()).unwrap(), kept, "byte {at}");
             }
         }
     }
-    assert_eq!(rig.start_with(&stages[2]).unwrap(), [3000, 1100, 1200]);
+    assert!(rig.last_segment() == stages[2], "the mark is not completed");
 }
 
 #[test]

@@ -18,6 +18,8 @@ const TURN_LINES_MAX: usize = 128;
 struct Input<B> {
     batch: Arc<Batch<B>>,
     lines: Lines,
+    /// Those taken since the reader last let other tasks run.
+    turn_lines: usize,
     /// A line for another thread to parse. No other begins before it has.
     large: Option<InputLine>,
     is_parsing: bool,
@@ -52,13 +54,12 @@ impl<B: Backend> Input<B> {
     }
 
     fn begin_lines(&mut self) {
-        let mut left = TURN_LINES_MAX;
         while !self.is_parsing && self.lines.has_line() && self.batch.may_begin() {
-            if left == 0 {
+            if self.turn_lines == TURN_LINES_MAX {
                 self.batch.to_reader.notify_one();
                 break;
             }
-            left -= 1;
+            self.turn_lines += 1;
             let line = self.lines.next().expect("it has one");
             if line.bytes.len() > INLINE_REQUEST_BYTES_MAX {
                 (self.large, self.is_parsing) = (Some(line), true);
@@ -94,7 +95,14 @@ fn lock<B>(input: &Mutex<Input<B>>) -> MutexGuard<'_, Input<B>> {
 /// Resumes input that had to wait, for as long as the batch lasts.
 pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Infallible {
     let (lines, large, reserved) = (Lines::new(batch.way.raw), None, None);
-    let input = Input { batch: Arc::clone(batch), lines, large, is_parsing: false, reserved };
+    let input = Input {
+        batch: Arc::clone(batch),
+        lines,
+        turn_lines: 0,
+        large,
+        is_parsing: false,
+        reserved,
+    };
     let input = Arc::new(Mutex::new(input));
     let taker = Arc::clone(&input);
     stdin.divert(move |piece| lock(&taker).take(piece));
@@ -116,6 +124,7 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
             }
             Next::Wait => {
                 tokio::task::yield_now().await;
+                lock(&input).turn_lines = 0;
                 // A client may pause between two lines as long as it likes.
                 tokio::select! {
                     () = stdin.changed() => {}

@@ -5,7 +5,7 @@ use crate::transport::holdings::{Held, Holder};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -63,7 +63,8 @@ struct InflowShared {
 
 impl InflowShared {
     fn lock(&self) -> std::sync::MutexGuard<'_, Inflow> {
-        self.inflow.lock().expect("no holder of this lock panics")
+        // A panic in a sink must end only its connection.
+        self.inflow.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Follows each change of the waiting input.

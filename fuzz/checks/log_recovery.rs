@@ -53,8 +53,8 @@ type OpenEndpoint = (DiskLog, Writer, Recovered<Bytes>);
 /// When something does not hold.
 pub fn check(data: &[u8]) {
     let mut input = Input::new(data);
-    match input.byte() % 2 {
-        0 => damaged(&mut input),
+    match input.byte() % 4 {
+        kind @ (0 | 2) => damaged(&mut input, kind == 2),
         _ => made_by_hand(&mut input),
     }
 }
@@ -198,7 +198,7 @@ impl Story {
 }
 
 /// Writes a log, a few records to each write; now and then the process starts anew.
-fn write_story(input: &mut Input<'_>, files: &MemoryFiles) -> Story {
+fn write_story(input: &mut Input<'_>, files: &MemoryFiles, allows_sparse: bool) -> Story {
     let mut story = Story { records: Vec::new(), state: Recovered::default(), ends: Vec::new() };
     let (mut log, mut writer, _) = open(files).expect("a fresh directory opens");
     for _ in 0..TURNS_MAX {
@@ -212,6 +212,9 @@ fn write_story(input: &mut Input<'_>, files: &MemoryFiles) -> Story {
             assert_eq!(opened.2, story.state, "what was written did not come back");
             (log, writer, _) = opened;
             continue;
+        }
+        if allows_sparse {
+            log.allow_sparse_segments();
         }
         let count = 1 + usize::from(turn) % RECORDS_MAX;
         for _ in 0..count {
@@ -237,9 +240,9 @@ struct Damage {
     moved: bool,
 }
 
-fn damaged(input: &mut Input<'_>) {
+fn damaged(input: &mut Input<'_>, allows_sparse: bool) {
     let files = MemoryFiles::default();
-    let story = write_story(input, &files);
+    let story = write_story(input, &files, allows_sparse);
     let mut damage = Damage::default();
     if !story.ends.is_empty() {
         tear(input, &files, &mut damage);

@@ -2,11 +2,7 @@
 //! the scope of their client, outcomes with kinds of their own, the limit of the history, and the
 //! steps of an import.
 //!
-//! Until this version is released, `cluster_version_5/` may be deleted and written again:
-//!
-//! ```sh
-//! WRITE_SAMPLES=1 cargo test --release --test library cluster_version_5
-//! ```
+//! Version 0.3.0 wrote `cluster_version_5/`. It must never be written again.
 
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
 use crate::disk_fixture::owner;

@@ -114,13 +114,14 @@ struct Turn {
 
 #[derive(Default)]
 struct State {
-    /// By tickets of our own, for a client may use an id twice.
-    running: BTreeMap<u64, Call>,
+    /// By tickets of our own, for a client may use an id twice. Boxed, because a tree of rising
+    /// keys is half empty, and idle watches stay in it.
+    running: BTreeMap<u64, Box<Call>>,
     last_ticket: u64,
     /// How many of them are polls.
     polls: usize,
     /// Not encoded yet: values are shared with the store until then.
-    unsent: VecDeque<(Call, Result<Response, Failure>)>,
+    unsent: VecDeque<(Box<Call>, Result<Response, Failure>)>,
     /// Bytes of the requests that are running or unsent, and of the values in `unsent`.
     bytes: usize,
     /// Those of `unsent` alone.
@@ -366,7 +367,7 @@ impl<B: Backend> Calls<B> {
         state.polls += usize::from(matches!(call.role, Role::Poll(_)));
         state.repeats += usize::from(matches!(call.role, Role::Repeated));
         state.last_ticket += 1;
-        state.running.insert(state.last_ticket, call);
+        state.running.insert(state.last_ticket, Box::new(call));
         state.last_ticket
     }
 
@@ -437,7 +438,7 @@ impl<B: Backend> Calls<B> {
         let mut out = Vec::new();
         while out.len() < OUTPUT_BYTES {
             let mut state = self.lock();
-            let may_go = |(call, _): &mut (Call, _)| large.is_none() || !call.size.is_large();
+            let may_go = |(call, _): &mut (Box<Call>, _)| large.is_none() || !call.size.is_large();
             let Some((call, result)) = state.unsent.pop_front_if(may_go) else { break };
             state.bytes -= call.bytes + call.size.total();
             state.unsent_bytes -= call.size.total();
@@ -446,7 +447,7 @@ impl<B: Backend> Calls<B> {
             // Not under the lock, which the driver's thread takes too.
             drop(state);
             if call.size.is_large() {
-                *large = Some(Box::pin(Arc::clone(self).encode_large(call, result)));
+                *large = Some(Box::pin(Arc::clone(self).encode_large(*call, result)));
             } else {
                 rpc::put_response(call.id, result.as_ref(), self.dialect, &mut out);
             }
@@ -490,11 +491,10 @@ impl<B: Backend> Calls<B> {
             let state = &mut *self.lock();
             let times = state.running.values().filter_map(|call| call.overdue);
             state.alarm = times.filter(|overdue| *overdue > now).min();
-            let is_late = |(_, call): &(&u64, &Call)| call.overdue.is_some_and(|at| at <= now);
             state
                 .running
                 .iter()
-                .filter(is_late)
+                .filter(|(_, call)| call.overdue.is_some_and(|at| at <= now))
                 .map(|(ticket, call)| (*ticket, call.writes))
                 .collect()
         };

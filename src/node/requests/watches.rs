@@ -211,7 +211,8 @@ impl Default for WatchPools {
 /// All watches of a node.
 #[derive(Default)]
 pub(crate) struct Watches {
-    cursors: BTreeMap<u64, Cursor>,
+    /// Boxed, because a third of a tree's places is empty.
+    cursors: BTreeMap<u64, Box<Cursor>>,
     pools: WatchPools,
     matcher: Matcher,
     /// Cursors with news, or whose time is up.
@@ -291,8 +292,8 @@ impl Watches {
         })?;
         let is_queued = replaced.is_some_and(|cursor| cursor.is_queued);
         self.remove(id, now);
-        self.cursors
-            .insert(id, Cursor { is_queued, ..Cursor::new(span, [count, bytes], poll.from, now) });
+        let cursor = Cursor { is_queued, ..Cursor::new(span, [count, bytes], poll.from, now) };
+        self.cursors.insert(id, Box::new(cursor));
         Ok(())
     }
 
@@ -373,7 +374,7 @@ impl Watches {
         // The revision of the newest change that is too far back.
         let far = history.len().checked_sub(NEAR_CHANGES_MAX + 1).and_then(|at| history.get(at));
         while let Some(id) = self.ready.next() {
-            let behind = self.cursors.get(&id).and_then(Cursor::behind);
+            let behind = self.cursors.get(&id).and_then(|cursor| cursor.behind());
             if behind.zip(far).is_some_and(|(behind, far)| behind.revision <= far.revision) {
                 self.far_behind.ids.push_back(id);
             } else {

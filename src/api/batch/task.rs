@@ -39,7 +39,9 @@ impl<B: Backend> Batch<B> {
             tokio::select! {
                 biased;
                 Some(()) = running.next() => {}
-                () = &mut timer, if alarm.is_some() => self.end_overdue(timer.deadline().into_std()),
+                () = &mut timer, if alarm.is_some() => {
+                    self.end_overdue(timer.deadline().into_std());
+                }
                 () = self.to_runner.notified() => {}
             }
         }

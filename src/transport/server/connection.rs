@@ -14,7 +14,7 @@ use super::channel::{EXIT_OVERFLOW, GuestChannel, Purpose, TRICKLE_WINDOW};
 use super::context::GuestContext;
 use super::dismissal::Sessions;
 use super::limits::ConnectionPermit;
-use super::outbound::write_output;
+use super::outbound::{shortcut_to, write_output};
 use super::probe::Probe;
 use super::session::{ExecRequest, ExecSession, FarEnds};
 use super::terminal::{Terminal, to_screen};
@@ -27,7 +27,6 @@ use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::{Principal, Refusal, Trust};
 use crate::transport::pki::live::{Proof, Visitor};
 use crate::transport::settings::WINDOW_BYTES;
-use crate::transport::shortcut::Shortcut;
 use crate::transport::socket::SocketControl;
 use crate::transport::{Lane, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
 use russh::keys::ssh_key::{Certificate, HashAlg};
@@ -150,8 +149,7 @@ impl Guest {
         let pty = terminal.map(|terminal| terminal.pty.clone());
         let write = Arc::new(write);
         let has_reserve = words && is_needed_for(session.remote_sshid());
-        let shortcut = if has_reserve { Shortcut::within_window } else { Shortcut::to };
-        let shortcut = terminal.is_none().then(|| Arc::new(shortcut(&write)));
+        let shortcut = terminal.is_none().then(|| shortcut_to(&write, has_reserve));
         let (mut opened, far) =
             ExecSession::open(principal, self.source, request, pty, self.control.holder());
         opened.output.no_color = channel.no_color;

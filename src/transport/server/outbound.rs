@@ -20,6 +20,11 @@ const EXIT_UNREAD: u32 = 141;
 /// SSH's number for standard error among the kinds of extended data.
 const STDERR: u32 = 1;
 
+/// The way past [`write_output`], which leaves a [`WindowReserve`] untouched.
+pub(super) fn shortcut_to(write: &Arc<ChannelWriteHalf<Msg>>, has_reserve: bool) -> Arc<Shortcut> {
+    Arc::new(if has_reserve { Shortcut::within_window(write) } else { Shortcut::to(write) })
+}
+
 /// Moves a session's output to its channel. Beside the shortcut it is the only writer of that
 /// channel, and is never cancelled while the channel lives. `show` is what a terminal needs done to
 /// it.

@@ -196,13 +196,15 @@ pub fn paxos_ctl() -> &'static Path {
 
 /// Holds the clusters: in memory, unless `TMPDIR` is set or that has no room. Each node gets a copy
 /// of the program, and a disk that syncs those is at times so slow that a leader hands over.
+/// Benchmarks measure the disk too.
 fn folder() -> PathBuf {
     const MEMORY: &str = "/dev/shm";
     let is_fit = rustix::fs::statvfs(MEMORY).is_ok_and(|it| {
         let has_room = it.f_bavail * it.f_frsize >= 4 << 30;
         has_room && !it.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC)
     });
-    if is_fit && std::env::var_os("TMPDIR").is_none() {
+    let is_benchmark = std::env::args().any(|word| word == "--bench");
+    if is_fit && !is_benchmark && std::env::var_os("TMPDIR").is_none() {
         MEMORY.into()
     } else {
         std::env::temp_dir()

@@ -5,10 +5,11 @@ use super::coordination::{Coordinator, events_per_second};
 use super::etcd::calls::EtcdNode;
 use super::processes::{Peer, member};
 use crate::grpc::{EtcdClient, Tls, as_sidecar};
-use crate::harness::{Cluster, free_port, paxos_ctl};
+use crate::harness::{Cluster, free_port, paxos_ctl, poll_until};
 use crate::measure::{FILLING, fill, measure, pids};
 use paxos_ssh::controller::bench::load::{Client, Kind};
 use rustix::process::{Pid, Signal, kill_process};
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -115,17 +116,22 @@ fn pause_after_killing(leader: u32, port: u16) -> f64 {
     })
 }
 
-/// Of this project, and of etcd.
+/// Of this project, and then of etcd. Each has the machine to itself.
 pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 6]; 2] {
     let (tls, tls_ports) = (&Tls::new(cluster), [(); 3].map(|()| free_port()));
-    let etcd = &super::etcd::start(cluster, program, Some((tls, tls_ports)));
     let [with_tls, sidecar] = [Some(tls), None].map(|tls| start_sidecar(cluster, tls));
-    [&sidecar, etcd].into_iter().for_each(Peer::wait);
+    sidecar.wait();
+    poll_until("TLS is served", || TcpStream::connect(("127.0.0.1", with_tls.ports()[0])).ok());
     let [puts, secured, gets, events, mixed] =
         throughput(&sidecar.ports(), (tls, &with_tls.ports()), &pids(cluster), length);
-    let leader = cluster.pid(cluster.leader()).expect("it runs");
+    let killed = cluster.leader();
+    let leader = cluster.pid(killed).expect("it runs");
     let ours =
         [puts, secured, gets, events, mixed, pause_after_killing(leader, sidecar.ports()[0])];
+    drop((sidecar, with_tls));
+    cluster.nodes.iter().filter(|node| **node != killed).for_each(|node| cluster.kill(node));
+    let etcd = &super::etcd::start(cluster, program, Some((tls, tls_ports)));
+    etcd.wait();
     let (ports, pids) = (etcd.ports(), etcd.pids());
     let [puts, secured, gets, events, mixed] = throughput(&ports, (tls, &tls_ports), &pids, length);
     let leader = etcd.leader();

@@ -19,6 +19,8 @@ pub struct Member {
     process: Guarded,
     /// Where it listens for clients.
     port: u16,
+    /// Where it tells its state.
+    pub state_port: u16,
     log: PathBuf,
 }
 
@@ -39,7 +41,7 @@ pub fn member(mut command: Command, log: &Path, port: u16) -> Member {
     let errors = output.try_clone().expect("a file can be opened twice");
     command.stdin(Stdio::null()).stdout(output).stderr(errors);
     let process = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    Member { process: Guarded(process), port, log: log.to_owned() }
+    Member { process: Guarded(process), port, state_port: port, log: log.to_owned() }
 }
 
 impl Peer {
@@ -51,7 +53,7 @@ impl Peer {
     /// Waits until all nodes serve clients.
     pub fn wait(&self) {
         let deadline = Instant::now() + START_LIMIT;
-        for Member { port, log, .. } in &self.members {
+        for Member { state_port: port, log, .. } in &self.members {
             while !self.state(*port).is_some_and(|state| state.contains(self.serves)) {
                 if Instant::now() > deadline {
                     let log = fs::read_to_string(log).unwrap_or_default();
@@ -65,9 +67,8 @@ impl Peer {
     /// The port of the leader.
     pub fn leader(&self) -> u16 {
         poll_until("a node of another system leads", || {
-            self.ports()
-                .into_iter()
-                .find(|port| self.state(*port).is_some_and(|state| state.contains(self.leads)))
+            let leads = |port| self.state(port).is_some_and(|state| state.contains(self.leads));
+            self.members.iter().find(|it| leads(it.state_port)).map(|it| it.port)
         })
     }
 

@@ -27,7 +27,7 @@ pub fn start(cluster: &Cluster, program: &Path, tls: Option<(&Tls, [u16; 3])>) -
     let start = |(number, (clients, peers)): (usize, (u16, u16))| -> Member {
         let mut command = Command::new(program);
         command.arg("--data-dir").arg(cluster.path(&format!("etcd{number}")));
-        let mut urls = url(clients);
+        let (mut urls, pages) = (url(clients), free_port());
         if let Some((Tls { ca, certificate, key, .. }, ports)) = tls {
             urls += &format!(",https://127.0.0.1:{}", ports[number - 1]);
             command.arg("--cert-file").arg(certificate).arg("--key-file").arg(key);
@@ -36,6 +36,8 @@ pub fn start(cluster: &Cluster, program: &Path, tls: Option<(&Tls, [u16; 3])>) -
         for (flag, value) in [
             ("--name", format!("n{number}")),
             ("--listen-client-urls", urls),
+            // As etcd advises for production; otherwise gRPC over TLS takes a slower way.
+            ("--listen-client-http-urls", url(pages)),
             ("--advertise-client-urls", url(clients)),
             ("--listen-peer-urls", url(peers)),
             ("--initial-advertise-peer-urls", url(peers)),
@@ -46,7 +48,9 @@ pub fn start(cluster: &Cluster, program: &Path, tls: Option<(&Tls, [u16; 3])>) -
         ] {
             command.args([flag, &value]);
         }
-        member(command, &cluster.path(&format!("etcd{number}.log")), clients)
+        let mut member = member(command, &cluster.path(&format!("etcd{number}.log")), clients);
+        member.state_port = pages;
+        member
     };
     let members = (1..).zip(ports).map(start).collect();
     Peer {

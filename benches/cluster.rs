@@ -85,8 +85,9 @@ fn pauses(cluster: &Cluster) {
         (0..times).for_each(|_| pauses.add(fault(cluster, &work)));
         println!("{}", pauses.line(what));
     };
-    repeat("leader killed (-9)", kills, faults::kill_leader);
+    // Kills drive all writers to one node. If that froze, the pause would be their timeout.
     repeat("leader stopped (SIGSTOP)", freezes, faults::freeze_leader);
+    repeat("leader killed (-9)", kills, faults::kill_leader);
     repeat("leadership transferred", kills, faults::transfer);
     let history = work.finish();
     let (done, unknown, not_applied) = workload::count(&history);

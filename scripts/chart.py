@@ -13,9 +13,9 @@ from typing import List, Tuple
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 SUFFIX = ", per second"
 COLOURS = ["#1a7f64", "#8c959f", "#c4cad1"]
-LEFT, BAR_MAX, BAR, GAP, TOP = 270, 400, 14, 14, 44
+LEFT, BAR_MAX, BAR, GAP, TOP = 270, 340, 14, 14, 44
 
-Row = Tuple[str, List[int]]
+Row = Tuple[str, List[Tuple[int, str]]]
 
 
 def read_table() -> Tuple[List[str], List[Row]]:
@@ -24,7 +24,7 @@ def read_table() -> Tuple[List[str], List[Row]]:
     lines = section[section.index("\n|") + 1 :].split("\n\n")[0].splitlines()
     head, _, *body = [[cell.strip() for cell in line.split("|")[1:5]] for line in lines]
     rows = [
-        (work[: -len(SUFFIX)], [int(cell.split()[0].replace(",", "")) for cell in cells])
+        (work[: -len(SUFFIX)], [(int(cell.split()[0].replace(",", "")), cell) for cell in cells])
         for work, *cells in body
         if work.endswith(SUFFIX)
     ]
@@ -33,8 +33,8 @@ def read_table() -> Tuple[List[str], List[Row]]:
 
 def draw(names: List[str], rows: List[Row]) -> str:
     """All bars have one scale."""
-    width, step = LEFT + BAR_MAX + 70, BAR * len(names) + GAP
-    scale = BAR_MAX / max(max(figures) for _, figures in rows)
+    width, step = LEFT + BAR_MAX + 180, BAR * len(names) + GAP
+    scale = BAR_MAX / max(max(figures)[0] for _, figures in rows)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" '
         f'height="{TOP + step * len(rows)}" font-family="sans-serif" font-size="12">',
@@ -48,11 +48,11 @@ def draw(names: List[str], rows: List[Row]) -> str:
     for number, (work, figures) in enumerate(rows):
         top = TOP + step * number
         parts.append(f'<text x="12" y="{top + 25}">{escape(work)}</text>')
-        for place, (figure, colour) in enumerate(zip(figures, COLOURS)):
+        for place, ((figure, cell), colour) in enumerate(zip(figures, COLOURS)):
             y, length = top + BAR * place, round(figure * scale)
             size = f'width="{length}" height="{BAR - 2}"'
             parts.append(f'<rect x="{LEFT}" y="{y}" {size} fill="{colour}"/>')
-            parts.append(f'<text x="{LEFT + length + 5}" y="{y + 10}">{figure:,}</text>')
+            parts.append(f'<text x="{LEFT + length + 5}" y="{y + 10}">{cell}</text>')
     return "\n".join([*parts, "</svg>\n"])
 
 

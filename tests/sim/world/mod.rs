@@ -632,6 +632,11 @@ impl World {
             let machine = NodeId(id + CLONE);
             self.crash(machine);
             self.nodes.remove(&machine);
+            // Its disk goes with it, and may have held the only copy of what the logs dropped.
+            let mut learners = self.checks.members.newest().1.learners();
+            if !learners.any(|id| self.checks.copies.holds_all(id)) {
+                self.atlas.damage(machine);
+            }
         }
     }
 

@@ -6,7 +6,7 @@
 //! * [`executor`] holds what all requests share.
 //! * [`data`] runs one request about keys, and [`execute`] any other command. [`exec`] is one
 //!   `ssh node paxos …`, and [`list`] streams its long answers. [`batch`] and [`rpc`] are many
-//!   requests on one channel. [`snapshot`] copies the whole store.
+//!   requests on one channel, with one [`alarm`]. [`snapshot`] copies the whole store.
 //! * [`recipes`] runs watches and locks for a client. [`refusals`] explains what the store refuses.
 //! * [`top`] runs the live view for a client.
 //! * [`health`] answers supervisors: is the node alive, has it started, does it serve.
@@ -21,6 +21,7 @@
 //! a bound: requests end by their deadline, and a client that does not read its answer is cut off.
 
 pub mod access;
+mod alarm;
 mod batch;
 pub mod connections;
 mod data;

@@ -9,6 +9,7 @@
 //! their order behind it, or while the channel is full, but a renewal passes them.
 
 use super::access::Access;
+use super::alarm::Alarm;
 use super::executor::{Executor, GRACE};
 use super::load::frames::{Reader, corrupt, is_large, is_renewal};
 use super::load::size::{self, Size};
@@ -143,8 +144,7 @@ struct State {
     has_more: bool,
     /// Input waits for room.
     is_held: bool,
-    /// When the task looks for overdue requests next.
-    alarm: Option<Instant>,
+    alarm: Alarm,
     /// Why no more input is read.
     corrupt: Option<Failure>,
 }
@@ -358,8 +358,7 @@ impl<B: Backend> Calls<B> {
 
     fn enter(&self, call: Call, has_more: bool) -> u64 {
         let state = &mut *self.lock();
-        if call.overdue.is_some_and(|overdue| state.alarm.is_none_or(|alarm| overdue < alarm)) {
-            state.alarm = call.overdue;
+        if call.overdue.is_some_and(|overdue| state.alarm.bring_forward(overdue)) {
             self.attention.notify_one();
         }
         state.has_more = has_more;
@@ -489,14 +488,10 @@ impl<B: Backend> Calls<B> {
     fn end_overdue(&self, now: Instant) {
         let late: Vec<(u64, bool)> = {
             let state = &mut *self.lock();
-            let times = state.running.values().filter_map(|call| call.overdue);
-            state.alarm = times.filter(|overdue| *overdue > now).min();
-            state
-                .running
-                .iter()
-                .filter(|(_, call)| call.overdue.is_some_and(|at| at <= now))
-                .map(|(ticket, call)| (*ticket, call.writes))
-                .collect()
+            let running = state.running.iter();
+            let calls =
+                running.filter_map(|(ticket, it)| Some((it.overdue?, (*ticket, it.writes))));
+            state.alarm.ring(now, calls)
         };
         for (ticket, writes) in late {
             self.end(ticket, Err(data::unanswered(writes)));
@@ -550,15 +545,13 @@ pub(super) async fn serve<B: Backend>(
         } else if has_ended && is_idle {
             return finish(output, 0).await;
         }
-        if let Some(alarm) = alarm.filter(|alarm| timer.deadline().into_std() != *alarm) {
-            timer.as_mut().reset(alarm.into());
-        }
+        let is_armed = alarm.arm(timer.as_mut());
         // Without a limit: a client may keep its channel open and say nothing; when it is gone,
         // this ends.
         tokio::select! {
             biased;
             () = &mut gone => return finish(output, Code::Interrupted.exit()).await,
-            () = &mut timer, if alarm.is_some() => calls.end_overdue(timer.deadline().into_std()),
+            () = &mut timer, if is_armed => calls.end_overdue(timer.deadline().into_std()),
             Some(()) = OptionFuture::from(decoding.as_mut()) => decoding = None,
             Some(answer) = OptionFuture::from(encoding.as_mut()) => {
                 encoding = None;

@@ -33,15 +33,11 @@ impl<B: Backend> Batch<B> {
                 running.push(async move { self.end(ticket, result.await) });
                 self.to_reader.notify_one();
             }
-            if let Some(alarm) = alarm.filter(|alarm| timer.deadline().into_std() != *alarm) {
-                timer.as_mut().reset(alarm.into());
-            }
+            let is_armed = alarm.arm(timer.as_mut());
             tokio::select! {
                 biased;
                 Some(()) = running.next() => {}
-                () = &mut timer, if alarm.is_some() => {
-                    self.end_overdue(timer.deadline().into_std());
-                }
+                () = &mut timer, if is_armed => self.end_overdue(timer.deadline().into_std()),
                 () = self.to_runner.notified() => {}
             }
         }

@@ -2,6 +2,7 @@
 
 use super::job::{Job, Way};
 use crate::api::access::Access;
+use crate::api::alarm::Alarm;
 use crate::api::data;
 use crate::api::executor::{Executor, GRACE};
 use crate::api::load::size::Size;
@@ -73,8 +74,7 @@ pub(super) struct Window {
     /// More lines wait, so the next answer must wake the task.
     has_more: bool,
     has_ended: bool,
-    /// When the task looks for overdue requests next.
-    pub(super) alarm: Option<Instant>,
+    pub(super) alarm: Alarm,
 }
 
 impl Window {
@@ -180,10 +180,7 @@ impl<B: Backend> Batch<B> {
 
     fn enter(&self, entry: Entry, has_more: bool) -> u64 {
         let window = &mut *self.lock();
-        if let Some(call) = &entry.call
-            && window.alarm.is_none_or(|alarm| call.overdue < alarm)
-        {
-            window.alarm = Some(call.overdue);
+        if entry.call.as_ref().is_some_and(|call| window.alarm.bring_forward(call.overdue)) {
             self.to_runner.notify_one();
         }
         window.has_more = has_more;
@@ -254,9 +251,7 @@ impl<B: Backend> Batch<B> {
             let window = &mut *self.lock();
             let entries = (window.ticket..).zip(&window.entries);
             let calls = entries.filter_map(|(ticket, entry)| Some((ticket, entry.call.as_ref()?)));
-            let (late, others): (Vec<_>, Vec<_>) = calls.partition(|(_, call)| call.overdue <= now);
-            window.alarm = others.iter().map(|(_, call)| call.overdue).min();
-            late.iter().map(|(ticket, call)| (*ticket, call.writes)).collect()
+            window.alarm.ring(now, calls.map(|(ticket, it)| (it.overdue, (ticket, it.writes))))
         };
         for (ticket, writes) in late {
             self.end(ticket, Err(data::unanswered(writes)));

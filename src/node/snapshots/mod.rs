@@ -19,6 +19,7 @@ mod send;
 mod store_changes;
 mod store_rebuild;
 
+use crate::disk::SPARSE_SEGMENTS_VERSION;
 use crate::disk::engine::old_views::ViewOrigin;
 use crate::disk::snapshots::reader::head_in;
 use crate::disk::snapshots::{
@@ -33,7 +34,6 @@ use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 use crate::paxos::record::LogPosition;
-use crate::store::cost::BUDGET_VERSION;
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -165,7 +165,7 @@ impl NodeSnapshots {
         if logs_end {
             log.expect_truncation();
         }
-        if node.applied.writable_version() >= BUDGET_VERSION {
+        if node.applied.writable_version() >= SPARSE_SEGMENTS_VERSION {
             log.allow_sparse_segments();
         }
         self.follow_role(node);

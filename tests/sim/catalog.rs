@@ -63,6 +63,7 @@ pub const SCENARIOS: &[Scenario] = named![
     requests::old_writes::a_write_of_an_old_leader_does_not_replace_a_newer_one,
     requests::overload::writes_that_cannot_be_served_in_time_are_refused,
     requests::overload::the_leader_proposes_no_write_whose_client_has_given_up,
+    requests::overload::an_overloaded_leader_answers_in_time_although_clocks_drift,
     requests::overload::large_writes_do_not_hold_up_a_change_of_the_members,
     requests::overload::a_follower_that_is_slower_than_the_writes_is_reported,
     requests::replicated_time::a_new_leader_continues_from_the_stamps_that_phase_1_finds,

@@ -1,7 +1,10 @@
 //! Commands that wait at the leader for a place in a batch.
 //!
 //! The queue is bounded in entries, in bytes and in time. A command whose client will have given up
-//! before it is chosen is dropped unproposed: its slot goes to a client that still waits.
+//! before it is chosen is dropped unproposed: its slot goes to a client that still waits. From then
+//! on until the queue is empty, a command that has waited for half of its spare time is passed by
+//! the others. Otherwise a lasting overload would serve each command at its last moment, and a slow
+//! clock or a long way back would make every answer late.
 //!
 //! Of the commands that [go alone](Value::goes_alone), one at a time is proposed and not applied.
 //! The others wait here and are passed, so that a renewal need not wait for all of them.
@@ -38,10 +41,20 @@ struct Waiting<V> {
     ticks: Option<(u64, u64)>,
 }
 
+/// What a command's wait so far means for it.
+#[derive(PartialEq, Eq)]
+enum Standing {
+    InTime,
+    Passed,
+    Late,
+}
+
 /// The commands that wait, the urgent ones first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct CommandQueue<V> {
     waiting: VecDeque<Waiting<V>>,
+    /// Those that have waited long under overload. They get the slots that no other takes.
+    passed: VecDeque<Waiting<V>>,
     bytes: usize,
     /// The requests of the commands that wait, and of those proposed and not known chosen.
     held: BTreeSet<RequestNumber>,
@@ -49,23 +62,33 @@ pub(crate) struct CommandQueue<V> {
     now: u64,
     /// Ticks that the last batch took until it was chosen.
     choosing: u64,
+    /// A late command was dropped since the queue was last empty, or left a slot unused.
+    is_overloaded: bool,
     /// The slot of the last command that went alone.
     alone: Slot,
 }
 
 impl<V: Value> CommandQueue<V> {
     pub(crate) fn new() -> CommandQueue<V> {
-        let (waiting, held) = (VecDeque::new(), BTreeSet::new());
-        CommandQueue { waiting, bytes: 0, held, now: 0, choosing: 0, alone: Slot(0) }
+        CommandQueue {
+            waiting: VecDeque::new(),
+            passed: VecDeque::new(),
+            bytes: 0,
+            held: BTreeSet::new(),
+            now: 0,
+            choosing: 0,
+            is_overloaded: false,
+            alone: Slot(0),
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() + self.passed.len()
     }
 
     /// Whether so many commands wait, or so many bytes.
     pub(super) fn holds(&self, (commands, bytes): (usize, usize)) -> bool {
-        self.waiting.len() >= commands || self.bytes >= bytes
+        self.len() >= commands || self.bytes >= bytes
     }
 
     pub(crate) fn now(&self) -> u64 {
@@ -86,7 +109,7 @@ impl<V: Value> CommandQueue<V> {
         let is_urgent = command.is_urgent();
         let (places, bytes) =
             if is_urgent { (URGENT_ENTRIES_MAX, URGENT_BYTES_MAX) } else { (0, 0) };
-        if self.waiting.len() >= ENTRIES_MAX + places || self.bytes + weight > BYTES_MAX + bytes {
+        if self.len() >= ENTRIES_MAX + places || self.bytes + weight > BYTES_MAX + bytes {
             if let Some(token) = token {
                 out.reject(token, Rejection::QueueFull);
             }
@@ -97,6 +120,7 @@ impl<V: Value> CommandQueue<V> {
             return;
         }
         self.bytes += weight;
+        self.is_overloaded &= self.len() > 0;
         let waiting = Waiting { token, command, goes_alone, ticks };
         if is_urgent {
             let first_ordinary =
@@ -111,8 +135,10 @@ impl<V: Value> CommandQueue<V> {
     /// leader has applied so far.
     pub(super) fn pop(&mut self, slot: Slot, applied: Slot, out: &mut Outbox<'_, V>) -> Option<V> {
         self.drop_late(out);
-        let at = self.waiting.iter().position(|it| !it.goes_alone || applied >= self.alone)?;
-        let Waiting { command, goes_alone, .. } = self.waiting.remove(at)?;
+        let at = self.waiting.iter().position(|it| !it.goes_alone || applied >= self.alone);
+        let next = at.and_then(|at| self.waiting.remove(at)).or_else(|| self.passed.pop_front());
+        self.is_overloaded &= next.is_some();
+        let Waiting { command, goes_alone, .. } = next?;
         if goes_alone {
             self.alone = slot;
         }
@@ -120,23 +146,50 @@ impl<V: Value> CommandQueue<V> {
         Some(command)
     }
 
-    /// Drops the late commands at the front. One that has not had to wait is tried whatever the
-    /// last batch took, or one slow batch would stop all writes.
-    pub(super) fn drop_late(&mut self, out: &mut Outbox<'_, V>) {
-        let (now, needed) = (self.now, self.choosing + self.choosing / RETURN_PART);
-        let is_late = |waiting: &Waiting<V>| {
-            waiting.ticks.is_some_and(|(came, ends)| came < now && ends < now + needed)
-                && !planted!(LateCommandsProposed)
+    /// A command that has not had to wait is tried whatever the last batch took, or one slow batch
+    /// would stop all writes.
+    fn standing(&self, waiting: &Waiting<V>) -> Standing {
+        let ticks = waiting.ticks.filter(|_| !planted!(LateCommandsProposed));
+        let Some((came, ends)) = ticks.filter(|(came, _)| *came < self.now) else {
+            return Standing::InTime;
         };
-        while let Some(at) = self.waiting.iter().position(|it| is_late(it) || !it.goes_alone)
-            && is_late(&self.waiting[at])
-            && let Some(Waiting { token, command, .. }) = self.waiting.remove(at)
-        {
-            self.bytes -= command.weight();
-            self.release(&command);
-            if let Some(token) = token {
-                out.reject(token, Rejection::QueueFull);
+        let may_be_passed =
+            self.is_overloaded && !waiting.goes_alone && !waiting.command.is_urgent();
+        match ends.checked_sub(self.now + self.choosing + self.choosing / RETURN_PART) {
+            None => Standing::Late,
+            Some(spare) if may_be_passed && spare < self.now - came => Standing::Passed,
+            Some(_) => Standing::InTime,
+        }
+    }
+
+    /// Drops the late commands at the front, and sets aside those that are to be passed.
+    pub(super) fn drop_late(&mut self, out: &mut Outbox<'_, V>) {
+        let mut at = 0;
+        while let Some(waiting) = self.waiting.get(at) {
+            match self.standing(waiting) {
+                Standing::InTime if waiting.goes_alone => at += 1,
+                Standing::InTime => break,
+                Standing::Passed => self.passed.extend(self.waiting.remove(at)),
+                Standing::Late => {
+                    let late = self.waiting.remove(at).expect("it is there");
+                    self.refuse(late, out);
+                }
             }
+        }
+        while self.passed.front().is_some_and(|it| self.standing(it) == Standing::Late)
+            && let Some(late) = self.passed.pop_front()
+        {
+            self.refuse(late, out);
+        }
+    }
+
+    fn refuse(&mut self, late: Waiting<V>, out: &mut Outbox<'_, V>) {
+        // One that goes alone waits for its turn, not because of the load.
+        self.is_overloaded |= !late.goes_alone;
+        self.bytes -= late.command.weight();
+        self.release(&late.command);
+        if let Some(token) = late.token {
+            out.reject(token, Rejection::QueueFull);
         }
     }
 
@@ -154,22 +207,25 @@ impl<V: Value> CommandQueue<V> {
 
     /// A new ballot begins: only the commands that wait are held from now on.
     pub(crate) fn restart(&mut self) {
-        self.held = self.waiting.iter().filter_map(|waiting| waiting.command.request()).collect();
-        (self.choosing, self.alone) = (0, Slot(0));
+        let all = self.passed.iter().chain(&self.waiting);
+        self.held = all.filter_map(|waiting| waiting.command.request()).collect();
+        (self.choosing, self.is_overloaded, self.alone) = (0, false, Slot(0));
     }
 
     /// Gives all commands up; the nodes that hold their requests propose them again.
     pub(crate) fn clear(&mut self, out: &mut Outbox<'_, V>) {
         self.bytes = 0;
         self.held.clear();
-        for token in self.waiting.drain(..).filter_map(|waiting| waiting.token) {
+        for token in
+            self.passed.drain(..).chain(self.waiting.drain(..)).filter_map(|waiting| waiting.token)
+        {
             out.reject(token, Rejection::NoLeader);
         }
     }
 
     pub(crate) fn depths(&self) -> [Depth; 2] {
         [
-            Depth::new("commands waiting", self.waiting.len(), ENTRIES_MAX + URGENT_ENTRIES_MAX),
+            Depth::new("commands waiting", self.len(), ENTRIES_MAX + URGENT_ENTRIES_MAX),
             Depth::new("bytes of commands waiting", self.bytes, BYTES_MAX + URGENT_BYTES_MAX),
         ]
     }
@@ -183,14 +239,15 @@ mod tests {
     use crate::paxos::outbox::Loopback;
     use crate::paxos::record::LogPosition;
 
-    /// Capitals go alone, `r` is urgent, and the client of `L` gives up at once.
+    /// Capitals go alone; `r`, `1` and `5` are urgent. The client of `L` gives up at once, and that
+    /// of a digit after so many ticks.
     impl Value for char {
         fn weight(&self) -> usize {
             1
         }
 
         fn is_urgent(&self) -> bool {
-            *self == 'r'
+            matches!(self, 'r' | '1' | '5')
         }
 
         fn goes_alone(&self) -> bool {
@@ -198,7 +255,7 @@ mod tests {
         }
 
         fn take_ticks_left(&mut self) -> Option<u64> {
-            (*self == 'L').then_some(0)
+            (*self == 'L').then_some(0).or(self.to_digit(10).map(u64::from))
         }
     }
 
@@ -218,5 +275,20 @@ mod tests {
             queue.tick();
         }
         assert_eq!(queue.len(), 0);
+    }
+
+    #[test]
+    fn under_overload_a_command_is_passed_after_half_of_its_time_unless_it_is_urgent() {
+        let (loopback, effects) = (&mut Loopback::default(), &mut Effects::new(LogPosition(0)));
+        let out = &mut Outbox { me: NodeId(1), loopback, effects };
+        let mut queue = CommandQueue::new();
+        for (arrivals, proposed) in
+            [("478", "478"), ("3478a", "8a47"), ("7a15", "5a7"), ("478", "478")]
+        {
+            arrivals.chars().for_each(|command| queue.push(None, command, out));
+            (0..4).for_each(|_| queue.tick());
+            let log: String = std::iter::from_fn(|| queue.pop(Slot(1), Slot(0), out)).collect();
+            assert_eq!(log, proposed, "of {arrivals}");
+        }
     }
 }

@@ -116,6 +116,15 @@ pub fn at_all_nodes(seed: u64, tape: &Tape) {
     overload(&mut world, leader, &mut Writers::new(140, &all, TIMEOUT / 2));
 }
 
+/// The same with clocks that disagree: the leader may take a client to have more time than it has.
+fn with_drifting_clocks(seed: u64, tape: &Tape) {
+    let shape = Shape { drift_per_mille: 400, window: 4, ..Shape::calm(7) };
+    let (mut world, leader, others) = cluster(seed, shape, tape);
+    slow_down(&mut world, &others, Duration::from_millis(400));
+    let mut writers = Writers { value: Bytes::new(), ..Writers::new(24, &others, TIMEOUT / 2) };
+    overload(&mut world, leader, &mut writers);
+}
+
 /// A node is added under steady large writes, with the window of real clusters.
 pub fn during_a_change(seed: u64, tape: &Tape) {
     let (mut world, leader, others) = cluster(seed, Shape::calm(3), tape);
@@ -169,6 +178,10 @@ pub fn writes_that_cannot_be_served_in_time_are_refused(runner: &Runner) {
 
 pub fn the_leader_proposes_no_write_whose_client_has_given_up(runner: &Runner) {
     runner.for_each_seed(SEEDS, at_all_nodes);
+}
+
+pub fn an_overloaded_leader_answers_in_time_although_clocks_drift(runner: &Runner) {
+    runner.for_each_seed(20, with_drifting_clocks);
 }
 
 pub fn large_writes_do_not_hold_up_a_change_of_the_members(runner: &Runner) {

@@ -229,8 +229,8 @@ fn measure<C: Coordinator>(node: impl Fn(usize) -> C, pids: &[u32], length: Dura
     [events, event, lock, renewal, gone, memory, beside / quiet]
 }
 
-/// Of this project, and then of etcd. Each has the machine to itself.
-pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 7]; 2] {
+/// The figures of this project.
+pub fn ours(cluster: &Cluster, length: Duration) -> [f64; 7] {
     // A client takes the first node of its ssh_config, so each node gets a file of its own.
     let config = std::fs::read_to_string(cluster.ssh_config()).expect("it was deployed");
     let file_of = |node: &&str| {
@@ -241,7 +241,12 @@ pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 7]; 2]
     };
     let files: Vec<_> = cluster.nodes.iter().map(file_of).collect();
     let ours = |number: usize| Ours(Client::open(&files[number % 3]).expect("it is sound"), None);
-    let ours = measure(ours, &pids(cluster), length);
+    measure(ours, &pids(cluster), length)
+}
+
+/// Of this project, and then of etcd. Each has the machine to itself.
+pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 7]; 2] {
+    let ours = ours(cluster, length);
     cluster.nodes.iter().for_each(|node| cluster.kill(node));
     let etcd = super::etcd::start(cluster, program, None);
     etcd.wait();

@@ -5,7 +5,7 @@ use super::coordination::{Coordinator, events_per_second};
 use super::etcd::calls::EtcdNode;
 use super::processes::{Peer, member};
 use crate::grpc::{EtcdClient, Tls, as_sidecar};
-use crate::harness::{Cluster, free_port, paxos_ctl, poll_until};
+use crate::harness::{Cluster, free_port, poll_until};
 use crate::measure::{FILLING, fill, measure, pids};
 use paxos_ssh::controller::bench::load::{Client, Kind};
 use rustix::process::{Pid, Signal, kill_process};
@@ -35,7 +35,7 @@ pub const ROWS: [&str; 6] = [
 ];
 
 fn start_sidecar(cluster: &Cluster, tls: Option<&Tls>) -> Peer {
-    let (port, mut command) = (free_port(), Command::new(paxos_ctl()));
+    let (port, mut command) = (free_port(), Command::new(&cluster.program));
     as_sidecar(command.arg0("paxos"), cluster, port, tls);
     let members = vec![member(command, &cluster.path(&format!("sidecar{port}.log")), port)];
     Peer { members, request: "GET /readyz HTTP/1.0\r\n\r\n", serves: "\r\nok\n", leads: "" }
@@ -84,20 +84,26 @@ async fn mixed(node: &impl Fn(usize) -> EtcdNode, length: Duration) -> f64 {
 
 fn throughput(
     ports: &[u16],
-    (tls, tls_ports): (&Tls, &[u16]),
+    tls: Option<(&Tls, Vec<u16>)>,
     pids: &[u32],
     length: Duration,
 ) -> [f64; 5] {
     Runtime::new().expect("threads can be started").block_on(async {
         fill(connect(ports, FILLING, None).await).await;
-        let puts = measure(connect(ports, 64, None).await, Kind::Put, pids, length).await;
-        let secured = connect(tls_ports, 64, Some(tls)).await;
-        let secured = measure(secured, Kind::Put, pids, length).await;
-        let gets = measure(connect(ports, 64, None).await, Kind::Get, pids, length).await;
-        assert_eq!(puts.failed + secured.failed + gets.failed, 0, "requests failed");
+        let rate = async |ports: &[u16], tls: Option<&Tls>, kind| {
+            let row = measure(connect(ports, 64, tls).await, kind, pids, length).await;
+            assert_eq!(row.failed, 0, "requests failed");
+            row.per_second
+        };
+        let puts = rate(ports, None, Kind::Put).await;
+        let secured = match tls {
+            Some((tls, ports)) => rate(&ports, Some(tls), Kind::Put).await,
+            None => f64::NAN,
+        };
+        let gets = rate(ports, None, Kind::Get).await;
         let node = |number: usize| EtcdNode::new(ports[number % ports.len()]);
         let events = events_per_second(&node, length).await;
-        [puts.per_second, secured.per_second, gets.per_second, events, mixed(&node, length).await]
+        [puts, secured, gets, events, mixed(&node, length).await]
     })
 }
 
@@ -116,35 +122,33 @@ fn pause_after_killing(leader: u32, port: u16) -> f64 {
     })
 }
 
+/// The figures of this project. No node runs afterwards.
+pub fn ours(cluster: &Cluster, tls: Option<&Tls>, length: Duration) -> [f64; 6] {
+    let with_tls = tls.map(|tls| start_sidecar(cluster, Some(tls)));
+    let (sidecar, tls_ports) = (start_sidecar(cluster, None), with_tls.as_ref().map(Peer::ports));
+    sidecar.wait();
+    for port in tls_ports.iter().flatten() {
+        poll_until("TLS is served", || TcpStream::connect(("127.0.0.1", *port)).ok());
+    }
+    let [puts, secured, gets, events, mixed] =
+        throughput(&sidecar.ports(), tls.zip(tls_ports), &pids(cluster), length);
+    let killed = cluster.leader();
+    let pause = pause_after_killing(cluster.pid(killed).expect("it runs"), sidecar.ports()[0]);
+    cluster.nodes.iter().filter(|node| **node != killed).for_each(|node| cluster.kill(node));
+    [puts, secured, gets, events, mixed, pause]
+}
+
 /// Of this project, and then of etcd. Each has the machine to itself.
 pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 6]; 2] {
     let (tls, tls_ports) = (&Tls::new(cluster), [(); 3].map(|()| free_port()));
-    let [with_tls, sidecar] = [Some(tls), None].map(|tls| start_sidecar(cluster, tls));
-    sidecar.wait();
-    poll_until("TLS is served", || TcpStream::connect(("127.0.0.1", with_tls.ports()[0])).ok());
-    let [puts, secured, gets, events, mixed] =
-        throughput(&sidecar.ports(), (tls, &with_tls.ports()), &pids(cluster), length);
-    let killed = cluster.leader();
-    let leader = cluster.pid(killed).expect("it runs");
-    let ours =
-        [puts, secured, gets, events, mixed, pause_after_killing(leader, sidecar.ports()[0])];
-    drop((sidecar, with_tls));
-    cluster.nodes.iter().filter(|node| **node != killed).for_each(|node| cluster.kill(node));
+    let ours = ours(cluster, Some(tls), length);
     let etcd = &super::etcd::start(cluster, program, Some((tls, tls_ports)));
     etcd.wait();
     let (ports, pids) = (etcd.ports(), etcd.pids());
-    let [puts, secured, gets, events, mixed] = throughput(&ports, (tls, &tls_ports), &pids, length);
+    let [puts, secured, gets, events, mixed] =
+        throughput(&ports, Some((tls, tls_ports.to_vec())), &pids, length);
     let leader = etcd.leader();
     let at = ports.iter().position(|port| *port == leader).expect("it is one of them");
-    [
-        ours,
-        [
-            puts,
-            secured,
-            gets,
-            events,
-            mixed,
-            pause_after_killing(pids[at], ports[(at + 1) % ports.len()]),
-        ],
-    ]
+    let pause = pause_after_killing(pids[at], ports[(at + 1) % ports.len()]);
+    [ours, [puts, secured, gets, events, mixed, pause]]
 }

@@ -14,10 +14,12 @@
 //! | `PAXOS_BENCH_PART` | | `keys`, `coordination` or `etcd`, for one of the three tables |
 //! | `PAXOS_BENCH_ETCD` | | the program `etcd` |
 //! | `PAXOS_BENCH_ZOOKEEPER` | | the class path of ZooKeeper |
+//! | `PAXOS_BENCH_EARLIER` | | an earlier `paxos-ctl`, to compare with instead of the others |
 //! | `PAXOS_BENCH_JSON` | | a file for all figures |
 //! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
 
 mod coordination;
+mod earlier;
 mod etcd;
 mod etcd_api;
 mod floor;
@@ -122,15 +124,21 @@ fn main() {
     };
     let length = Duration::from_secs(from_environment("PAXOS_BENCH_SECONDS", 5));
     let runs = from_environment("PAXOS_BENCH_RUNS", 5).max(1);
-    let (program, class_path) =
-        (PathBuf::from(variable("PAXOS_BENCH_ETCD")), variable("PAXOS_BENCH_ZOOKEEPER"));
     let part = std::env::var("PAXOS_BENCH_PART").unwrap_or_default();
     let is_wanted = |name: &str| part.is_empty() || part == name;
+    if let Some(program) = std::env::var_os("PAXOS_BENCH_EARLIER") {
+        return earlier::run(Path::new(&program), runs, length, is_wanted);
+    }
+    let (program, class_path) =
+        (PathBuf::from(variable("PAXOS_BENCH_ETCD")), variable("PAXOS_BENCH_ZOOKEEPER"));
+    // Each run of these has a new cluster, for it measures memory or kills a node.
     if is_wanted("coordination") {
-        compare_with_etcd(&program, (runs, length), coordination::ROWS, coordination::run);
+        let measure = |_| coordination::run(&Cluster::found(), &program, length);
+        compare("etcd", runs, coordination::ROWS, measure);
     }
     if is_wanted("etcd") {
-        compare_with_etcd(&program, (runs, length), etcd_api::ROWS, etcd_api::run);
+        let measure = |_| etcd_api::run(&Cluster::found(), &program, length);
+        compare("etcd", runs, etcd_api::ROWS, measure);
     }
     if !is_wanted("keys") {
         return;
@@ -155,26 +163,27 @@ fn main() {
     }
 }
 
-/// Each run has new clusters, for it measures memory or kills a node.
-fn compare_with_etcd<const ROWS: usize>(
-    program: &Path,
-    (runs, length): (u64, Duration),
+/// Prints a table of this project and one other. A row that was not measured is NaN, and left out.
+fn compare<const ROWS: usize>(
+    other: &str,
+    runs: u64,
     rows: [&str; ROWS],
-    measure: fn(&Cluster, &Path, Duration) -> [[f64; ROWS]; 2],
+    measure: impl Fn(u64) -> [[f64; ROWS]; 2],
 ) {
     let run = |run| {
-        let cluster = Cluster::found();
-        let figures = measure(&cluster, program, length);
+        let figures = measure(run);
         eprintln!("run {run}: {figures:.2?}");
         figures
     };
     let measured: Vec<_> = (1..=runs).map(run).collect();
-    println!("| work | this | etcd | ratio |\n|---|---|---|---|");
-    for (row, what) in rows.into_iter().enumerate() {
-        let [this, etcd] =
+    println!("| work | this | {other} | ratio |\n|---|---|---|---|");
+    for (row, what) in
+        rows.into_iter().enumerate().filter(|(row, _)| !measured[0][0][*row].is_nan())
+    {
+        let [this, other] =
             [0, 1].map(|system| with_range(measured.iter().map(|it| it[system][row])));
-        let ratio = with_range(measured.iter().map(|[this, etcd]| this[row] / etcd[row]));
-        println!("| {what} | {this} | {etcd} | {ratio} |");
+        let ratio = with_range(measured.iter().map(|[this, other]| this[row] / other[row]));
+        println!("| {what} | {this} | {other} | {ratio} |");
     }
 }
 
@@ -236,13 +245,15 @@ impl Bench {
                 let open = open(&self.floor, connections, FloorClient::connect).await;
                 measure(open, kind, &self.floor.pids(), length).await
             }
-            System::This => {
-                let to = if connections == 1 { To::Leader } else { To::All };
-                let open = connect(&self.cluster, connections, to, Consistency::Linearizable).await;
-                measure(share(open, tasks), kind, &pids(&self.cluster), length).await
-            }
+            System::This => our_row(&self.cluster, (kind, tasks, connections), length).await,
         })
     }
+}
+
+async fn our_row(cluster: &Cluster, (kind, tasks, connections): Work, length: Duration) -> Row {
+    let to = if connections == 1 { To::Leader } else { To::All };
+    let open = connect(cluster, connections, to, Consistency::Linearizable).await;
+    measure(share(open, tasks), kind, &pids(cluster), length).await
 }
 
 fn share<C: Clone>(connections: Vec<C>, tasks: usize) -> Vec<C> {

@@ -224,6 +224,8 @@ pub enum Quorums {
 /// Nodes on this machine.
 pub struct Cluster {
     root: tempfile::TempDir,
+    /// The `paxos-ctl` that deploys and controls them.
+    pub program: PathBuf,
     /// In the order of their ids, which count from 1.
     pub nodes: Vec<&'static str>,
     /// Nodes that were started by [`Cluster::start`].
@@ -236,6 +238,16 @@ impl Cluster {
     /// Founds a cluster of three nodes with all roles and waits until all of it is healthy.
     pub fn found() -> Cluster {
         Cluster::found_with(&NODES.map(|node| (node, ALL_ROLES)), Quorums::Majority)
+    }
+
+    /// The same with another build of `paxos-ctl`.
+    #[allow(dead_code, reason = "a benchmark uses it")]
+    pub fn found_of(program: &Path) -> Cluster {
+        let mut cluster = Cluster::planned(NODES.to_vec());
+        cluster.program = program.to_owned();
+        let (nodes, ports) = (NODES.map(|node| (node, ALL_ROLES)), NODES.map(|_| free_port()));
+        cluster.found_by(&inventory(&nodes, &ports, Quorums::Majority));
+        cluster
     }
 
     /// Founds a cluster of these nodes, each with its roles in words (none for a client), and waits
@@ -251,7 +263,8 @@ impl Cluster {
     pub fn planned(nodes: Vec<&'static str>) -> Cluster {
         let root = tempfile::Builder::new().prefix("paxos-").tempdir_in(folder());
         let root = root.expect("a directory");
-        Cluster { root, nodes, started: Mutex::default(), keep: false }
+        let program = paxos_ctl().to_owned();
+        Cluster { root, program, nodes, started: Mutex::default(), keep: false }
     }
 
     /// Founds a planned cluster as this inventory says, whose cluster must have the name that all
@@ -298,7 +311,7 @@ impl Cluster {
 
     /// The same, not yet started.
     pub fn ctl_command(&self, words: &[&str]) -> Command {
-        let mut command = clean(Command::new(paxos_ctl()));
+        let mut command = clean(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state"));
         command.arg(words[0]).arg(self.path("inventory.yaml"));
         command.arg("--keys-dir").arg(self.path("keys")).args(&words[1..]);
@@ -308,7 +321,7 @@ impl Cluster {
     /// `paxos-ctl keys WORDS…`.
     #[track_caller]
     pub fn keys(&self, words: &[&str]) -> Ran {
-        let mut command = clean(Command::new(paxos_ctl()));
+        let mut command = clean(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state"));
         command.env("PAXOS_INVENTORY", self.path("inventory.yaml"));
         command.arg("--keys-dir").arg(self.path("keys")).arg("keys").args(words);
@@ -446,7 +459,7 @@ impl Cluster {
         let at = text.rfind(&format!("paxos-ctl {verb} "));
         let at = at.unwrap_or_else(|| panic!("no {verb} is named: {text}"));
         let line = text[at..].lines().next().unwrap_or_default();
-        let mut command = clean(Command::new(paxos_ctl()));
+        let mut command = clean(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state")).current_dir(self.path(""));
         run(command.args(line.split(' ').skip(1)).arg("--yes"), b"")
     }

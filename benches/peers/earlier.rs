@@ -1,0 +1,56 @@
+//! The rows of all tables beside an earlier release, with the same clients for both. Ratios to etcd
+//! and ZooKeeper differ between machines, so only this shows whether a row has fallen.
+
+use crate::harness::{Cluster, paxos_ctl};
+use crate::measure::{FILLING, Row, To, connect, fill};
+use crate::{LINES, WORKS, compare, coordination, etcd_api, our_row};
+use paxos_ssh::wire::words::request::Consistency;
+use std::path::Path;
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+const COLUMN: &str = "earlier";
+
+/// Measures both, and lets them take turns at being first.
+fn in_turns<T, F>(run: u64, [this, earlier]: [T; 2], measure: impl Fn(T) -> F) -> [F; 2] {
+    if run.is_multiple_of(2) {
+        return [measure(this), measure(earlier)];
+    }
+    let earlier = measure(earlier);
+    [measure(this), earlier]
+}
+
+fn keys(run: u64, programs: [&Path; 2], length: Duration) -> [[f64; LINES.len()]; 2] {
+    let clusters = programs.map(Cluster::found_of);
+    let runtime = Runtime::new().expect("threads can be started");
+    for cluster in &clusters {
+        let clients = connect(cluster, FILLING, To::All, Consistency::Linearizable);
+        runtime.block_on(async { fill(clients.await).await });
+    }
+    let rows: [[Row; 2]; WORKS.len()] = WORKS.map(|work| {
+        in_turns(run, clusters.each_ref(), |it| runtime.block_on(our_row(it, work, length)))
+    });
+    assert!(rows.iter().flatten().all(|row| row.failed == 0), "requests failed");
+    [0, 1].map(|side| {
+        LINES.map(|(_, work, (figure, _))| {
+            let at = WORKS.iter().position(|known| *known == work).expect("it is measured");
+            figure(&rows[at][side])
+        })
+    })
+}
+
+/// `earlier` is the `paxos-ctl` of 0.2.0 or later. That has no TLS, so its row is left out.
+pub fn run(earlier: &Path, runs: u64, length: Duration, is_wanted: impl Fn(&str) -> bool) {
+    let programs = [paxos_ctl(), earlier];
+    if is_wanted("coordination") {
+        let measure = |program| coordination::ours(&Cluster::found_of(program), length);
+        compare(COLUMN, runs, coordination::ROWS, |run| in_turns(run, programs, measure));
+    }
+    if is_wanted("etcd") {
+        let measure = |program| etcd_api::ours(&Cluster::found_of(program), None, length);
+        compare(COLUMN, runs, etcd_api::ROWS, |run| in_turns(run, programs, measure));
+    }
+    if is_wanted("keys") {
+        compare(COLUMN, runs, LINES.map(|(what, ..)| what), |run| keys(run, programs, length));
+    }
+}

@@ -18,7 +18,7 @@ import subprocess
 import time
 
 CLIENTS, ROUNDS, WATCHERS = 32, 100, 50
-START_SECONDS, RUN_SECONDS = 30, 600
+START_SECONDS, RUN_SECONDS, STOP_SECONDS = 30, 600, 60
 VALUE = b"v" * 256
 DATA, HEADERS, SETTINGS, WINDOW_UPDATE = 0, 1, 4, 8
 END, END_HEADERS = 1, 4
@@ -38,6 +38,7 @@ def field(number: int, value: bytes) -> bytes:
 class Connection:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer, self.stream = reader, writer, -1
+        self.received = 0
         writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b"\0\4" + WINDOW))
         writer.write(frame(WINDOW_UPDATE, 0, 0, WINDOW))
 
@@ -55,9 +56,10 @@ class Connection:
         is_answered = False
         while True:
             head = await self.reader.readexactly(9)
-            await self.reader.readexactly(int.from_bytes(head[:3], "big"))
+            body = await self.reader.readexactly(int.from_bytes(head[:3], "big"))
             kind, is_end = head[3], head[4] & END
             is_answered |= kind == DATA
+            self.received += len(body) if kind == DATA else 0
             if kind == SETTINGS and not is_end:
                 self.writer.write(frame(SETTINGS, END, 0, b""))
             elif kind == HEADERS and is_end:
@@ -88,6 +90,8 @@ async def use_etcd(port: int, tls: ssl.SSLContext | None) -> None:
     watches = [asyncio.create_task(one.call(b"Watch/Watch", field(1, under(b"watched"))))
                for one in opened[CLIENTS:]]
     await asyncio.gather(*map(use_keys, opened, range(CLIENTS)))
+    if any(one.received < len(VALUE) for one in opened[CLIENTS:]):
+        raise SystemExit("training: a watcher got no event")
     for watch in watches:
         watch.cancel()
     for one in opened:
@@ -109,6 +113,10 @@ def train_sidecar(flags: list[str], tls: ssl.SSLContext | None) -> None:
             asyncio.run(asyncio.wait_for(use_etcd(address[1], tls), RUN_SECONDS))
         finally:
             sidecar.terminate()
+            try:
+                sidecar.wait(STOP_SECONDS)
+            finally:
+                sidecar.kill()
 
 
 async def use_batch(number: int) -> None:

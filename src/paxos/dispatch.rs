@@ -8,9 +8,9 @@
 use super::acceptor::{Acceptor, ProposedBatch};
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::catch_up::Piece;
-use super::direct_read::token_in;
 use super::effects::{ConfirmedRead, Effects, Note, Offence, StepDown, Token};
 use super::election::Call;
+use super::follower::direct_read::token_in;
 use super::message::{DiskHealth, Entry, Message, Pledge, Statement, Value};
 use super::outbox::Outbox;
 use super::proposer::reads::Reader;

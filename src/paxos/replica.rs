@@ -20,7 +20,7 @@ use super::catch_up::CatchUp;
 use super::configuration::{Configuration, ConfigurationNumber, Configurations};
 use super::effects::{ConfirmedRead, Effects, Note, Rejection, StepDown, Token};
 use super::election::{Call, Election};
-use super::forward::FORWARD_ENTRIES_MAX;
+use super::follower::forward::FORWARD_ENTRIES_MAX;
 use super::leadership_transfer::Relief;
 use super::learner::Learner;
 use super::message::{DiskHealth, Message, Payload, Statement, Value};

@@ -1,13 +1,13 @@
 //! Commands that gather at a node which does not lead, on their way to the leader.
 
-use super::ballot::NodeId;
-use super::depths::Depth;
-use super::effects::Effects;
-use super::message::{Statement, Value};
-use super::replica::Replica;
+use crate::paxos::ballot::NodeId;
+use crate::paxos::depths::Depth;
+use crate::paxos::effects::Effects;
+use crate::paxos::message::{Statement, Value};
+use crate::paxos::replica::Replica;
 
 /// Commands that one step may gather for the leader before they are sent.
-pub(super) const FORWARD_ENTRIES_MAX: usize = 1024;
+pub(in crate::paxos) const FORWARD_ENTRIES_MAX: usize = 1024;
 
 /// Bytes of commands in one message to the leader; a larger command travels alone. Far below the
 /// longest frame that a peer accepts.
@@ -16,7 +16,7 @@ const FORWARD_BYTES_MAX: usize = 1 << 20;
 impl<V: Value> Replica<V> {
     /// Sends them, in messages of a bounded size: one that is too large would be refused, and would
     /// come to the same size each time that it is tried again.
-    pub(super) fn send_forwards(&mut self, effects: &mut Effects<V>) {
+    pub(in crate::paxos) fn send_forwards(&mut self, effects: &mut Effects<V>) {
         let mut forwards = std::mem::take(&mut self.forwards).into_iter().peekable();
         let Some(to) = self.passes_on_to().filter(|to| *to != self.id) else { return };
         while let Some(first) = forwards.next() {
@@ -39,7 +39,7 @@ impl<V: Value> Replica<V> {
         self.is_leading().then_some(self.id).or(heard).or(self.election.relay())
     }
 
-    pub(super) fn forwards_depth(&self) -> Depth {
+    pub(in crate::paxos) fn forwards_depth(&self) -> Depth {
         Depth::new("commands for the leader", self.forwards.len(), FORWARD_ENTRIES_MAX)
     }
 }

@@ -8,10 +8,10 @@
 //! The question is a `HeartbeatAck` that answers no heartbeat, for that message has the promise and
 //! the voter generation. Its round is the question's token with [`QUESTION`] set.
 
-use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
-use super::message::{Statement, Value};
-use super::proposer::Phase;
-use super::replica::Replica;
+use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
+use crate::paxos::message::{Statement, Value};
+use crate::paxos::proposer::Phase;
+use crate::paxos::replica::Replica;
 
 /// No leader counts its rounds so far.
 const QUESTION: u64 = 1 << 63;
@@ -20,7 +20,7 @@ const QUESTION: u64 = 1 << 63;
 const WITNESSES: usize = 2;
 
 /// The token, if an acknowledgement with this round is a question.
-pub(super) fn token_in(round: u64) -> Option<u64> {
+pub(in crate::paxos) fn token_in(round: u64) -> Option<u64> {
     (round & QUESTION != 0).then_some(round & !QUESTION)
 }
 
@@ -39,7 +39,11 @@ impl<V: Value> Replica<V> {
     }
 
     /// The question to the leader of this ballot; none if it could not save a round.
-    pub(super) fn direct_question(&self, token: u64, ballot: Ballot) -> Option<Statement<V>> {
+    pub(in crate::paxos) fn direct_question(
+        &self,
+        token: u64,
+        ballot: Ballot,
+    ) -> Option<Statement<V>> {
         let generation = self.as_witness().filter(|_| self.has_direct_reads && token < QUESTION)?;
         Some(Statement::HeartbeatAck {
             ballot,
@@ -53,7 +57,7 @@ impl<V: Value> Replica<V> {
     }
 
     /// The read index, if this node leads and needs no other acceptor than the one that asks.
-    pub(super) fn direct_index(
+    pub(in crate::paxos) fn direct_index(
         &self,
         (from, generation): (NodeId, VoterGeneration),
         promised: Ballot,

@@ -16,7 +16,7 @@ use super::effects::Offence;
 use super::message::{Entry, Pledge, Statement, Value, Vote};
 use super::outbox::Outbox;
 use super::record::{LogPosition, Record, Recovered};
-use std::collections::BTreeMap;
+use super::slot_map::SlotMap;
 use std::sync::Arc;
 
 /// Votes kept for slots not known chosen, in windows (α): one above the chosen prefix, where a live
@@ -38,7 +38,7 @@ pub struct Acceptor<V> {
     /// Once the log is durable up to here, it says that it is the memory of this voter.
     since: LogPosition,
     promised: Ballot,
-    votes: BTreeMap<Slot, Vote<V>>,
+    votes: SlotMap<Vote<V>>,
     vote_bytes: usize,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct ProposedBatch<'a, V> {
 impl<V: Value> Acceptor<V> {
     /// An acceptor as its log left it.
     pub(super) fn new(generation: VoterGeneration, recovered: &Recovered<V>) -> Acceptor<V> {
-        let votes = recovered.votes.clone();
+        let votes = SlotMap::from(recovered.votes.clone());
         let vote_bytes = votes.values().map(|vote| vote.entry.weight()).sum();
         let (since, promised) = (LogPosition(0), recovered.promised);
         Acceptor { generation, since, promised, votes, vote_bytes }
@@ -70,7 +70,7 @@ impl<V: Value> Acceptor<V> {
         since: LogPosition,
         promised: Ballot,
     ) -> Acceptor<V> {
-        Acceptor { generation, since, promised, votes: BTreeMap::new(), vote_bytes: 0 }
+        Acceptor { generation, since, promised, votes: SlotMap::new(), vote_bytes: 0 }
     }
 
     /// The highest ballot it promised.
@@ -91,7 +91,7 @@ impl<V: Value> Acceptor<V> {
 
     /// What it accepted last for a slot not known chosen.
     pub fn vote(&self, slot: Slot) -> Option<&Vote<V>> {
-        self.votes.get(&slot)
+        self.votes.get(slot)
     }
 
     /// How many slots it holds votes for.
@@ -121,7 +121,7 @@ impl<V: Value> Acceptor<V> {
             if planted!(FirstUnchosenTooHigh) { first_unchosen.next() } else { first_unchosen };
         let mut parts: Vec<Vec<Vote<V>>> = vec![Vec::new()];
         let mut bytes = 0;
-        for vote in self.votes.range(first.max(first_unchosen)..).map(|(_, vote)| vote) {
+        for (_, vote) in self.votes.rows_from(first.max(first_unchosen)) {
             if bytes > PROMISE_PART_BYTES {
                 parts.push(Vec::new());
                 bytes = 0;
@@ -163,10 +163,10 @@ impl<V: Value> Acceptor<V> {
         let mut bytes = self.vote_bytes;
         // Counted only where the bound may be near; that is seldom.
         let is_near = held > beyond_max;
-        let mut beyond = if is_near { self.votes.range(lagging..).count() as u64 } else { 0 };
+        let mut beyond = if is_near { self.votes.rows_from(lagging).len() as u64 } else { 0 };
         let mut slot = batch.first;
         for (accepted, entry) in batch.entries.iter().enumerate() {
-            let is_new = slot > chosen && !self.votes.contains_key(&slot);
+            let is_new = slot > chosen && self.votes.get(slot).is_none();
             if is_new {
                 beyond += u64::from(slot >= lagging);
                 bytes += entry.weight();
@@ -203,7 +203,7 @@ impl<V: Value> Acceptor<V> {
         }
         let mut slot = batch.first;
         for entry in entries {
-            if let Some(vote) = self.votes.get(&slot)
+            if let Some(vote) = self.votes.get(slot)
                 && vote.ballot == batch.ballot
                 && vote.entry != *entry
             {
@@ -214,7 +214,7 @@ impl<V: Value> Acceptor<V> {
         let mut recorded = false;
         let mut slot = batch.first;
         for entry in entries {
-            let already = self.votes.get(&slot).is_some_and(|vote| vote.ballot == batch.ballot);
+            let already = self.votes.get(slot).is_some_and(|vote| vote.ballot == batch.ballot);
             if slot > chosen && !already {
                 let vote = Vote { slot, ballot: batch.ballot, entry: Arc::clone(entry) };
                 self.vote_bytes += entry.weight();
@@ -252,11 +252,8 @@ impl<V: Value> Acceptor<V> {
     /// Lets go of votes that are chosen.
     pub(super) fn forget(&mut self, chosen: Slot) {
         let chosen = if planted!(VotesForgottenEarly) { chosen.next() } else { chosen };
-        while let Some(first) = self.votes.first_entry() {
-            if *first.key() > chosen {
-                break;
-            }
-            self.vote_bytes -= first.remove().entry.weight();
+        while let Some(vote) = self.votes.pop_up_to(chosen) {
+            self.vote_bytes -= vote.entry.weight();
         }
     }
 
@@ -267,10 +264,10 @@ impl<V: Value> Acceptor<V> {
 
     /// Panics when the acceptor broke a rule of its own.
     pub(super) fn invariants(&self, chosen: Slot) {
-        if let Some((slot, _)) = self.votes.first_key_value() {
-            assert!(*slot > chosen, "a vote for slot {slot} outlived its choice at {chosen}");
+        if let Some(slot) = self.votes.first_slot() {
+            assert!(slot > chosen, "a vote for slot {slot} outlived its choice at {chosen}");
         }
-        if let Some((_, vote)) = self.votes.last_key_value() {
+        if let Some(vote) = self.votes.values().next_back() {
             assert!(vote.ballot <= self.promised, "a vote above the promise {}", self.promised);
         }
     }

@@ -15,7 +15,8 @@ use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::configuration::{Configuration, Configurations};
 use super::depths::Depth;
 use super::message::{Entry, Value};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use super::slot_map::SlotMap;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Chosen entries kept in memory for peers that lag: a second of heavy traffic.
@@ -74,11 +75,11 @@ pub struct Learner<V> {
     chosen: Slot,
     /// The highest slot that a peer reported as chosen, and which peer.
     rumour: Option<(Slot, NodeId)>,
-    proposals: BTreeMap<Slot, (Ballot, Arc<Entry<V>>)>,
+    proposals: SlotMap<(Ballot, Arc<Entry<V>>)>,
     proposal_bytes: usize,
-    tallies: BTreeMap<Slot, Tally>,
+    tallies: SlotMap<Tally>,
     /// Chosen, but not in order yet.
-    ahead: BTreeMap<Slot, Arc<Entry<V>>>,
+    ahead: SlotMap<Arc<Entry<V>>>,
     tail: VecDeque<Arc<Entry<V>>>,
     tail_bytes: usize,
 }
@@ -97,10 +98,10 @@ impl<V: Value> Learner<V> {
         Learner {
             chosen,
             rumour: None,
-            proposals: BTreeMap::new(),
+            proposals: SlotMap::new(),
             proposal_bytes: 0,
-            tallies: BTreeMap::new(),
-            ahead: BTreeMap::new(),
+            tallies: SlotMap::new(),
+            ahead: SlotMap::new(),
             tail: VecDeque::new(),
             tail_bytes: 0,
         }
@@ -110,10 +111,10 @@ impl<V: Value> Learner<V> {
     pub(super) fn install(&mut self, slot: Slot) {
         let next = slot.next();
         self.chosen = slot;
-        self.proposals = self.proposals.split_off(&next);
+        self.proposals.drop_below(next);
         self.proposal_bytes = self.proposals.values().map(|(_, entry)| entry.weight()).sum();
-        self.tallies = self.tallies.split_off(&next);
-        self.ahead = self.ahead.split_off(&next);
+        self.tallies.drop_below(next);
+        self.ahead.drop_below(next);
         self.tail.clear();
         self.tail_bytes = 0;
     }
@@ -148,7 +149,7 @@ impl<V: Value> Learner<V> {
     ) {
         let mut slot = first;
         for entry in entries {
-            let newer = self.proposals.get(&slot).is_none_or(|(known, _)| *known < ballot);
+            let newer = self.proposals.get(slot).is_none_or(|(known, _)| *known < ballot);
             let fits = self.proposal_bytes + entry.weight() <= PROPOSAL_BYTES_MAX
                 || slot == self.chosen.next();
             if newer && fits && self.within_reach(slot, configurations.window()) {
@@ -157,11 +158,11 @@ impl<V: Value> Learner<V> {
                     self.proposal_bytes -= old.weight();
                 }
                 // Votes come on other connections than proposals, and may have been faster.
-                let tally = self.tallies.get(&slot).filter(|tally| {
+                let tally = self.tallies.get(slot).filter(|tally| {
                     tally.ballot <= ballot && self.is_governed(slot, configurations.window())
                 });
                 if tally.is_some_and(|tally| tally.is_quorum(deciding(configurations, slot))) {
-                    self.ahead.entry(slot).or_insert_with(|| Arc::clone(entry));
+                    self.ahead.get_or_insert_with(slot, || Arc::clone(entry));
                 }
             }
             slot = slot.next();
@@ -180,10 +181,8 @@ impl<V: Value> Learner<V> {
         while slot <= last && self.within_reach(slot, configurations.window()) {
             let is_governed = self.is_governed(slot, configurations.window());
             let governing = deciding(configurations, slot);
-            let tally = self
-                .tallies
-                .entry(slot)
-                .or_insert_with(|| Tally { ballot, voters: BTreeSet::new() });
+            let tally =
+                self.tallies.get_or_insert_with(slot, || Tally { ballot, voters: BTreeSet::new() });
             if tally.ballot < ballot && planted!(VotesOfAllBallots) {
                 tally.ballot = ballot;
             } else if tally.ballot < ballot {
@@ -218,7 +217,8 @@ impl<V: Value> Learner<V> {
         self.hear(from, up_to);
         let slots: Vec<Slot> = self
             .proposals
-            .range(self.chosen.next()..=up_to)
+            .rows_from(self.chosen.next())
+            .take_while(|(slot, _)| *slot <= up_to)
             .filter(|(_, (known, _))| *known == ballot || planted!(ChosenUnderAnyBallot))
             .map(|(slot, _)| *slot)
             .collect();
@@ -248,16 +248,16 @@ impl<V: Value> Learner<V> {
         let mut slot = first;
         for entry in entries {
             if (goes_on && slot > self.chosen) || self.within_reach(slot, window) {
-                self.ahead.entry(slot).or_insert_with(|| Arc::clone(entry));
+                self.ahead.get_or_insert_with(slot, || Arc::clone(entry));
             }
             slot = slot.next();
         }
     }
 
     fn decide(&mut self, slot: Slot, ballot: Ballot, from: NodeId) {
-        match self.proposals.get(&slot) {
+        match self.proposals.get(slot) {
             Some((known, entry)) if *known >= ballot => {
-                self.ahead.entry(slot).or_insert_with(|| Arc::clone(entry));
+                self.ahead.get_or_insert_with(slot, || Arc::clone(entry));
             }
             _ => self.hear(from, slot),
         }
@@ -266,7 +266,7 @@ impl<V: Value> Learner<V> {
     /// The first slot whose entry is not known.
     pub(super) fn first_missing(&self) -> Slot {
         let mut slot = self.chosen.next();
-        while self.ahead.contains_key(&slot) {
+        while self.ahead.get(slot).is_some() {
             slot = slot.next();
         }
         slot
@@ -275,12 +275,12 @@ impl<V: Value> Learner<V> {
     /// The next entry in order, if it is known. Each is handed out once.
     pub(super) fn next(&mut self) -> Option<(Slot, Arc<Entry<V>>)> {
         let slot = self.chosen.next();
-        let entry = self.ahead.remove(&slot)?;
+        let entry = self.ahead.remove(slot)?;
         self.chosen = slot;
-        if let Some((_, proposed)) = self.proposals.remove(&slot) {
+        if let Some((_, proposed)) = self.proposals.remove(slot) {
             self.proposal_bytes -= proposed.weight();
         }
-        self.tallies.remove(&slot);
+        self.tallies.remove(slot);
         self.tail_bytes += entry.weight();
         self.tail.push_back(Arc::clone(&entry));
         while self.tail.len() > TAIL_ENTRIES_MAX || self.tail_bytes > TAIL_BYTES_MAX {
@@ -320,14 +320,9 @@ impl<V: Value> Learner<V> {
 
     /// Panics when the learner broke a rule of its own.
     pub(super) fn invariants(&self) {
-        for first in [
-            self.proposals.first_key_value().map(|(slot, _)| *slot),
-            self.tallies.first_key_value().map(|(slot, _)| *slot),
-            self.ahead.first_key_value().map(|(slot, _)| *slot),
-        ]
-        .into_iter()
-        .flatten()
-        {
+        let firsts =
+            [self.proposals.first_slot(), self.tallies.first_slot(), self.ahead.first_slot()];
+        for first in firsts.into_iter().flatten() {
             assert!(first > self.chosen, "slot {first} is kept though {} is chosen", self.chosen);
         }
         assert!(self.tail.len() as u64 <= self.chosen.0, "the tail is longer than the log");

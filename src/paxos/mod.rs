@@ -26,6 +26,7 @@ pub mod quorum;
 pub mod record;
 pub mod replica;
 pub mod rollback;
+pub(crate) mod slot_map;
 pub mod snapshot;
 pub mod timing;
 mod truncation;

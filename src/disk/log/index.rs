@@ -14,8 +14,9 @@
 use crate::paxos::ballot::Slot;
 use crate::paxos::message::Entry;
 use crate::paxos::record::Record;
+use crate::paxos::slot_map::SlotMap;
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Maps slots to locations. The owner chooses the type of a location.
@@ -26,7 +27,7 @@ pub(crate) struct SlotIndex<P> {
     /// Locations of the slots from `first` to the end of the chosen prefix.
     chosen: VecDeque<P>,
     /// Locations of the slots above the chosen prefix.
-    open: BTreeMap<Slot, Open<P>>,
+    open: SlotMap<Open<P>>,
 }
 
 #[derive(Debug, Clone)]
@@ -38,7 +39,7 @@ struct Open<P> {
 impl<P: Clone> SlotIndex<P> {
     /// The index of a log that continues from a snapshot up to `chosen`; slot 0 for a new log.
     pub(crate) fn after(chosen: Slot) -> SlotIndex<P> {
-        SlotIndex { first: chosen.next(), chosen: VecDeque::new(), open: BTreeMap::new() }
+        SlotIndex { first: chosen.next(), chosen: VecDeque::new(), open: SlotMap::new() }
     }
 
     /// The first slot whose location is kept once it is chosen.
@@ -60,7 +61,7 @@ impl<P: Clone> SlotIndex<P> {
         self.chosen.drain(..dropped.min(self.chosen.len()));
         // Shrink to twice the remaining size, or one long history would cost memory for ever.
         self.chosen.shrink_to(2 * self.chosen.len());
-        self.open = self.open.split_off(&first);
+        self.open.drop_below(first);
         self.first = first;
     }
 
@@ -76,7 +77,7 @@ impl<P: Clone> SlotIndex<P> {
     ) {
         match record {
             Record::Accepted(vote) if vote.slot > self.chosen() => {
-                let learned = self.open.get(&vote.slot).is_some_and(|open| open.learned);
+                let learned = self.open.get(vote.slot).is_some_and(|open| open.learned);
                 if !learned {
                     let place = place(&vote.entry);
                     self.open.insert(vote.slot, Open { place, learned: false });
@@ -89,7 +90,7 @@ impl<P: Clone> SlotIndex<P> {
             Record::Chosen(up_to) => {
                 while self.chosen() < *up_to {
                     let slot = self.chosen().next();
-                    let open = self.open.remove(&slot);
+                    let open = self.open.remove(slot);
                     let open = open.unwrap_or_else(|| {
                         panic!("slot {slot} was recorded as chosen before its value was")
                     });
@@ -119,7 +120,7 @@ impl<P: Clone> SlotIndex<P> {
     /// The location of a slot's newest value, chosen or not, to be replaced when the value moves.
     pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut P> {
         if slot > self.chosen() {
-            return self.open.get_mut(&slot).map(|open| &mut open.place);
+            return self.open.get_mut(slot).map(|open| &mut open.place);
         }
         let offset = self.offset(slot)?;
         self.chosen.get_mut(offset)

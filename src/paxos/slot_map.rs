@@ -1,0 +1,145 @@
+//! A map for the open slots, which each write enters and leaves several times on each node.
+//!
+//! Such slots nearly always follow each other, enter at the back and leave at the front, so their
+//! place follows from their number. Gaps take no memory. With them, a look-up is a binary search,
+//! and filling one moves the rows on its shorter side: at most a few windows (α).
+
+use super::ballot::Slot;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Values in the order of their slots.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct SlotMap<T>(VecDeque<(Slot, T)>);
+
+impl<T> SlotMap<T> {
+    pub(crate) fn new() -> SlotMap<T> {
+        SlotMap(VecDeque::new())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Where the slot is, or else where it belongs.
+    fn find(&self, slot: Slot) -> Result<usize, usize> {
+        let distance = self.first_slot().and_then(|first| slot.0.checked_sub(first.0));
+        let Some(distance) = distance else { return Err(0) };
+        let guess = usize::try_from(distance).unwrap_or(usize::MAX);
+        if self.0.get(guess).is_some_and(|(found, _)| *found == slot) {
+            Ok(guess)
+        } else if self.0.back().is_some_and(|(last, _)| *last < slot) {
+            Err(self.len())
+        } else {
+            self.0.binary_search_by_key(&slot, |(slot, _)| *slot)
+        }
+    }
+
+    fn count_below(&self, slot: Slot) -> usize {
+        self.find(slot).unwrap_or_else(|at| at)
+    }
+
+    pub(crate) fn first_slot(&self) -> Option<Slot> {
+        self.0.front().map(|(slot, _)| *slot)
+    }
+
+    pub(crate) fn get(&self, slot: Slot) -> Option<&T> {
+        self.find(slot).ok().map(|at| &self.0[at].1)
+    }
+
+    pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut T> {
+        self.find(slot).ok().map(|at| &mut self.0[at].1)
+    }
+
+    pub(crate) fn get_or_insert_with(&mut self, slot: Slot, new: impl FnOnce() -> T) -> &mut T {
+        let at = self.find(slot).unwrap_or_else(|at| {
+            self.0.insert(at, (slot, new()));
+            at
+        });
+        &mut self.0[at].1
+    }
+
+    /// Gives the value that it replaces.
+    pub(crate) fn insert(&mut self, slot: Slot, value: T) -> Option<T> {
+        match self.find(slot) {
+            Ok(at) => return Some(std::mem::replace(&mut self.0[at].1, value)),
+            Err(at) => self.0.insert(at, (slot, value)),
+        }
+        None
+    }
+
+    pub(crate) fn remove(&mut self, slot: Slot) -> Option<T> {
+        self.0.remove(self.find(slot).ok()?).map(|(_, value)| value)
+    }
+
+    /// Takes out the first value, unless its slot is above `last`.
+    pub(crate) fn pop_up_to(&mut self, last: Slot) -> Option<T> {
+        self.0.pop_front_if(|(slot, _)| *slot <= last).map(|(_, value)| value)
+    }
+
+    pub(crate) fn drop_below(&mut self, first: Slot) {
+        self.0.drain(..self.count_below(first));
+    }
+
+    pub(crate) fn rows_from(&self, first: Slot) -> impl ExactSizeIterator<Item = &(Slot, T)> {
+        self.0.range(self.count_below(first)..)
+    }
+
+    pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &T> {
+        self.0.iter().map(|(_, value)| value)
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.0.iter_mut().map(|(_, value)| value)
+    }
+}
+
+impl<T> From<BTreeMap<Slot, T>> for SlotMap<T> {
+    fn from(rows: BTreeMap<Slot, T>) -> SlotMap<T> {
+        SlotMap(rows.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn it_acts_as_a_tree_does(
+            steps in prop::collection::vec(
+                (0..10, prop_oneof![20 => 0..12_u64, 1 => Just(u64::MAX)]),
+                0..100,
+            ),
+        ) {
+            let (mut map, mut tree) = (SlotMap::new(), BTreeMap::new());
+            for (value, (step, slot)) in steps.into_iter().enumerate() {
+                let slot = Slot(slot);
+                prop_assert_eq!(map.get(slot), tree.get(&slot));
+                prop_assert_eq!(map.rows_from(slot).len(), tree.range(slot..).count());
+                match step {
+                    0 => prop_assert_eq!(map.remove(slot), tree.remove(&slot)),
+                    1 => {
+                        let first = tree.first_entry().filter(|it| *it.key() <= slot);
+                        prop_assert_eq!(map.pop_up_to(slot), first.map(|it| it.remove()));
+                    }
+                    2 => {
+                        map.drop_below(slot);
+                        tree = tree.split_off(&slot);
+                    }
+                    3..6 => {
+                        let expected = tree.entry(slot).or_insert(value);
+                        prop_assert_eq!(map.get_or_insert_with(slot, || value), expected);
+                    }
+                    _ => prop_assert_eq!(map.insert(slot, value), tree.insert(slot, value)),
+                }
+                prop_assert_eq!(&map, &SlotMap::from(tree.clone()));
+            }
+        }
+    }
+}

@@ -2,10 +2,11 @@
 //! either end.
 //!
 //! All nodes dial from 127.0.0.1, so an address says nothing. The kernel's table of connections
-//! names the socket, and the files of each node's process say whose it is. One look costs about a
-//! millisecond, once for each connection; one that finds nobody, ten times as much.
+//! names the socket, and the files of each node's process say whose it is. One look costs some
+//! milliseconds. A dialler that gave up must cost no more, or a busy proxy would never catch up.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -44,18 +45,19 @@ pub fn node_at(
 /// The number of the socket that dialled `to` from `from`; none if it is closed already.
 fn socket_number(from: SocketAddr, to: SocketAddr) -> Option<String> {
     let (from, to) = (as_the_kernel_writes(from)?, as_the_kernel_writes(to)?);
-    (0..LOOKS).find_map(|_| number_in(&fs::read_to_string("/proc/net/tcp").ok()?, &from, &to))
+    // A closed connection is listed without a number, and a further look would not change that.
+    (0..LOOKS).find_map(|_| listed_number(&from, &to)).filter(|number| number != "0")
 }
 
-fn number_in(table: &str, from: &str, to: &str) -> Option<String> {
-    let mut lines = table.lines().map(|line| line.split_ascii_whitespace());
-    let number = lines.find_map(|mut columns| {
+/// Reads no further than needed, for the kernel writes the table as it is read.
+fn listed_number(from: &str, to: &str) -> Option<String> {
+    let table = BufReader::new(fs::File::open("/proc/net/tcp").ok()?);
+    table.lines().map_while(Result::ok).find_map(|line| {
+        let mut columns = line.split_ascii_whitespace();
         let is_it = columns.nth(1) == Some(from) && columns.next() == Some(to);
         // Three columns are taken already.
-        if is_it { columns.nth(INODE_COLUMN - 3) } else { None }
-    });
-    // A closed connection has no owning process.
-    number.filter(|number| *number != "0").map(str::to_owned)
+        if is_it { columns.nth(INODE_COLUMN - 3).map(str::to_owned) } else { None }
+    })
 }
 
 /// The bytes of the address as a number of this machine.

@@ -117,7 +117,7 @@ impl Network {
         its.inspect(|live| live.reset.cancel()).count()
     }
 
-    /// How often each node dialled another one; at last, how often clients did.
+    /// How often each node reached another one; at last, how often clients did.
     pub fn dialled(&self) -> Vec<u64> {
         self.wires.dialled.iter().map(|count| count.load(Ordering::Relaxed)).collect()
     }
@@ -174,17 +174,17 @@ async fn listen(
 
 /// One connection, from when it was dialled to its end.
 async fn serve(wires: Arc<Wires>, node: usize, own: u16, dialled: TcpStream, from: SocketAddr) {
+    let Ok(reached) = TcpStream::connect((Ipv4Addr::LOCALHOST, own)).await else {
+        // The node does not listen. The proxy has accepted already, so it refuses late.
+        let _gone = dialled.set_zero_linger();
+        return;
+    };
     let looked = Arc::clone(&wires);
     let Ok(to) = dialled.local_addr() else { return };
     let look = move || dialler::node_at(from, to, &looked.directory, &looked.nodes);
     let dialler = tokio::task::spawn_blocking(look).await.ok().flatten();
     let dialler = dialler.unwrap_or(wires.nodes.len());
     wires.dialled[dialler].fetch_add(1, Ordering::Relaxed);
-    let Ok(reached) = TcpStream::connect((Ipv4Addr::LOCALHOST, own)).await else {
-        // The node does not listen. The proxy has accepted already, so it refuses late.
-        let _gone = dialled.set_zero_linger();
-        return;
-    };
     let (Ok(()), Ok(())) = (dialled.set_nodelay(true), reached.set_nodelay(true)) else { return };
     let reset = CancellationToken::new();
     let number = wires.next.fetch_add(1, Ordering::Relaxed);

@@ -1,15 +1,17 @@
 //! What becomes of open connections when trust changes: those that it is taken from end at once,
-//! and all others go on.
+//! and all others go on. And of a login whose certificate expires.
 
 use crate::transport_fixture::*;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::Lane;
-use paxos_ssh::transport::client::{ChannelEvent, Connection, DialError, ExecChannel};
+use paxos_ssh::transport::client::{self, ChannelEvent, Connection, DialError, ExecChannel};
 use paxos_ssh::transport::pki::bundle::{CaRole, Revocation};
 use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::settings::Settings;
 use std::time::{Duration, Instant, SystemTime};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 
 /// The aim; what is seen is a few milliseconds.
 const CUT_MAX: Duration = Duration::from_secs(1);
@@ -172,4 +174,47 @@ async fn links_with_a_revoked_node_end_both_ways_and_the_others_stay() {
     for (node, peer) in [(&one, NodeId(3)), (&three, NodeId(1))] {
         assert!(node.events.downs().iter().all(|(id, _)| *id != peer), "{peer} was cut as well");
     }
+}
+
+/// Passes on what a server sends up to the end of the key exchange, which is not encrypted.
+async fn pass_key_exchange(
+    server: &mut (impl AsyncBufReadExt + Unpin),
+    client: &mut (impl AsyncWriteExt + Unpin),
+) {
+    /// RFC 4253, section 12.
+    const MSG_NEWKEYS: u8 = 21;
+    let mut version = Vec::new();
+    server.read_until(b'\n', &mut version).await.unwrap();
+    client.write_all(&version).await.unwrap();
+    loop {
+        let length = server.read_u32().await.unwrap();
+        let mut packet = vec![0; length as usize];
+        server.read_exact(&mut packet).await.unwrap();
+        client.write_all(&[&length.to_be_bytes()[..], &packet].concat()).await.unwrap();
+        if packet[1] == MSG_NEWKEYS {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_that_expires_during_the_login_is_named_as_expired() {
+    const VALID_SECONDS: u8 = 2;
+    let cluster = Cluster::new();
+    let node = cluster.node(1, Settings::default()).await;
+    let proxy = TcpListener::bind((node.address.ip(), 0)).await.unwrap();
+    let (address, port) = (node.address, proxy.local_addr().unwrap().port());
+    tokio::spawn(async move {
+        let (mut from_client, mut to_client) = proxy.accept().await.unwrap().0.into_split();
+        let (from_node, mut to_node) = TcpStream::connect(address).await.unwrap().into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_node).await });
+        let mut from_node = BufReader::new(from_node);
+        pass_key_exchange(&mut from_node, &mut to_client).await;
+        tokio::time::sleep(Duration::from_secs(VALID_SECONDS.into())).await;
+        tokio::io::copy(&mut from_node, &mut to_client).await
+    });
+    let alice = cluster.person_for(VALID_SECONDS.into(), "alice");
+    let endpoint = client::Endpoint { port, ..node.endpoint() };
+    let error = client::dial(&endpoint, &alice, &Settings::default()).await.err().unwrap();
+    assert!(error.to_string().contains("which expired at"), "{error}");
 }

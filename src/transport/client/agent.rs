@@ -80,10 +80,10 @@ pub(crate) async fn authenticate(
     for identity in identities {
         let (outcome, presented) = match identity {
             AgentIdentity::Certificate { certificate, .. } => {
-                let presented = super::credentials::describe(&certificate, SystemTime::now());
-                let asking =
-                    handle.authenticate_certificate_with(USER, certificate, None, &mut agent);
-                (asking.await, presented)
+                let (offered, asked) = (certificate.clone(), SystemTime::now());
+                let outcome =
+                    handle.authenticate_certificate_with(USER, offered, None, &mut agent).await;
+                (outcome, super::credentials::describe(&certificate, asked))
             }
             AgentIdentity::PublicKey { key, .. } => {
                 let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));

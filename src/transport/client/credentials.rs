@@ -159,8 +159,11 @@ pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, Crede
 }
 
 /// Names a certificate in a refusal, with what its holder can see to be wrong with it.
-pub(super) fn describe(certificate: &Certificate, now: SystemTime) -> String {
-    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+///
+/// Call it after the answer: the node has judged the certificate between `asked` and now.
+pub(super) fn describe(certificate: &Certificate, asked: SystemTime) -> String {
+    let [asked, now] = [asked, SystemTime::now()]
+        .map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
     // The end of the year 9999, the last that can be formatted.
     let date = |seconds: u64| {
         let time = UNIX_EPOCH + Duration::from_secs(seconds.min(253_402_300_799));
@@ -170,7 +173,7 @@ pub(super) fn describe(certificate: &Certificate, now: SystemTime) -> String {
         (certificate.key_id(), certificate.valid_after(), certificate.valid_before());
     let fault = if until <= now {
         format!(", which expired at {} and must be renewed", date(until))
-    } else if now < from {
+    } else if asked < from {
         format!(", which is not valid before {} by this machine's clock", date(from))
     } else {
         String::new()

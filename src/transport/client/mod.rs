@@ -377,11 +377,10 @@ async fn authenticate(
     };
     let (outcome, presented) = match identity {
         ClientIdentity::Certificate { key, certificate } => {
-            let certificate = (**certificate).clone();
-            let presented = credentials::describe(&certificate, std::time::SystemTime::now());
+            let (offered, asked) = ((**certificate).clone(), std::time::SystemTime::now());
             let key = PrivateKeyWithHashAlg::new(key.clone(), None);
-            let outcome = handle.authenticate_openssh_cert(USER, key, certificate).await;
-            (outcome.map_err(broken)?, presented)
+            let outcome = handle.authenticate_openssh_cert(USER, key, offered).await;
+            (outcome.map_err(broken)?, credentials::describe(certificate, asked))
         }
         ClientIdentity::Key(key) => {
             let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));

@@ -3,8 +3,8 @@
 //! The queue is bounded in entries, in bytes and in time. A command whose client will have given up
 //! before it is chosen is dropped unproposed: its slot goes to a client that still waits. From then
 //! on until the queue is empty, a command that has waited for half of its spare time is passed by
-//! the others. Otherwise a lasting overload would serve each command at its last moment, and a slow
-//! clock or a long way back would make every answer late.
+//! those that have waited less than that. Otherwise a lasting overload would serve each command at
+//! its last moment, and a slow clock or a long way back would make every answer late.
 //!
 //! Of the commands that [go alone](Value::goes_alone), one at a time is proposed and not applied.
 //! The others wait here and are passed, so that a renewal need not wait for all of them.
@@ -41,6 +41,17 @@ struct Waiting<V> {
     ticks: Option<(u64, u64)>,
 }
 
+impl<V: Value> Waiting<V> {
+    fn deadline(&self) -> Option<u64> {
+        self.ticks.map(|(_, ends)| ends)
+    }
+
+    /// Whether overload may change its place in the queue.
+    fn is_ordinary(&self) -> bool {
+        !self.goes_alone && !self.command.is_urgent()
+    }
+}
+
 /// What a command's wait so far means for it.
 #[derive(PartialEq, Eq)]
 enum Standing {
@@ -53,7 +64,7 @@ enum Standing {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct CommandQueue<V> {
     waiting: VecDeque<Waiting<V>>,
-    /// Those that have waited long under overload. They get the slots that no other takes.
+    /// Those that have waited long under overload, in the order of their deadlines.
     passed: VecDeque<Waiting<V>>,
     bytes: usize,
     /// The requests of the commands that wait, and of those proposed and not known chosen.
@@ -136,7 +147,11 @@ impl<V: Value> CommandQueue<V> {
     pub(super) fn pop(&mut self, slot: Slot, applied: Slot, out: &mut Outbox<'_, V>) -> Option<V> {
         self.drop_late(out);
         let at = self.waiting.iter().position(|it| !it.goes_alone || applied >= self.alone);
-        let next = at.and_then(|at| self.waiting.remove(at)).or_else(|| self.passed.pop_front());
+        let next = match at {
+            Some(at) if self.goes_before_passed(&self.waiting[at]) => self.waiting.remove(at),
+            Some(_) => self.passed.pop_back(),
+            None => self.passed.pop_front(),
+        };
         self.is_overloaded &= next.is_some();
         let Waiting { command, goes_alone, .. } = next?;
         if goes_alone {
@@ -146,6 +161,19 @@ impl<V: Value> CommandQueue<V> {
         Some(command)
     }
 
+    /// Passing is to shorten the wait. A command that is in time only because of a longer timeout
+    /// does not pass, or such clients would starve all others.
+    fn goes_before_passed(&self, next: &Waiting<V>) -> bool {
+        let Some((came, ends)) = self.passed.back().and_then(|it| it.ticks) else { return true };
+        let wait_max = (ends - came).saturating_sub(self.time_needed()) / 2;
+        !next.is_ordinary() || next.ticks.is_some_and(|(since, _)| self.now - since <= wait_max)
+    }
+
+    /// Ticks from a proposal until its client has the answer.
+    fn time_needed(&self) -> u64 {
+        self.choosing + self.choosing / RETURN_PART
+    }
+
     /// A command that has not had to wait is tried whatever the last batch took, or one slow batch
     /// would stop all writes.
     fn standing(&self, waiting: &Waiting<V>) -> Standing {
@@ -153,9 +181,8 @@ impl<V: Value> CommandQueue<V> {
         let Some((came, ends)) = ticks.filter(|(came, _)| *came < self.now) else {
             return Standing::InTime;
         };
-        let may_be_passed =
-            self.is_overloaded && !waiting.goes_alone && !waiting.command.is_urgent();
-        match ends.checked_sub(self.now + self.choosing + self.choosing / RETURN_PART) {
+        let may_be_passed = self.is_overloaded && waiting.is_ordinary();
+        match ends.checked_sub(self.now + self.time_needed()) {
             None => Standing::Late,
             Some(spare) if may_be_passed && spare < self.now - came => Standing::Passed,
             Some(_) => Standing::InTime,
@@ -169,7 +196,11 @@ impl<V: Value> CommandQueue<V> {
             match self.standing(waiting) {
                 Standing::InTime if waiting.goes_alone => at += 1,
                 Standing::InTime => break,
-                Standing::Passed => self.passed.extend(self.waiting.remove(at)),
+                Standing::Passed => {
+                    let passed = self.waiting.remove(at).expect("it is there");
+                    let to = self.passed.partition_point(|it| it.deadline() <= passed.deadline());
+                    self.passed.insert(to, passed);
+                }
                 Standing::Late => {
                     let late = self.waiting.remove(at).expect("it is there");
                     self.refuse(late, out);
@@ -277,18 +308,47 @@ mod tests {
         assert_eq!(queue.len(), 0);
     }
 
+    /// What is proposed if the commands arrive so, with a tick for each dot and a slot for each
+    /// comma, and with slots for all at the end.
+    fn proposed(arrivals: &str) -> String {
+        let (loopback, effects) = (&mut Loopback::default(), &mut Effects::new(LogPosition(0)));
+        let out = &mut Outbox { me: NodeId(1), loopback, effects };
+        let (mut queue, mut log) = (CommandQueue::new(), String::new());
+        for arrival in arrivals.chars() {
+            match arrival {
+                '.' => queue.tick(),
+                ',' => log.extend(queue.pop(Slot(1), Slot(0), out)),
+                command => queue.push(None, command, out),
+            }
+        }
+        log.extend(std::iter::from_fn(|| queue.pop(Slot(1), Slot(0), out)));
+        log
+    }
+
     #[test]
     fn under_overload_a_command_is_passed_after_half_of_its_time_unless_it_is_urgent() {
+        assert_eq!(proposed("47..8.."), "478");
+        assert_eq!(proposed("347..8.."), "847");
+        assert_eq!(proposed("715..8.."), "587");
+        assert_eq!(proposed("3....,47..8.."), "478");
+    }
+
+    #[test]
+    fn a_longer_timeout_does_not_let_a_command_pass() {
+        assert_eq!(proposed("3699...."), "699");
+        assert_eq!(proposed("36a...."), "6a");
+    }
+
+    #[test]
+    fn a_passed_command_is_dropped_in_time_behind_one_with_a_later_deadline() {
         let (loopback, effects) = (&mut Loopback::default(), &mut Effects::new(LogPosition(0)));
         let out = &mut Outbox { me: NodeId(1), loopback, effects };
         let mut queue = CommandQueue::new();
-        for (arrivals, proposed) in
-            [("478", "478"), ("3478a", "8a47"), ("7a15", "5a7"), ("478", "478")]
-        {
-            arrivals.chars().for_each(|command| queue.push(None, command, out));
-            (0..4).for_each(|_| queue.tick());
-            let log: String = std::iter::from_fn(|| queue.pop(Slot(1), Slot(0), out)).collect();
-            assert_eq!(log, proposed, "of {arrivals}");
+        "074".chars().for_each(|command| queue.push(None, command, out));
+        for left in [2, 2, 2, 2, 1, 1, 1, 0] {
+            queue.tick();
+            queue.drop_late(out);
+            assert_eq!(queue.len(), left, "at tick {}", queue.now());
         }
     }
 }

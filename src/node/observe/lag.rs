@@ -1,4 +1,5 @@
-//! Which nodes lag: they answer, and still lack slots that were chosen seconds ago.
+//! Which nodes lag: they answer, and still lack slots that were chosen seconds ago, in their log
+//! or in their store.
 //!
 //! The leader does not wait for a node that is slower than the writers. Such a node serves no
 //! linearizable read and soon cannot vote, so status must not call the cluster healthy.
@@ -42,7 +43,7 @@ impl Lag {
             let status = replica.status();
             let leaders = status.leader.and_then(|leader| network.outlook.peer(leader)?.chosen);
             let mut older = self.noted.iter().rev().filter(|(when, _)| *when + TRAILS_BY <= now);
-            if older.next().is_none_or(|(_, slot)| status.chosen >= *slot) {
+            if older.next().is_none_or(|(_, slot)| position(node, status.chosen) >= *slot) {
                 self.level_at = now;
             }
             self.noted.push_back((now, status.chosen.max(leaders.unwrap_or_default())));
@@ -53,13 +54,13 @@ impl Lag {
     pub(super) fn of_this_node(&self, node: &Node<impl World>) -> Option<(String, String)> {
         let replica = node.replica().filter(|replica| !replica.is_client())?;
         let newest = self.noted.back().map_or(self.expected, |(_, slot)| *slot);
-        let chosen = replica.status().chosen;
-        let trails = self.level_at + LAGS_AFTER <= node.now() && chosen < newest;
-        let by = self.behind(chosen).or(trails.then_some(TRAILS_BY))?;
-        ailment("this node", by, chosen, newest)
+        let at = position(node, replica.status().chosen);
+        let trails = self.level_at + LAGS_AFTER <= node.now() && at < newest;
+        let by = self.behind(at).or(trails.then_some(TRAILS_BY))?;
+        ailment("this node", by, at, newest)
     }
 
-    /// The same for each peer that lags. Only the leader knows how far they are.
+    /// The same for each peer that lags. Only the leader knows how far their logs are.
     pub(super) fn of_peers(
         &self,
         node: &Node<impl World>,
@@ -82,14 +83,19 @@ impl Lag {
     }
 }
 
+/// How far this node is for its clients. They wait for its store, which may be behind its log.
+fn position(node: &Node<impl World>, chosen: Slot) -> Slot {
+    if node.applied.store().is_some() { node.applied.slot() } else { chosen }
+}
+
 fn ailment(name: &str, by: Duration, chosen: Slot, newest: Slot) -> Option<(String, String)> {
     let why = format!(
         "{name} is lagging by more than {} s: it is at slot {chosen} of {newest}",
         by.as_secs()
     );
     let next = format!(
-        "if {name} does not catch up, its disk or its link is slower than the writes: check \
-         them, or write less"
+        "if {name} does not catch up, its disk, link or processor is slower than the writes: \
+         check them, or write less"
     );
     (!planted!(LagUnreported)).then_some((why, next))
 }

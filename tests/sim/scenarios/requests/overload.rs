@@ -8,7 +8,7 @@ use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
+use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape, Speed};
 use bytes::Bytes;
 use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -172,6 +172,29 @@ pub fn with_a_slow_follower(seed: u64, tape: &Tape) {
     assert!(!says_so(&world), "[overload] a node that has caught up is said to lag");
 }
 
+/// A node has all entries in its log, and takes seconds to apply them.
+fn with_slow_stores(seed: u64, tape: &Tape) {
+    let speed = Speed { turn_work_max: Some(1), large_slot_every: Some(1), ..Speed::REAL };
+    let (mut world, leader, others) = cluster(seed, Shape { speed, ..Shape::calm(3) }, tape);
+    let mut writers = Writers { value: Bytes::new(), ..Writers::new(24, &[leader], TIMEOUT) };
+    // The first writes wait for a session.
+    writers.run(&mut world, 5 * LOOK_EVERY);
+    world.shape.speed.offloaded_nanos = 2_000_000_000;
+    writers.run(&mut world, 5 * LOOK_EVERY);
+    let chosen = world.status_at(others[0]).expect("it runs").chosen;
+    // A node lags after 5 s, and looks twice a second.
+    world.rest(Duration::from_secs(6));
+    let status = world.status_at(others[0]).expect("it runs");
+    assert!(status.applied < chosen, "its store is not behind: {status:?}");
+    if !world.is_reported_as_lagging(others[0]) {
+        violated("overload", &format!("it is not said to lag: {status:?}"));
+    }
+    world.shape.speed.offloaded_nanos = 0;
+    let bound = world.now() + 30 * MEASURED;
+    let is_level = world.run(bound, |world| !world.is_reported_as_lagging(others[0]));
+    assert!(is_level, "[overload] it is said to lag for good: {:?}", world.statuses());
+}
+
 /// Each writes some hundred megabytes.
 const SEEDS: u64 = 2;
 
@@ -193,4 +216,8 @@ pub fn large_writes_do_not_hold_up_a_change_of_the_members(runner: &Runner) {
 
 pub fn a_follower_that_is_slower_than_the_writes_is_reported(runner: &Runner) {
     runner.for_each_seed(1, with_a_slow_follower);
+}
+
+pub fn a_store_that_is_behind_its_log_is_reported(runner: &Runner) {
+    runner.for_each_seed(10, with_slow_stores);
 }

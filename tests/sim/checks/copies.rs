@@ -3,8 +3,9 @@
 //! A chosen entry is in the logs of a phase-2 quorum until those drop it. Nodes without a store may
 //! do so once min(Q2, learners) hold a durable snapshot of it, or one does and a disk was full. A
 //! learner may leave once min(Q2, learners that stay) have durably applied all that was dropped;
-//! one is enough if a store is damaged. A disk that was lost later still counts here: it is one of
-//! the losses that the copies are for.
+//! one is enough if a store is damaged. Below cluster version 4, where learners do not report that,
+//! their store or their durable log will do. A disk that was lost later still counts here: it is
+//! one of the losses that the copies are for.
 //!
 //! Source: ours, after Lamport and Massa, "Cheap Paxos" (2004), §3, where auxiliary processors
 //! forget what the main ones have learned.
@@ -28,6 +29,8 @@ struct Reached {
     snapshot: Slot,
     /// With its store.
     applied: Slot,
+    /// With its store and the slots that wait for it.
+    learned: Slot,
     /// With the durable part of its log.
     logged: Slot,
 }
@@ -60,10 +63,11 @@ impl Copies {
         reached.snapshot = reached.snapshot.max(slot);
     }
 
-    /// The store of this machine is at this slot and cluster version.
-    pub fn applied(&mut self, machine: Machine, slot: Slot, version: u16) {
+    /// The store of this machine is at this slot and cluster version, and its log at `learned`.
+    pub fn applied(&mut self, machine: Machine, slot: Slot, learned: Slot, version: u16) {
         let reached = self.machines.entry(machine).or_default();
         reached.applied = reached.applied.max(slot);
+        reached.learned = reached.learned.max(learned);
         self.version = self.version.max(version);
     }
 
@@ -122,9 +126,12 @@ impl Copies {
     fn check_change(&self, now: &Configuration, next: &Configuration) {
         let Some(leaves) = now.learners().find(|id| !next.keeps_store(*id)) else { return };
         let holds = |id: &Machine| {
-            let Reached { snapshot, applied, logged } = self.of(*id);
-            let durable =
-                if self.version < REPORTS_VERSION { applied } else { applied.min(logged) };
+            let Reached { snapshot, applied, learned, logged } = self.of(*id);
+            let durable = if self.version < REPORTS_VERSION {
+                applied.max(learned.min(logged))
+            } else {
+                applied.min(logged)
+            };
             snapshot.max(durable) >= self.droppable
         };
         let staying = || next.learners().filter(|id| now.keeps_store(*id));

@@ -207,6 +207,8 @@ pub struct World {
     pub clashes: u64,
     /// Until when a machine's syncs take.
     pub stalls: BTreeMap<Machine, u64>,
+    /// Until when a machine's other threads get no processor.
+    pub starved: BTreeMap<Machine, u64>,
     /// Copies of directories that may be put back.
     pub backups: BTreeMap<Machine, (SimDisk, Vec<Record<Bytes>>)>,
     /// Pieces that each node was sent since the repair, up to those of one whole snapshot.
@@ -247,6 +249,7 @@ impl World {
             columns: Columns::default(),
             clashes: 0,
             stalls: BTreeMap::new(),
+            starved: BTreeMap::new(),
             backups: BTreeMap::new(),
             transfers: BTreeMap::new(),
             transfers_max: 1,
@@ -873,7 +876,8 @@ impl World {
         }
         let Some(driver) = &self.nodes[&machine].driver else { return };
         if let Some(store) = driver.store() {
-            self.checks.copies.applied(machine, store.applied(), store.cluster_version());
+            let learned = driver.replica().map_or(store.applied(), |it| it.status().chosen);
+            self.checks.copies.applied(machine, store.applied(), learned, store.cluster_version());
             self.checks.versions.applied(machine, store.applied(), store.cluster_version());
             self.stats.history_bytes_max = self.stats.history_bytes_max.max(store.history_memory());
             self.checks.digests.applied(machine, store.applied(), store.digest());

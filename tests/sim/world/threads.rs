@@ -43,6 +43,7 @@ impl World {
             if has_faults && self.random.per_mille(STARVED_PER_MILLE) {
                 micros += self.random.between(STARVED_MICROS.0, STARVED_MICROS.1);
             }
+            micros += self.starved.get(&machine).map_or(0, |end| end.saturating_sub(self.micros()));
             self.after(micros, Action::ThreadEnds { machine, life, end });
         }
     }

@@ -190,6 +190,54 @@ pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
     world.change_and_wait(B, MemberChange::Remove { name: name() });
 }
 
+const LEAVING: NodeId = NodeId(4);
+const LAGGARD: NodeId = NodeId(6);
+
+fn removal() -> MemberChange {
+    MemberChange::Remove { name: format!("node{}", LEAVING.0) }
+}
+
+/// One of three learners has in its log, and not yet in its store, what the other logs dropped.
+fn with_a_store_behind_its_log(seed: u64, version: u16, tape: &Tape) -> World {
+    let roles = [VOTER, VOTER, VOTER, Mix::LEARNER, Mix::LEARNER, Mix::LEARNER];
+    let mut world = World::new(seed, Shape { version, ..shape(&roles, 8 * 1024) }, tape);
+    world.run_until_raised();
+    world.make_leader(A);
+    let driver = world.nodes.get_mut(&LAGGARD).and_then(|node| node.driver.as_mut());
+    driver.expect("it runs").set_pacing(u64::MAX, Some(1));
+    world.starved.insert(LAGGARD, (world.now() + TOLD_WITHIN).as_micros() as u64);
+    world.write_balance(A);
+    world.write_until_snapshot(LEAVING);
+    world.wait_until("dropped", TOLD_WITHIN, |world| world.log_begins_at(A) > Slot(1));
+    world.rest(LOGGED_WITHIN);
+    world
+}
+
+fn a_learner_stays_until_others_have_applied_its_data(seed: u64, tape: &Tape) {
+    let mut world = with_a_store_behind_its_log(seed, CLUSTER_VERSIONS.1, tape);
+    world.ask_for(B, removal());
+    world.rest(LOGGED_WITHIN);
+    assert!(world.checks.members.newest().1.keeps_store(LEAVING), "[copies] it left");
+    world.wait_until_level(LAGGARD, A);
+    world.rest(LOGGED_WITHIN);
+    world.change_and_wait(B, removal());
+}
+
+/// At this version a learner does not report how far its store reaches.
+fn at_version_3_the_log_of_a_learner_is_a_copy(seed: u64, tape: &Tape) {
+    let mut world = with_a_store_behind_its_log(seed, 3, tape);
+    let written = world.applied(LEAVING);
+    world.change_and_wait(B, removal());
+    world.rest(LOGGED_WITHIN);
+    assert!(!world.has_balance(LAGGARD, SOUND), "its store is not behind");
+    for node in 1..=LAGGARD.0 {
+        world.crash(NodeId(node));
+    }
+    world.restart(LAGGARD);
+    assert!(world.applied(LAGGARD) >= written, "[copies] {:?}", world.statuses());
+    assert!(world.has_balance(LAGGARD, SOUND), "[copies] the balance is lost");
+}
+
 /// The third store is down while the other two differ, and comes back to their dispute.
 pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
@@ -388,6 +436,8 @@ pub fn a_witness_without_room_drops_entries_and_raises_an_alarm(runner: &Runner)
 
 pub fn a_learner_leaves_only_when_enough_others_hold_its_data(runner: &Runner) {
     runner.for_each_seed(SEEDS, a_learner_stays_until_others_hold_its_data);
+    runner.for_each_seed(SEEDS, a_learner_stays_until_others_have_applied_its_data);
+    runner.for_each_seed(SEEDS, at_version_3_the_log_of_a_learner_is_a_copy);
 }
 
 pub fn a_disputed_snapshot_is_not_copied_and_restarts_end_no_dispute(runner: &Runner) {

@@ -17,6 +17,10 @@ const START_MICROS: u64 = 20;
 const STARVED_PER_MILLE: u64 = 60;
 const STARVED_MICROS: (u64, u64) = (10_000, 1_500_000);
 
+/// The work of a slot that changes nothing. Real nodes keep a no-op on their own thread, and each
+/// change of the members adds a window of them. So such slots are delayed only during faults.
+const EMPTY_SLOT_WORK: u64 = 1;
+
 impl World {
     /// Puts the end of the work that a process has given to other threads on the clock.
     pub(super) fn start_threads(&mut self, machine: Machine) {
@@ -24,11 +28,14 @@ impl World {
         let started = std::mem::take(&mut *node.offloaded.lock().unwrap());
         for offloaded in started {
             let node = self.nodes.get_mut(&machine).unwrap();
-            node.threads += 1;
             let life = node.life;
             let (kind, work, end) = match offloaded {
                 Offloaded::Slot(apply) => {
                     let AppliedSlot { work, deliver, .. } = apply();
+                    if work <= EMPTY_SLOT_WORK && !self.faulty {
+                        deliver();
+                        continue;
+                    }
                     ("large slots", work, deliver)
                 }
                 // It runs at the end of its time, so that it can be stopped. It may read all keys.
@@ -37,6 +44,7 @@ impl World {
                     ("large reads", store.map_or(0, |store| store.view().count()), read)
                 }
             };
+            node.threads += 1;
             self.checks.coordination.borrow_mut().count(kind, 1);
             let mut micros = START_MICROS + work * self.shape.speed.offloaded_nanos / 1_000;
             let has_faults = self.faulty && self.shape.fault_every_millis < u64::MAX;

@@ -11,22 +11,22 @@ use tokio::runtime::Runtime;
 
 const COLUMN: &str = "earlier";
 
-/// Measures both, and lets them take turns at being first.
-fn in_turns<T, F>(run: u64, [this, earlier]: [T; 2], measure: impl Fn(T) -> F) -> [F; 2] {
+/// Does a step with both, and lets them take turns at being first.
+fn in_turns<T, F>(run: u64, [this, earlier]: [T; 2], step: impl Fn(T) -> F) -> [F; 2] {
     if run.is_multiple_of(2) {
-        return [measure(this), measure(earlier)];
+        return [step(this), step(earlier)];
     }
-    let earlier = measure(earlier);
-    [measure(this), earlier]
+    let earlier = step(earlier);
+    [step(this), earlier]
 }
 
 fn keys(run: u64, programs: [&Path; 2], length: Duration) -> [[f64; LINES.len()]; 2] {
-    let clusters = programs.map(Cluster::found_of);
+    let clusters = in_turns(run, programs, Cluster::found_of);
     let runtime = Runtime::new().expect("threads can be started");
-    for cluster in &clusters {
+    in_turns(run, clusters.each_ref(), |cluster| {
         let clients = connect(cluster, FILLING, To::All, Consistency::Linearizable);
         runtime.block_on(async { fill(clients.await).await });
-    }
+    });
     let rows: [[Row; 2]; WORKS.len()] = WORKS.map(|work| {
         in_turns(run, clusters.each_ref(), |it| runtime.block_on(our_row(it, work, length)))
     });

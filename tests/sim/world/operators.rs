@@ -134,6 +134,12 @@ impl World {
 
     /// Has the members of a calm cluster changed by way of this node, and waits for it.
     pub fn change_and_wait(&mut self, machine: Machine, change: MemberChange) {
+        let refusal = self.try_change(machine, change).err();
+        assert!(refusal.is_none(), "[liveness] members: {refusal:?}");
+    }
+
+    /// The same for a change that may be refused. The error is the message of the refusal.
+    pub fn try_change(&mut self, machine: Machine, change: MemberChange) -> Result<(), String> {
         let answer = Arc::new(Mutex::new(None));
         let told = Arc::clone(&answer);
         let driver = self.nodes[&machine].driver.as_ref().expect("the node runs");
@@ -146,7 +152,8 @@ impl World {
         let until = self.now() + 2 * DONE_WITHIN;
         self.run(until, |_| answer.lock().unwrap().is_some());
         let outcome = answer.lock().unwrap().take();
-        assert!(matches!(outcome, Some(Ok(Ok(_)))), "[liveness] members: {outcome:?}");
+        let Some(Ok(answer)) = outcome else { panic!("[liveness] members: {outcome:?}") };
+        answer.map(drop).map_err(|failure| failure.message)
     }
 
     /// Runs a calm cluster until one node leads and all stores have the version of the shape.

@@ -163,38 +163,33 @@ fn a_full_witness_goes_on_with_one_copy(seed: u64, tape: &Tape) {
     world.wait_until("without alarm", DONE_WITHIN, |w| !w.why_of(A).contains("too few stores"));
 }
 
-/// Of the two learners that are to stay, one still waits for its snapshot.
-pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
-    let roles = [VOTER, VOTER, VOTER, Mix::LEARNER, Mix::LEARNER, Mix::LEARNER];
-    let mut world = with_snapshots(seed, &roles, tape);
-    let (leaving, laggard) = (NodeId(4), NodeId(6));
-    world.crash(laggard);
-    world.write_until_snapshot(leaving);
-    let is_dropped = |world: &World| [A, B, C].iter().all(|id| world.log_begins_at(*id) > Slot(1));
-    world.wait_until("dropped", TOLD_WITHIN, is_dropped);
-    world.restart(laggard);
-    world.stalls.insert(laggard, (world.now() + TOLD_WITHIN).as_micros() as u64);
-    world.rest(LOGGED_WITHIN);
-    let name = || "node4".to_owned();
-    let changes = [
-        MemberChange::Remove { name: name() },
-        MemberChange::Demote { name: name(), to: RoleSet::default() },
-    ];
-    for change in changes {
-        world.ask_for(B, change);
-        world.rest(LOGGED_WITHIN);
-        assert!(world.checks.members.newest().1.keeps_store(leaving), "[copies] it left");
-    }
-    world.wait_until_level(laggard, A);
-    world.rest(TOLD_WITHIN);
-    world.change_and_wait(B, MemberChange::Remove { name: name() });
-}
-
 const LEAVING: NodeId = NodeId(4);
 const LAGGARD: NodeId = NodeId(6);
 
 fn removal() -> MemberChange {
     MemberChange::Remove { name: format!("node{}", LEAVING.0) }
+}
+
+/// Of the two learners that are to stay, one still waits for its snapshot.
+pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
+    let roles = [VOTER, VOTER, VOTER, Mix::LEARNER, Mix::LEARNER, Mix::LEARNER];
+    let mut world = with_snapshots(seed, &roles, tape);
+    world.crash(LAGGARD);
+    world.write_until_snapshot(LEAVING);
+    let is_dropped = |world: &World| [A, B, C].iter().all(|id| world.log_begins_at(*id) > Slot(1));
+    world.wait_until("dropped", TOLD_WITHIN, is_dropped);
+    world.restart(LAGGARD);
+    world.stalls.insert(LAGGARD, (world.now() + TOLD_WITHIN).as_micros() as u64);
+    world.rest(LOGGED_WITHIN);
+    let demotion = MemberChange::Demote { name: "node4".to_owned(), to: RoleSet::default() };
+    for change in [removal(), demotion] {
+        world.ask_for(B, change);
+        world.rest(LOGGED_WITHIN);
+        assert!(world.checks.members.newest().1.keeps_store(LEAVING), "[copies] it left");
+    }
+    world.wait_until_level(LAGGARD, A);
+    world.rest(TOLD_WITHIN);
+    world.change_and_wait(B, removal());
 }
 
 /// One of three learners has in its log, and not yet in its store, what the other logs dropped.
@@ -215,7 +210,8 @@ fn with_a_store_behind_its_log(seed: u64, version: u16, tape: &Tape) -> World {
 
 fn a_learner_stays_until_others_have_applied_its_data(seed: u64, tape: &Tape) {
     let mut world = with_a_store_behind_its_log(seed, CLUSTER_VERSIONS.1, tape);
-    world.ask_for(B, removal());
+    let refusal = world.try_change(B, removal()).expect_err("[copies] it left");
+    assert!(refusal.ends_with("and 1 do (not: node6)"), "[copies] {refusal}");
     world.rest(LOGGED_WITHIN);
     assert!(world.checks.members.newest().1.keeps_store(LEAVING), "[copies] it left");
     world.wait_until_level(LAGGARD, A);

@@ -17,8 +17,9 @@ const START_MICROS: u64 = 20;
 const STARVED_PER_MILLE: u64 = 60;
 const STARVED_MICROS: (u64, u64) = (10_000, 1_500_000);
 
-/// The work of a slot that changes nothing. Real nodes keep a no-op on their own thread, and each
-/// change of the members adds a window of them. So such slots are delayed only during faults.
+/// The work of a slot that changes no row, such as a no-op in which nothing expires. Real nodes
+/// keep such a no-op on their own thread, and each change of the members adds a window of them. So
+/// outside faults these slots are never delayed, even at a starved node.
 const EMPTY_SLOT_WORK: u64 = 1;
 
 impl World {

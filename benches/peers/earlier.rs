@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 
 const COLUMN: &str = "earlier";
 
-/// Does a step with both, and lets them take turns at being first.
+/// Runs `step` for both programs, which take turns at being first.
 fn in_turns<T, F>(run: u64, [this, earlier]: [T; 2], step: impl Fn(T) -> F) -> [F; 2] {
     if run.is_multiple_of(2) {
         return [step(this), step(earlier)];

@@ -183,7 +183,8 @@ pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
     world.rest(LOGGED_WITHIN);
     let demotion = MemberChange::Demote { name: "node4".to_owned(), to: RoleSet::default() };
     for change in [removal(), demotion] {
-        world.ask_for(B, change);
+        let refusal = world.try_change(B, change).expect_err("[copies] it left");
+        assert!(refusal.ends_with("and 1 do (not: node6)"), "[copies] {refusal}");
         world.rest(LOGGED_WITHIN);
         assert!(world.checks.members.newest().1.keeps_store(LEAVING), "[copies] it left");
     }

@@ -46,6 +46,9 @@ const ROUNDS: usize = 3;
 /// Callgrind slows a node down about fifty times.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
+/// Shown of each process when the run fails: enough for Valgrind's report of a crash.
+const LOG_LINES: usize = 30;
+
 /// Work that grows with time and not with the requests: ticks, and the reading back of the log.
 /// In full, for callgrind missed one of two patterns that began with the same wildcard.
 const TICKS: [&str; 3] = [
@@ -58,6 +61,7 @@ const TICKS: [&str; 3] = [
 struct Counted {
     name: &'static str,
     process: Guarded,
+    log: PathBuf,
     profile: PathBuf,
     dumps: u32,
 }
@@ -78,16 +82,16 @@ impl Counted {
         let program = program.map_or_else(|| env!("CARGO_BIN_EXE_paxos").into(), PathBuf::from);
         let (link, profile) = (cluster.path("paxos"), cluster.path(&format!("{name}.profile")));
         let _made_for_the_first_node = std::os::unix::fs::symlink(program, &link);
-        let log = fs::File::create(cluster.path(&format!("{name}.log")));
+        let log = cluster.path(&format!("{name}.log"));
         let mut command = Command::new("valgrind");
         command.args(["--quiet", "--tool=callgrind"]);
         command.args(TICKS.map(|function| format!("--toggle-collect={function}")));
         command.args(["--collect-atstart=yes", "--fair-sched=yes"]);
         command.arg(format!("--callgrind-out-file={}", profile.display()));
         add(command.arg(link));
-        command.stdin(Stdio::null()).stderr(log.expect("the directory is ours"));
+        command.stdin(Stdio::null()).stderr(fs::File::create(&log).expect("the directory is ours"));
         let process = Guarded(command.spawn().expect("valgrind is installed"));
-        Counted { name, process, profile, dumps: 0 }
+        Counted { name, process, log, profile, dumps: 0 }
     }
 
     fn tell(&self, word: &str) {
@@ -133,7 +137,13 @@ impl Drop for Counted {
     /// Valgrind leaves its pipes behind when it is killed.
     fn drop(&mut self) {
         let _ended_already = kill_process(Pid::from_child(&self.process.0), Signal::TERM);
-        poll_until("the node has stopped", || self.process.0.try_wait().ok().flatten());
+        let status = poll_until("it has stopped", || self.process.0.try_wait().ok().flatten());
+        if std::thread::panicking() {
+            let log = fs::read_to_string(&self.log).unwrap_or_default();
+            eprintln!("--- {} under callgrind ended with {status}; its last lines:", self.name);
+            let skipped = log.lines().count().saturating_sub(LOG_LINES);
+            log.lines().skip(skipped).for_each(|line| eprintln!("{line}"));
+        }
     }
 }
 

@@ -34,6 +34,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::runtime::Runtime;
+use tokio::time::{sleep, timeout};
 
 const CLIENTS: usize = 64;
 
@@ -45,6 +46,9 @@ const ROUNDS: usize = 3;
 
 /// Callgrind slows a node down about fifty times.
 const START_LIMIT: Duration = Duration::from_secs(120);
+
+/// Between attempts to reach a sidecar that starts, which needs the processors.
+const START_PAUSE: Duration = Duration::from_millis(200);
 
 /// Shown of each process when the run fails: enough for Valgrind's report of a crash.
 const LOG_LINES: usize = 30;
@@ -176,6 +180,24 @@ async fn count(row: &str, all: &mut [Counted], mut clients: Vec<impl Client>, ki
     println!("{row}: {instructions} instructions, {allocations} allocations");
 }
 
+/// Waits until a put succeeds; an open port is not enough. The first TLS handshake seeds AWS-LC's
+/// random numbers, which under callgrind can outlast the sidecar's deadline for a handshake.
+async fn wait_for_sidecar(port: u16, tls: Option<&Tls>) {
+    let put = async || {
+        let mut client = EtcdClient::try_connect(port, tls).await.map_err(|it| it.to_string())?;
+        client.request(Kind::Put, 0).await.map_err(|failure| failure.message)
+    };
+    let mut last_error = None;
+    let trying = async {
+        while let Err(error) = put().await {
+            last_error = Some(error);
+            sleep(START_PAUSE).await;
+        }
+    };
+    let is_ready = timeout(START_LIMIT, Box::pin(trying)).await.is_ok();
+    assert!(is_ready, "the sidecar answered no put in {START_LIMIT:?}; last error: {last_error:?}");
+}
+
 async fn count_rows(cluster: &Cluster, mut all: Vec<Counted>) {
     let open = |consistency| connect(cluster, CLIENTS, To::All, consistency);
     let fresh = Consistency::Linearizable;
@@ -201,8 +223,7 @@ async fn count_rows(cluster: &Cluster, mut all: Vec<Counted>) {
     for (row, name, tls) in of_etcd.into_iter().filter(|it| is_wanted(it.0)) {
         let (port, mut clients) = (free_port(), Vec::new());
         all.push(Counted::start(cluster, name, |command| as_sidecar(command, cluster, port, tls)));
-        let listens = || std::net::TcpStream::connect(("127.0.0.1", port)).ok();
-        poll_within(START_LIMIT, "the sidecar listens under callgrind", listens);
+        wait_for_sidecar(port, tls).await;
         for _ in 0..CLIENTS {
             clients.push(EtcdClient::connect_with(port, tls).await);
         }

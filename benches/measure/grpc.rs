@@ -142,7 +142,11 @@ impl EtcdClient {
     }
 
     pub async fn connect_with(port: u16, tls: Option<&Tls>) -> EtcdClient {
-        let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("etcd listens");
+        EtcdClient::try_connect(port, tls).await.expect("etcd listens, and has the same CA")
+    }
+
+    pub async fn try_connect(port: u16, tls: Option<&Tls>) -> io::Result<EtcdClient> {
+        let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true).expect("a socket has this option");
         let mut out = BytesMut::from(&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..]);
         put_frame(&mut out, SETTINGS, 0, 0, &[]);
@@ -152,10 +156,10 @@ impl EtcdClient {
             None => Either::Left(stream),
             Some(tls) => {
                 let shaking = tls.connector.connect(std::net::Ipv4Addr::LOCALHOST.into(), stream);
-                Either::Right(Box::new(shaking.await.expect("both have the same CA")))
+                Either::Right(Box::new(shaking.await?))
             }
         });
-        EtcdClient { stream, id: 1, out, received: 0, window: u16::MAX.into(), put, range }
+        Ok(EtcdClient { stream, id: 1, out, received: 0, window: u16::MAX.into(), put, range })
     }
 
     pub async fn flush(&mut self) -> io::Result<()> {

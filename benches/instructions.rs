@@ -24,7 +24,8 @@ mod measure;
 use batch::{BatchClient, Holder};
 use futures::future::join_all;
 use grpc::{EtcdClient, Tls, as_sidecar};
-use harness::{Cluster, Guarded, free_port, poll_until, poll_within, run};
+use harness::{ALL_ROLES, Cluster, Guarded, NODES, Quorums};
+use harness::{free_port, inventory, poll_until, poll_within, run};
 use measure::{KEYS, To, connect, fill};
 use paxos_ssh::controller::bench::load::{Client, Kind};
 use paxos_ssh::wire::words::request::Consistency;
@@ -49,6 +50,10 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// Between attempts to reach a sidecar that starts, which needs the processors.
 const START_PAUSE: Duration = Duration::from_millis(200);
+
+/// All rows fit into half of it, so no node prepares its next segment. Valgrind runs one thread at
+/// a time, and beside that work a request can miss its deadline.
+const LOG_SEGMENT: &str = "64MiB";
 
 /// Shown of each process when the run fails: enough for Valgrind's report of a crash.
 const LOG_LINES: usize = 30;
@@ -232,8 +237,16 @@ async fn count_rows(cluster: &Cluster, mut all: Vec<Counted>) {
     }
 }
 
+fn found() -> Cluster {
+    let (nodes, ports) = (NODES.map(|node| (node, ALL_ROLES)), NODES.map(|_| free_port()));
+    let vars = format!("vars:\n    paxos_settings: {{log_segment: {LOG_SEGMENT}}}");
+    let cluster = Cluster::planned(NODES.to_vec());
+    cluster.found_by(&inventory(&nodes, &ports, Quorums::Majority).replacen("vars:", &vars, 1));
+    cluster
+}
+
 fn main() {
-    let cluster = Cluster::found();
+    let cluster = found();
     let runtime = Runtime::new().expect("threads can be started");
     let open = |consistency| runtime.block_on(connect(&cluster, CLIENTS, To::All, consistency));
     runtime.block_on(fill(open(Consistency::Linearizable)));

@@ -48,11 +48,11 @@ const ROUNDS: usize = 3;
 /// Callgrind slows a node down about fifty times.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// Between attempts to reach a sidecar that starts, which needs the processors.
+/// The pause between attempts, which leaves processor time to the starting sidecar.
 const START_PAUSE: Duration = Duration::from_millis(200);
 
-/// All rows fit into half of it, so no node prepares its next segment. Valgrind runs one thread at
-/// a time, and beside that work a request can miss its deadline.
+/// The whole run writes less than half a segment, so no node prepares the next one. Valgrind runs
+/// one thread at a time, and beside that work a request can miss its deadline.
 const LOG_SEGMENT: &str = "64MiB";
 
 /// Shown of each process when the run fails: enough for Valgrind's report of a crash.
@@ -146,7 +146,7 @@ impl Drop for Counted {
     /// Valgrind leaves its pipes behind when it is killed.
     fn drop(&mut self) {
         let _ended_already = kill_process(Pid::from_child(&self.process.0), Signal::TERM);
-        let status = poll_until("it has stopped", || self.process.0.try_wait().ok().flatten());
+        let status = poll_until("the process ends", || self.process.0.try_wait().ok().flatten());
         if std::thread::panicking() {
             let log = fs::read_to_string(&self.log).unwrap_or_default();
             eprintln!("--- {} under callgrind ended with {status}; its last lines:", self.name);
@@ -259,4 +259,7 @@ fn main() {
     // A sidecar uses the first node, and its requests cost less if that leads.
     cluster.ssh("node1", "paxos leader transfer node1 --timeout 60s").expect(0);
     runtime.block_on(Box::pin(count_rows(&cluster, nodes)));
+    let log = fs::read_dir(cluster.directory("node1").join("log")).expect("it has a log");
+    let segments = log.flatten().filter(|file| file.file_name() != "LOCK").count();
+    assert_eq!(segments, 1, "the run has prepared another segment; raise LOG_SEGMENT");
 }

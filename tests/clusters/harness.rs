@@ -166,6 +166,19 @@ pub fn run(command: &mut Command, input: &[u8]) -> Ran {
 /// A child that does not outlive its owner.
 pub struct Guarded(pub Child);
 
+impl Guarded {
+    /// Waits until this `paxos-ctl` has begun a step, and fails at once if it ends earlier. The
+    /// steps before it may copy programs, so the limit is that of a whole run.
+    pub fn wait_for_step(&mut self, step: &str, mut has_begun: impl FnMut() -> bool) {
+        poll_within(RUN_LIMIT, &format!("the controller begins \"{step}\""), || {
+            match (self.0.try_wait().expect("it is our child"), has_begun()) {
+                (Some(status), false) => panic!("the controller ended before \"{step}\": {status}"),
+                (_, has_begun) => has_begun.then_some(()),
+            }
+        });
+    }
+}
+
 impl Drop for Guarded {
     fn drop(&mut self) {
         let _ended_already = self.0.kill();

@@ -80,7 +80,7 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = Guarded(command.spawn().expect("the program is built"));
         // The last node was started by then.
-        poll_until("it waits for the nodes", || journal().contains("wait for ").then_some(()));
+        child.wait_for_step("wait for the nodes", || journal().contains("wait for "));
         child.0.kill().expect("it is our child");
         child.0.wait().expect("it is our child");
         let state = || fs::read_to_string(keys.join("state.yaml")).unwrap();
@@ -599,10 +599,9 @@ fn interrupted_at(
     let mut command = ctl(cluster, keys, words);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // So that the signal is for it and its children, as at a terminal, and not for the tests.
-    let child = Guarded(command.process_group(0).spawn().expect("the program is built"));
-    poll_until("the controller comes to its step", || {
-        (runs(keys) > before && lines(keys, "step") >= step).then_some(())
-    });
+    let mut child = Guarded(command.process_group(0).spawn().expect("the program is built"));
+    let has_begun = || runs(keys) > before && lines(keys, "step") >= step;
+    child.wait_for_step(&format!("step {step} of {}", words.join(" ")), has_begun);
     kill_process_group(pid_of(&child), signal).expect("it is at work");
     child
 }

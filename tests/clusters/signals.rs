@@ -1,7 +1,7 @@
 //! A signal ends the waits of `paxos-ctl` for nodes.
 
 use crate::beside_others;
-use crate::harness::{Cluster, Guarded, NODES, poll_until};
+use crate::harness::{Cluster, Guarded, NODES};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::Stdio;
@@ -20,7 +20,7 @@ fn is_stopped_in(cluster: &Cluster, words: &[&str], step: &str) {
     let mut command = cluster.ctl_command(words);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = Guarded(command.spawn().unwrap());
-    poll_until("it comes to its step", || journal().contains(step).then_some(()));
+    child.wait_for_step(step, || journal().contains(step));
     kill_process(Pid::from_child(&child.0), Signal::TERM).unwrap();
     let status = child.0.wait().unwrap();
     let said = std::io::read_to_string(child.0.stderr.take().unwrap()).unwrap();

@@ -93,10 +93,10 @@ fn kill_at(cluster: &Cluster, flags: &[&str], step: &str) {
     let mut command = cluster.ctl_command(&[&["deploy", "--yes"], flags].concat());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = Guarded(command.spawn().expect("the program is built"));
-    poll_until(&format!("it begins: {step}"), || {
+    child.wait_for_step(step, || {
         let now = runs();
-        let text = fs::read_to_string(now.last()?).unwrap_or_default();
-        (now.len() > before && text.contains(step)).then_some(())
+        let text = now.last().and_then(|run| fs::read_to_string(run).ok()).unwrap_or_default();
+        now.len() > before && text.contains(step)
     });
     child.0.kill().expect("it is our child");
     child.0.wait().expect("it is our child");

@@ -25,13 +25,13 @@ fn info(cluster: &Cluster, file: &Path) -> Ran {
 fn restore_in_two_runs(cluster: &Cluster, file: &str) {
     let mut command = cluster.ctl_command(&["restore", file, "--yes"]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let child = Guarded(command.spawn().expect("the program is built"));
+    let mut child = Guarded(command.spawn().expect("the program is built"));
     let journal = || {
         let runs = fs::read_dir(cluster.path("keys/runs")).into_iter().flatten().flatten();
         runs.filter_map(|run| fs::read_to_string(run.path()).ok()).collect::<String>()
     };
     let step = "node2: install the cluster's identity";
-    poll_until("node2 gets its genesis", || journal().contains(step).then_some(()));
+    child.wait_for_step(step, || journal().contains(step));
     drop(child);
     cluster.ctl(&["resume", "--yes"]).expect(0);
 }

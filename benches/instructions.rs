@@ -55,7 +55,7 @@ const START_PAUSE: Duration = Duration::from_millis(200);
 /// one thread at a time, and beside that work a request can miss its deadline.
 const LOG_SEGMENT: &str = "64MiB";
 
-/// Shown of each process when the run fails: enough for Valgrind's report of a crash.
+/// Shown of each process when the run fails. More would bury the failure itself.
 const LOG_LINES: usize = 30;
 
 /// Work that grows with time and not with the requests: ticks, and the reading back of the log.

@@ -1,7 +1,7 @@
 //! A signal ends the waits of `paxos-ctl` for nodes.
 
 use crate::beside_others;
-use crate::harness::{Cluster, Guarded, NODES};
+use crate::harness::{Cluster, Guarded, NODES, RUN_LIMIT, poll_within};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::Stdio;
@@ -22,7 +22,7 @@ fn is_stopped_in(cluster: &Cluster, words: &[&str], step: &str) {
     let mut child = Guarded(command.spawn().unwrap());
     child.wait_for_step(step, || journal().contains(step));
     kill_process(Pid::from_child(&child.0), Signal::TERM).unwrap();
-    let status = child.0.wait().unwrap();
+    let status = poll_within(RUN_LIMIT, "the controller ends", || child.0.try_wait().unwrap());
     let said = std::io::read_to_string(child.0.stderr.take().unwrap()).unwrap();
     assert_eq!(status.code(), Some(130), "{said}");
     assert!(said.contains("stopped by SIGTERM while it waited"), "{said}");

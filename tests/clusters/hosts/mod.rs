@@ -24,6 +24,9 @@ use std::process::{Command, Stdio};
 /// Where systemd lies, whatever else does.
 const SYSTEMD: &str = "/lib/systemd/systemd";
 
+/// As many lines of a panic as the summary of `.ci/run` shows.
+const PANIC_LINES: usize = 8;
+
 /// What keeps the test bed from being made here.
 fn missing() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
@@ -67,18 +70,22 @@ fn kernel_does(namespaces: &[&str], script: &str) -> bool {
     probe.status().is_ok_and(|status| status.success())
 }
 
-/// Runs `scripts/testbed`, and gives its standard output; panics unless all held.
+/// Runs `scripts/testbed` and returns what it printed. If it fails, the panic has only the last
+/// lines, which name the cause; the whole output stands above it.
 fn testbed(words: &[&str]) -> String {
     let _beside_others = beside_others();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/testbed");
-    let mut command = Command::new(script);
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"exec "$0" "$@" 2>&1"#]).arg(script);
     command.args(words).env("PAXOS_CTL", env!("CARGO_BIN_EXE_paxos-ctl")).stdin(Stdio::null());
     command.env("PAXOS_CLIENTS", std::env::current_exe().expect("this program has a path"));
-    let output = command.output().expect("there is a bash");
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{stdout}\n--- standard error\n{stderr}");
-    stdout
+    let output = command.output().expect("there is a shell");
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    println!("{printed}");
+    let lines: Vec<&str> = printed.lines().filter(|line| !line.is_empty()).collect();
+    let last = lines[lines.len().saturating_sub(PANIC_LINES)..].join("\n");
+    assert!(output.status.success(), "{last}");
+    printed
 }
 
 #[test]

@@ -233,7 +233,7 @@ fn interrupted_runs_of_the_first_release_are_resumed() {
 }
 
 /// The program as its next version, which knows one cluster version more.
-fn second_version(cluster: &Cluster) -> PathBuf {
+pub fn second_version(cluster: &Cluster) -> PathBuf {
     let mut program = fs::read(harness::paxos_ctl()).unwrap();
     let [ours, theirs] = MARKS.map(str::as_bytes);
     assert_eq!(ours.len(), theirs.len(), "one takes the other's place");

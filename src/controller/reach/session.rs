@@ -83,7 +83,7 @@ impl Session {
                 Ok(agent) => return Ok(Session::Agent(agent)),
                 // A file that cannot run, because it is truncated or for another machine, counts as
                 // missing. The next deployment replaces it.
-                Err(_) => bootstrap = Bootstrap::log_in(login, private, &[])?,
+                Err(_) => bootstrap = log_in(login, private, &[])?,
             }
         }
         Ok(Session::Bare(Box::new(bootstrap)))
@@ -133,7 +133,7 @@ impl Session {
             older => {
                 // The old connection first: the new one would share it, and end with it.
                 drop(older);
-                Bootstrap::log_in(login, private, &[])?
+                log_in(login, private, &[])?
             }
         };
         bootstrap.put(source, &digest, executable, sent)?;

@@ -11,6 +11,7 @@
 //! | `PAXOS_TEST_SSH_CONFIG` | how clients reach the nodes |
 //! | `PAXOS_TEST_ENOUGH` | clients end when this file is there |
 
+mod busy_bastion;
 mod clients;
 mod record;
 mod ways;

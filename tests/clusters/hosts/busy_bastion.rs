@@ -1,0 +1,74 @@
+//! `paxos-ctl` behind an sshd that drops logins, as one does past `MaxStartups`. A stand-in for
+//! `ssh` fails every other login, and runs the commands of the others on this machine.
+
+use crate::beside_others;
+use crate::harness::{CLUSTER, Cluster, Ran, free_port, run};
+use crate::interrupted::second_version;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+/// Logs the arguments of dropped logins. The messages are those of OpenSSH 9.2 with `ProxyJump`.
+const SSH: &str = r#"#!/bin/sh
+[ "$1" != -G ] || exit 0
+if mkdir "$0.dropped" 2>/dev/null; then
+    echo "$*" >>"$0.log"
+    echo 'kex_exchange_identification: Connection closed by remote host' >&2
+    echo 'Connection closed by UNKNOWN port 65535' >&2
+    exit 255
+fi
+rmdir "$0.dropped"
+for command; do :; done
+eval "exec $command"
+"#;
+
+fn deployed() -> Cluster {
+    let cluster = Cluster::planned(vec!["node1"]);
+    fs::create_dir(cluster.path("bin")).unwrap();
+    fs::write(cluster.path("bin/ssh"), SSH).unwrap();
+    fs::set_permissions(cluster.path("bin/ssh"), fs::Permissions::from_mode(0o755)).unwrap();
+    let node = serde_json::json!({
+        "ansible_connection": "ssh",
+        "ansible_host": "127.0.0.1",
+        "paxos_cluster": CLUSTER,
+        "paxos_data_dir": cluster.directory("node1"),
+        "paxos_http": "off",
+        "paxos_id": 1,
+        "paxos_listen": "127.0.0.1",
+        "paxos_port": free_port(),
+    });
+    let inventory = format!("all:\n  hosts:\n    node1: {node}\n");
+    fs::write(cluster.path("inventory.yaml"), inventory).unwrap();
+    ctl(&cluster, &["deploy", "--yes"]).expect(0);
+    assert!(cluster.path("bin/ssh.log").exists(), "no login was dropped");
+    cluster
+}
+
+fn ctl(cluster: &Cluster, words: &[&str]) -> Ran {
+    let path = format!("{}:{}", cluster.path("bin").display(), std::env::var("PATH").unwrap());
+    run(cluster.ctl_command(words).env("PATH", path).env("HOME", cluster.path("")), b"")
+}
+
+#[test]
+fn an_upgrade_retries_dropped_logins() {
+    let _share = beside_others();
+    let cluster = deployed();
+    let second = second_version(&cluster);
+    ctl(&cluster, &["upgrade", "--binary", second.to_str().unwrap(), "--yes"]).expect(0);
+    assert_eq!(cluster.ask("node1", "status -o json").json()["version"], "0.9.9");
+}
+
+#[test]
+fn replacing_a_damaged_program_retries_dropped_logins() {
+    let _share = beside_others();
+    let cluster = deployed();
+    cluster.ask("node1", "put greeting hello").expect(0);
+    ctl(&cluster, &["stop"]).expect(0);
+    // A new file, because the agent may still be running the old one.
+    let program = cluster.directory("node1").join("paxos");
+    fs::remove_file(&program).unwrap();
+    fs::write(&program, "").unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    ctl(&cluster, &["deploy", "--yes"]).expect(75);
+    ctl(&cluster, &["deploy", "--yes"]).expect(0);
+    assert_eq!(cluster.ask("node1", "get greeting").out(), "hello\n");
+}

@@ -132,6 +132,15 @@ fn changed_since() -> Failure {
     Failure::new(Code::Busy, message, "look at the plan again, and deploy again")
 }
 
+/// Over ssh, only the node's program reports its keys, its settings and its process.
+fn planned_without_program(node: &str) -> Failure {
+    let message = format!(
+        "the program of {node} was missing or damaged, so the plan was made without the node's \
+         keys and settings"
+    );
+    Failure::new(Code::Busy, message, "the program is installed now; deploy again")
+}
+
 /// Several failures as one, with the first one's code.
 pub(crate) fn together(failures: Vec<Failure>) -> Option<Failure> {
     let code = failures.first()?.code;
@@ -181,14 +190,20 @@ impl<'a> Deployer<'a> {
         let now = facts_for(self.cluster, self.facts.options.clone())?;
         // Changes that nodes make themselves, such as consuming a genesis or running, do not
         // indicate another controller.
-        let is_same = self.facts.nodes.iter().all(|(name, was)| {
+        let changed = self.facts.nodes.iter().find(|&(name, was)| {
             let same = |is: &NodeFacts| {
                 // Such settings were installed before the program.
                 (has_settings_too_new(was) || was.settings == is.settings) && was.keys == is.keys
             };
-            now.nodes.get(name).is_some_and(|is| was.out_of_reach.is_some() || same(is))
+            !now.nodes.get(name).is_some_and(|is| was.out_of_reach.is_some() || same(is))
         });
-        if is_same { Ok(()) } else { Err(changed_since()) }
+        match changed {
+            None => Ok(()),
+            Some((name, was)) if was.log && was.executable == FileState::Absent => {
+                Err(planned_without_program(name))
+            }
+            Some(_) => Err(changed_since()),
+        }
     }
 
     /// Takes a step, and gives the nodes that it failed for, where the others can go on. Any other

@@ -167,15 +167,14 @@ impl Login {
 /// The directory with the sockets of shared connections, for this program alone.
 static CONTROL: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-    // The usual TMPDIR of macOS is too long.
-    let usual = || if cfg!(target_os = "macos") { "/tmp".into() } else { std::env::temp_dir() };
-    let base = runtime.filter(|path| path.is_absolute()).unwrap_or_else(usual);
-    let directory = base.join(format!("paxos-ctl-{:016x}", rand::rng().random::<u64>()));
-    // The path of a socket has room for a hundred characters, with ssh's own additions. Without a
-    // directory no connection is shared.
-    let fits = directory.as_os_str().len() + CONTROL_NAME_CHARS <= CONTROL_PATH_CHARS_MAX;
-    let made = fits && DirBuilder::new().mode(0o700).create(&directory).is_ok();
-    made.then_some(directory)
+    let bases = runtime.into_iter().chain([std::env::temp_dir(), "/tmp".into()]);
+    let name = format!("paxos-ctl-{:016x}", rand::rng().random::<u64>());
+    // The path of a socket has room for a hundred characters, with ssh's own additions; the usual
+    // TMPDIR of macOS is too long. Without a directory no connection is shared.
+    bases.filter(|base| base.is_absolute()).map(|base| base.join(&name)).find(|directory| {
+        let fits = directory.as_os_str().len() + CONTROL_NAME_CHARS <= CONTROL_PATH_CHARS_MAX;
+        fits && DirBuilder::new().mode(0o700).create(directory).is_ok()
+    })
 });
 
 /// `/`, a hash in hexadecimal, and what ssh adds while the socket comes into being.

@@ -6,6 +6,7 @@ use crate::harness::{CLUSTER, Cluster, Ran, free_port, run};
 use crate::interrupted::second_version;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 /// Logs the arguments of dropped logins. The messages are those of OpenSSH 9.2 with `ProxyJump`.
 const SSH: &str = r#"#!/bin/sh
@@ -43,9 +44,15 @@ fn deployed() -> Cluster {
     cluster
 }
 
-fn ctl(cluster: &Cluster, words: &[&str]) -> Ran {
+fn ctl_command(cluster: &Cluster, words: &[&str]) -> Command {
     let path = format!("{}:{}", cluster.path("bin").display(), std::env::var("PATH").unwrap());
-    run(cluster.ctl_command(words).env("PATH", path).env("HOME", cluster.path("")), b"")
+    let mut command = cluster.ctl_command(words);
+    command.env("PATH", path).env("HOME", cluster.path(""));
+    command
+}
+
+fn ctl(cluster: &Cluster, words: &[&str]) -> Ran {
+    run(&mut ctl_command(cluster, words), b"")
 }
 
 #[test]
@@ -72,4 +79,20 @@ fn replacing_a_damaged_program_retries_dropped_logins() {
     assert!(said.contains("the program of node1 was missing or damaged"), "{said}");
     ctl(&cluster, &["deploy", "--yes"]).expect(0);
     assert_eq!(cluster.ask("node1", "get greeting").out(), "hello\n");
+}
+
+/// Otherwise each question to a node would be a login at the bastion.
+#[test]
+fn connections_are_shared_without_a_usable_runtime_directory() {
+    let _share = beside_others();
+    let cluster = deployed();
+    let too_long = cluster.path("too-long-for-the-path-of-a-socket");
+    fs::create_dir(&too_long).unwrap();
+    for directory in [too_long, "/nonexistent".into()] {
+        let mut status = ctl_command(&cluster, &["status"]);
+        fs::remove_file(cluster.path("bin/ssh.log")).unwrap();
+        run(status.env("XDG_RUNTIME_DIR", &directory).env("TMPDIR", &directory), b"").expect(0);
+        let logins = fs::read_to_string(cluster.path("bin/ssh.log")).unwrap();
+        assert!(logins.contains("ControlPath=/tmp/paxos-ctl-"), "{directory:?}: {logins}");
+    }
 }

@@ -74,7 +74,6 @@ fn kernel_does(namespaces: &[&str], script: &str) -> bool {
 /// Runs `scripts/testbed` and returns what it printed. If it fails, the panic has only the last
 /// lines, which name the cause; the whole output stands above it.
 fn testbed(words: &[&str]) -> String {
-    let _beside_others = beside_others();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/testbed");
     let mut command = Command::new("sh");
     command.args(["-c", r#"exec "$0" "$@" 2>&1"#]).arg(script);
@@ -89,8 +88,9 @@ fn testbed(words: &[&str]) -> String {
     printed
 }
 
-#[test]
-fn a_cluster_lives_on_hosts_over_their_own_sshd() {
+/// Runs [`alone`](crate::alone), from [`wall_clock`](crate::wall_clock). Its eight sshd, seven
+/// nodes and six clients keep two processors busy, and each login has a deadline of 5 s.
+pub fn a_cluster_lives_on_hosts_over_their_own_sshd() {
     if let Some(why) = missing() {
         skip(&why);
         return;
@@ -105,6 +105,7 @@ fn a_node_is_a_unit_of_a_systemd_that_runs() {
         skip(&why);
         return;
     }
+    let _share = beside_others();
     let stdout = testbed(&["systemd", "slice"]);
     assert!(stdout.contains("from a crash until it listens: "), "it printed no figures:\n{stdout}");
 }
@@ -116,6 +117,7 @@ fn accounts_of_hosts_use_their_node_with_systemd_and_without() {
         skip(&why);
         return;
     }
+    let _share = beside_others();
     for words in [&["accounts"][..], &["systemd", "accounts"]] {
         assert!(testbed(words).contains("accounts: all held"));
     }

@@ -2,7 +2,7 @@
 
 use crate::keys::revocation;
 use crate::membership::{autopilot, joining, members};
-use crate::{interrupted, reload, sidecar};
+use crate::{hosts, interrupted, reload, sidecar};
 
 macro_rules! measuring {
     ($($module:ident::$test:ident,)*) => {$(
@@ -24,4 +24,10 @@ measuring! {
     revocation::revoking_an_operator_affects_every_node_and_no_other_client,
     sidecar::no_write_is_lost_or_doubled_when_leader_or_keys_go,
     sidecar::without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers,
+}
+
+#[test]
+fn a_cluster_lives_on_hosts_over_their_own_sshd() {
+    let _alone = crate::alone();
+    hosts::a_cluster_lives_on_hosts_over_their_own_sshd();
 }

@@ -222,7 +222,8 @@ hangs_up() {
 hosts_come_back() {
     local name tries=0 start pid log=$PLACE/machines/h1/root/var/lib/paxos/testbed/paxos.log
     pid=$(cat "$PLACE/machines/h1/pid")
-    on h1 'systemctl --no-block poweroff'
+    # The host may close the connection before ssh has the exit status.
+    on h1 'systemctl --no-block poweroff' || [ $? = 255 ]
     while kill -0 "$pid" 2>/dev/null; do
         tries=$((tries + 1))
         [ $tries -lt $WORK_PATIENCE ] || fail "h1 does not shut down"

@@ -183,7 +183,7 @@ revokes() {
         >"$PLACE/operator/alice.config"
     mkfifo "$PLACE/operator/lines"
     operator ssh -F "$PLACE/operator/alice.config" h2 paxos batch <"$PLACE/operator/lines" \
-        >"$PLACE/operator/answers" 2>/dev/null &
+        >"$PLACE/operator/answers" &
     batch=$!
     exec 9>"$PLACE/operator/lines"
     echo 'put /alice v' >&9

@@ -44,7 +44,7 @@ def render(commit: str, source: str, results: dict[Part, list[Piece]]) -> str:
     machines = {piece.hardware for done in results.values() for piece in done if piece.size}
     where = f", on {' and '.join(sorted(machines))}" if machines else ""
     return "\n".join([
-        f"Commit `{commit[:10]}`{where}. The last change of `src/` is `{source[:10]}`.",
+        f"Commit `{commit[:10]}`{where}. Its `src/` is that of `{source[:10]}`.",
         "",
         "| check | extent | result | profile | minutes |",
         "|---|---|---|---|---|",

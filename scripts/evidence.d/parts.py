@@ -115,7 +115,7 @@ class Simulator(Part):
         return ["--seeds", f"{first}..{first + piece.size}"]
 
     def prepare(self) -> None:
-        subprocess.run([*self.script(), "--help"], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([*self.script(), "--build"], check=True, stdout=subprocess.DEVNULL)
 
     def command(self, piece: Piece) -> list[str]:
         threads = ["--threads", str(self.options.threads)] if self.options.threads else []
@@ -130,7 +130,7 @@ class Hunt(Simulator):
     first_piece_size, piece_size = 25, 500
 
     def prepare(self) -> None:
-        build = [*self.script(), "--hunt", "all", "--help"]
+        build = [*self.script(), "--hunt", "all", "--build"]
         subprocess.run(build, check=True, stdout=subprocess.DEVNULL)
 
     def initial(self) -> list[Piece]:

@@ -6,7 +6,7 @@ echo "$call" >>target/calls
 if [[ -n $WHEN && $call == *"$WHEN"* ]]; then eval "${THEN:?}"; fi
 
 case $call in
-*--help | *--no-run) ;;
+*--build | *--no-run) ;;
 *--list) printf 'histories::some\nbug easy\nbug hard\n' ;;
 *"--hunt hard"*--ordinary) echo "hard    MISSED by 1 of 1 hunts" && exit 1 ;;
 *--hunt*) echo "bug      3 seeds  by 1 x watches: wrong" ;;

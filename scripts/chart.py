@@ -5,6 +5,7 @@
     scripts/chart.py --check    exit status 1 if that file does not show the table
 """
 
+import argparse
 import sys
 from html import escape
 from pathlib import Path
@@ -57,11 +58,14 @@ def draw(names: List[str], rows: List[Row]) -> str:
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--check", action="store_true", help="compare, and write nothing")
+    options = parser.parse_args()
     picture, file = draw(*read_table()), DOCS / "images" / "peers.svg"
-    if not sys.argv[1:]:
+    if not options.check:
         file.write_text(picture, "utf-8")
-    elif sys.argv[1:] != ["--check"]:
-        sys.exit(__doc__)
     elif file.read_text("utf-8") != picture:
         sys.exit("docs/images/peers.svg is outdated; run scripts/chart.py")
 

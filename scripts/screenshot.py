@@ -4,6 +4,7 @@
     tmux capture-pane -e -p | scripts/screenshot.py > docs/images/top.svg
 """
 
+import argparse
 import re
 import sys
 from html import escape
@@ -58,6 +59,10 @@ def shapes(x: int, y: int, text: str, codes: Set[int]) -> Iterator[str]:
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.parse_args()
     cells = list(runs(sys.stdin.read()))
     width = 2 * MARGIN + WIDTH * max(column + len(text) for column, _, text, _ in cells)
     height = 2 * MARGIN + HEIGHT * (cells[-1][1] + 1)

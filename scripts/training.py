@@ -10,6 +10,7 @@ PAXOS_SSH_CONFIG, and writes its files into the current folder. It speaks just e
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import os
 import socket
@@ -145,6 +146,10 @@ async def train_batch() -> None:
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.parse_args()
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     for rest in ["-subj /CN=ca -keyout ca.key -out ca.pem",
                  "-subj /CN=training -keyout tls.key -out tls.pem -CA ca.pem -CAkey ca.key "

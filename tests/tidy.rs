@@ -14,6 +14,10 @@ mod layers;
 mod limits;
 #[path = "tidy/released.rs"]
 mod released;
+#[path = "tidy/scripts.rs"]
+mod scripts;
+#[path = "programs/skip.rs"]
+mod skip;
 #[path = "tidy/source.rs"]
 mod source;
 #[path = "tidy/suites.rs"]
@@ -574,6 +578,45 @@ mod suite_rules {
         }
         for path in ["tests/a/one.rs", "tests/a/one/mod.rs", "tests/b.rs", "src/bin/b.rs"] {
             assert_eq!(strays(path), 0, "{path}");
+        }
+    }
+}
+
+mod script_rules {
+    //! Rules on the programs in `scripts/`.
+    use super::*;
+
+    #[test]
+    fn every_script_answers_help_and_does_nothing_else() {
+        let Some(python) = scripts::find_python() else { return skip::skip("it needs python3") };
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
+        demand_none(&scripts::help(&folder, &python));
+    }
+
+    #[test]
+    fn a_script_that_begins_at_once_is_seen() {
+        let Some(python) = scripts::find_python() else { return skip::skip("it needs python3") };
+        for (interpreter, text, expected) in [
+            ("bash", "echo $0", None),
+            ("bash", "cargo build 2>/dev/null; echo $0", Some("called-cargo")),
+            ("bash", "echo >../result; echo $0", Some("result")),
+            ("bash", "echo $0; exit 64", Some("64")),
+            ("bash", "echo $0 >&2", Some("the error")),
+            ("bash", "echo done", Some("no usage")),
+            ("bash", "[ $1 != run ] || ssh; echo $0", Some("`run --help`")),
+            ("python3", "print(__file__)", None),
+            ("python3", "import os; os.system('true'); print(__file__)", Some("called-os")),
+            ("perl", "", Some("is no script")),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let script = format!("#!/usr/bin/env {interpreter}\n{text}\n");
+            std::fs::write(folder.path().join("new-script"), script).unwrap();
+            let found = scripts::help(folder.path(), &python).pop().map(|found| found.what);
+            let is_expected = match (&found, expected) {
+                (Some(found), Some(expected)) => found.contains(expected),
+                (found, expected) => found.is_none() && expected.is_none(),
+            };
+            assert!(is_expected, "{text}: {found:?}");
         }
     }
 }

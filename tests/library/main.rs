@@ -21,6 +21,7 @@ mod keys;
 mod kubernetes;
 mod monitoring;
 mod node;
+mod released_client;
 mod released_paths;
 mod released_types;
 mod settings;

@@ -1,5 +1,6 @@
 //! Every public module and item of the release `4c5cd56` still resolves under its released path.
 //! The compiler does the checking. Never change this list: `src/released/` keeps old paths alive.
+//! `released_client/` checks the signatures, fields and variants of the documented client.
 
 macro_rules! resolve {
     ($($($module:ident)::+ { $($item:ident)* })*) => {

@@ -39,7 +39,7 @@ check_installed() {
     local documents=$1/share/doc/paxos-ssh
     has "$1" bin/paxos{,-ctl} share/man/man1/paxos{,-ctl}.1.gz \
         share/bash-completion/completions/paxos{,-ctl}
-    has "$documents" README.md CHANGELOG.md k8s/monitoring/rules.yaml \
+    has "$documents" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md k8s/monitoring/rules.yaml \
         k8s/monitoring/dashboards/overview.json inventory/{local,three-hosts}.yaml
     check_notices "$1"
     check_links "$documents"

@@ -22,7 +22,7 @@ use crate::transport::holdings::Holder;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::client_request::ClientRequest;
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
 use crate::wire::show::trace::TraceReport;
@@ -208,7 +208,7 @@ impl<B: Backend> Executor<B> {
             other => Err(Failure::new(
                 Code::Internal,
                 format!("raising the version got the outcome of another operation: {other:?}"),
-                "see paxos status for the version, and report this as a defect",
+                format!("see paxos status for the version, and {REPORT_DEFECT}"),
             )),
         }
     }
@@ -246,7 +246,7 @@ impl<B: Backend> Executor<B> {
             other => Err(Failure::new(
                 Code::Internal,
                 format!("publishing the bundle got the outcome of another operation: {other:?}"),
-                "see paxos status for what is in the log, and report this as a defect",
+                format!("see paxos status for what is in the log, and {REPORT_DEFECT}"),
             )),
         }
     }

@@ -13,7 +13,7 @@ use super::top::views::Views;
 use crate::node::state::event::RequestError;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::metrics::{Metrics, VerbMetrics};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::words::request::Consistency;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -147,7 +147,7 @@ pub(super) fn failure(error: RequestError, what: &str) -> Failure {
             Failure::told(Code::NoSpace, &text, "delete keys, and try again")
         }
         RequestError::Internal(text) => {
-            Failure::new(Code::Internal, text, "see \"paxos logs\", and report this as a defect")
+            Failure::new(Code::Internal, text, format!("see \"paxos logs\", and {REPORT_DEFECT}"))
         }
     }
 }

@@ -12,7 +12,7 @@ use super::{complain, send};
 use crate::node::observe::recorder::Recorded;
 use crate::telemetry::log_file::{self, newest_first};
 use crate::transport::server::session::{Gone, Output};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
 use crate::wire::words::logs::LogQuery;
@@ -203,7 +203,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, Failure> {
     tokio::task::spawn_blocking(read).await.map_err(|error| {
         let message = format!("reading the node's log failed: {error}");
-        Failure::new(Code::Internal, message, "report this as a defect")
+        Failure::new(Code::Internal, message, REPORT_DEFECT)
     })?
 }
 

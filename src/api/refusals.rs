@@ -7,7 +7,7 @@ use crate::store::outcome::Outcome;
 use crate::store::outcome::{Budget, Refusal};
 use crate::store::range::LeaseId;
 use crate::store::request::{Kind, Part, Request};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::show::answer::not_found;
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
@@ -184,7 +184,7 @@ pub(super) fn refused(outcome: Outcome, subject: &Subject) -> Failure {
         | Outcome::SequenceAcknowledged => Failure::new(
             Code::Internal,
             format!("the write got the outcome of another operation: {outcome:?}"),
-            "repeat it under the same --request-id, and report this as a defect",
+            format!("repeat it under the same --request-id, and {REPORT_DEFECT}"),
         ),
     }
 }

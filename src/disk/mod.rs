@@ -35,6 +35,7 @@ use crate::paxos::message::{Entry, Payload};
 use crate::paxos::record::{LogPosition, Record, ReplayError};
 use crate::telemetry::watchdog::Watched;
 use crate::wire::DecodeError;
+use crate::wire::error::REPORT_DEFECT;
 use bytes::Bytes;
 use std::io;
 use std::path::PathBuf;
@@ -283,7 +284,7 @@ pub enum LogError {
         error: DecodeError,
     },
     /// Intact records that contradict each other.
-    #[error("the log in {} contradicts itself: {error}; report this fault", path.display())]
+    #[error("the log in {} contradicts itself: {error}; {REPORT_DEFECT}", path.display())]
     Contradiction {
         /// The directory.
         path: PathBuf,

@@ -8,7 +8,7 @@ use crate::cli::{exit, output};
 use crate::controller::cluster::Cluster;
 use crate::controller::deploy::reconcile::{Application, options, wait_for_pods};
 use crate::controller::kubernetes::{ApplicationSecret, manifests, resize, secret_for, yaml};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -120,7 +120,7 @@ pub(super) fn k8s(
     };
     let text = yaml(&objects).map_err(|error| {
         let message = format!("cannot write the manifests as YAML: {error}");
-        Failure::new(Code::Internal, message, "use -o json, and report this")
+        Failure::new(Code::Internal, message, format!("use -o json, and {REPORT_DEFECT}"))
     })?;
     Ok(Reply { exit: exit::DONE, text, json: list(objects) })
 }

@@ -21,7 +21,7 @@ use crate::controller::plan::step::{Action, Step};
 use crate::controller::rotation::commands::Signing;
 use crate::paxos::ballot::VoterGeneration;
 use crate::paxos::members::change::{MemberChange, RoleSet};
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::fs;
 use std::time::SystemTime;
 
@@ -122,7 +122,7 @@ impl Deployer<'_> {
             }
             let state = self.state.as_ref().ok_or_else(|| {
                 let message = "a node was to join although the cluster is not formed";
-                Failure::new(Code::Internal, message, "report this fault")
+                Failure::new(Code::Internal, message, REPORT_DEFECT)
             })?;
             // Drawn anew each time, so that no vote of a log before this one counts as one of it.
             let generation = node.acceptor.then(|| VoterGeneration(rand::random()));

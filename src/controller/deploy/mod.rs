@@ -47,7 +47,7 @@ use crate::controller::plan::gather::facts_for;
 use crate::controller::plan::node_settings::settings;
 use crate::controller::plan::step::SETTINGS;
 use crate::controller::rotation::commands::KeyManager;
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use rand::RngExt;
 use replaced::{Fetched, changes_any, to_copy};
 use restore::{can_jump, send_backup};
@@ -364,7 +364,7 @@ impl<'a> Deployer<'a> {
     fn give_genesis(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let Some(state) = &mut self.state else {
             let message = "a genesis was to be given although the cluster is not formed";
-            return Err(Failure::new(Code::Internal, message, "report this fault"));
+            return Err(Failure::new(Code::Internal, message, REPORT_DEFECT));
         };
         send_backup(self.cluster, state, node)?;
         let text = state.genesis_file(&node.name)?;

@@ -13,6 +13,7 @@ use super::probed::{Dial, Dialled};
 use super::remains::Remains;
 use super::{Halt, Halted, HostError, HostState, NodePaths, Wanted};
 use crate::controller::release;
+use crate::wire::error::REPORT_DEFECT;
 use crate::wire::show::report::StatusReport;
 use std::path::{Path, PathBuf};
 
@@ -89,7 +90,7 @@ pub(in crate::controller) fn unexpected(
     answer: &Answer,
 ) -> HostError {
     let reason = format!("the agent answered something else: {answer:?}");
-    HostError::new(paths, what, reason, "report this fault")
+    HostError::new(paths, what, reason, REPORT_DEFECT)
 }
 
 impl dyn Host + '_ {

@@ -7,6 +7,7 @@ use crate::controller::host::login::{Login, SSH};
 use crate::controller::host::pipe::{Complaints, Inlet};
 use crate::controller::host::pod::{KUBECTL, Pod};
 use crate::wire::agent_frame::{read_frame, write_frame};
+use crate::wire::error::REPORT_DEFECT;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -78,7 +79,7 @@ impl RemoteProcess {
         let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let child = Tethered::new(child);
         let (input @ Some(_), Some(output), Some(errors)) = pipes else {
-            return Err(ConnectError::new(format!("{program} has no pipes"), "report this fault"));
+            return Err(ConnectError::new(format!("{program} has no pipes"), REPORT_DEFECT));
         };
         let (output, complaints) = (Inlet::new(output), Complaints::new(errors));
         Ok(RemoteProcess {

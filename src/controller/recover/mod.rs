@@ -44,7 +44,7 @@ use crate::controller::rotation::commands::{KeyManager, Signing};
 use crate::controller::state::{ClusterState, RecoveryRecord};
 use crate::controller::wait::STOP_GRACE;
 use crate::wire::build::COORDINATION_VERSION;
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
 use decision::Decided;
 pub(crate) use look::look_at_survivors;
@@ -242,7 +242,7 @@ impl<'a> Recovery<'a> {
 
     fn send_recovery(&self, from: &NodeSpec, decision: &Decision) -> Result<(), Failure> {
         let text = encode_recovery(&decision.recovery).map_err(|error| {
-            let hint = "report this fault; no log was changed";
+            let hint = format!("no log was changed; {REPORT_DEFECT}");
             Failure::new(Code::Internal, error.to_string(), hint)
         })?;
         let (host, paths) = (&self.cluster.host, NodePaths::of(from));

@@ -9,6 +9,7 @@ use super::writer::{Failure, Spare, Step, Writer};
 use crate::disk::LogEvent;
 use crate::disk::files::is_no_room;
 use crate::telemetry::watchdog::Work;
+use crate::wire::error::REPORT_DEFECT;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
@@ -135,7 +136,7 @@ impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!(
-                "fatal: a thread that uses the disk panicked; this process ends; report this fault"
+                "fatal: a thread that uses the disk panicked; this process ends; {REPORT_DEFECT}"
             );
             std::process::abort();
         }

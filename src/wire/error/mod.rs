@@ -11,6 +11,10 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
 
+/// The end of every message about a defect of this program. The folder is that of the packages.
+pub(crate) const REPORT_DEFECT: &str =
+    "report this as a defect (see CONTRIBUTING.md in the sources or in share/doc/paxos-ssh)";
+
 /// What kind of failure it is, in the words that programs compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]

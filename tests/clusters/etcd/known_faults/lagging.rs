@@ -2,8 +2,8 @@
 
 use super::rig::with_rig;
 use super::{
-    PROGRESS, advance, changes_from, equal_stores, expect_events, read_all, retried, revision_of,
-    write,
+    PROGRESS, advance, changes_from, compact, equal_stores, expect_events, read_all, retried,
+    revision_of, write,
 };
 use crate::etcd::api::client::Client;
 use crate::etcd::api::messages::{
@@ -45,6 +45,22 @@ fn a_watch_gets_each_event_once_across_a_snapshot() {
         expect_events(&mut streams[BEHIND], 21..=21).await;
         expect_events(&mut Stream::watch(&clients[BEHIND], changes_from(2)).await, 2..=21).await;
         equal_stores(clients).await;
+    });
+}
+
+/// A watch is served by one node, as in etcd. Either answer leaves no gap.
+#[test]
+fn a_node_serves_old_events_until_it_has_applied_their_compaction() {
+    with_rig(async |rig, clients| {
+        write(&clients[0], 2..=4, 1).await;
+        equal_stores(clients).await;
+        rig.isolate(BEHIND);
+        compact(&clients[0], 4).await;
+        expect_events(&mut Stream::watch(&clients[BEHIND], changes_from(3)).await, 3..=4).await;
+        rig.rejoin(BEHIND);
+        equal_stores(clients).await;
+        let mut too_early = Stream::watch(&clients[BEHIND], changes_from(3)).await;
+        assert_eq!(too_early.next::<WatchResponse>().await.compact_revision, 4);
     });
 }
 

@@ -45,12 +45,13 @@ fn revision_of(found: &RangeResponse) -> i64 {
     found.header.as_ref().unwrap().revision
 }
 
-/// Waits until the stores behind these sidecars are at the newest revision, and compares them.
+/// Waits until the stores behind these sidecars have applied all writes, and compares them.
 async fn equal_stores(clients: &[Client]) -> RangeResponse {
     let level = async {
         loop {
             let newest = read_all(&clients[0], false).await;
-            let stores = join_all(clients.iter().map(|client| read_all(client, true))).await;
+            // Linearizable at each node: a compaction makes no revision that would show it.
+            let stores = join_all(clients.iter().map(|client| read_all(client, false))).await;
             if stores.iter().all(|store| revision_of(store) == revision_of(&newest)) {
                 stores.iter().for_each(|store| assert_eq!(store.kvs, newest.kvs));
                 return newest;

@@ -3,7 +3,7 @@
 #
 # Every target needs the labels `cluster` and `node`, and a job with `paxos` in its name.
 # prometheusrule.yaml holds the same rules for the Prometheus Operator. After a change, rewrite it
-# with `UPDATE_GOLDEN=1 cargo test --release --test library monitoring`.
+# with `UPDATE_GOLDEN=1 cargo test --test library monitoring`.
 groups:
   - name: paxos
     rules:

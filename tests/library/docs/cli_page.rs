@@ -17,7 +17,7 @@ const INTRODUCTION: &str = "\
 # Command reference
 
 This page is generated from the code. After a change of a command, rewrite it with \
-`UPDATE_GOLDEN=1 cargo test --release --test library docs`.
+`UPDATE_GOLDEN=1 cargo test --test library docs`.
 
 - [`paxos`](#paxos): read and write keys, ask a node. Over ssh or as a local program.
 - [`paxos-ctl`](#paxos-ctl): deploy and operate clusters.

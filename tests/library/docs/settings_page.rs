@@ -8,7 +8,7 @@ const INTRODUCTION: &str = "\
 # Settings of a node
 
 This page is generated from the code. After a change of a setting, rewrite it with \
-`UPDATE_GOLDEN=1 cargo test --release --test library docs`.
+`UPDATE_GOLDEN=1 cargo test --test library docs`.
 
 A node reads one YAML file, `paxos node --config FILE`. `paxos-ctl deploy` writes the file from \
 the [inventory](inventory.md#variables-of-a-node), where `paxos_settings` holds what has no \

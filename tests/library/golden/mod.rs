@@ -3,7 +3,7 @@
 //! A scenario is a text file in `tests/golden/scenarios`. Lines that begin with `> ` are commands
 //! (see `script`), lines that begin with `#` explain, and all others are what the core answered. A
 //! change of the core that changes any answer fails here, with the difference; if the new answers
-//! are the right ones, `UPDATE_GOLDEN=1 cargo test --release --test library golden` writes them
+//! are the right ones, `UPDATE_GOLDEN=1 cargo test --test library golden` writes them
 //! down, for a reviewer to read.
 //!
 //! It is the core alone, without driver, disk, network or clock: nothing happens but what a command

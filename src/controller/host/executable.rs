@@ -4,7 +4,7 @@ use super::agent_call::Digest;
 use super::found::FileState;
 use super::ps;
 use crate::wire::build::Build;
-use sha2::{Digest as _, Sha256};
+use aws_lc_rs::digest::{self, Context, SHA256};
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -36,9 +36,13 @@ pub(crate) fn checked(path: &Path) -> io::Result<Checked> {
     }
     let bytes = crate::files::bounded::read_program(path)?;
     let version = Build::of(&bytes).map(|build| build.version);
-    let checked = (Sha256::digest(&bytes).into(), version);
+    let checked = (bytes_of(digest::digest(&SHA256, &bytes)), version);
     cache.insert(path.to_owned(), (length, modified, checked.clone()));
     Ok(checked)
+}
+
+fn bytes_of(digest: digest::Digest) -> Digest {
+    digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// SHA-256 of a file.
@@ -47,11 +51,11 @@ pub(crate) fn checked(path: &Path) -> io::Result<Checked> {
 /// When it cannot be read.
 pub fn sha256(path: &Path) -> io::Result<Digest> {
     let mut file = File::open(path)?;
-    let mut hash = Sha256::new();
+    let mut hash = Context::new(&SHA256);
     let mut buffer = vec![0; PIECE_BYTES];
     loop {
         match file.read(&mut buffer)? {
-            0 => return Ok(hash.finalize().into()),
+            0 => return Ok(bytes_of(hash.finish())),
             read => hash.update(&buffer[..read]),
         }
     }

@@ -15,6 +15,7 @@ mod dispatch;
 pub mod effects;
 pub mod election;
 mod follower;
+pub mod lanes;
 pub mod leadership_transfer;
 pub mod learner;
 pub mod members;

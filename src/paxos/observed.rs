@@ -47,6 +47,7 @@ impl<V: Value> Replica<V> {
     pub fn linked(&mut self, peer: NodeId) {
         self.unreachable.remove(&peer);
         self.catch_up.linked();
+        self.lanes.linked(peer);
         self.greet(peer);
         if let Some(proposer) = &mut self.proposer {
             proposer.send_anew(peer);

@@ -21,6 +21,7 @@ use super::configuration::{Configuration, ConfigurationNumber, Configurations};
 use super::effects::{ConfirmedRead, Effects, Note, Rejection, StepDown, Token};
 use super::election::{Call, Election};
 use super::follower::forward::FORWARD_ENTRIES_MAX;
+use super::lanes::Lanes;
 use super::leadership_transfer::Relief;
 use super::learner::Learner;
 use super::message::{DiskHealth, Message, Payload, Statement, Value};
@@ -105,6 +106,7 @@ pub struct Replica<V> {
     pub(super) backlogged: BTreeSet<NodeId>,
     /// Peers to which this node has no link.
     pub(super) unreachable: BTreeSet<NodeId>,
+    pub(super) lanes: Lanes,
     /// What became of the leadership transfers to relieve this node's disk.
     pub(super) relief: Relief,
     pub(super) stamps: Stamps,
@@ -151,6 +153,7 @@ impl<V: Value> Replica<V> {
             promised_at: LogPosition(0),
             backlogged: BTreeSet::new(),
             unreachable: BTreeSet::new(),
+            lanes: Lanes::default(),
             relief: Relief::default(),
             stamps: Stamps::default(),
             durable: recovered.end,

@@ -450,6 +450,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn tick(&mut self, now: Duration) {
         let Some((replica, _)) = self.node.protocol() else { return };
         self.network.retime(replica);
+        self.network.observe_lanes(replica);
         let backlogged = self.network.backlogged();
         self.tick_upkeep();
         self.transfers.repeat(self.network.election_timeout(), &mut self.node);

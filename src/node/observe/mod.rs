@@ -1,7 +1,8 @@
 //! A node's view of itself: status, metrics and recorded events. None of it is input to the
 //! protocol.
 //!
-//! * `status` is the published state, `report` builds it, and `lag` finds lagging nodes.
+//! * `status` is the published state, and `report` builds it. `lag` finds lagging nodes, and
+//!   `peer_faults` those that answer and cannot vote.
 //! * `measures` counts what the driver does, with `batch_times` and `campaigns`.
 //! * `recorder` keeps recent protocol events, `story` converts them for display, and `trace`
 //!   collects the events of one slot from all members.
@@ -10,6 +11,7 @@ mod batch_times;
 mod campaigns;
 pub(crate) mod lag;
 pub(crate) mod measures;
+mod peer_faults;
 pub mod recorder;
 pub mod report;
 pub mod status;

@@ -8,6 +8,7 @@ use super::inbox::Inbox;
 use crate::node::state::event::Event;
 use crate::node::state::world::Peers;
 use crate::paxos::ballot::NodeId;
+use crate::paxos::lanes::BulkLane;
 use crate::paxos::message::{Message, Statement};
 use crate::store::answer::Answer;
 use crate::store::request::Response;
@@ -17,7 +18,7 @@ use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::peers::routes::Reach;
 use crate::transport::peers::{PeerAddress, Peers as SshLinks};
 use crate::transport::server::{LinkDown, PeerEvents};
-use crate::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
+use crate::wire::frame::{GOSSIP_PROTOCOL, HEADER_BYTES, PROTOCOL_VERSIONS};
 use crate::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
 use crate::wire::peer::member_call::MemberMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -35,12 +36,15 @@ pub struct Arrivals {
     links: OnceLock<Arc<SshLinks>>,
     /// The newest protocol that this node and a peer speak, by the peer's last greeting.
     protocols: Mutex<BTreeMap<NodeId, u16>>,
+    /// See [`BulkLane::received_bytes`].
+    bulk_bytes: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl Arrivals {
     /// For this inbox; gossip has one of its own.
     pub fn new(inbox: Arc<Inbox>, gossip: Arc<GossipInbox>, metrics: Arc<Metrics>) -> Arrivals {
-        Arrivals { inbox, gossip, metrics, links: OnceLock::new(), protocols: Mutex::default() }
+        let (links, protocols, bulk_bytes) = Default::default();
+        Arrivals { inbox, gossip, metrics, links, protocols, bulk_bytes }
     }
 
     /// The links to wake when a peer shows that it lives; set once, when they are made.
@@ -50,6 +54,10 @@ impl Arrivals {
 
     fn protocols(&self) -> MutexGuard<'_, BTreeMap<NodeId, u16>> {
         self.protocols.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn bulk_bytes(&self) -> MutexGuard<'_, BTreeMap<NodeId, u64>> {
+        self.bulk_bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the peer's program knows messages like this one.
@@ -71,9 +79,15 @@ impl Arrivals {
 }
 
 impl PeerEvents for Arrivals {
-    fn frame(&self, from: NodeId, _lane: Lane, body: Bytes) {
+    fn frame(&self, from: NodeId, lane: Lane, body: Bytes) {
         match decode_peer(&body) {
             Ok(message) => {
+                if lane == Lane::Bulk
+                    && !matches!(message, PeerMessage::Paxos(_))
+                    && let Some(bytes) = self.bulk_bytes().get_mut(&from)
+                {
+                    *bytes = bytes.saturating_sub((HEADER_BYTES + body.len()) as u64);
+                }
                 if !self.inbox.push_message(Event::message(from, message)) {
                     self.metrics.consensus.messages_refused.inc();
                 }
@@ -84,6 +98,10 @@ impl PeerEvents for Arrivals {
                 warn!(%from, %error, "a peer's message cannot be read; is its version newer?");
             }
         }
+    }
+
+    fn bulk_arrived(&self, from: NodeId, bytes: usize) {
+        *self.bulk_bytes().entry(from).or_default() += bytes as u64;
     }
 
     fn came_from(&self, peer: NodeId, source: std::net::IpAddr) {
@@ -152,6 +170,11 @@ impl Peers for Departures {
 
     fn backlogged(&self) -> BTreeSet<NodeId> {
         self.links.backlogged()
+    }
+
+    fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
+        let received_bytes = self.arrivals.bulk_bytes().get(&peer).copied().unwrap_or(0);
+        Some(BulkLane { received_bytes, ..self.links.bulk_lane(peer)? })
     }
 
     fn reach(&self, peer: &PeerAddress) -> Option<Reach> {

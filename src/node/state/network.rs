@@ -60,6 +60,11 @@ impl<P: Peers> Network<P> {
         self.links.backlogged()
     }
 
+    /// Tells the replica how large messages move. Called once in each tick.
+    pub(crate) fn observe_lanes(&self, replica: &mut Replica<Bytes>) {
+        replica.observe_lanes(|peer| self.links.bulk_lane(peer));
+    }
+
     /// See [`Peers::reach`].
     pub(crate) fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
         self.links.reach(peer)

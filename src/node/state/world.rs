@@ -1,6 +1,7 @@
 //! What a node needs from the world: a clock, randomness, peers. The simulator brings its own.
 
 use crate::paxos::ballot::NodeId;
+use crate::paxos::lanes::BulkLane;
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
 use crate::wire::peer::body::PeerMessage;
@@ -64,6 +65,11 @@ pub trait Peers {
     /// The peers for which earlier messages still wait to be sent.
     fn backlogged(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
+    }
+    /// The progress of large messages to and from a peer; none if this way cannot tell.
+    fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
+        let _ = peer;
+        None
     }
     /// Whether a node, which may be this one, answers at an address; none if this way to other
     /// nodes cannot tell. Never blocks.

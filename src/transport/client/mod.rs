@@ -53,6 +53,9 @@ const PROGRAM_START_MAX: Duration = Duration::from_secs(15);
 /// The user name in the protocol. No node looks at it: the key is the identity.
 pub(super) const USER: &str = "paxos";
 
+/// A global request that no host knows, and so every host refuses.
+const RECEIPT_REQUEST: &str = "receipt@paxos.invalid";
+
 /// A node to dial.
 #[derive(Clone)]
 pub struct Endpoint {
@@ -446,6 +449,13 @@ impl Connection {
     pub(super) fn count(&self, counters: &Arc<Counters>, peer: &str) {
         self.control.count(counters.labelled.traffic(peer));
         let _counted_already = self.shared.counters.set(Arc::clone(counters));
+    }
+
+    /// Resolves when the host has received all that was sent before, and this padding. False if the
+    /// connection ends first.
+    pub(super) async fn receipt(&self, padding: &[u8]) -> bool {
+        let answer = self.handle.send_global_request(RECEIPT_REQUEST, padding, true).await;
+        matches!(answer, Ok(_) | Err(russh::Error::RequestDenied))
     }
 
     /// What the host proved itself with.

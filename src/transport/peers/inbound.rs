@@ -55,6 +55,9 @@ impl Link {
     /// Consumes bytes of the stream, or returns why the link must end.
     pub(crate) fn take(&mut self, mut data: &[u8], context: &GuestContext) -> Result<(), String> {
         context.counters.bytes_received.add(data.len() as u64);
+        if self.lane == Some(Lane::Bulk) && self.greeted {
+            context.peers.bulk_arrived(self.from, data.len());
+        }
         while let Some(frame) = self.decoder.next(&mut data).map_err(|e| e.to_string())? {
             match frame.kind {
                 FrameKind::Message if self.greeted => {

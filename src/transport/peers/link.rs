@@ -1,8 +1,5 @@
 //! One outgoing link: a connection to one peer for one lane, kept up.
 //!
-//! The task of a link is the only writer of its channel. It sends all queued messages as one write:
-//! batches form by themselves while the previous write is under way, and nothing waits for a timer.
-//!
 //! While there is no link, messages are dropped: by the time the peer is back, old votes and
 //! heartbeats are outdated, and the core sends new ones. The lane of snapshots is the exception: it
 //! is dialled when there is something to send, and the pieces wait for the connection.
@@ -16,6 +13,7 @@ use super::PeerAddress;
 use super::inbound::{check_hello, our_hello};
 use super::outbox::Outbox;
 use super::routes::{Routes, at_source, until_at_source};
+use super::writer::{UNUSED, Writer};
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::transport::client::Request;
@@ -31,7 +29,7 @@ use crate::transport::settings::Settings;
 use crate::transport::{Lane, LocalNode};
 use crate::wire::frame::{self, FrameDecoder, FrameKind};
 use arc_swap::ArcSwap;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, watch};
@@ -61,21 +59,6 @@ const UNSTEADY_MAX: u32 = 3;
 /// take together, and less than a write may, so that a peer that does not read is reported before
 /// it is given up.
 const LINK_TURN_MAX: Duration = Duration::from_secs(15);
-
-/// A link for snapshots is closed after this long without a piece. That is twice what a receiver
-/// waits for one, so nothing that it still wants is under way.
-const UNUSED_MAX: Duration = Duration::from_secs(128);
-
-/// Why such a link ended; it did not break.
-const UNUSED: &str = "it is no longer needed";
-
-/// This much of a snapshot piece is written at a time, followed by [`SLICE_PAUSE`]. To encrypt a
-/// whole piece would keep a thread from votes and clients for a millisecond or two.
-const SLICE_BYTES: usize = 128 << 10;
-
-/// The timer stretches this to two milliseconds at most, which leaves twice the rate that nodes
-/// send at.
-const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// How a link's task is watched.
 pub(crate) fn watched(peer: &str, lane: Lane) -> Watched {
@@ -259,8 +242,9 @@ impl LinkTask {
         self.context.events.link_up(peer, lane);
         let OpenLink { connection, channel, changes } = link;
         let (beat, limit) = (&self.beat, settings.send_timeout);
+        let writer = Writer::new(lane, &connection, &channel, &self.outbox);
         let why = tokio::select! {
-            why = write_frames(&channel, &self.outbox, limit, lane, beat) => why,
+            why = writer.run(limit, beat) => why,
             why = broken(&channel) => why,
             why = disowned(&self.context, &connection, changes) => why,
             _changed = self.address.changed() => "the peer's address changed".to_string(),
@@ -508,48 +492,6 @@ impl LinkContext {
             }
         }
     }
-}
-
-async fn write_frames(
-    channel: &RawChannel,
-    outbox: &Outbox,
-    limit: Duration,
-    lane: Lane,
-    beat: &Beat,
-) -> String {
-    loop {
-        match outbox.take() {
-            None => {
-                // There may never be anything to send; `broken` reports a closed connection.
-                beat.idle();
-                if lane != Lane::Snapshots {
-                    outbox.until_busy().await;
-                } else if tokio::time::timeout(UNUSED_MAX, outbox.until_busy()).await.is_err() {
-                    return UNUSED.to_owned();
-                }
-            }
-            Some(bytes) => {
-                beat.busy(Work::Sending);
-                // A peer can answer keepalives and yet read nothing.
-                match tokio::time::timeout(limit, write(channel, bytes, lane)).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(error)) => return error.to_string(),
-                    Err(_elapsed) => {
-                        return format!("the peer took nothing of what was sent for {limit:?}");
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// A piece of a snapshot goes in slices: see [`SLICE_BYTES`].
-async fn write(channel: &RawChannel, mut bytes: Bytes, lane: Lane) -> Result<(), russh::Error> {
-    while lane == Lane::Snapshots && bytes.len() > SLICE_BYTES {
-        channel.write.data_bytes(bytes.split_to(SLICE_BYTES)).await?;
-        tokio::time::sleep(SLICE_PAUSE).await;
-    }
-    channel.write.data_bytes(bytes).await
 }
 
 /// Resolves when the peer's host certificate is not accepted any more.

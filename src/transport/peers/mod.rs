@@ -4,9 +4,9 @@
 //! its messages to us come over the connections that it dials. Sending never waits and never fails:
 //! a message that cannot be sent is dropped and counted, and the protocol above repeats it.
 //!
-//! `link` keeps one outgoing connection up, `outbox` is its queue, and `routes` has the addresses
-//! to try. `inbound` is the receiving end of a link. `gossip` and `samples` have short-lived
-//! connections of their own.
+//! `link` keeps one outgoing connection up, `outbox` is its queue, `writer` empties that, and
+//! `routes` has the addresses to try. `inbound` is the receiving end of a link. `gossip` and
+//! `samples` have short-lived connections of their own.
 
 pub mod gossip;
 pub(crate) mod inbound;
@@ -14,12 +14,14 @@ mod link;
 mod outbox;
 pub mod routes;
 pub(crate) mod samples;
+mod writer;
 
 use super::counters::Counters;
 use super::server::PeerEvents;
 use super::settings::Settings;
 use super::{Lane, LocalNode};
 use crate::paxos::ballot::NodeId;
+use crate::paxos::lanes::BulkLane;
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::pki::identity::NodeKeys;
 use crate::transport::pki::live::LiveTrust;
@@ -119,6 +121,11 @@ impl Peers {
         let outboxes = self.outboxes.load();
         let waits = outboxes.iter().filter(|(_, lanes)| lanes.iter().any(|lane| lane.is_busy()));
         waits.map(|(id, _)| *id).collect()
+    }
+
+    /// What the peer has confirmed of the bulk lane to it; none if it is not a member.
+    pub(crate) fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
+        Some(self.outboxes.load().get(&peer)?[Lane::Bulk as usize].receipts.lane())
     }
 
     /// Sets the members to keep links to (this node itself is skipped). Existing links stay unless

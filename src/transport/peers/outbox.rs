@@ -1,11 +1,12 @@
 //! Messages that wait to be sent to one peer on one lane: a bounded queue between the node's thread
 //! and the link's task.
 
+use crate::paxos::lanes::BulkLane;
 use crate::transport::counters::Counters;
 use crate::wire::frame::{self, FrameKind};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -20,6 +21,31 @@ pub(crate) struct Outbox {
     ready: Notify,
     bytes_max: AtomicUsize,
     counters: Arc<Counters>,
+    pub(super) receipts: Receipts,
+}
+
+/// What the peer has confirmed, over all connections of a lane: see `writer`.
+#[derive(Debug, Default)]
+pub(super) struct Receipts {
+    count: AtomicU64,
+    /// The lane is connected, and no receipt is missing.
+    are_complete: AtomicBool,
+}
+
+impl Receipts {
+    pub(super) fn requested(&self) {
+        self.are_complete.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn received(&self, is_last: bool) {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        self.are_complete.store(is_last, Ordering::Relaxed);
+    }
+
+    pub(super) fn lane(&self) -> BulkLane {
+        let is_waiting = !self.are_complete.load(Ordering::Relaxed);
+        BulkLane { receipts: self.count.load(Ordering::Relaxed), is_waiting, received_bytes: 0 }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -35,7 +61,7 @@ impl Outbox {
     pub(crate) fn new(bytes_max: usize, counters: Arc<Counters>) -> Outbox {
         let state = Mutex::new(OutboxState::default());
         let bytes_max = AtomicUsize::new(bytes_max);
-        Outbox { state, ready: Notify::new(), bytes_max, counters }
+        Outbox { state, ready: Notify::new(), bytes_max, counters, receipts: Receipts::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, OutboxState> {
@@ -71,6 +97,8 @@ impl Outbox {
         let dropped = state.bodies.len();
         *state = OutboxState { up, ..OutboxState::default() };
         drop(state);
+        // A lane is sound again only when its next connection has delivered a probe.
+        self.receipts.requested();
         self.counters.frames_dropped_down.add(dropped as u64);
     }
 

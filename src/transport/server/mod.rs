@@ -60,6 +60,11 @@ pub trait PeerEvents: Send + Sync + 'static {
     /// an allocation of its own.
     fn frame(&self, from: NodeId, lane: Lane, body: Bytes);
 
+    /// So many bytes came on the bulk lane. Called before the frames that they complete.
+    fn bulk_arrived(&self, from: NodeId, bytes: usize) {
+        let _ = (from, bytes);
+    }
+
     /// The peer opened its link to us, so it is alive; a good moment for [`Peers::nudge`].
     ///
     /// [`Peers::nudge`]: super::peers::Peers::nudge

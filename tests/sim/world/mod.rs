@@ -362,6 +362,18 @@ impl World {
         clocks.wall_micros.store(self.now_micros + offset, Ordering::Relaxed);
     }
 
+    fn show_lanes(&self, machine: Machine) {
+        if self.shape.bytes_per_second.is_none() {
+            return;
+        }
+        let node = &self.nodes[&machine];
+        let mut lanes = node.clocks.lanes.lock().unwrap();
+        for peer in self.nodes.keys().copied().filter(|peer| *peer != node.id) {
+            let is_awake = self.is_awake(peer);
+            lanes.insert(peer, self.network.bulk_lane((node.id, peer), is_awake, self.now_micros));
+        }
+    }
+
     /// A tick of the machine's clock, in true time.
     fn tick_micros(&self, machine: Machine) -> u64 {
         TICK.as_micros() as u64 * 1_000 / self.rates[&machine].max(1)
@@ -715,6 +727,7 @@ impl World {
                         return self.end_by_itself(machine);
                     }
                     if self.is_awake(machine) {
+                        self.show_lanes(machine);
                         self.event(machine, Event::Tick);
                         self.write_lazily(machine);
                     }

@@ -5,7 +5,8 @@
 //!
 //! A link may carry only so many bytes in a second. Its two lanes are connections of their own over
 //! one line: what is urgent does not wait behind the bulk, and takes its share of the line away.
-//! Each lane queues as much as a node's link does, and drops the rest.
+//! Each lane queues as much as a node's link does, and drops the rest. All links to one node may
+//! share a thinner line. A link that loses large packets delivers nothing on its bulk lane.
 //!
 //! Partitions have names here. Three are those of Ng, Haridi, Carbone, "Omni-Paxos: Breaking the
 //! Barriers of Partial Connectivity" (EuroSys 2023), §2.2, in our words and for any odd number of
@@ -23,6 +24,7 @@
 
 use crate::random::Random;
 use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::paxos::lanes::BulkLane;
 use paxos_ssh::paxos::message::Message;
 use paxos_ssh::paxos::message::Statement::Fetched;
 use paxos_ssh::transport::Lane;
@@ -35,6 +37,9 @@ pub type Link = (NodeId, NodeId);
 
 /// Messages that a stalled link holds back; what comes then is lost, as behind a full buffer.
 const HELD_MAX: usize = 2_000;
+
+/// The sender of a line that all links to one node share.
+const ANY_SENDER: NodeId = NodeId(0);
 
 /// Which links a partition leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +121,13 @@ pub struct Network {
     arrivals: BTreeMap<(Link, Lane), u64>,
     /// When a lane has sent what it was given.
     sent: BTreeMap<(Link, Lane), u64>,
+    /// When the bulk lane of a link has sent the last message of the protocol.
+    sends_until: BTreeMap<Link, u64>,
+    /// Bytes in a second of the line that all links to a node share.
+    pub thin_lines: BTreeMap<NodeId, u64>,
+    /// Bytes that each of those lines was given.
+    pub thin_line_bytes: BTreeMap<NodeId, u64>,
+    pub loses_large_packets: BTreeSet<Link>,
     /// A node that gets no answer when it fetches what it missed.
     pub withholds_log_from: Option<NodeId>,
     pub lost: u64,
@@ -153,7 +165,8 @@ impl Network {
         let is_fetched =
             matches!(parcel.message, PeerMessage::Paxos(Message::Statement(Fetched { .. })));
         let is_withheld = is_fetched && self.withholds_log_from == Some(link.1);
-        if self.cuts.contains_key(&link) || is_withheld {
+        let is_large = parcel.lane != Lane::Consensus && self.loses_large_packets.contains(&link);
+        if self.cuts.contains_key(&link) || is_withheld || is_large {
             self.lost += 1;
             return Fate::Lost;
         }
@@ -175,6 +188,9 @@ impl Network {
             self.lost += 1;
             return Fate::Lost;
         };
+        if parcel.lane == Lane::Bulk && matches!(parcel.message, PeerMessage::Paxos(_)) {
+            self.sends_until.insert(link, now + sending);
+        }
         let extra = sending + self.slow.get(&link).copied().unwrap_or(0);
         let delays = (0..1 + u64::from(twice)).map(|_| {
             let micros = random.between(30, weather.delay_max_micros) + extra;
@@ -188,6 +204,28 @@ impl Network {
         Fate::Arrives(delays.collect())
     }
 
+    /// The line that carries a link, and its rate; none if that has no limit.
+    fn line(&self, link: Link, bytes_per_second: Option<u64>) -> Option<(Link, u64)> {
+        let thin = self.thin_lines.get(&link.1).map(|rate| ((ANY_SENDER, link.1), *rate));
+        thin.or(bytes_per_second.map(|rate| (link, rate)))
+    }
+
+    /// What a node sees of the bulk lanes to and from a peer.
+    pub fn bulk_lane(&self, (at, peer): Link, is_peer_awake: bool, now: u64) -> BulkLane {
+        let is_blocked = |link| {
+            self.cuts.contains_key(&link)
+                || self.stalled.contains_key(&link)
+                || self.loses_large_packets.contains(&link)
+        };
+        let mut lane = BulkLane::default();
+        // Receipts are small.
+        lane.is_waiting =
+            !is_peer_awake || is_blocked((at, peer)) || self.cuts.contains_key(&(peer, at));
+        // Only its growth matters.
+        lane.received_bytes = self.sends_until.get(&(peer, at)).map_or(0, |end| now.min(*end));
+        lane
+    }
+
     /// How long a message takes until the line has sent it; none if the queue is full.
     fn queue(
         &mut self,
@@ -196,7 +234,7 @@ impl Network {
         now: u64,
         bytes_per_second: Option<u64>,
     ) -> Option<u64> {
-        let Some(rate) = bytes_per_second else { return Some(0) };
+        let Some((link, rate)) = self.line(link, bytes_per_second) else { return Some(0) };
         let took = parcel.bytes as u64 * 1_000_000 / rate;
         let ends = |lane| self.sent.get(&(link, lane)).copied().unwrap_or(0).max(now);
         let (urgent, bulk) = (ends(Lane::Consensus), ends(Lane::Bulk));
@@ -210,6 +248,9 @@ impl Network {
             return None;
         }
         self.sent.insert((link, lane), begins + took);
+        if link.0 == ANY_SENDER {
+            *self.thin_line_bytes.entry(link.1).or_default() += parcel.bytes as u64;
+        }
         if parcel.lane == Lane::Consensus && bulk > now {
             self.sent.insert((link, Lane::Bulk), bulk + took);
         }
@@ -219,7 +260,7 @@ impl Network {
     /// When the last of what waits on a link leaves the node: the receiver's window is always under
     /// way.
     pub fn queued_until(&self, link: Link, bytes_per_second: Option<u64>) -> u64 {
-        let Some(rate) = bytes_per_second else { return 0 };
+        let Some((link, rate)) = self.line(link, bytes_per_second) else { return 0 };
         let under_way = u64::from(WINDOW_BYTES) * 1_000_000 / rate;
         let ends = [Lane::Consensus, Lane::Bulk].map(|lane| self.sent.get(&(link, lane)));
         let last = ends.into_iter().flatten().max().copied().unwrap_or(0);

@@ -14,6 +14,7 @@ use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
 use paxos_ssh::node::state::world::{Peers, SlotTask, World};
 use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
+use paxos_ssh::paxos::lanes::BulkLane;
 use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
@@ -47,6 +48,10 @@ impl Peers for SimPeers {
         Some(if is_right(&peer.name, &peer.address) { Reach::Reached } else { Reach::Unreached })
     }
 
+    fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
+        self.1.lanes.lock().unwrap().get(&peer).copied()
+    }
+
     fn backlogged(&self) -> BTreeSet<NodeId> {
         let now = self.1.true_micros.load(Ordering::Relaxed);
         let queues = self.1.queues.lock().unwrap();
@@ -64,6 +69,8 @@ pub struct Clocks {
     pub true_micros: AtomicU64,
     /// Until when messages to each peer wait to be sent, in the world's time.
     queues: Mutex<BTreeMap<NodeId, u64>>,
+    /// As the world sets them before each tick, where lines have a rate.
+    pub lanes: Mutex<BTreeMap<NodeId, BulkLane>>,
 }
 
 impl Clocks {

@@ -537,7 +537,8 @@ impl<V: Value> Replica<V> {
         let governing = self.configurations.governing(self.learner.chosen().next());
         let call = self.election.on_pre_vote_answer((from, generation), round, hears, governing);
         let is_called = idle && call == Some(Call::Campaign);
-        let waits = is_called && self.needs_snapshot().is_some() && self.election.leave_to_others();
+        let is_unfit = || self.needs_snapshot().is_some() || self.would_be_stuck();
+        let waits = is_called && is_unfit() && self.election.leave_to_others();
         if is_called && !waits {
             self.start_campaign(effects);
         }

@@ -87,8 +87,8 @@ const SLOW_PROMISE_DOUBLINGS_MAX: u32 = 4;
 /// reports may take, so that requests never find it gone in between.
 const RELAY_ELECTIONS: u32 = 2;
 
-/// A node that lacks entries which only snapshots hold leaves so many elections to others. It could
-/// not lead before it has a snapshot, which takes long, and would hold up a node that has all. If
+/// A node that lacks entries which only snapshots hold, or whose lanes are stalled, leaves so many
+/// elections to others. It would get nothing chosen for long, and hold up a node that would. If
 /// none is elected meanwhile, there may be no other.
 const LEFT_TO_OTHERS_MAX: u32 = 4;
 

@@ -2,15 +2,30 @@
 //!
 //! They travel on the bulk lane, a connection of their own, so heartbeats say nothing about them.
 //! The driver reports the lanes at each tick. All of this is about progress, and none about safety.
+//!
+//! A batch is *stuck* when it has waited for long, and the acceptors that have voted for it or
+//! whose lanes move are no quorum. Its leader gives way. A large value on a thin line is not stuck,
+//! and neither is one that has arrived and waits for disks.
 
 use super::ballot::NodeId;
 use super::message::Value;
+use super::proposer::Phase;
 use super::replica::Replica;
 use std::collections::BTreeMap;
 
 /// A lane is stalled after so many election timeouts without a receipt: two seconds on a fast
 /// network, in which a line of 100 KB/s delivers six SSH packets.
 const STALLED_ELECTIONS: u32 = 8;
+
+/// Doublings of the time after which a batch is stuck: half a minute on a fast network.
+const STUCK_DOUBLINGS_MAX: u32 = 4;
+
+/// Ticks for which a node remembers that it gave way: a minute.
+const GIVING_WAY_COUNTS: u32 = 6_000;
+
+/// The first part of that, in which it leaves elections to other nodes: ten seconds. It then goes
+/// on doing so for as long as its lanes are stalled.
+const HOLDS_BACK_FOR: u32 = 1_000;
 
 /// The bulk lanes between this node and one peer, as the driver sees them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -33,27 +48,33 @@ struct Progress {
 
 /// The progress of the lanes to the peers that have a role.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(super) struct Lanes(BTreeMap<NodeId, Progress>);
+pub(super) struct Lanes {
+    peers: BTreeMap<NodeId, Progress>,
+    /// How often this node gave way of late, and the ticks since the last time.
+    gave_way: Option<(u32, u32)>,
+}
 
 impl Lanes {
     /// Ticks for which the lane to this peer has had something to deliver, and delivered nothing.
     pub(super) fn waited(&self, peer: NodeId) -> u32 {
-        self.0.get(&peer).map_or(0, |progress| progress.waited)
+        self.peers.get(&peer).map_or(0, |progress| progress.waited)
     }
 
     /// The peer can be reached again. What the lane waited until now was for that.
     pub(super) fn linked(&mut self, peer: NodeId) {
-        self.0.entry(peer).and_modify(|progress| progress.waited = 0);
+        self.peers.entry(peer).and_modify(|progress| progress.waited = 0);
     }
 }
 
 impl<V: Value> Replica<V> {
     /// One tick passed on the lanes.
     pub(crate) fn observe_lanes(&mut self, lane_of: impl Fn(NodeId) -> Option<BulkLane>) {
+        let older = self.lanes.gave_way.map(|(times, since)| (times, since + 1));
+        self.lanes.gave_way = older.filter(|(_, since)| *since < GIVING_WAY_COUNTS);
         let peers = self.configurations.participants();
-        self.lanes.0.retain(|peer, _| peers.contains(peer));
+        self.lanes.peers.retain(|peer, _| peers.contains(peer));
         for (peer, lane) in peers.iter().filter_map(|peer| Some((*peer, lane_of(*peer)?))) {
-            let progress = self.lanes.0.entry(peer).or_default();
+            let progress = self.lanes.peers.entry(peer).or_default();
             let has_waited = lane.is_waiting && lane.receipts == progress.receipts;
             progress.waited = if has_waited { progress.waited.saturating_add(1) } else { 0 };
             progress.receipts = lane.receipts;
@@ -63,6 +84,45 @@ impl<V: Value> Replica<V> {
     /// Ticks without a receipt after which a lane is stalled.
     pub(super) fn stalled_after(&self) -> u32 {
         self.election.timing().election.saturating_mul(STALLED_ELECTIONS)
+    }
+
+    /// Whether this node leads, and its oldest batch is stuck.
+    pub(crate) fn is_stuck(&self) -> bool {
+        let Some(proposer) = &self.proposer else { return false };
+        let Phase::Leading(leading) = &proposer.phase else { return false };
+        let Some(batch) = leading.batches.front() else { return false };
+        let times = self.lanes.gave_way.map_or(0, |(times, _)| times);
+        let bound = self.stalled_after().saturating_mul(1 << times.min(STUCK_DOUBLINGS_MAX));
+        if proposer.queue.now() - batch.proposed < u64::from(bound) || planted!(StuckLeaderStays) {
+            return false;
+        }
+        let governing = self.configurations.governing(batch.last());
+        let may_vote = |id: &NodeId| !batch.awaits(*id) || self.lanes.waited(*id) < bound;
+        governing.acceptors().filter(may_vote).count() < governing.quorums().phase2()
+    }
+
+    /// This node's leadership ends now. If it is stuck, that was the reason.
+    pub(super) fn note_giving_way(&mut self) {
+        if self.is_stuck() {
+            let times = self.lanes.gave_way.map_or(0, |(times, _)| times);
+            self.lanes.gave_way = Some((times.saturating_add(1), 0));
+        }
+    }
+
+    /// Whether this node would probably get no large value chosen, so that others should lead.
+    pub(super) fn would_be_stuck(&self) -> bool {
+        let governing = self.governing();
+        let reached = governing.acceptors().filter(|id| self.stalled_for(*id).is_none()).count();
+        let gave_way = self.lanes.gave_way.is_some_and(|(_, since)| since < HOLDS_BACK_FOR);
+        (gave_way || reached < governing.quorums().phase2()) && !planted!(StuckNodeLeadsAgain)
+    }
+
+    /// The node to send commands for this leader to: a relay if the lane to the leader is stalled.
+    pub(super) fn way_to(&self, leader: NodeId) -> NodeId {
+        if self.stalled_for(leader).is_none() {
+            return leader;
+        }
+        self.holders().find(|relay| self.stalled_for(*relay).is_none()).unwrap_or(leader)
     }
 
     /// For how many ticks the lane to this peer has delivered nothing, if it is stalled.

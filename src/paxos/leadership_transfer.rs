@@ -12,8 +12,9 @@
 //! for the leader may be the only node that reaches them all; one with a disk that takes no promise
 //! does not answer.
 //!
-//! A leader whose disk does not work hands over by itself. It tries again after growing waits: if
-//! no other node can lead, it serves on with the disks of the others.
+//! A leader whose disk does not work, or whose batch is [stuck](super::lanes), hands over by
+//! itself. It tries again after growing waits: if no other node can lead, it goes on. A stuck batch
+//! is not waited for: the successor's phase 1 finds what may be chosen, as after a crash.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::{Configuration, Configurations};
@@ -40,17 +41,17 @@ pub enum Stays {
     },
 }
 
-/// The first wait between two tries to relieve a disk, in election timeouts.
+/// The first wait between two tries to give way, in election timeouts.
 const RELIEF_WAIT_ELECTIONS: u32 = 2;
 
 /// Doublings of that wait: half a minute on a fast network. New commands wait during a try, so that
 /// tries in vain cost less than a hundredth of the time.
 const RELIEF_DOUBLINGS_MAX: u32 = 7;
 
-/// Hand-overs by which a leader wants to be rid of a disk that does not work.
+/// Transfers by which a leader gives way.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Relief {
-    /// Since the disk worked last.
+    /// Since there is a reason.
     tries: u32,
     /// Ticks until the next one.
     left: u32,
@@ -94,9 +95,9 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Passes leadership on if this node's disk does not work.
-    pub(super) fn relieve_disk(&mut self, effects: &mut Effects<V>) {
-        if self.disk == DiskHealth::Healthy {
+    /// Passes leadership on if this node's disk does not work, or a batch is stuck.
+    pub(super) fn give_way(&mut self, effects: &mut Effects<V>) {
+        if self.disk == DiskHealth::Healthy && !self.is_stuck() {
             self.relief = Relief::default();
             return;
         }
@@ -172,7 +173,7 @@ impl<V: Value> Replica<V> {
         self.configurations.from(self.learner.chosen().next()).all(proposes)
     }
 
-    /// The follower best placed to lead next: answered lately, sound disk, furthest ahead.
+    /// The follower best placed to lead next: answered lately, sound disk and lane, furthest ahead.
     pub fn successor(&self) -> Option<NodeId> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         let election = self.election.timing().election;
@@ -181,7 +182,10 @@ impl<V: Value> Replica<V> {
             .iter()
             .filter(|(id, f)| **id != self.id && f.fit && f.silent < election)
             .filter(|(id, _)| self.may_lead_next(**id))
-            .max_by_key(|(id, _)| (leading.positions.get(id), std::cmp::Reverse(**id)))
+            .max_by_key(|(id, _)| {
+                let is_reached = self.stalled_for(**id).is_none();
+                (is_reached, leading.positions.get(id), std::cmp::Reverse(**id))
+            })
             .map(|(id, _)| *id)
     }
 
@@ -220,10 +224,12 @@ impl<V: Value> Proposer<V> {
         matches!(&self.phase, Phase::Leading(leading) if leading.transfer.is_some())
     }
 
-    /// Asks the successor to campaign once nothing is in flight and enough acceptors answered.
+    /// Asks the successor to campaign once enough acceptors answered, and nothing is in flight
+    /// but what is stuck.
     pub(super) fn push_transfer(
         &mut self,
         chosen: Slot,
+        is_stuck: bool,
         configurations: &Configurations,
         out: &mut Outbox<'_, V>,
     ) {
@@ -235,7 +241,7 @@ impl<V: Value> Proposer<V> {
         let governing = configurations.governing(chosen.next());
         let answering = governing.acceptors().filter(answered).count();
         let electable = answering >= governing.quorums().campaign();
-        if idle && electable && !transfer.asked {
+        if (idle || is_stuck) && electable && !transfer.asked {
             transfer.asked = true;
             out.say(transfer.to, Statement::TransferLeadership { ballot: leading.ballot });
         }

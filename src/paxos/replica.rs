@@ -107,7 +107,7 @@ pub struct Replica<V> {
     /// Peers to which this node has no link.
     pub(super) unreachable: BTreeSet<NodeId>,
     pub(super) lanes: Lanes,
-    /// What became of the leadership transfers to relieve this node's disk.
+    /// What became of the leadership transfers for which this node's disk or lanes were the reason.
     pub(super) relief: Relief,
     pub(super) stamps: Stamps,
     pub(super) durable: LogPosition,
@@ -241,11 +241,13 @@ impl<V: Value> Replica<V> {
     pub fn flush(&mut self, effects: &mut Effects<V>) {
         self.send_forwards(effects);
         let chosen = self.learner.chosen();
+        let is_stuck =
+            self.proposer.as_ref().is_some_and(Proposer::is_transferring) && self.is_stuck();
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
         if let Some(proposer) = &mut self.proposer {
             let clock = (self.stamps, self.election.timing());
             proposer.flush(chosen, clock, &self.configurations, &mut out);
-            proposer.push_transfer(chosen, &self.configurations, &mut out);
+            proposer.push_transfer(chosen, is_stuck, &self.configurations, &mut out);
         }
         self.start_read_round(effects);
         self.settle(effects);
@@ -299,7 +301,7 @@ impl<V: Value> Replica<V> {
         if speak {
             self.regular_heartbeat(effects);
         }
-        self.relieve_disk(effects);
+        self.give_way(effects);
     }
 
     fn tick_following(&mut self, effects: &mut Effects<V>) {
@@ -386,6 +388,7 @@ impl<V: Value> Replica<V> {
     }
 
     pub(super) fn step_down(&mut self, why: StepDown, effects: &mut Effects<V>) {
+        self.note_giving_way();
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
         if let Some(proposer) = &mut self.proposer {
             proposer.stop(Some(why), &mut out);

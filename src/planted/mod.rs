@@ -355,5 +355,9 @@ mod switch {
         LargeLeaseNotRenewed = "large-lease-not-renewed",
         /// A client's scope is written to the log below cluster version 5.
         ScopeLoggedEarly = "scope-logged-early",
+        /// A leader stays although its batch reaches no quorum.
+        StuckLeaderStays = "stuck-leader-stays",
+        /// A node whose lanes are stalled campaigns as soon as any other.
+        StuckNodeLeadsAgain = "stuck-node-leads-again",
     }
 }

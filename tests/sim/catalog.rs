@@ -44,6 +44,8 @@ pub const SCENARIOS: &[Scenario] = named![
     elections::storms::elections_do_not_storm,
     links::laggard::a_lagging_node_catches_up_while_others_write,
     links::large_packets::a_lane_that_delivers_nothing_is_reported,
+    links::large_packets::a_leader_that_gets_nothing_chosen_gives_way,
+    links::large_packets::large_writes_go_around_a_lane_that_delivers_nothing,
     links::lossy_links::lost_messages_do_not_slow_a_leader_down,
     links::slow_links::large_values_fill_a_narrow_line_and_cost_no_leader,
     members::addresses::no_change_of_an_address_takes_the_quorum_away,

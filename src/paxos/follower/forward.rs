@@ -13,6 +13,9 @@ pub(in crate::paxos) const FORWARD_ENTRIES_MAX: usize = 1024;
 /// longest frame that a peer accepts.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
 
+/// Commands of so many bytes may go by the bulk lane, with their framing.
+const SMALL_BYTES_MAX: usize = 32 << 10;
+
 impl<V: Value> Replica<V> {
     /// Sends them, in messages of a bounded size: one that is too large would be refused, and would
     /// come to the same size each time that it is tried again.
@@ -28,6 +31,9 @@ impl<V: Value> Replica<V> {
             }) {
                 commands.push(next);
             }
+            // Small messages have a lane of their own.
+            let is_large = commands.iter().map(V::weight).sum::<usize>() >= SMALL_BYTES_MAX;
+            let to = if is_large { self.way_to(to) } else { to };
             effects.say(to, Statement::Forward { commands, hops: 0 });
         }
     }

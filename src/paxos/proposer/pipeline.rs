@@ -82,6 +82,11 @@ impl<V> Batch<V> {
         Slot(self.first.0 + self.entries.len() as u64 - 1)
     }
 
+    /// Whether this acceptor's vote is missing.
+    pub(crate) fn awaits(&self, acceptor: NodeId) -> bool {
+        self.unanswered.contains_key(&acceptor)
+    }
+
     /// It is sent to this acceptor, which should answer within so many ticks.
     pub(super) fn await_vote(&mut self, acceptor: NodeId, wait: u32) {
         self.unanswered

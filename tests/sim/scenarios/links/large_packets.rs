@@ -3,6 +3,7 @@
 use crate::runner::Runner;
 use crate::tape::Tape;
 use crate::world::World;
+use crate::world::requests::{TIMEOUT, put};
 use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -13,6 +14,12 @@ const BYTES_PER_SECOND: u64 = 125_000_000;
 
 /// Until every node that can know of a fault reports it.
 const REPORTED_WITHIN: Duration = Duration::from_secs(15);
+
+/// Until requests succeed again at the sound nodes: 5 s and five election timeouts.
+const SERVED_WITHIN: Duration = Duration::from_millis(6_250);
+
+/// It goes by the bulk lane.
+const LARGE_BYTES: usize = 100_000;
 
 const SEEDS: u64 = 20;
 
@@ -42,6 +49,55 @@ pub fn a_lane_that_delivers_nothing_is_reported(runner: &Runner) {
         for at in [leader, sound, faulty] {
             assert_eq!(world.status_at(at).expect("it runs").health, Health::Healthy);
         }
+        assert_eq!(world.newest_leader(), Some(leader));
+    });
+}
+
+/// Writes a small value at a node until that succeeds.
+fn expect_service(world: &mut World, at: NodeId) {
+    let bound = world.now() + SERVED_WITHIN;
+    while world.send_write(at, put("small", "v"), None, TIMEOUT / 10).wait(world).is_err() {
+        assert!(world.now() < bound, "[liveness] {at} serves no write: {:?}", world.statuses());
+    }
+}
+
+/// The leader's host loses large packets, and a client writes a large value there.
+fn stuck_leader(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
+    let (mut world, nodes @ [leader, first, second]) = cluster(seed, tape);
+    world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
+    world.network.loses_large_packets.extend([(leader, first), (leader, second)]);
+    world.send_write(leader, put("large", vec![0; LARGE_BYTES]), None, TIMEOUT);
+    world.rest(Duration::from_millis(10));
+    (world, nodes)
+}
+
+/// The leader gives way, and leads no more while its lanes deliver nothing.
+pub fn schedule(seed: u64, tape: &Tape) {
+    let (mut world, [faulty, first, second]) = stuck_leader(seed, tape);
+    expect_service(&mut world, first);
+    world.read_at(second).expect("[liveness] another node leads");
+    for _ in 0..3 {
+        let leader = world.newest_leader().expect("it has served a write");
+        assert_ne!(leader, faulty, "[elections] a node that gets nothing chosen leads");
+        // Two nodes can elect the next leader, and the faulty one may be the first to ask.
+        assert!(world.crash_for(leader, 5_000_000), "it ran");
+        world.rest(Duration::from_secs(3));
+        assert_ne!(world.newest_leader(), Some(faulty), "[elections] it leads again");
+        world.rest(Duration::from_secs(4));
+        expect_service(&mut world, first);
+    }
+}
+
+pub fn a_leader_that_gets_nothing_chosen_gives_way(runner: &Runner) {
+    runner.for_each_seed(SEEDS, schedule);
+}
+
+pub fn large_writes_go_around_a_lane_that_delivers_nothing(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        let (mut world, [leader, follower, _]) = cluster(seed, tape);
+        world.network.loses_large_packets.insert((follower, leader));
+        let written = world.write_at(follower, put("large", vec![0; LARGE_BYTES]));
+        assert!(written.is_ok(), "[liveness] {written:?}: {:?}", world.statuses());
         assert_eq!(world.newest_leader(), Some(leader));
     });
 }

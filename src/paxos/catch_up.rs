@@ -8,12 +8,16 @@
 //! which is on its way. An answer is several pieces, each a frame, so that a slow link is not idle
 //! for a round trip after each of them; the peer reads that many from its disk at once, which is
 //! what bounds their number.
+//!
+//! On a thin line, what is missing may wait for seconds in the sender's queue. So a node asks no
+//! peer while bytes arrive from the one that should send it, unless newer proposals overtake it.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::ConfigurationNumber;
 use super::effects::{Effects, LogRead, Offence};
 use super::learner::Tail;
 use super::message::{Entry, Statement, Value};
+use super::proposer::{BATCHES_IN_FLIGHT_MAX, LARGE_RUN_BYTES};
 use super::replica::Replica;
 use std::sync::Arc;
 
@@ -24,6 +28,10 @@ const DOUBLINGS_MAX: u32 = 3;
 /// trip is 12 MiB/s, which is less than a leader may be writing; four are read from a disk in the
 /// time of a heartbeat even where nothing is cached.
 const PIECES_MAX: u32 = 4;
+
+/// A lane keeps its order, so what is missing is lost when so many newer large batches have come.
+/// Some were proposed before the leader got the question.
+const OVERTAKEN_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
 
 /// A catch-up under way.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -48,6 +56,8 @@ pub(super) struct CatchUp {
     quiet: u32,
     /// How long a piece took, in ticks: the longest time of late.
     pace: u32,
+    /// Large batches after this slot are newer than what is awaited, and so many of them came.
+    overtaken: (Slot, usize),
     /// The peer that said last that its log no longer holds what was asked for, and the first slot
     /// that it does hold.
     pub(super) truncated: Option<(NodeId, Slot)>,
@@ -92,9 +102,13 @@ impl<V: Value> Replica<V> {
                 self.catch_up.asked = Slot(0);
             }
             self.catch_up.left = self.patience();
+            self.catch_up.overtaken = (self.learner.chosen().next(), 0);
             return;
         };
         if goes_on {
+            self.catch_up.overtaken = (self.catch_up.overtaken.0.max(self.learner.chosen()), 0);
+        }
+        if goes_on || self.is_on_its_way() {
             self.catch_up.left = self.patience();
             return;
         }
@@ -122,6 +136,26 @@ impl<V: Value> Replica<V> {
             return;
         }
         self.fetch(self.source_for_client(source), first, effects);
+    }
+
+    /// Whether the first missing slot is probably among the bytes that arrive, or behind them.
+    fn is_on_its_way(&self) -> bool {
+        let CatchUp { asked, from, ended, overtaken: (_, batches), .. } = self.catch_up;
+        let leader = self.election.leader().map(|(leader, _)| leader);
+        let sender = if asked.0 == 0 { leader } else { from.filter(|_| !ended) };
+        let is_arriving = sender.is_some_and(|sender| self.lanes.is_arriving(sender));
+        is_arriving && batches < OVERTAKEN_MAX && !planted!(AsksWhileBytesArrive)
+    }
+
+    /// A batch was proposed to this node.
+    pub(super) fn note_overtaking(&mut self, first: Slot, entries: &[Arc<Entry<V>>]) {
+        let (after, batches) = &mut self.catch_up.overtaken;
+        if first > *after
+            && self.learner.behind().is_some()
+            && entries.iter().map(|entry| entry.weight()).sum::<usize>() >= LARGE_RUN_BYTES
+        {
+            *batches += 1;
+        }
     }
 
     /// Another node says how far the log is chosen there, and which configuration is its newest. It
@@ -169,6 +203,7 @@ impl<V: Value> Replica<V> {
             ended: false,
             known: self.learner.chosen(),
             age: 0,
+            overtaken: (self.learner.newest_chosen(), 0),
             quiet: if self.catch_up.ended { 0 } else { self.catch_up.quiet },
             ..self.catch_up
         };

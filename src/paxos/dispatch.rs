@@ -311,6 +311,7 @@ impl<V: Value> Replica<V> {
             self.follow(from, ballot, effects);
             // Clients get no proposals: this node has a role, and may not know it yet.
             self.election.set_client(false);
+            self.note_overtaking(first, entries);
         }
         let hears = self.hears().filter(|heard| *heard > ballot);
         let known = self.learner.chosen();

@@ -17,6 +17,10 @@ use std::collections::BTreeMap;
 /// network, in which a line of 100 KB/s delivers six SSH packets.
 const STALLED_ELECTIONS: u32 = 8;
 
+/// Bytes count as arriving for so many election timeouts after the last ones. A line of 100 KB/s
+/// delivers an SSH packet in that time.
+const ARRIVING_ELECTIONS: u32 = 2;
+
 /// Doublings of the time after which a batch is stuck: half a minute on a fast network.
 const STUCK_DOUBLINGS_MAX: u32 = 4;
 
@@ -44,6 +48,10 @@ struct Progress {
     receipts: u64,
     /// Ticks for which the lane has waited since its last receipt.
     waited: u32,
+    /// The most that [`BulkLane::received_bytes`] was: other messages make it rise and fall.
+    received_bytes: u64,
+    /// Ticks for which bytes from the peer still count as arriving.
+    arriving: u32,
 }
 
 /// The progress of the lanes to the peers that have a role.
@@ -60,6 +68,11 @@ impl Lanes {
         self.peers.get(&peer).map_or(0, |progress| progress.waited)
     }
 
+    /// Whether a large message of the protocol is coming in from this peer.
+    pub(super) fn is_arriving(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|progress| progress.arriving > 0)
+    }
+
     /// The peer can be reached again. What the lane waited until now was for that.
     pub(super) fn linked(&mut self, peer: NodeId) {
         self.peers.entry(peer).and_modify(|progress| progress.waited = 0);
@@ -71,6 +84,7 @@ impl<V: Value> Replica<V> {
     pub(crate) fn observe_lanes(&mut self, lane_of: impl Fn(NodeId) -> Option<BulkLane>) {
         let older = self.lanes.gave_way.map(|(times, since)| (times, since + 1));
         self.lanes.gave_way = older.filter(|(_, since)| *since < GIVING_WAY_COUNTS);
+        let arriving = self.election.timing().election.saturating_mul(ARRIVING_ELECTIONS);
         let peers = self.configurations.participants();
         self.lanes.peers.retain(|peer, _| peers.contains(peer));
         for (peer, lane) in peers.iter().filter_map(|peer| Some((*peer, lane_of(*peer)?))) {
@@ -78,6 +92,10 @@ impl<V: Value> Replica<V> {
             let has_waited = lane.is_waiting && lane.receipts == progress.receipts;
             progress.waited = if has_waited { progress.waited.saturating_add(1) } else { 0 };
             progress.receipts = lane.receipts;
+            progress.arriving = progress.arriving.saturating_sub(1);
+            if lane.received_bytes > progress.received_bytes {
+                (progress.received_bytes, progress.arriving) = (lane.received_bytes, arriving);
+            }
         }
     }
 

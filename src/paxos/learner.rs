@@ -129,6 +129,11 @@ impl<V: Value> Learner<V> {
         self.rumour.filter(|(slot, _)| *slot > self.chosen).map(|(_, from)| from)
     }
 
+    /// The highest slot that is chosen here, or that a peer reported as chosen.
+    pub(super) fn newest_chosen(&self) -> Slot {
+        self.rumour.map_or(self.chosen, |(slot, _)| slot.max(self.chosen))
+    }
+
     fn within_reach(&self, slot: Slot, window: u64) -> bool {
         slot > self.chosen && slot.0 - self.chosen.0 <= window * AHEAD_WINDOWS_MAX
     }

@@ -283,6 +283,7 @@ impl<V: Value> Replica<V> {
         proposer.resend(chosen, timing, (&self.configurations, &self.backlogged), &mut out);
         proposer.tick_transfer();
         let leading = proposer.leading_mut().expect("this node leads");
+        leading.earlier.tick(chosen, timing);
         leading.quiet = leading.quiet.saturating_add(1);
         let speak = leading.quiet >= timing.heartbeat;
         for follower in leading.followers.values_mut() {

@@ -359,5 +359,7 @@ mod switch {
         StuckLeaderStays = "stuck-leader-stays",
         /// A node whose lanes are stalled campaigns as soon as any other.
         StuckNodeLeadsAgain = "stuck-node-leads-again",
+        /// A node asks for missing entries although their bytes are arriving.
+        AsksWhileBytesArrive = "asks-while-bytes-arrive",
     }
 }

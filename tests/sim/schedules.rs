@@ -2,7 +2,7 @@
 //! test of its own module, and a place in which planted bugs are hunted.
 
 use crate::scenarios::elections::{bad_hub, full_votes, slow_disk};
-use crate::scenarios::links::{laggard, large_packets, lossy_links, slow_links};
+use crate::scenarios::links::{laggard, large_packets, lossy_links, slow_links, thin_line};
 use crate::scenarios::members::{addresses, changes, survivors, voters};
 use crate::scenarios::requests::{
     coordination, lost_proposal, old_writes, overload, replicated_time, request_ids, worst_client,
@@ -85,6 +85,7 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (lost_proposal::schedule, &[Bug::LostReadWaits]),
     (survivors::schedule, &[Bug::LearnedNotCarried, Bug::RevisionsRepeat]),
     (large_packets::schedule, &[Bug::StuckLeaderStays, Bug::StuckNodeLeadsAgain]),
+    (thin_line::schedule, &[Bug::AsksWhileBytesArrive]),
     (lossy_links::schedule, &[Bug::LossesTakenForSlowness]),
     (laggard::schedule, &[Bug::ValuesSentToLaggards, Bug::FetchedTwiceAtOnce]),
 ];

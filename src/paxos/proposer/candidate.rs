@@ -7,7 +7,7 @@
 //! another candidate may do without it.
 
 use super::found::fill_gaps;
-use super::{Leading, Phase, Proposer};
+use super::{EarlierChosen, Leading, Phase, Proposer};
 use crate::paxos::ballot::{Ballot, BallotError, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Configurations};
 use crate::paxos::effects::{Note, Offence};
@@ -206,6 +206,7 @@ impl<V: Value> Proposer<V> {
             told: chosen,
             followers: BTreeMap::new(),
             positions: BTreeMap::new(),
+            earlier: EarlierChosen::default(),
             generations: BTreeMap::new(),
             transfer: None,
         }));

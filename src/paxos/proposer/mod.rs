@@ -36,7 +36,8 @@ use super::message::{Entry, Payload, Value};
 use super::outbox::Outbox;
 use super::timing::Timing;
 use candidate::Preparing;
-use pipeline::{Batch, send};
+pub(super) use pipeline::LARGE_RUN_BYTES;
+use pipeline::{Batch, EarlierChosen, send};
 use queue::CommandQueue;
 use stamps::Stamps;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -100,6 +101,7 @@ pub(super) struct Leading<V> {
     /// The end of the chosen prefix that each node reported, also an acceptor that lost its log and
     /// does not count.
     pub(super) positions: BTreeMap<NodeId, Slot>,
+    pub(super) earlier: EarlierChosen,
     /// In which life of its log each node votes, or could.
     pub(super) generations: BTreeMap<NodeId, VoterGeneration>,
     pub(super) transfer: Option<Transfer>,

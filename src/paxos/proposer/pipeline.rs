@@ -28,10 +28,32 @@ const RESEND_HEARTBEATS_MIN: u32 = 2;
 
 /// A batch above this takes longer than the small ones by which an acceptor may be known: it is
 /// given a request timeout at least.
-const LARGE_RUN_BYTES: usize = 64 << 10;
+pub(crate) const LARGE_RUN_BYTES: usize = 64 << 10;
 
 /// What an acceptor took to vote counts less with each faster vote: by one part in so many.
 const VOTING_DECAY: u32 = 8;
+
+/// The leader notes the end of the chosen prefix after so many election timeouts: a second on a
+/// fast network. A node that lacks the slot noted before the last one is far behind.
+const NOTE_CHOSEN_ELECTIONS: u32 = 4;
+
+/// The end of the chosen prefix a while ago.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub(crate) struct EarlierChosen {
+    older: Slot,
+    newer: Slot,
+    /// Ticks since the newer one was noted.
+    age: u32,
+}
+
+impl EarlierChosen {
+    pub(crate) fn tick(&mut self, chosen: Slot, timing: Timing) {
+        self.age += 1;
+        if self.age >= timing.election.saturating_mul(NOTE_CHOSEN_ELECTIONS) {
+            *self = EarlierChosen { older: self.newer, newer: chosen, age: 0 };
+        }
+    }
+}
 
 /// One batch on its way.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -126,11 +148,11 @@ impl<V: Value> Batch<V> {
 }
 
 impl<V> Leading<V> {
-    /// The nodes that have no use yet for a batch that begins at `first`: they are so far behind
-    /// that they would neither vote for it nor keep it, and must fetch what comes before. On a full
-    /// line the batch would take the place of what they fetch. An acceptor whose vote a quorum may
-    /// need is none of them. Those that were left out get the batch like one that was lost, if it
-    /// is not chosen by then.
+    /// The nodes that have no use yet for a batch that begins at `first`: they are seconds
+    /// behind, or so many slots that they would neither vote for it nor keep it, and must fetch
+    /// what comes before. On a full line the batch would take the place of what they fetch. An
+    /// acceptor whose vote a quorum may need is none of them. Those that were left out get the
+    /// batch like one that was lost, if it is not chosen by then.
     pub(super) fn too_far_behind(
         &self,
         first: Slot,
@@ -139,7 +161,9 @@ impl<V> Leading<V> {
         election: u32,
     ) -> BTreeSet<NodeId> {
         let reach = window * VOTE_WINDOWS_MAX;
-        let is_behind = |chosen: &Slot| chosen.0.saturating_add(reach) < first.0;
+        let is_behind = |chosen: &Slot| {
+            chosen.0.saturating_add(reach) < first.0 || *chosen < self.earlier.older
+        };
         let positions = self.positions.iter();
         let behind: BTreeSet<NodeId> =
             positions.filter(|(_, chosen)| is_behind(chosen)).map(|(id, _)| *id).collect();

@@ -4,3 +4,4 @@ pub mod laggard;
 pub mod large_packets;
 pub mod lossy_links;
 pub mod slow_links;
+pub mod thin_line;

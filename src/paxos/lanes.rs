@@ -46,6 +46,7 @@ pub struct BulkLane {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Progress {
     receipts: u64,
+    is_waiting: bool,
     /// Ticks for which the lane has waited since its last receipt.
     waited: u32,
     /// The most that [`BulkLane::received_bytes`] was: other messages make it rise and fall.
@@ -91,12 +92,18 @@ impl<V: Value> Replica<V> {
             let progress = self.lanes.peers.entry(peer).or_default();
             let has_waited = lane.is_waiting && lane.receipts == progress.receipts;
             progress.waited = if has_waited { progress.waited.saturating_add(1) } else { 0 };
-            progress.receipts = lane.receipts;
+            (progress.receipts, progress.is_waiting) = (lane.receipts, lane.is_waiting);
             progress.arriving = progress.arriving.saturating_sub(1);
             if lane.received_bytes > progress.received_bytes {
                 (progress.received_bytes, progress.arriving) = (lane.received_bytes, arriving);
             }
         }
+    }
+
+    /// The peers to which large messages are under way. A repetition would only queue behind them.
+    pub(crate) fn receiving_peers(&self) -> impl Iterator<Item = NodeId> {
+        let waiting = self.lanes.peers.iter().filter(|(_, progress)| progress.is_waiting);
+        waiting.map(|(peer, _)| *peer).filter(|peer| self.stalled_for(*peer).is_none())
     }
 
     /// Ticks without a receipt after which a lane is stalled.

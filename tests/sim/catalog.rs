@@ -49,6 +49,7 @@ pub const SCENARIOS: &[Scenario] = named![
     links::lossy_links::lost_messages_do_not_slow_a_leader_down,
     links::slow_links::large_values_fill_a_narrow_line_and_cost_no_leader,
     links::thin_line::each_value_crosses_a_thin_line_about_once,
+    links::thin_line::a_campaign_waits_for_a_large_promise,
     members::addresses::no_change_of_an_address_takes_the_quorum_away,
     members::amnesia::an_old_log_is_fenced,
     members::amnesia::an_old_log_of_the_leader_is_fenced,

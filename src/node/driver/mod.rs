@@ -451,7 +451,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Some((replica, _)) = self.node.protocol() else { return };
         self.network.retime(replica);
         self.network.observe_lanes(replica);
-        let backlogged = self.network.backlogged();
+        let mut backlogged = self.network.backlogged();
+        backlogged.extend(replica.receiving_peers());
         self.tick_upkeep();
         self.transfers.repeat(self.network.election_timeout(), &mut self.node);
         self.node.tick(backlogged.clone());

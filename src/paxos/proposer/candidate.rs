@@ -4,7 +4,8 @@
 //! is no reason: an acceptor that is asked again answers at once that it has promised, and the
 //! promise itself follows when it is durable. So the wait is as long as the disks need, without a
 //! measurement of them, up to a bound that grows with each failure: where a disk hangs for good,
-//! another candidate may do without it.
+//! another candidate may do without it. A thin line is no reason either: the campaign goes on while
+//! the bytes of a promise arrive.
 
 use super::found::fill_gaps;
 use super::{EarlierChosen, Leading, Phase, Proposer};
@@ -216,11 +217,13 @@ impl<V: Value> Proposer<V> {
 
     /// Time passes in phase 1. Answers why it must be given up, if it must: too few acceptors
     /// answer within a request timeout, or their disks take longer than `patience`, in ticks.
+    /// `is_arriving` says from which peers a large message is coming in.
     pub(crate) fn tick_preparing(
         &mut self,
         timing: Timing,
         patience: u32,
         configurations: &Configurations,
+        is_arriving: impl Fn(NodeId) -> bool,
     ) -> Option<GivenUp> {
         let Phase::Preparing(preparing) = &mut self.phase else { return None };
         preparing.ticks += 1;
@@ -235,12 +238,16 @@ impl<V: Value> Proposer<V> {
         if !is_quorum(governing, answers) || planted!(SlowPromiseGivenUp) {
             return Some(GivenUp::Unanswered);
         }
+        // The others say so again, or may have lost the question.
+        let missing = preparing.missing(configurations);
+        preparing.under_way.retain(|id| missing.contains(id) && is_arriving(*id));
+        if !preparing.under_way.is_empty() {
+            preparing.age = 0;
+        }
         if preparing.age > patience {
             return Some(GivenUp::Unwritten);
         }
         preparing.ticks = 0;
-        // They say so again, or may have lost the question.
-        preparing.under_way.clear();
         None
     }
 

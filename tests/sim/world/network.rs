@@ -219,9 +219,12 @@ impl Network {
         };
         let mut lane = BulkLane::default();
         // Receipts are small.
-        lane.is_waiting =
+        let is_stalled =
             !is_peer_awake || is_blocked((at, peer)) || self.cuts.contains_key(&(peer, at));
-        // Only its growth matters.
+        let is_sending = self.sends_until.get(&(at, peer)).is_some_and(|end| *end > now);
+        lane.is_waiting = is_stalled || is_sending;
+        // Of both counts, only the growth matters.
+        lane.receipts = if is_stalled { 0 } else { now };
         lane.received_bytes = self.sends_until.get(&(peer, at)).map_or(0, |end| now.min(*end));
         lane
     }

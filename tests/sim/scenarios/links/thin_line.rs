@@ -4,7 +4,7 @@
 use super::large_packets::cluster;
 use crate::runner::Runner;
 use crate::tape::Tape;
-use crate::world::requests::put;
+use crate::world::requests::{TIMEOUT, put};
 use std::time::Duration;
 
 const BYTES_PER_SECOND: u64 = 1_000_000;
@@ -48,4 +48,29 @@ pub fn schedule(seed: u64, tape: &Tape) {
 
 pub fn each_value_crosses_a_thin_line_about_once(runner: &Runner) {
     runner.for_each_seed(BURSTS.len() as u64, schedule);
+}
+
+/// The leader dies while both followers hold a large value, and their lines are very thin. It
+/// crosses twice: in a promise, and in the next leader's proposal.
+pub fn large_promise(seed: u64, tape: &Tape) {
+    const BYTES_PER_SECOND: u64 = 100_000;
+    const VALUE_BYTES: u64 = 1_000_000;
+    let (mut world, [leader, first, second]) = cluster(seed, tape);
+    world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
+    [first, second].into_iter().for_each(|follower| world.network.cut((follower, leader)));
+    world.send_write(leader, put("large", vec![0; VALUE_BYTES as usize]), None, TIMEOUT);
+    world.rest(Duration::from_millis(50));
+    let chosen = world.applied(first);
+    world.network.thin_lines.extend([(first, BYTES_PER_SECOND), (second, BYTES_PER_SECOND)]);
+    assert!(world.crash_for(leader, 3_600_000_000), "it ran");
+    let bytes_max = 2 * VALUE_BYTES * RECEIVED_MAX / 100;
+    let bound = world.now() + Duration::from_secs(bytes_max / BYTES_PER_SECOND);
+    let is_chosen = world.run(bound, |world| world.applied(first) > chosen);
+    assert!(is_chosen, "[liveness] the value is not chosen: {:?}", world.statuses());
+    let bytes: u64 = world.network.thin_line_bytes.values().sum();
+    assert!(bytes <= bytes_max, "[liveness] {bytes} bytes were sent");
+}
+
+pub fn a_campaign_waits_for_a_large_promise(runner: &Runner) {
+    runner.for_each_seed(10, large_promise);
 }

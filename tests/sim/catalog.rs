@@ -82,6 +82,7 @@ pub const SCENARIOS: &[Scenario] = named![
     requests::worst_client::abandoned_writes_do_not_pile_up,
     requests::worst_client::a_burst_of_costly_writes_delays_others_little,
     storage::damaged_memory::damaged_memory_never_outvotes_a_sound_store,
+    storage::follower_disks::the_leader_reports_a_follower_whose_disk_hangs,
     storage::log_reads::a_leader_whose_disk_hangs_goes_on_ticking,
     storage::no_room::nodes_without_room_for_a_snapshot_take_deletions,
     storage::snapshot_installs::a_node_goes_on_from_a_snapshot_of_a_peer,

@@ -4,6 +4,7 @@
 //! The leader does not wait for a node that is slower than the writers. Such a node serves no
 //! linearizable read and soon cannot vote, so status must not call the cluster healthy.
 
+use super::peer_faults::PeerFault;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, World};
@@ -65,14 +66,16 @@ impl Lag {
         &self,
         node: &Node<impl World>,
         network: &Network<impl Peers>,
-    ) -> Vec<(String, String)> {
+    ) -> Vec<PeerFault> {
         let Some(replica) = node.replica().filter(|replica| replica.is_leading()) else {
             return Vec::new();
         };
         let peers = replica.governing().participants().filter(|id| *id != node.id());
         let lagging = peers.filter_map(|id| {
             let chosen = replica.position_of(id).filter(|_| network.answers(id, node.now()))?;
-            ailment(&node.name(id), self.behind(chosen)?, chosen, replica.status().chosen)
+            let newest = replica.status().chosen;
+            let (why, next) = ailment(&node.name(id), self.behind(chosen)?, chosen, newest)?;
+            Some(PeerFault { peer: id, why, next })
         });
         lagging.collect()
     }

@@ -5,6 +5,7 @@ use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, TICK, World};
 use crate::paxos::ballot::NodeId;
+use crate::paxos::message::DiskHealth;
 use std::time::Duration;
 
 /// Followers exchange no heartbeats. By default their keepalives end a link to a peer that is gone
@@ -25,7 +26,30 @@ pub(super) fn peer_faults(
     network: &Network<impl Peers>,
 ) -> Vec<PeerFault> {
     let peers = members.iter().filter(|it| it.state == PeerState::Up && it.id != node.id());
-    peers.filter_map(|peer| stalled_lane(peer, node, network)).collect()
+    let faults = |peer| [stalled_lane(peer, node, network), failing_disk(peer, node, network)];
+    peers.flat_map(faults).flatten().collect()
+}
+
+/// Only the leader gets the answers to heartbeats that report a disk.
+fn failing_disk(
+    peer: &MemberStatus,
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Option<PeerFault> {
+    node.replica().filter(|replica| replica.is_leading())?;
+    let name = &peer.name;
+    let (why, next) = match network.outlook.peer(peer.id)?.disk {
+        DiskHealth::Healthy => return None,
+        DiskHealth::Stalled => (
+            format!("the disk of {name} does not finish a write"),
+            format!("check the disk of {name}"),
+        ),
+        DiskHealth::Full => (
+            format!("the disk of {name} is full"),
+            format!("free space in the data directory of {name}"),
+        ),
+    };
+    Some(PeerFault { peer: peer.id, why, next })
 }
 
 fn stalled_lane(

@@ -65,7 +65,8 @@ pub(crate) fn status(
     let members = members(newest, &status, node, network);
     let roles = newest.member(node.id()).map_or_else(Vec::new, |m| role_names(m.roles));
     let voteless = voteless(newest, &status, node, &network.outlook);
-    let faults = peer_faults(&members, node, network);
+    let mut faults = peer_faults(&members, node, network);
+    faults.extend(lag.of_peers(node, network));
     let reachable = newest
         .acceptors()
         .filter(|id| members.iter().any(|m| m.id == *id && m.state == PeerState::Up))
@@ -84,13 +85,11 @@ pub(crate) fn status(
     let snapshots = snapshot_status(node, snapshots);
     ailments.extend(snapshot_ailments(&snapshots, problem));
     ailments.extend(lag.of_this_node(node).filter(|_| snapshots.transfer.is_none()));
-    let mut of_peers = lag.of_peers(node, network);
-    of_peers.extend(faults.into_iter().map(|fault| (fault.why, fault.next)));
     let space = admission.ailments(node, &network.outlook);
     // All nodes report a node that is low on space, but only that node is ailing.
     let of_others =
-        others.count() + of_peers.len() + if admission.is_low() { 0 } else { space.len() };
-    ailments.extend(of_peers.into_iter().chain(space));
+        others.count() + faults.len() + if admission.is_low() { 0 } else { space.len() };
+    ailments.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
     let store = node.applied.store();
     let (health, why, next) = diagnose(newest.quorums(), &ailments, &members, reachable, &leader);
     // The leader ignores a node that is no member, so it serves no request.

@@ -1,6 +1,7 @@
 //! Stores, snapshots and logs that are damaged, full or far behind.
 
 pub mod damaged_memory;
+pub mod follower_disks;
 pub mod log_reads;
 pub mod no_room;
 pub mod snapshot_installs;

@@ -136,7 +136,8 @@ impl<B: Backend> Executor<B> {
             }
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),
             Verb::Probe(probe) => {
-                Ok(Answer::Probed(health::report(probe, &self.backend().status())))
+                let node = self.backend();
+                Ok(Answer::Probed(health::report(probe, &node.status(), node.unready())))
             }
             Verb::Members => Ok(Answer::Members(status::members(&self.backend().status()))),
             Verb::Leader => self.leader(),

@@ -12,6 +12,7 @@
 //! longer than a moment. So it comes at once while the node is flooded, its disk hangs, or there is
 //! no leader.
 
+use crate::node::observe::readiness::Unready;
 use crate::node::observe::status::{Health as Word, NODE_LOOP, NodeStatus, RUNTIME_LOOP, RoleName};
 use crate::node::runtime::handle::NodeHandle;
 use crate::paxos::message::DiskHealth;
@@ -54,7 +55,7 @@ impl Health {
     pub fn report(&self, probe: Probe) -> ProbeReport {
         let waiting = "waiting for paxos-ctl deploy";
         let check = match (&**self.stage.load(), probe) {
-            (Stage::Runs(node), _) => return report(probe, &node.status()),
+            (Stage::Runs(node), _) => return report(probe, &node.status(), node.unready()),
             (_, Probe::Live) => Check::new("loops", None),
             (Stage::WaitsForKeys(missing), Probe::Startup) => {
                 Check { why: format!("{waiting}: {missing}"), ..Check::new("keys", None) }
@@ -69,7 +70,7 @@ impl Health {
 }
 
 /// The answer of a node that runs.
-pub(super) fn report(probe: Probe, status: &NodeStatus) -> ProbeReport {
+pub(super) fn report(probe: Probe, status: &NodeStatus, unready: Option<Unready>) -> ProbeReport {
     let checks = match probe {
         Probe::Live => vec![loops(status)],
         Probe::Startup => vec![Check::new("log", None)],
@@ -78,8 +79,8 @@ pub(super) fn report(probe: Probe, status: &NodeStatus) -> ProbeReport {
             loops(status),
             disk(status),
             space(status),
-            caught_up(status),
-            leader(status),
+            caught_up(status, unready),
+            leader(status, unready),
             vote(status),
         ],
     };
@@ -119,15 +120,27 @@ fn space(status: &NodeStatus) -> Check {
 }
 
 /// Only a node that has a store, or builds one, is behind; the others ask one that has a store.
-fn caught_up(status: &NodeStatus) -> Check {
+fn caught_up(status: &NodeStatus, unready: Option<Unready>) -> Check {
     let is_learner = status.revision.is_some() || status.roles.contains(&RoleName::Learner);
     let lag = if is_learner { status.lag() } else { 0 };
-    let problem = (lag > LAG_MAX).then(|| format!("{lag} slots behind the other nodes"));
+    let problem = match (&status.snapshots.transfer, unready) {
+        _ if lag > LAG_MAX => Some(format!("{lag} slots behind the other nodes")),
+        (Some(transfer), _) => Some(format!("this node gets a snapshot from {}", transfer.from)),
+        (None, Some(behind @ Unready::Behind(_))) => Some(behind.to_string()),
+        // Without a leader it cannot know, and that check fails.
+        (None, Some(start @ Unready::Starting)) => {
+            status.leader.as_ref().map(|_| start.to_string())
+        }
+        (None, Some(Unready::Stuck) | None) => None,
+    };
     Check::new("caught_up", problem)
 }
 
-fn leader(status: &NodeStatus) -> Check {
+fn leader(status: &NodeStatus, unready: Option<Unready>) -> Check {
     match &status.leader {
+        _ if unready == Some(Unready::Stuck) => {
+            Check::new("leader", Some(Unready::Stuck.to_string()))
+        }
         Some((_, name)) if status.health != Word::NoQuorum => {
             Check { why: name.clone(), ..Check::new("leader", None) }
         }
@@ -138,7 +151,7 @@ fn leader(status: &NodeStatus) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::observe::status::MemberStatus;
+    use crate::node::observe::status::{MemberStatus, TransferStatus};
     use crate::paxos::ballot::{NodeId, Slot};
     use crate::telemetry::watchdog::{Stall, Work};
     use std::time::Duration;
@@ -162,7 +175,11 @@ mod tests {
     }
 
     fn failed(probe: Probe, status: &NodeStatus) -> Vec<String> {
-        let checks = report(probe, status).checks.into_iter();
+        failed_with(probe, status, None)
+    }
+
+    fn failed_with(probe: Probe, status: &NodeStatus, unready: Option<Unready>) -> Vec<String> {
+        let checks = report(probe, status, unready).checks.into_iter();
         checks.filter(|check| !check.passed).map(|check| check.name).collect()
     }
 
@@ -191,6 +208,23 @@ mod tests {
             assert_eq!(failed(Probe::Ready, &status), ready, "case {number}");
             assert_eq!(failed(Probe::Startup, &status), [""; 0], "case {number}");
         }
+    }
+
+    #[test]
+    fn a_node_that_would_serve_no_read_is_alive_and_not_ready() {
+        let mut status = well();
+        for (unready, check) in [
+            (Unready::Starting, "caught_up"),
+            (Unready::Behind(7), "caught_up"),
+            (Unready::Stuck, "leader"),
+        ] {
+            assert_eq!(failed_with(Probe::Ready, &status, Some(unready)), [check]);
+            assert_eq!(failed_with(Probe::Live, &status, Some(unready)), [""; 0]);
+        }
+        let (from, slot) = ("node2".to_owned(), status.chosen);
+        status.snapshots.transfer =
+            Some(TransferStatus { from, slot, received_bytes: 1, bytes: 2 });
+        assert_eq!(failed(Probe::Ready, &status), ["caught_up"]);
     }
 
     #[test]

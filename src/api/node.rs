@@ -4,6 +4,7 @@
 //! without a quorum, or full.
 
 use crate::config::live::LiveSettings;
+use crate::node::observe::readiness::Unready;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
@@ -84,6 +85,11 @@ pub(crate) trait Backend: Clone + Send + Sync + 'static {
 
     /// What the node knows of itself and the others.
     fn status(&self) -> Arc<NodeStatus>;
+
+    /// Why reads would fail although a leader is known.
+    fn unready(&self) -> Option<Unready> {
+        None
+    }
 
     /// Hands leadership to that node, or to the best-placed one; answers which node leads.
     fn transfer(
@@ -204,6 +210,10 @@ impl Backend for NodeHandle {
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<SnapshotStream>, RequestError>> + Send {
         NodeHandle::take_snapshot(self, consistency == Consistency::Linearizable, deadline)
+    }
+
+    fn unready(&self) -> Option<Unready> {
+        NodeHandle::unready(self)
     }
 
     fn status(&self) -> Arc<NodeStatus> {

@@ -19,6 +19,7 @@ use crate::node::members::autopilot::Autopilot;
 use crate::node::members::contacts::Contacts;
 use crate::node::observe::lag::Lag;
 use crate::node::observe::measures::Measures;
+use crate::node::observe::readiness::{Readiness, Unready};
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::report::{self, Identity};
 use crate::node::observe::status::NodeStatus;
@@ -87,6 +88,7 @@ pub struct Driver<L, P, W> {
     autopilot: Autopilot,
     upkeep: UpkeepTimer,
     lag: Lag,
+    readiness: Readiness,
     questions: Questions,
     history_limit: u64,
     /// `history_keep`.
@@ -137,6 +139,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             autopilot,
             upkeep: UpkeepTimer::default(),
             lag: Lag::default(),
+            readiness: Readiness::new(),
             questions: Questions::default(),
             history_limit: HISTORY_BYTES_DEFAULT,
             history_keep: HISTORY_KEEP_DEFAULT,
@@ -155,6 +158,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// another thread while slots are applied.
     pub fn views(&self) -> Arc<ArcSwapOption<StoreView>> {
         self.node.applied.views()
+    }
+
+    /// Why reads would fail here, for other threads.
+    pub(crate) fn unready(&self) -> Arc<ArcSwapOption<Unready>> {
+        self.readiness.published()
     }
 
     /// The status that readers see is current, so they know whether this node has a store.
@@ -458,7 +466,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.tick(backlogged.clone());
         self.execute();
         let is_idle = self.pending() + self.transfers.depth().length == 0;
-        let why = if is_idle { String::new() } else { self.node.why_unanswered() };
+        self.readiness.tick(&self.node, &self.network);
+        let own_cause = self.readiness.cause_of_delay(now);
+        let why = match own_cause {
+            _ if is_idle => String::new(),
+            Some(cause) => cause.to_string(),
+            None => self.node.why_unanswered(),
+        };
         self.removal.follow(&self.node);
         // What was under way is usually answered while the change takes effect.
         if self.removal.was_known_at(now.saturating_sub(self.network.election_timeout())) {
@@ -467,7 +481,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.questions.watches.refuse(removal::refusal, now);
         }
         self.tick_questions(now);
-        self.handout.expire(now, &why);
+        self.handout.expire(now, &why, own_cause.is_some());
         self.upstream.expire(now, &why, &mut self.network);
         self.transfers.expire(now, &why);
         self.downstreams.forget_the_gone(now);

@@ -9,18 +9,19 @@ use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::Slot;
+use crate::paxos::replica::Status;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A node lags if it lacks a slot that was chosen this long ago: the default timeout of a read.
-const LAGS_AFTER: Duration = Duration::from_secs(5);
+pub(super) const LAGS_AFTER: Duration = Duration::from_secs(5);
 
 /// A node also lags if it has been this far behind for all of [`LAGS_AFTER`]: each of its
 /// linearizable reads then takes that long, and a client with a short timeout gets none.
 const TRAILS_BY: Duration = Duration::from_secs(1);
 
 /// How often the end of the log is noted.
-const NOTE_EVERY: Duration = Duration::from_millis(500);
+pub(super) const NOTE_EVERY: Duration = Duration::from_millis(500);
 
 /// The nodes that are behind, and since when.
 #[derive(Default)]
@@ -42,12 +43,11 @@ impl Lag {
         }
         if self.noted.back().is_none_or(|(when, _)| *when + NOTE_EVERY <= now) {
             let status = replica.status();
-            let leaders = status.leader.and_then(|leader| network.outlook.peer(leader)?.chosen);
             let mut older = self.noted.iter().rev().filter(|(when, _)| *when + TRAILS_BY <= now);
             if older.next().is_none_or(|(_, slot)| position(node, status.chosen) >= *slot) {
                 self.level_at = now;
             }
-            self.noted.push_back((now, status.chosen.max(leaders.unwrap_or_default())));
+            self.noted.push_back((now, newest_chosen(&status, network)));
         }
     }
 
@@ -86,8 +86,14 @@ impl Lag {
     }
 }
 
+/// The highest slot that this node or its leader knows chosen.
+pub(super) fn newest_chosen(status: &Status, network: &Network<impl Peers>) -> Slot {
+    let leaders = status.leader.and_then(|leader| network.outlook.peer(leader)?.chosen);
+    status.chosen.max(leaders.unwrap_or_default())
+}
+
 /// How far this node is for its clients. They wait for its store, which may be behind its log.
-fn position(node: &Node<impl World>, chosen: Slot) -> Slot {
+pub(super) fn position(node: &Node<impl World>, chosen: Slot) -> Slot {
     if node.applied.store().is_some() { node.applied.slot() } else { chosen }
 }
 

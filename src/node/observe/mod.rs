@@ -2,7 +2,7 @@
 //! protocol.
 //!
 //! * `status` is the published state, and `report` builds it. `lag` finds lagging nodes, and
-//!   `peer_faults` those that answer and cannot vote.
+//!   `peer_faults` those that answer and cannot vote. `readiness` says whether reads are served.
 //! * `measures` counts what the driver does, with `batch_times` and `campaigns`.
 //! * `recorder` keeps recent protocol events, `story` converts them for display, and `trace`
 //!   collects the events of one slot from all members.
@@ -12,6 +12,7 @@ mod campaigns;
 pub(crate) mod lag;
 pub(crate) mod measures;
 mod peer_faults;
+pub(crate) mod readiness;
 pub mod recorder;
 pub mod report;
 pub mod status;

@@ -446,8 +446,8 @@ impl Handout {
         }
     }
 
-    /// Refuses the requests whose time is up.
-    pub(crate) fn expire(&mut self, now: Duration, why: &str) {
+    /// Refuses the requests whose time is up. `is_own_fault` if other nodes may serve them.
+    pub(crate) fn expire(&mut self, now: Duration, why: &str, is_own_fault: bool) {
         for waiting in self.requests.overdue_writes(now) {
             if let Some(sequence) = waiting.sequence {
                 self.session.settle(sequence);
@@ -470,10 +470,14 @@ impl Handout {
             };
             (waiting.write.reply)(Err(error));
         }
+        let (what, next) = if is_own_fault {
+            ("the read was not served", "ask another node")
+        } else {
+            ("no quorum confirmed the read", "try again")
+        };
         for read in self.requests.overdue_reads(now) {
             (read.reply)(Err(RequestError::NoQuorum(format!(
-                "no quorum confirmed the read before its deadline ({why}); try again, or read with \
-                 --consistency local"
+                "{what} before its deadline ({why}); {next}, or read with --consistency local"
             ))));
         }
     }

@@ -18,6 +18,7 @@ use crate::config::live::LiveSettings;
 pub use crate::disk::engine::old_views::ViewOrigin;
 pub(crate) use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 pub use crate::disk::snapshots::backup::SnapshotStream;
+use crate::node::observe::readiness::Unready;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::{HttpStatus, NodeStatus};
 use crate::node::observe::trace::Traced;
@@ -68,6 +69,7 @@ pub struct NodeHandle {
     stopping: Arc<AtomicBool>,
     http: Arc<ArcSwapOption<HttpStatus>>,
     gossip: Arc<GossipView>,
+    unready: Arc<ArcSwapOption<Unready>>,
     settings: Arc<OnceLock<Arc<LiveSettings>>>,
 }
 
@@ -96,6 +98,7 @@ impl NodeHandle {
             stopping: Arc::default(),
             http: Arc::default(),
             gossip: Arc::default(),
+            unready: Arc::default(),
             settings: Arc::default(),
         }
     }
@@ -113,6 +116,16 @@ impl NodeHandle {
     /// With what gossip brings, which the status is to tell as well.
     pub fn with_gossip(self, gossip: Arc<GossipView>) -> NodeHandle {
         NodeHandle { gossip, ..self }
+    }
+
+    /// With the driver's verdict on reads.
+    pub(crate) fn with_readiness(self, unready: Arc<ArcSwapOption<Unready>>) -> NodeHandle {
+        NodeHandle { unready, ..self }
+    }
+
+    /// Why reads would fail although a leader is known.
+    pub(crate) fn unready(&self) -> Option<Unready> {
+        self.unready.load().as_deref().copied()
     }
 
     /// From now on the status says that the node stops.

@@ -26,6 +26,8 @@ pub fn schedule(seed: u64, tape: &Tape) {
     for _ in 0..burst {
         world.write_at(leader, large()).expect("the other two are a quorum");
     }
+    let refusal = world.read_at(follower).expect_err("it is far behind").to_string();
+    assert!(refusal.contains("s behind the others); ask another node"), "{refusal}");
     // With the most that it may receive for each value.
     let cost = VALUE_BYTES * RECEIVED_MAX / 100;
     let seconds_max = burst * cost / (BYTES_PER_SECOND - cost) + 1;

@@ -1,0 +1,155 @@
+//! Whether a linearizable read at this node would be served in time, judged by progress.
+//!
+//! It counts seconds, for a few slots may hold minutes of a thin line. A large slot pauses all
+//! stores alike, so meanwhile only the log counts: else a load balancer would drop every node.
+
+use super::lag::{LAGS_AFTER, NOTE_EVERY, newest_chosen, position};
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::Slot;
+use arc_swap::ArcSwapOption;
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A node is unready when it has been [`LAGS_AFTER`] behind for this long.
+const LATE_FOR: Duration = Duration::from_secs(2);
+
+/// Slots whose age is remembered: ten minutes of lag. Beyond that the lag is underestimated.
+const MISSING_MAX: usize = 1200;
+
+/// Why reads would fail at a node that knows a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unready {
+    /// It has not caught up since it started.
+    Starting,
+    /// It lacks a slot that was chosen so many seconds ago.
+    Behind(u64),
+    /// It leads, and a batch reaches no quorum.
+    Stuck,
+}
+
+impl fmt::Display for Unready {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unready::Starting => f.write_str("this node has not caught up since it started"),
+            Unready::Behind(seconds) => write!(f, "this node is {seconds} s behind the others"),
+            Unready::Stuck => {
+                f.write_str("this node leads, but its large messages reach no quorum")
+            }
+        }
+    }
+}
+
+/// How far this node is behind, and the verdict for other threads.
+pub(crate) struct Readiness {
+    /// Chosen slots that this node lacks, and when it learned of them.
+    missing: VecDeque<(Duration, Slot)>,
+    /// What was chosen when it first knew a leader.
+    first_target: Option<Slot>,
+    has_caught_up: bool,
+    /// Since when it is [`LAGS_AFTER`] behind.
+    late_since: Option<Duration>,
+    verdict: Option<Unready>,
+    published: Arc<ArcSwapOption<Unready>>,
+}
+
+impl Readiness {
+    pub(crate) fn new() -> Readiness {
+        Readiness {
+            missing: VecDeque::new(),
+            first_target: None,
+            has_caught_up: false,
+            late_since: None,
+            verdict: Some(Unready::Starting),
+            published: Arc::new(ArcSwapOption::from_pointee(Unready::Starting)),
+        }
+    }
+
+    /// Where other threads read the verdict.
+    pub(crate) fn published(&self) -> Arc<ArcSwapOption<Unready>> {
+        Arc::clone(&self.published)
+    }
+
+    pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
+        let (Some(replica), now) = (node.replica(), node.now()) else { return };
+        let status = replica.status();
+        let newest = newest_chosen(&status, network);
+        let reached = match node.applied.store() {
+            // Its clients are served from the store of another node.
+            None => newest,
+            Some(_) if node.applied.is_paused() && self.has_caught_up => status.chosen,
+            Some(_) => position(node, status.chosen),
+        };
+        self.follow(now, reached, newest, status.leader.is_some());
+        let verdict = if replica.is_stuck() { Some(Unready::Stuck) } else { self.judge(now) };
+        if std::mem::replace(&mut self.verdict, verdict) != verdict {
+            self.published.store(verdict.map(Arc::new));
+        }
+    }
+
+    fn follow(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {
+        while self.missing.pop_front_if(|(_, slot)| *slot <= reached).is_some() {}
+        let is_due = self.missing.back().is_none_or(|(when, _)| *when + NOTE_EVERY <= now);
+        if is_due && newest > reached && self.missing.len() < MISSING_MAX {
+            self.missing.push_back((now, newest));
+        }
+        if has_leader {
+            self.has_caught_up |= reached >= *self.first_target.get_or_insert(newest);
+        }
+        let is_late = self.behind(now) >= LAGS_AFTER;
+        self.late_since = self.late_since.or(Some(now)).filter(|_| is_late);
+    }
+
+    fn judge(&self, now: Duration) -> Option<Unready> {
+        if self.late_since.is_some_and(|since| since + LATE_FOR <= now) {
+            return Some(Unready::Behind(self.behind(now).as_secs()));
+        }
+        (!self.has_caught_up).then_some(Unready::Starting)
+    }
+
+    /// How long ago this node learned of the oldest chosen slot that it lacks.
+    pub(crate) fn behind(&self, now: Duration) -> Duration {
+        self.missing.front().map_or(Duration::ZERO, |(when, _)| now.saturating_sub(*when))
+    }
+
+    /// What to blame for a request that ran out of time, if the cause is at this node.
+    pub(crate) fn cause_of_delay(&self, now: Duration) -> Option<Unready> {
+        let seconds = self.behind(now).as_secs();
+        let stuck = self.verdict.filter(|verdict| *verdict == Unready::Stuck);
+        stuck.or((seconds > 0).then_some(Unready::Behind(seconds)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdict after each second, with a slot chosen in each.
+    fn verdicts(reached_at: impl Fn(u64) -> u64) -> Vec<Option<Unready>> {
+        let mut readiness = Readiness::new();
+        let after = |second| {
+            let now = Duration::from_secs(second);
+            readiness.follow(now, Slot(reached_at(second)), Slot(100 + second), true);
+            readiness.judge(now)
+        };
+        (0..20).map(after).collect()
+    }
+
+    #[test]
+    fn a_node_is_unready_until_it_has_what_was_chosen_before_its_start() {
+        let verdicts = verdicts(|second| 97 + second);
+        assert_eq!(verdicts[..3], [Some(Unready::Starting); 3]);
+        assert_eq!(verdicts[3..], [None; 17], "reads take 3 s, and succeed");
+    }
+
+    #[test]
+    fn a_few_slots_make_a_node_unready_if_they_are_seconds_old() {
+        let verdicts = verdicts(|second| if second < 15 { 100.max(93 + second) } else { 200 });
+        assert_eq!(verdicts[..8], [None; 8]);
+        assert_eq!(verdicts[8..15], [Some(Unready::Behind(6)); 7]);
+        assert_eq!(verdicts[15..], [None; 5]);
+    }
+}

@@ -80,7 +80,7 @@ spec:
             description: The p99 commit latency of {{ $labels.cluster }} is {{ $value | humanizeDuration }}.
             runbook_url: docs/runbooks.md#paxoswritesslow
         - alert: PaxosMemberLagging
-          expr: max by (cluster, node) (paxos_applied_lag_slots) > 1000
+          expr: max by (cluster, node) (paxos_applied_lag_slots) > 1000 or max by (cluster, node) (paxos_applied_lag_slots and paxos_applied_lag_seconds > 5)
           for: 5m
           labels: {severity: warning}
           annotations:
@@ -120,6 +120,14 @@ spec:
             summary: The disk of Paxos node {{ $labels.node }} is full
             description: "{{ $labels.node }} of {{ $labels.cluster }} cannot vote until its data disk has space. The logs of the other nodes grow at the same rate."
             runbook_url: docs/runbooks.md#paxosdiskfull
+        - alert: PaxosLaneStalled
+          expr: max by (cluster, node) (paxos_lanes_stalled) > 0
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: Large messages of Paxos node {{ $labels.node }} do not arrive
+            description: "Small messages of {{ $labels.node }} of {{ $labels.cluster }} pass and large ones do not, most often because of a wrong MTU. Peers: {{ $value }}."
+            runbook_url: docs/runbooks.md#paxoslanestalled
         - alert: PaxosLoopStalled
           expr: max by (cluster, node) (paxos_loop_stalled) > 0
           for: 1m

@@ -171,6 +171,30 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="PaxosMemberLagging",alertstate="firing",cluster="c",node="node2",severity="warning"}', value: 1}
 
+  - name: PaxosMemberLagging fires for a few large values that are seconds late
+    interval: 15s
+    input_series:
+      - {series: 'paxos_applied_lag_slots{cluster="c",node="node1"}', values: '20x40'}
+      - {series: 'paxos_applied_lag_seconds{cluster="c",node="node1"}', values: '0.1x40'}
+      - {series: 'paxos_applied_lag_slots{cluster="c",node="node2"}', values: '20x40'}
+      - {series: 'paxos_applied_lag_seconds{cluster="c",node="node2"}', values: '30x40'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosMemberLagging",alertstate="firing",cluster="c",node="node2",severity="warning"}', value: 1}
+
+  - name: PaxosLaneStalled fires only when it lasts
+    interval: 15s
+    input_series:
+      - {series: 'paxos_lanes_stalled{cluster="c",node="node1"}', values: '1x2 0x10'}
+      - {series: 'paxos_lanes_stalled{cluster="c",node="node2"}', values: '2x12'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosLaneStalled",alertstate="firing",cluster="c",node="node2",severity="warning"}', value: 1}
+
   # node3 keeps no store.
   - name: PaxosHistoryShort and PaxosWatchersLagging fire only when it lasts
     interval: 1m

@@ -21,6 +21,7 @@ pub use super::log_metrics::LogMetrics;
 pub use super::loop_metrics::LoopMetrics;
 pub use super::peer_metrics::PeerMetrics;
 use super::process::Process;
+use super::progress_metrics::ProgressMetrics;
 use super::recent::Recent;
 pub use super::text_format::to_prometheus;
 use prometheus_client::encoding::{EncodeLabelSet, text};
@@ -46,6 +47,7 @@ pub struct Metrics {
     /// Counted when settings are reloaded.
     pub config: ConfigMetrics,
     pub(crate) coordination: CoordinationMetrics,
+    pub(crate) progress: ProgressMetrics,
     pub(crate) recent: Recent,
     /// Locked for writing only while the node is assembled.
     registry: RwLock<Registry>,
@@ -79,11 +81,13 @@ impl Metrics {
             loops: LoopMetrics::default(),
             config: ConfigMetrics::loaded(),
             coordination: CoordinationMetrics::default(),
+            progress: ProgressMetrics::default(),
             recent: Recent::default(),
             registry: RwLock::default(),
         };
         metrics.consensus.register(&mut registry);
         metrics.coordination.register(&mut registry);
+        metrics.progress.register(&mut registry);
         metrics.peers.register(&mut registry);
         metrics.gossip.register(&mut registry);
         metrics.log.register(&mut registry);

@@ -19,6 +19,7 @@ use crate::node::members::autopilot::Autopilot;
 use crate::node::members::contacts::Contacts;
 use crate::node::observe::lag::Lag;
 use crate::node::observe::measures::Measures;
+use crate::node::observe::peer_faults::stalled_lanes;
 use crate::node::observe::readiness::{Readiness, Unready};
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::report::{self, Identity};
@@ -163,6 +164,16 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Why reads would fail here, for other threads.
     pub(crate) fn unready(&self) -> Arc<ArcSwapOption<Unready>> {
         self.readiness.published()
+    }
+
+    /// To how many of the members in this status large messages do not get through.
+    pub(crate) fn stalled_lanes(&self, status: &NodeStatus) -> usize {
+        stalled_lanes(&status.members, &self.node, &self.network)
+    }
+
+    /// For how long this node has lacked a chosen slot.
+    pub(crate) fn behind(&self) -> Duration {
+        self.readiness.behind(self.now())
     }
 
     /// The status that readers see is current, so they know whether this node has a store.

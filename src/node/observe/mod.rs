@@ -11,7 +11,7 @@ mod batch_times;
 mod campaigns;
 pub(crate) mod lag;
 pub(crate) mod measures;
-mod peer_faults;
+pub(crate) mod peer_faults;
 pub(crate) mod readiness;
 pub mod recorder;
 pub mod report;

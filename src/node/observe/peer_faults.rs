@@ -25,9 +25,21 @@ pub(super) fn peer_faults(
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Vec<PeerFault> {
-    let peers = members.iter().filter(|it| it.state == PeerState::Up && it.id != node.id());
     let faults = |peer| [stalled_lane(peer, node, network), failing_disk(peer, node, network)];
-    peers.flat_map(faults).flatten().collect()
+    peers_up(members, node.id()).flat_map(faults).flatten().collect()
+}
+
+/// To how many of them large messages do not get through.
+pub(crate) fn stalled_lanes(
+    members: &[MemberStatus],
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> usize {
+    peers_up(members, node.id()).filter_map(|peer| stalled_lane(peer, node, network)).count()
+}
+
+fn peers_up(members: &[MemberStatus], me: NodeId) -> impl Iterator<Item = &MemberStatus> {
+    members.iter().filter(move |member| member.state == PeerState::Up && member.id != me)
 }
 
 /// Only the leader gets the answers to heartbeats that report a disk.

@@ -5,10 +5,15 @@
 //! the host's module, and with it the host's glibc. If the two differ, the process crashes. So on
 //! such a host the static program asks the host's own `getent`.
 
+mod answers;
+
+use answers::Answers;
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
 
 const SWITCH: &str = "/etc/nsswitch.conf";
 
@@ -20,6 +25,11 @@ const GETENT: [&str; 2] = ["/usr/bin/getent", "getent"];
 
 /// Room for thousands of addresses.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
+
+/// More than the C library takes by default to give up on three name servers, which is 30 s.
+const GETENT_LIMIT: Duration = Duration::from_secs(60);
+
+static ANSWERS: LazyLock<Answers> = LazyLock::new(|| Answers::new(|host| resolve(host, 0)));
 
 /// Blocks until the host's name services answer, or reach their own time limits.
 pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -54,11 +64,34 @@ pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     if host.parse::<IpAddr>().is_ok() {
         return resolve(host, port);
     }
-    let host = host.to_owned();
-    tokio::task::spawn_blocking(move || resolve(&host, port)).await?
+    Ok(with_port(ANSWERS.current(host).await?, port))
 }
 
-/// The same for `HOST:PORT`.
+/// The same, but with the last answer while the name service gives none. For a caller that checks
+/// which host it has reached.
+pub(crate) async fn look_up_or_last(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if host.parse::<IpAddr>().is_ok() {
+        return resolve(host, port);
+    }
+    Ok(with_port(ANSWERS.current_or_last(host).await?, port))
+}
+
+/// The last answer for a name; empty if there is none. Its ports mean nothing.
+pub(crate) fn last_answer(host: &str) -> Vec<SocketAddr> {
+    ANSWERS.last(host)
+}
+
+/// Sets the last answer to what an earlier process got.
+pub(crate) fn restore_answer(host: &str, addresses: Vec<SocketAddr>) {
+    ANSWERS.set_last(host, addresses);
+}
+
+fn with_port(mut addresses: Vec<SocketAddr>, port: u16) -> Vec<SocketAddr> {
+    addresses.iter_mut().for_each(|address| address.set_port(port));
+    addresses
+}
+
+/// [`look_up`] for `HOST:PORT`.
 pub(crate) async fn look_up_address(address: &str) -> io::Result<Vec<SocketAddr>> {
     if address.parse::<SocketAddr>().is_ok() {
         return resolve_address(address);
@@ -101,11 +134,20 @@ fn start_getent(host: &str) -> io::Result<Option<Child>> {
 }
 
 fn answer_of(mut getent: Child, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut answer = Vec::new();
-    let read = getent.stdout.take().map(|out| out.take(ANSWER_BYTES_MAX).read_to_end(&mut answer));
+    let (output, (done, read)) = (getent.stdout.take(), sync_channel(1));
+    let reader = std::thread::Builder::new().name("getent".into()).spawn(move || {
+        let mut answer = Vec::new();
+        let read = output.map(|out| out.take(ANSWER_BYTES_MAX).read_to_end(&mut answer));
+        let _given_up = done.send(read.transpose().map(|_| answer));
+    });
+    let late = || io::Error::other(format!("\"getent ahosts\" did not end in {GETENT_LIMIT:?}"));
+    let answer = reader.and_then(|_| read.recv_timeout(GETENT_LIMIT).map_err(|_| late())?);
+    if answer.is_err() {
+        let _ended_already = getent.kill();
+    }
     // `paxos lock` reaps all its children, so the status may be gone.
     let _status = getent.wait();
-    read.transpose()?;
+    let answer = answer?;
     let addresses = addresses(&String::from_utf8_lossy(&answer), port);
     if addresses.is_empty() {
         return Err(io::Error::other("\"getent ahosts\" knows no address for it"));

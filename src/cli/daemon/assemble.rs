@@ -111,6 +111,7 @@ fn identity(settings: &Settings, cluster_id: Option<ClusterId>) -> Identity {
 fn start_links(settings: &Settings, options: PeersOptions, arrivals: &Arc<Arrivals>) -> Arc<Peers> {
     let links = Arc::new(Peers::start(options, Arc::clone(arrivals) as _));
     links.set_hints(hints(settings), &settings.keys_dir);
+    links.keep_addresses_in(&settings.data_dir);
     arrivals.attach(Arc::clone(&links));
     links
 }

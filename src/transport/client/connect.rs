@@ -32,10 +32,16 @@ pub(super) async fn reach(
 ) -> Result<Way, DialError> {
     let Some(words) = &endpoint.by_way_of else {
         let (host, port) = (endpoint.host.as_str(), endpoint.port);
-        let own = look_up(host, limit, names::look_up(host, port));
         let stream = match service_of_pod(host).filter(|_| is_in_pod()) {
-            Some(service) => connect_to_pod((&service, port), own, target).await,
-            None => connect_any(own.await?.into(), target).await,
+            // A pod's last address is of no use: the next pod of its name has another.
+            Some(service) => {
+                let own = look_up(host, limit, names::look_up(host, port));
+                connect_to_pod((&service, port), own, target).await
+            }
+            None => {
+                let addresses = look_up(host, limit, names::look_up_or_last(host, port)).await?;
+                connect_any(addresses.into(), target).await
+            }
         };
         return stream.map(Way::Dialled);
     };
@@ -91,9 +97,7 @@ async fn connect_to_pod(
 /// The addresses of a host. A name service that knows no answer may take much longer to say so
 /// than a dial may take in all, so less than that is left to it, and the error names the cause.
 ///
-/// A look-up that is given up goes on in a thread of the runtime's, for 40 s at most with the usual
-/// resolver. A link begins one every few seconds, so few of them run at once, and no other dial
-/// waits for one.
+/// A look-up that is given up goes on, and serves the next dial.
 async fn look_up<T>(
     host: &str,
     limit: Duration,

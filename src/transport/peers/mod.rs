@@ -5,11 +5,12 @@
 //! a message that cannot be sent is dropped and counted, and the protocol above repeats it.
 //!
 //! `link` keeps one outgoing connection up, `outbox` is its queue, `writer` empties that, and
-//! `routes` has the addresses to try. `inbound` is the receiving end of a link. `gossip` and
-//! `samples` have short-lived connections of their own.
+//! `routes` and `last_addresses` have the addresses to try. `inbound` is the receiving end of a
+//! link. `gossip` and `samples` have short-lived connections of their own.
 
 pub mod gossip;
 pub(crate) mod inbound;
+mod last_addresses;
 mod link;
 mod outbox;
 pub mod routes;
@@ -138,6 +139,7 @@ impl Peers {
             let stays = peers.iter().any(|peer| peer.id == *id);
             if !stays {
                 member.stop.cancel();
+                self.context.routes.forget(*id);
             }
             stays
         });
@@ -166,6 +168,11 @@ impl Peers {
     /// keys directory.
     pub(crate) fn set_hints(&self, hints: Vec<PeerAddress>, keys_dir: &Path) {
         self.context.routes.set_hints(hints, keys_dir.join(ADDRESSES));
+    }
+
+    /// Keeps the addresses of peers in this data directory, and uses those that it holds.
+    pub(crate) fn keep_addresses_in(&self, data_dir: &Path) {
+        self.context.routes.keep_addresses_in(data_dir);
     }
 
     /// Whether a node, which may be this one, answers at an address. Never waits.

@@ -6,13 +6,14 @@
 //! controller wrote into [`ADDRESSES`], and the one from which the peer has just logged in.
 
 use super::PeerAddress;
+use super::last_addresses::LastAddresses;
 use super::link::{LinkContext, OpenLink};
 use crate::paxos::ballot::NodeId;
 use crate::transport::Lane;
 use crate::transport::client::parse_address;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -52,6 +53,7 @@ type Trials = BTreeMap<(NodeId, String), Option<(Instant, bool)>>;
 pub(crate) struct Routes {
     /// The peers of the settings, and the path of [`ADDRESSES`].
     hints: OnceLock<(Vec<PeerAddress>, PathBuf)>,
+    last_addresses: OnceLock<Arc<LastAddresses>>,
     /// The address of each consensus link that is up.
     linked: Mutex<BTreeMap<NodeId, String>>,
     /// When each trial ended, and whether it succeeded.
@@ -67,6 +69,15 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Routes {
     pub(super) fn set_hints(&self, peers: Vec<PeerAddress>, file: PathBuf) {
         let _set_already = self.hints.set((peers, file));
+    }
+
+    pub(super) fn keep_addresses_in(&self, data_dir: &Path) {
+        self.last_addresses.get_or_init(|| LastAddresses::load(data_dir));
+    }
+
+    /// The peer is no longer a member.
+    pub(super) fn forget(&self, peer: NodeId) {
+        self.last_addresses.get().inspect(|last| last.forget(peer));
     }
 
     /// The peer's fallback addresses. The file is read each time, so it needs no reload.
@@ -90,6 +101,9 @@ impl Routes {
 
     /// Records the address of the consensus link to a peer, or that it is down.
     pub(super) fn set_linked(&self, peer: NodeId, address: Option<&str>) {
+        if let Some((last, address)) = self.last_addresses.get().zip(address) {
+            last.linked(peer, address);
+        }
         match address {
             Some(address) => locked(&self.linked).insert(peer, address.to_owned()),
             None => locked(&self.linked).remove(&peer),

@@ -1,0 +1,116 @@
+//! The addresses that each peer's name had when a link to it was last made, kept across restarts.
+//!
+//! The name server may itself depend on this cluster, so a node must find its peers without it.
+//! The certificate says which node answers, so an outdated address does no harm.
+
+use crate::names;
+use crate::paxos::ballot::NodeId;
+use crate::transport::client::parse_address;
+use crate::transport::pki::certify::write_file;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tracing::warn;
+
+/// In the data directory, with `ID NAME ADDRESS…` on each line. Older programs ignore it there, and
+/// remove it with the node.
+const FILE: &str = "store/last-addresses";
+
+type Known = BTreeMap<NodeId, (String, Vec<SocketAddr>)>;
+
+#[derive(Default)]
+struct State {
+    known: Known,
+    is_changed: bool,
+    is_writing: bool,
+}
+
+/// The file, and what it holds.
+pub(super) struct LastAddresses {
+    file: PathBuf,
+    state: Mutex<State>,
+}
+
+impl LastAddresses {
+    /// Reads the file, and gives its addresses to later look-ups. It may be missing or damaged.
+    pub(super) fn load(data_dir: &Path) -> Arc<LastAddresses> {
+        let file = data_dir.join(FILE);
+        let known = parse(&std::fs::read_to_string(&file).unwrap_or_default());
+        for (host, addresses) in known.values() {
+            names::restore_answer(host, addresses.clone());
+        }
+        Arc::new(LastAddresses { file, state: Mutex::new(State { known, ..State::default() }) })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A link to a peer was made at this `HOST:PORT`. Never waits for the disk.
+    pub(super) fn linked(self: &Arc<Self>, peer: NodeId, address: &str) {
+        let Ok((host, _)) = parse_address(address) else { return };
+        let mut addresses = names::last_answer(&host);
+        // Name servers rotate their answers.
+        addresses.sort_unstable();
+        let (entry, mut state) = ((host, addresses), self.state());
+        if entry.1.is_empty() || state.known.get(&peer) == Some(&entry) {
+            return;
+        }
+        state.known.insert(peer, entry);
+        state.is_changed = true;
+        if !std::mem::replace(&mut state.is_writing, true) {
+            let this = Arc::clone(self);
+            tokio::task::spawn_blocking(move || this.write());
+        }
+    }
+
+    /// The peer is no longer a member. Its line goes with the next change.
+    pub(super) fn forget(&self, peer: NodeId) {
+        self.state().known.remove(&peer);
+    }
+
+    fn write(&self) {
+        while let Some(text) = self.take_change() {
+            if let Err(error) = write_file(&self.file, text.as_bytes(), 0o600) {
+                warn!(%error, "after a restart this node will need the name service to find peers");
+            }
+        }
+    }
+
+    fn take_change(&self) -> Option<String> {
+        let mut state = self.state();
+        state.is_writing = std::mem::take(&mut state.is_changed);
+        state.is_writing.then(|| text(&state.known))
+    }
+}
+
+fn text(known: &Known) -> String {
+    let line = |(id, (host, addresses)): (&NodeId, &(String, Vec<SocketAddr>))| {
+        let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
+        format!("{} {host} {}\n", id.0, addresses.join(" "))
+    };
+    known.iter().map(line).collect()
+}
+
+/// Leaves out the lines that cannot be read.
+fn parse(text: &str) -> Known {
+    let entry = |line: &str| {
+        let mut words = line.split_whitespace();
+        let (id, host) = (NodeId(words.next()?.parse().ok()?), words.next()?.to_owned());
+        Some((id, (host, words.map(|word| word.parse().ok()).collect::<Option<_>>()?)))
+    };
+    text.lines().filter_map(entry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sound_lines_are_read_and_written_alike_and_others_are_left_out() {
+        let sound = "2 node2.example 192.0.2.2:0 [fe80::1%2]:0\n";
+        let known = parse(&format!("\n1\nx y 192.0.2.1:0\n{sound}3 node3 192.0."));
+        assert_eq!(text(&known), sound);
+    }
+}

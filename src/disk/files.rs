@@ -194,3 +194,45 @@ fn with_all_room(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
 pub(super) fn is_no_room(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
+
+/// What to do about an error at this path. `usual` is the advice if the cause may be the disk.
+pub(crate) fn advice(error: &io::Error, path: &Path, usual: &'static str) -> &'static str {
+    match Errno::from_io_error(error) {
+        Some(Errno::MFILE) => {
+            "the process has reached its limit of open files: raise it (LimitNOFILE in the unit, \
+             or `ulimit -n`)"
+        }
+        Some(Errno::NFILE) => "the host has reached its limit of open files: raise fs.file-max",
+        Some(Errno::NOSPC) if lacks_inodes(path) => {
+            "the file system has no free inodes (`df -i`): delete files on it"
+        }
+        _ => usual,
+    }
+}
+
+/// The file itself may not exist. A file system without a fixed number of inodes reports none.
+fn lacks_inodes(path: &Path) -> bool {
+    let found = path.ancestors().find_map(|place| rustix::fs::statvfs(place).ok());
+    found.is_some_and(|system| system.f_files > 0 && system.f_favail == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::disk::LogError;
+    use crate::disk::snapshots::reader::SnapshotError;
+    use rustix::io::Errno;
+
+    #[test]
+    fn too_many_open_files_are_no_fault_of_the_disk() {
+        for (errno, is_of_disk) in [(Errno::MFILE, false), (Errno::NFILE, false), (Errno::IO, true)]
+        {
+            let log = LogError::Io { action: "open", path: "log".into(), source: errno.into() };
+            let (path, source) = ("store".into(), errno.into());
+            let snapshot = SnapshotError::Io { action: "open", path, source };
+            for text in [log.to_string(), snapshot.to_string()] {
+                assert_eq!(text.contains("check the disk"), is_of_disk, "{text}");
+                assert_eq!(text.contains("limit of open files: raise"), !is_of_disk, "{text}");
+            }
+        }
+    }
+}

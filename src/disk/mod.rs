@@ -190,8 +190,9 @@ pub enum LogEvent {
 pub enum LogError {
     /// An I/O error.
     #[error(
-        "could not {action} {}: {source}; check the disk and the directory's owner",
-        path.display()
+        "could not {action} {}: {source}; {}",
+        path.display(),
+        files::advice(source, path, "check the disk and the directory's owner")
     )]
     Io {
         /// The operation that failed, as a verb.

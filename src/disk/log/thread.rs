@@ -119,11 +119,11 @@ fn delete(shared: &Arc<Shared>, writer: &mut Writer) -> Option<JoinHandle<()>> {
 /// Aborts the process: the disk's contents are unknown, and a retry would only guess.
 fn die(failure: &Failure) -> ! {
     let Failure { action, path, error } = failure;
-    let path = path.display();
+    let (next, path) = (crate::disk::files::advice(error, path, "check the disk"), path.display());
     // On standard error as well: the tracing output may be elsewhere or already gone.
     eprintln!(
         "fatal: could not {action} {path}: {error}; this process ends, for the log may have lost \
-         what was written; check the disk, then start the node again"
+         what was written; {next}, then start the node again"
     );
     tracing::error!(%path, %error, "could not {action} the log; the process ends");
     std::process::abort();

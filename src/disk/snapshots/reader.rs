@@ -11,7 +11,7 @@ use super::file::{
 use super::{Loaded, SnapshotHead};
 use crate::disk::LogError;
 use crate::disk::engine::MemoryEngine;
-use crate::disk::files::Handle;
+use crate::disk::files::{Handle, advice};
 use crate::disk::read_ahead::read_ahead;
 use crate::paxos::ballot::{ClusterId, Slot};
 use crate::store::bundles::published;
@@ -37,8 +37,9 @@ const YEAR_10000: u64 = 253_402_300_800;
 pub enum SnapshotError {
     /// An I/O error.
     #[error(
-        "could not {action} {}: {source}; check the disk, its free space, and the file's owner",
-        path.display()
+        "could not {action} {}: {source}; {}",
+        path.display(),
+        advice(source, path, "check the disk, its free space, and the file's owner")
     )]
     Io {
         /// The operation that failed, as a verb.

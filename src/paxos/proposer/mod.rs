@@ -261,7 +261,12 @@ impl<V: Value> Proposer<V> {
             let window = configurations.window();
             let behind = leading.too_far_behind(batch.first, governing, window, timing.election);
             for acceptor in &acceptors {
-                batch.await_vote(*acceptor, self.vote_wait(*acceptor, bytes, timing));
+                let wait = self.vote_wait(*acceptor, bytes, timing);
+                batch.await_vote(
+                    *acceptor,
+                    wait,
+                    *acceptor == out.me || !behind.contains(acceptor),
+                );
             }
             // Those that only the next configuration names need not fetch what they hear now.
             let newest = configurations.newest();

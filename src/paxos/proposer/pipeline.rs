@@ -73,6 +73,8 @@ struct Unanswered {
     age: u32,
     /// Whether it was sent more than once, so that a vote may answer an earlier copy.
     is_repeated: bool,
+    /// Whether a copy may be on its way. Otherwise it does not wait for earlier messages.
+    is_under_way: bool,
     /// Ticks until it is sent again.
     left: u32,
     /// How long it waited for that.
@@ -109,10 +111,10 @@ impl<V> Batch<V> {
         self.unanswered.contains_key(&acceptor)
     }
 
-    /// It is sent to this acceptor, which should answer within so many ticks.
-    pub(super) fn await_vote(&mut self, acceptor: NodeId, wait: u32) {
-        self.unanswered
-            .insert(acceptor, Unanswered { age: 0, is_repeated: false, left: wait, wait });
+    /// Unless this acceptor votes within so many ticks, it is sent the batch (again).
+    pub(super) fn await_vote(&mut self, acceptor: NodeId, wait: u32, is_under_way: bool) {
+        let unanswered = Unanswered { age: 0, is_repeated: false, is_under_way, left: wait, wait };
+        self.unanswered.insert(acceptor, unanswered);
     }
 
     /// Time passes. Answers the acceptors to which it is to be sent again.
@@ -120,7 +122,10 @@ impl<V> Batch<V> {
         let mut due = Vec::new();
         for (acceptor, unanswered) in &mut self.unanswered {
             unanswered.age = unanswered.age.saturating_add(1);
-            if backlogged.contains(acceptor) && !planted!(SentTwiceAtOnce) {
+            if unanswered.is_under_way
+                && backlogged.contains(acceptor)
+                && !planted!(SentTwiceAtOnce)
+            {
                 continue;
             }
             unanswered.left = unanswered.left.saturating_sub(1);
@@ -130,7 +135,7 @@ impl<V> Batch<V> {
                 if planted!(SentTwiceAtOnce) {
                     unanswered.wait = request;
                 }
-                unanswered.left = unanswered.wait;
+                (unanswered.left, unanswered.is_under_way) = (unanswered.wait, true);
                 if !planted!(LossesTakenForSlowness) {
                     (unanswered.age, unanswered.is_repeated) = (0, true);
                 }
@@ -172,7 +177,7 @@ impl<V> Leading<V> {
         }
         let votes = |id: &NodeId| {
             let follower = self.followers.get(id);
-            !behind.contains(id) && follower.is_some_and(|follower| follower.silent < election)
+            !behind.contains(id) && follower.is_some_and(|it| it.fit && it.silent < election)
         };
         let is_quorum = governing.acceptors().filter(votes).count() >= governing.quorums().phase2();
         if is_quorum { behind } else { BTreeSet::new() }
@@ -222,7 +227,7 @@ impl<V: Value> Proposer<V> {
         let Phase::Leading(leading) = &mut self.phase else { return };
         for batch in &mut leading.batches {
             if let Some(unanswered) = batch.unanswered.get_mut(&peer) {
-                unanswered.left = 1;
+                (unanswered.left, unanswered.is_under_way) = (1, false);
             }
         }
     }

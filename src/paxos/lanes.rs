@@ -134,12 +134,14 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Whether this node would probably get no large value chosen, so that others should lead.
+    /// Whether this node would probably get no large value chosen, so that others should lead. If
+    /// the leader asks it to take over, stalled lanes are no reason: those of all nodes may be.
     pub(super) fn would_be_stuck(&self) -> bool {
         let governing = self.governing();
         let reached = governing.acceptors().filter(|id| self.stalled_for(*id).is_none()).count();
         let gave_way = self.lanes.gave_way.is_some_and(|(_, since)| since < HOLDS_BACK_FOR);
-        (gave_way || reached < governing.quorums().phase2()) && !planted!(StuckNodeLeadsAgain)
+        let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();
+        (gave_way || is_cut_off) && !planted!(StuckNodeLeadsAgain)
     }
 
     /// The node to send commands for this leader to: a relay if the lane to the leader is stalled.

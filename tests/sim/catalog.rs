@@ -46,6 +46,7 @@ pub const SCENARIOS: &[Scenario] = named![
     links::large_packets::a_lane_that_delivers_nothing_is_reported,
     links::large_packets::a_leader_that_gets_nothing_chosen_gives_way,
     links::large_packets::large_writes_go_around_a_lane_that_delivers_nothing,
+    links::large_packets::a_stuck_leader_is_replaced_although_all_lanes_are_stalled,
     links::lossy_links::lost_messages_do_not_slow_a_leader_down,
     links::slow_links::large_values_fill_a_narrow_line_and_cost_no_leader,
     links::thin_line::each_value_crosses_a_thin_line_about_once,

@@ -101,3 +101,16 @@ pub fn large_writes_go_around_a_lane_that_delivers_nothing(runner: &Runner) {
         assert_eq!(world.newest_leader(), Some(leader));
     });
 }
+
+/// The next leader can serve small writes, for it has not seen the large value.
+pub fn a_stuck_leader_is_replaced_although_all_lanes_are_stalled(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        let (mut world, nodes @ [leader, follower, _]) = cluster(seed, tape);
+        world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
+        let links = nodes.into_iter().flat_map(|from| nodes.map(|to| (from, to)));
+        world.network.loses_large_packets.extend(links);
+        world.send_write(leader, put("large", vec![0; LARGE_BYTES]), None, TIMEOUT / 5);
+        world.rest(Duration::from_millis(10));
+        expect_service(&mut world, follower);
+    });
+}

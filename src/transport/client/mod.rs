@@ -17,7 +17,7 @@ pub mod credentials;
 mod proxy;
 
 use super::counters::Counters;
-use super::settings::Settings;
+use super::settings::{Settings, WINDOW_BYTES};
 use super::socket::{Socket, SocketControl};
 use crate::transport::pki::live::{DialledHost, LiveTrust};
 use crate::wire::show::escape::printable;
@@ -45,6 +45,10 @@ pub use channel::{
 /// windows allow on 32 channels: with this much room a client always goes on reading, and the
 /// dead-lock of two ends that only write cannot form. Memory is taken only when it happens.
 const CLIENT_WRITE_BEHIND_BYTES: usize = 40 << 20;
+
+/// The same on a link, which has one channel. russh reads no receipts while a write waits, and a
+/// thin line would look stalled.
+const PEER_WRITE_BEHIND_BYTES: usize = 2 * WINDOW_BYTES as usize;
 
 /// How long a ProxyCommand may take to reach the node. `kubectl` may run a cloud's login program
 /// first, and `ssh` logs in at a bastion.
@@ -334,8 +338,7 @@ async fn secure(
     stream.set_nodelay().map_err(|e| broken("connecting")(e.into()))?;
     let (config, behind) = match dialler {
         Dialler::Person => (settings.client(), CLIENT_WRITE_BEHIND_BYTES),
-        // Nothing but window and keepalives comes back on a link, so writes may simply wait.
-        Dialler::Peer => (settings.peer(), 0),
+        Dialler::Peer => (settings.peer(), PEER_WRITE_BEHIND_BYTES),
     };
     let shared = Arc::new(Shared::default());
     let expected = endpoint.host_principal.clone();

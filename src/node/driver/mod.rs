@@ -171,6 +171,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         stalled_lanes(&status.members, &self.node, &self.network)
     }
 
+    /// Brings that up to date.
+    pub(crate) fn judge_readiness(&mut self) {
+        self.readiness.tick(&self.node, &self.network);
+    }
+
     /// For how long this node has lacked a chosen slot.
     pub(crate) fn behind(&self) -> Duration {
         self.readiness.behind(self.now())
@@ -477,7 +482,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.tick(backlogged.clone());
         self.execute();
         let is_idle = self.pending() + self.transfers.depth().length == 0;
-        self.readiness.tick(&self.node, &self.network);
+        self.judge_readiness();
         let own_cause = self.readiness.cause_of_delay(now);
         let why = match own_cause {
             _ if is_idle => String::new(),

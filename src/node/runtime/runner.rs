@@ -179,6 +179,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
 
     #[inline(never)]
     fn publish(&mut self, gauges: &mut Gauges) {
+        self.driver.judge_readiness();
         let status = self.driver.status(&self.identity);
         gauges.set(&self.driver, &status);
         self.status.store(Arc::new(status));

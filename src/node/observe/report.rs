@@ -67,11 +67,8 @@ pub(crate) fn status(
     let voteless = voteless(newest, &status, node, &network.outlook);
     let mut faults = peer_faults(&members, node, network);
     faults.extend(lag.of_peers(node, network));
-    let reachable = newest
-        .acceptors()
-        .filter(|id| members.iter().any(|m| m.id == *id && m.state == PeerState::Up))
-        .filter(|id| !voteless.contains(id) && faults.iter().all(|fault| fault.peer != *id))
-        .count();
+    let electors = electors(newest, &members, &voteless);
+    let reachable = electors.iter().filter(|id| faults.iter().all(|it| it.peer != **id)).count();
     let name = |id| Some((id, replica.configurations().member(id)?.name.clone()));
     let leader = status.leader.and_then(name);
     let mut ailments = ailments(&status);
@@ -91,7 +88,8 @@ pub(crate) fn status(
         others.count() + faults.len() + if admission.is_low() { 0 } else { space.len() };
     ailments.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
     let store = node.applied.store();
-    let (health, why, next) = diagnose(newest.quorums(), &ailments, &members, reachable, &leader);
+    let (health, why, next) =
+        diagnose(newest.quorums(), &ailments, &members, electors.len(), &leader);
     // The leader ignores a node that is no member, so it serves no request.
     let health = if newest.member(node.id()).is_some() { health } else { Health::NoQuorum };
     NodeStatus {
@@ -120,6 +118,16 @@ pub(crate) fn status(
         cluster_version: store.map(Store::cluster_version),
         ..blank
     }
+}
+
+/// The acceptors that could give a promise.
+fn electors(
+    newest: &Configuration,
+    members: &[MemberStatus],
+    voteless: &BTreeSet<NodeId>,
+) -> Vec<NodeId> {
+    let is_up = |id: &NodeId| members.iter().any(|m| m.id == *id && m.state == PeerState::Up);
+    newest.acceptors().filter(|id| is_up(id) && !voteless.contains(id)).collect()
 }
 
 /// Acceptors of the configuration that say they have no vote in it. A follower knows that only of

@@ -234,8 +234,9 @@ impl<V: Value> Replica<V> {
         if planted!(TruncationPointPromised) {
             first_unchosen = self.truncation_point;
         }
-        if self.promising == Some((ballot, from)) {
-            // A repetition, and the answer to the first one leaves as soon as the disk lets it.
+        let is_being_sent = self.promised() == ballot && self.backlogged.contains(&from);
+        if self.promising == Some((ballot, from)) || is_being_sent {
+            // A repetition, and the answer to the first one waits for the disk or for the line.
             return Ok(());
         }
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };

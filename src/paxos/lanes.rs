@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 /// network, in which a line of 100 KB/s delivers six SSH packets.
 const STALLED_ELECTIONS: u32 = 8;
 
-/// Bytes count as arriving for so many election timeouts after the last ones. A line of 100 KB/s
-/// delivers an SSH packet in that time.
-const ARRIVING_ELECTIONS: u32 = 2;
+/// A line of 100 KB/s delivers an SSH packet in so many election timeouts. Bytes count as arriving
+/// for that long after the last ones.
+const PACKET_ELECTIONS: u32 = 2;
 
 /// Doublings of the time after which a batch is stuck: half a minute on a fast network.
 const STUCK_DOUBLINGS_MAX: u32 = 4;
@@ -85,7 +85,7 @@ impl<V: Value> Replica<V> {
     pub(crate) fn observe_lanes(&mut self, lane_of: impl Fn(NodeId) -> Option<BulkLane>) {
         let older = self.lanes.gave_way.map(|(times, since)| (times, since + 1));
         self.lanes.gave_way = older.filter(|(_, since)| *since < GIVING_WAY_COUNTS);
-        let arriving = self.election.timing().election.saturating_mul(ARRIVING_ELECTIONS);
+        let arriving = self.election.timing().election.saturating_mul(PACKET_ELECTIONS);
         let peers = self.configurations.participants();
         self.lanes.peers.retain(|peer, _| peers.contains(peer));
         for (peer, lane) in peers.iter().filter_map(|peer| Some((*peer, lane_of(*peer)?))) {
@@ -138,7 +138,9 @@ impl<V: Value> Replica<V> {
     /// the leader asks it to take over, stalled lanes are no reason: those of all nodes may be.
     pub(super) fn would_be_stuck(&self) -> bool {
         let governing = self.governing();
-        let reached = governing.acceptors().filter(|id| self.stalled_for(*id).is_none()).count();
+        // Less than a stall, which a peer's restart interrupts. A mistake only delays a campaign.
+        let wait_max = self.election.timing().election.saturating_mul(PACKET_ELECTIONS);
+        let reached = governing.acceptors().filter(|id| self.lanes.waited(*id) < wait_max).count();
         let gave_way = self.lanes.gave_way.is_some_and(|(_, since)| since < HOLDS_BACK_FOR);
         let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();
         (gave_way || is_cut_off) && !planted!(StuckNodeLeadsAgain)

@@ -49,6 +49,8 @@ const MAY_REST: &[(&str, &str)] = &[
     ("paxos_preemptions", "two nodes that want to lead at once"),
     ("paxos_refusals", "two nodes that want to lead at once"),
     ("paxos_applied_lag_slots", "a node that is behind"),
+    ("paxos_applied_lag_seconds", "a node that is behind"),
+    ("paxos_lanes_stalled", "a path that loses large packets"),
     ("paxos_peer_suspected", "a peer that does not answer"),
     ("paxos_config_reloads", "other settings while the node runs"),
     ("paxos_ssh_logins_refused", "a stranger"),

@@ -73,7 +73,7 @@ struct Unanswered {
     age: u32,
     /// Whether it was sent more than once, so that a vote may answer an earlier copy.
     is_repeated: bool,
-    /// Whether a copy may be on its way. Otherwise it does not wait for earlier messages.
+    /// Whether a copy may be on its way. Otherwise a needed vote is asked for despite a backlog.
     is_under_way: bool,
     /// Ticks until it is sent again.
     left: u32,
@@ -117,15 +117,19 @@ impl<V> Batch<V> {
         self.unanswered.insert(acceptor, unanswered);
     }
 
-    /// Time passes. Answers the acceptors to which it is to be sent again.
-    fn due(&mut self, request: u32, backlogged: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    /// Time passes. Answers the acceptors to which it is to be sent again. A quorum can do without
+    /// those that are `spared`.
+    fn due(
+        &mut self,
+        request: u32,
+        backlogged: &BTreeSet<NodeId>,
+        spared: &BTreeSet<NodeId>,
+    ) -> Vec<NodeId> {
         let mut due = Vec::new();
         for (acceptor, unanswered) in &mut self.unanswered {
             unanswered.age = unanswered.age.saturating_add(1);
-            if unanswered.is_under_way
-                && backlogged.contains(acceptor)
-                && !planted!(SentTwiceAtOnce)
-            {
+            let may_wait = unanswered.is_under_way || spared.contains(acceptor);
+            if may_wait && backlogged.contains(acceptor) && !planted!(SentTwiceAtOnce) {
                 continue;
             }
             unanswered.left = unanswered.left.saturating_sub(1);
@@ -242,8 +246,11 @@ impl<V: Value> Proposer<V> {
     ) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         let ballot = leading.ballot;
+        let Some(first) = leading.batches.front().map(|batch| batch.first) else { return };
+        let (governing, window) = (configurations.governing(first), configurations.window());
+        let spared = leading.too_far_behind(first, governing, window, timing.election);
         for batch in &mut leading.batches {
-            let due = batch.due(timing.request, backlogged);
+            let due = batch.due(timing.request, backlogged, &spared);
             if !due.is_empty() && !planted!(NeverSentAgain) {
                 send(ballot, batch, due, chosen, configurations, out);
             }

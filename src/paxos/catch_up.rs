@@ -29,8 +29,8 @@ const DOUBLINGS_MAX: u32 = 3;
 /// time of a heartbeat even where nothing is cached.
 const PIECES_MAX: u32 = 4;
 
-/// A lane keeps its order, so what is missing is lost when so many newer large batches have come.
-/// Some were proposed before the leader got the question.
+/// A lane keeps its order, so a proposal is lost when a newer large batch has come, and an answer
+/// when so many have. Some were proposed before the leader got the question.
 const OVERTAKEN_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
 
 /// A catch-up under way.
@@ -56,6 +56,8 @@ pub(super) struct CatchUp {
     quiet: u32,
     /// How long a piece took, in ticks: the longest time of late.
     pace: u32,
+    /// The node was level after its last question, so the leader sends it what follows.
+    was_level: bool,
     /// Large batches after this slot are newer than what is awaited, and so many of them came.
     overtaken: (Slot, usize),
     /// The peer that said last that its log no longer holds what was asked for, and the first slot
@@ -103,6 +105,7 @@ impl<V: Value> Replica<V> {
             }
             self.catch_up.left = self.patience();
             self.catch_up.overtaken = (self.learner.chosen().next(), 0);
+            self.catch_up.was_level = true;
             return;
         };
         if goes_on {
@@ -140,11 +143,14 @@ impl<V: Value> Replica<V> {
 
     /// Whether the first missing slot is probably among the bytes that arrive, or behind them.
     fn is_on_its_way(&self) -> bool {
-        let CatchUp { asked, from, ended, overtaken: (_, batches), .. } = self.catch_up;
-        let leader = self.election.leader().map(|(leader, _)| leader);
-        let sender = if asked.0 == 0 { leader } else { from.filter(|_| !ended) };
+        let CatchUp { asked, from, ended, was_level, overtaken: (_, batches), .. } = self.catch_up;
+        let sender = if asked.0 == 0 {
+            self.election.leader().map(|(leader, _)| leader).filter(|_| was_level && batches == 0)
+        } else {
+            from.filter(|_| !ended && batches < OVERTAKEN_MAX)
+        };
         let is_arriving = sender.is_some_and(|sender| self.lanes.is_arriving(sender));
-        is_arriving && batches < OVERTAKEN_MAX && !planted!(AsksWhileBytesArrive)
+        is_arriving && !planted!(AsksWhileBytesArrive)
     }
 
     /// A batch was proposed to this node.
@@ -203,6 +209,7 @@ impl<V: Value> Replica<V> {
             ended: false,
             known: self.learner.chosen(),
             age: 0,
+            was_level: false,
             overtaken: (self.learner.newest_chosen(), 0),
             quiet: if self.catch_up.ended { 0 } else { self.catch_up.quiet },
             ..self.catch_up

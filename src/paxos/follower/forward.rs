@@ -13,7 +13,7 @@ pub(in crate::paxos) const FORWARD_ENTRIES_MAX: usize = 1024;
 /// longest frame that a peer accepts.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
 
-/// Commands of so many bytes may go by the bulk lane, with their framing.
+/// Commands of this total size may need the bulk lane: half of its threshold, to allow for framing.
 const SMALL_BYTES_MAX: usize = 32 << 10;
 
 impl<V: Value> Replica<V> {

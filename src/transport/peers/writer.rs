@@ -44,7 +44,7 @@ const RECEIPT_AFTER_BYTES: usize = PACKET_BYTES as usize;
 static PROBE: [u8; 4096] = [0; 4096];
 
 /// A bulk lane without a request for a receipt is probed after this long. So a path that loses
-/// large packets is found before a value needs it, at a quarter of the traffic of heartbeats.
+/// large packets is found before a value needs it.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
 /// The sending end of one connection.

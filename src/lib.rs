@@ -38,7 +38,8 @@
 //! serves. [`top`] is the live view, in a node and in the local programs. [`ctrl_c`] ends a
 //! program as a shell expects, and [`names`] looks up hosts. [`advice`] is for hints, and for the
 //! commands in them. `released` keeps the paths, types and functions of released versions. Only
-//! `client::Error`, which is released itself, depends on it.
+//! `client::Error`, which is released itself, depends on it. [`tenants`] shares the pools of a node
+//! or a sidecar among its users.
 //!
 //! # Arrows
 //!
@@ -73,6 +74,7 @@
 //!       config        wire           node, api, controller
 //!       recipes       wire, etcd     api, client, sidecar
 //!       top           wire           api
+//!       tenants       wire           transport, node, api, sidecar
 //!       etcd          names          recipes, sidecar
 //!       names         nothing        etcd, transport, controller
 //!       telemetry     nothing        disk, transport, config and above
@@ -158,6 +160,7 @@ mod etcd;
 mod names;
 mod recipes;
 mod released;
+mod tenants;
 mod top;
 
 #[doc(hidden)]

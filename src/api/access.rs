@@ -5,7 +5,7 @@ use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::{LoginName, Scope};
 use crate::store::range::KeyRange;
 use crate::store::request::{Part, Request};
-use crate::telemetry::throttle::throttled;
+use crate::store::tenant::{LOCAL, Tenant};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::{Principal, is_person_name};
 use crate::transport::pki::logins::Allowance;
@@ -16,9 +16,6 @@ use crate::wire::show::history::user_text;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::{SnapshotCommand, Verb};
 use std::sync::Arc;
-
-/// The user of root and of the node's own account.
-const LOCAL: &str = "local";
 
 /// A client and its rights. When the last clone is dropped, the client counts as gone.
 #[derive(Debug, Clone)]
@@ -156,6 +153,10 @@ impl Access {
     /// The name under which changes are proposed; sessions and request ids belong to it.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    pub(super) fn tenant(&self) -> &Tenant {
+        self.caller().tenant()
     }
 
     pub(super) fn caller(&self) -> &Caller {
@@ -346,7 +347,7 @@ impl Access {
     }
 
     fn refuse(&self, message: String, hint: String) -> Failure {
-        throttled!(info, principal = %self.name, "denied: {message}");
+        self.caller().activity().refused_by("denied", &format_args!("denied: {message}"));
         Failure::new(Code::Denied, message, hint)
     }
 }

@@ -3,11 +3,11 @@
 use super::access::Access;
 use super::executor::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
-use super::memory::{Account, Charge, Intake};
 use super::node::Backend;
 use super::{answer_failure, fail};
 use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot, top};
-use crate::transport::holdings::{ConnectionBudget, Reservation};
+use crate::tenants::holdings::{ConnectionBudget, Reservation};
+use crate::tenants::memory::{Account, Charge, Intake};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
@@ -40,6 +40,7 @@ pub(super) async fn serve<B: Backend>(
         && let Some(user) = Delegation::of_subsystem(name)
     {
         let access = Access::for_user(&session.principal, user);
+        output.holder().count_for(access.tenant());
         return rpc::serve(Arc::clone(executor), access, Dialect::Second, stdin, output).await;
     }
     let frames = match &request {
@@ -106,7 +107,7 @@ async fn serve_command<B: Backend>(
 ) {
     let parsed = if line.len() > INLINE_REQUEST_BYTES_MAX {
         let (_held, line) = (output.holder().hold(line.len()), line.to_vec());
-        executor.turns.run(access.name(), move || line::of_command(&line)).await
+        executor.workers.run(access.tenant(), move || line::of_command(&line)).await
     } else {
         line::of_command(line)
     };
@@ -230,7 +231,7 @@ async fn answer<B: Backend>(
     let text = if size.is_large() {
         let _waiting = output.holder().hold(size.own);
         let _text = output.holder().reserve(size.total()).await;
-        executor.turns.run(access.name(), move || shown.render(format)).await
+        executor.workers.run(access.tenant(), move || shown.render(format)).await
     } else {
         let text = shown.render(format);
         drop(shown);
@@ -273,7 +274,7 @@ async fn run_with_input<B: Backend>(
         node.admit_counted(&client, &words.asked)?;
         Ok::<_, Failure>((size::of_parts(&words.asked.request), words))
     };
-    let (parts, words) = executor.turns.run(access.name(), parse).await?;
+    let (parts, words) = executor.workers.run(access.tenant(), parse).await?;
     held.set(bytes + parts);
     executor.run_admitted(access, words, Instant::now() + timeout).await
 }

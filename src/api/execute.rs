@@ -18,7 +18,7 @@ use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::Response;
 use crate::telemetry::metrics;
-use crate::transport::holdings::ConnectionBudget;
+use crate::tenants::holdings::ConnectionBudget;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::client_request::ClientRequest;

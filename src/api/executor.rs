@@ -4,8 +4,7 @@
 //! others.
 
 use super::last_backup::LastBackup;
-use super::load::places::Places;
-use super::load::turns::Turns;
+use super::load::workers::Workers;
 use super::node::Backend;
 use super::numbers;
 use super::top::samples::Samples;
@@ -13,6 +12,9 @@ use super::top::views::Views;
 use crate::node::state::event::RequestError;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::metrics::{Metrics, VerbMetrics};
+use crate::tenants::Resource;
+use crate::tenants::loans::Loans;
+use crate::tenants::pool::Pool;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::words::request::Consistency;
 use std::collections::BTreeMap;
@@ -24,6 +26,9 @@ use tokio::sync::Mutex;
 /// How many clients get a copy at once. Each copy keeps rows in memory that were changed since it
 /// was begun; `disk::old_views` bounds that.
 pub(super) const COPIES_MAX: usize = 2;
+
+/// Large imports of one tenant at once; with the reserve a node has two.
+const IMPORTS_MAX: usize = 1;
 
 /// The node keeps deadlines itself and says what became of the request; only if it does not say
 /// anything for this much longer (its thread is stuck, say) is the request given up here.
@@ -37,11 +42,11 @@ pub(super) struct Executor<B> {
     /// Held by the one request that reads the settings file.
     pub(super) settings_turn: Arc<Mutex<()>>,
     /// Each client that copies the store holds one of these.
-    pub(super) copies: Places,
+    pub(super) copies: Arc<Loans>,
     /// For parsing large requests and encoding large answers.
-    pub(super) turns: Turns,
+    pub(super) workers: Workers,
     /// For large imports, which are in memory as a whole.
-    pub(super) imports: Turns,
+    pub(super) imports: Arc<Pool>,
     verbs: BTreeMap<&'static str, VerbMetrics>,
     pub(super) coordination: CoordinationMetrics,
     pub(super) last_backup: LastBackup,
@@ -57,7 +62,7 @@ impl<B: Backend> Executor<B> {
         samples: Samples,
     ) -> Executor<B> {
         let (verbs, coordination) = (numbers(&metrics.api), metrics.coordination.clone());
-        let (settings_turn, copies) = (Arc::default(), Places::new(COPIES_MAX));
+        let (settings_turn, copies) = (Arc::default(), Loans::new(Resource::Copies, COPIES_MAX));
         let data_dir = log_path.parent().unwrap_or(&log_path);
         let last_backup = LastBackup::load(data_dir, metrics.api.last_backup.clone());
         let (samples, views) = (Arc::new(samples), Views::default());
@@ -66,8 +71,8 @@ impl<B: Backend> Executor<B> {
             log_path,
             settings_turn,
             copies,
-            turns: Turns::default(),
-            imports: Turns::default(),
+            workers: Workers::default(),
+            imports: Pool::new(Resource::Imports, IMPORTS_MAX),
             verbs,
             coordination,
             last_backup,

@@ -10,7 +10,7 @@ use super::send;
 use crate::node::runtime::handle::{OldView, VIEW_ENDED};
 use crate::store::range::Detail;
 use crate::store::request::{At, Consistency, Request, Response, Scan};
-use crate::transport::holdings::{ConnectionBudget, Reservation};
+use crate::tenants::holdings::{ConnectionBudget, Reservation};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure};
 use crate::wire::peer::store_call::{Found, LISTED_MAX};
@@ -70,6 +70,10 @@ impl<B: Backend> Listing<'_, B> {
         if view.origin().is_some() {
             shorten(&mut found, self.keys_only);
         }
+        let bytes = |it: &Record| it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
+        let activity = self.access.caller().activity();
+        activity.requested(found.records.iter().map(bytes).sum());
+        activity.worked(found.records.len() as u64);
         Ok(found)
     }
 

@@ -12,7 +12,7 @@
 //! * [`health`] answers supervisors: is the node alive, has it started, does it serve.
 //! * [`http`] is a small server for clients that do not speak SSH, as the kubelet.
 //! * [`local`] has the sockets for root and for the accounts of the host; [`socket`] binds them.
-//! * [`connections`] limits how many there are, for both, and [`memory`] what they hold.
+//! * [`connections`] limits how many there are, for both.
 //! * [`load`] keeps large requests and answers from stopping the others.
 //! * [`server`] takes sessions, and [`node`] is all that a node is to this folder, so that tests
 //!   can put something simpler there.
@@ -36,7 +36,6 @@ mod list;
 mod load;
 pub mod local;
 mod logs;
-pub(crate) mod memory;
 pub(crate) mod node;
 mod protocol;
 mod recipes;

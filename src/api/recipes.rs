@@ -4,18 +4,20 @@
 use super::access::Access;
 use super::executor::Executor;
 use super::load::size::Size;
-use super::load::turns::{Turn, Turns};
 use super::node::Backend;
 use super::{complain, send};
 use crate::recipes::Ask;
 use crate::recipes::command::{self, Console, Style};
 use crate::store::request::{Request, Response};
-use crate::transport::holdings::Reservation;
+use crate::tenants::Tenant;
+use crate::tenants::holdings::Reservation;
+use crate::tenants::pool::{Place, Pool};
 use crate::transport::server::session::{Output, Stdin};
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, Notify};
 
@@ -81,9 +83,9 @@ struct Session<'a> {
 
 /// Bounds the memory of an import: a small one counts as its client's, a large one takes a turn.
 struct Import<'a> {
-    turns: &'a Turns,
-    user: &'a str,
-    held: Mutex<(Reservation, Option<Turn>)>,
+    turns: &'a Arc<Pool>,
+    user: &'a Tenant,
+    held: Mutex<(Reservation, Option<Place>)>,
     /// No turn came in time.
     refused: Notify,
 }
@@ -96,7 +98,7 @@ impl Import<'_> {
         }
         held.set(held.bytes() + bytes * IMPORT_GROWTH);
         if held.bytes() > SMALL_IMPORT_BYTES * IMPORT_GROWTH {
-            *turn = tokio::time::timeout(IMPORT_WAIT_MAX, self.turns.take(self.user)).await.ok();
+            *turn = self.turns.wait_for(self.user, IMPORT_WAIT_MAX).await;
             if turn.is_none() {
                 self.refused.notify_one();
                 std::future::pending::<()>().await;
@@ -151,7 +153,7 @@ pub(super) async fn serve<B: Backend>(
     let node = ForClient { executor, access, timeout, output: Some(output) };
     let import = matches!(recipe, Recipe::Import { .. } | Recipe::Undo(_)).then(|| Import {
         turns: &executor.imports,
-        user: access.name(),
+        user: access.tenant(),
         held: Mutex::new((output.holder().hold(0), None)),
         refused: Notify::new(),
     });

@@ -18,8 +18,8 @@ use super::node::Backend;
 use super::{data, fail, finish, send};
 use crate::store::events::{Events, Position};
 use crate::store::request::{Effect, Response};
+use crate::tenants::holdings::Reservation;
 use crate::transport::client_threads::Mailbox;
-use crate::transport::holdings::Reservation;
 use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::client_request::ClientRequest;
@@ -298,7 +298,7 @@ impl<B: Backend> Calls<B> {
             let bytes = body.len() + size::of_parts(&request.asked.request);
             Ok::<_, DecodeError>(Decoded::Request(request, bytes, admitted))
         };
-        match self.executor.turns.run(self.access.name(), decode).await {
+        match self.executor.workers.run(self.access.tenant(), decode).await {
             Ok(Decoded::Request(request, bytes, admitted)) => {
                 self.start(*request, turn, bytes, admitted, false, Instant::now());
             }
@@ -471,7 +471,7 @@ impl<B: Backend> Calls<B> {
         if size.own <= size::INLINE_ANSWER_BYTES_MAX {
             return encode();
         }
-        self.executor.turns.run(self.access.name(), encode).await
+        self.executor.workers.run(self.access.tenant(), encode).await
     }
 
     /// Runs a request that needs a task.

@@ -5,18 +5,19 @@
 
 use super::access::Access;
 use super::executor::{Attempt, COPIES_MAX, Executor, failure, in_time};
-use super::load::places::Permit;
 use super::node::{Backend, Reads};
 use super::{send, status};
 use crate::node::observe::status::NodeStatus;
 use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_ENDED};
 use crate::node::state::event::RequestError;
+use crate::tenants::loans::Loan;
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::verb::{Consistency, SnapshotCommand};
 use std::time::{Instant, SystemTime};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 /// Parts of a file that wait to be sent, about a mebibyte each.
 const PARTS_WAITING: usize = 1;
@@ -107,12 +108,13 @@ async fn begin<B: Backend>(
     access: &Access,
     consistency: Consistency,
     deadline: Instant,
-) -> Result<(OldView<SnapshotStream>, Permit), Failure> {
+) -> Result<(OldView<SnapshotStream>, Loan), Failure> {
     access.back_up()?;
-    let turn = executor.copies.take(access.name(), deadline).await.ok_or_else(|| {
-        let message = format!("{COPIES_MAX} clients copy the store of this node already");
-        Failure::new(Code::Busy, message, "try again later, or ask another node")
-    })?;
+    let turn =
+        executor.copies.take(access.tenant(), CancellationToken::new()).ok_or_else(|| {
+            let message = format!("{COPIES_MAX} clients copy the store of this node already");
+            Failure::new(Code::Busy, message, "try again later, or ask another node")
+        })?;
     let backend = executor.backend();
     let overdue = || RequestError::NoQuorum("the node did not answer a read".to_owned());
     let taken = in_time(deadline, backend.take_snapshot(consistency, deadline), overdue).await;

@@ -7,9 +7,9 @@
 use super::cluster::Cluster;
 use super::keys;
 use crate::api::http::Accounts;
-use crate::api::memory::{Account, Charge, Outflow, SMALL_BYTES};
 use crate::store::answer::ANSWER_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
+use crate::tenants::memory::{Account, Charge, Outflow, SMALL_BYTES};
 use crate::wire::client_request::{ClientRequest, Detail, KeyRange, Op, Request, Response, Txn};
 use crate::wire::error::Failure;
 use crate::wire::show::answer::{Answer, write_line};

@@ -16,8 +16,8 @@ use crate::api::http::{
     self, Answer as Answering, HeaderMap, Method, Request, Response, StatusCode,
 };
 use crate::api::http::{EVENT_STREAM, Service, framing, header, with_header};
-use crate::api::memory::Account;
 use crate::recipes::command::Style;
+use crate::tenants::memory::Account;
 use crate::wire::client_request as data;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::{Answer, render_failure};

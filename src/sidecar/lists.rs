@@ -5,8 +5,8 @@
 use super::budget::{AS_TEXT, Budget, Terms};
 use super::cluster::Cluster;
 use crate::api::answer_failure;
-use crate::api::memory::{Account, Outflow};
 use crate::api::send_all;
+use crate::tenants::memory::{Account, Outflow};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::client_request::{At, Consistency, Request, Response, Scan};
 use crate::wire::error::Failure;

@@ -104,6 +104,7 @@ impl Default for Metrics {
 impl Metrics {
     fn register(&mut self) {
         let r = &mut self.registry;
+        crate::telemetry::resources::register(r, true);
         let build = Info::new(vec![("version", Build::own().version.clone())]);
         r.register("build", "which program this is", build);
         r.register("connected", "1 while a node is reached", self.connected.clone());

@@ -46,9 +46,9 @@ pub use {etcd::translates, http::header_refusals, routes::refusals};
 
 use crate::api::http::{Grace, Limits, serve, serve_within};
 use crate::api::local::{self, LocalSocket};
-use crate::api::memory::SMALL_BYTES;
 use crate::api::socket::{Socket, SocketError};
 use crate::telemetry::watchdog::Watchdog;
+use crate::tenants::memory::SMALL_BYTES;
 use crate::wire::error::{Code, Failure};
 use crate::wire::local::SocketPath;
 use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;

@@ -4,8 +4,7 @@
 //! lease or keeps it from passing a lock on.
 
 use super::budget::Budget;
-use crate::store::locks::lock_of;
-use crate::wire::client_request::{KeyRange, Op, Request};
+use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
 use std::time::Duration;
@@ -16,20 +15,6 @@ const RELEASES_MAX: u32 = 256;
 
 /// Renewals at a time. Each connection bounds its own, so this is never reached.
 const RENEWALS_MAX: u32 = 1 << 28;
-
-/// Whether it ends a lease, or does nothing but delete a key that has the form of a contender's.
-fn is_release(request: &Request) -> bool {
-    let key = match request {
-        Request::RevokeLease(_) => return true,
-        Request::Delete { key, .. } => key,
-        Request::Txn { txn, .. } => match (&txn.compares[..], &txn.then[..], &txn.otherwise[..]) {
-            ([] | [_], [Op::Delete { keys: KeyRange::Key(key), previous: false }], []) => key,
-            _ => return false,
-        },
-        _ => return false,
-    };
-    lock_of(key).is_some()
-}
 
 /// A bounded number of places.
 #[derive(Debug)]
@@ -84,7 +69,7 @@ impl Room {
         if matches!(request, Request::RenewLease(_)) {
             return self.renewals.try_acquire().ok();
         }
-        let of_releases = || is_release(request).then(|| self.releases.try_acquire().ok())?;
+        let of_releases = || request.is_release().then(|| self.releases.try_acquire().ok())?;
         self.places.try_acquire().ok().or_else(of_releases)
     }
 

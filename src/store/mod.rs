@@ -36,6 +36,7 @@ pub mod range;
 pub mod request;
 mod rows;
 pub mod sessions;
+pub(crate) mod tenant;
 pub mod txn;
 pub mod upkeep;
 pub(crate) mod versions;

@@ -94,6 +94,7 @@ impl Metrics {
         metrics.api.register(&mut registry);
         metrics.loops.register(&mut registry);
         metrics.config.register(&mut registry);
+        super::resources::register(&mut registry, false);
         Metrics { registry: RwLock::new(registry), ..metrics }
     }
 

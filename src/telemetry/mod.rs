@@ -29,6 +29,7 @@ pub mod phase_metrics;
 mod process;
 pub(crate) mod progress_metrics;
 pub(crate) mod recent;
+pub(crate) mod resources;
 pub mod snapshot_metrics;
 mod text_format;
 pub(crate) mod throttle;

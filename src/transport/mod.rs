@@ -27,7 +27,7 @@
 pub mod client;
 pub(crate) mod client_threads;
 pub mod counters;
-pub(crate) mod holdings;
+
 pub mod peers;
 pub mod pki;
 pub mod server;

@@ -18,7 +18,7 @@
 //! borrows its thread's read buffer, and holds it only until russh has taken all of it.
 
 use super::counters::Traffic;
-use super::holdings::{ConnectionBudget, Holdings, Reservation};
+use crate::tenants::holdings::{ConnectionBudget, Holdings, Reservation};
 use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
@@ -76,6 +76,11 @@ impl SocketControl {
     /// Ends the connection at once, without a word.
     pub(super) fn cut(&self) {
         self.cut.cancel();
+    }
+
+    /// Ends it when this is cancelled.
+    pub(super) fn cutter(&self) -> CancellationToken {
+        self.cut.clone()
     }
 
     /// Ends it when the guard is dropped, unless that is disarmed before.

@@ -5,7 +5,7 @@ use super::lines::{InputLine, Lines};
 use super::window::Batch;
 use crate::api::load::size::INLINE_REQUEST_BYTES_MAX;
 use crate::api::node::Backend;
-use crate::transport::holdings::Reservation;
+use crate::tenants::holdings::Reservation;
 use crate::transport::server::session::Stdin;
 use crate::wire::words::line::Line;
 use crate::wire::words::request::{LINE_BYTES_MAX, Verb};
@@ -150,5 +150,5 @@ async fn parse_large<B: Backend>(batch: &Batch<B>, line: InputLine) -> Option<Jo
         }
         Some(job)
     };
-    batch.executor.turns.run(batch.access.name(), parse).await
+    batch.executor.workers.run(batch.access.tenant(), parse).await
 }

@@ -106,7 +106,7 @@ impl<B: Backend> Batch<B> {
             let (timeout, bytes) = (self.options.timeout, line.len());
             let parse = move || line::of_batch(&line, timeout).expect("it was parsed before").1;
             let request = match bytes > INLINE_REQUEST_BYTES_MAX {
-                true => self.executor.turns.run(self.access.name(), parse).await,
+                true => self.executor.workers.run(self.access.tenant(), parse).await,
                 false => parse(),
             };
             result = Some(self.execute(request, true).await);
@@ -121,7 +121,7 @@ impl<B: Backend> Batch<B> {
             return write();
         }
         let _held = (held, self.output.holder().reserve(size.total()).await);
-        self.executor.turns.run(self.access.name(), write).await
+        self.executor.workers.run(self.access.tenant(), write).await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::framing;
 use crate::api::connections::HttpPermit;
-use crate::api::memory::{Account, Intake, STALL_MAX};
+use crate::tenants::memory::{Account, Intake, STALL_MAX};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::StatusCode;

@@ -4,7 +4,7 @@ use super::body::{self, Later, Outgoing};
 use super::peer::{Filler, Peer};
 use super::{EVENT_STREAM, Grace, Limits, Request, Response, Service, text, with_header};
 use crate::api::connections::HttpPermit;
-use crate::api::memory::Account;
+use crate::tenants::memory::Account;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT_ENCODING, CONNECTION, CONTENT_TYPE};

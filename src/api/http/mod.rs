@@ -16,7 +16,7 @@ pub(crate) mod peer;
 pub(crate) mod preferences;
 
 use super::connections::Connections;
-use super::memory::Account;
+use crate::tenants::memory::Account;
 use body::Later;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};

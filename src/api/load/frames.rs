@@ -2,7 +2,7 @@
 
 use super::size::INLINE_REQUEST_BYTES_MAX;
 use crate::store::request::Effect;
-use crate::transport::holdings::{ConnectionBudget, Reservation};
+use crate::tenants::holdings::{ConnectionBudget, Reservation};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
 use crate::wire::rpc::{self, Framed};

@@ -1,17 +1,16 @@
 //! Keeps large requests and answers from stopping the others.
 //!
-//! [`turns`] runs long computations off the connection's thread, which the driver may share.
-//! [`size`] and [`frames`] say what is large. [`places`] shares a small pool between users.
-//! The memory of all clients together is bounded by [`crate::transport::holdings`].
+//! [`workers`] runs long computations off the connection's thread, which the driver may share.
+//! [`size`] and [`frames`] say what is large.
+//! The memory of all clients together is bounded by [`crate::tenants::holdings`].
 
 pub(super) mod frames;
-pub(super) mod places;
 pub(super) mod size;
 #[cfg(test)]
 mod tests;
-pub(super) mod turns;
+pub(super) mod workers;
 
-use crate::transport::holdings::ConnectionBudget;
+use crate::tenants::holdings::ConnectionBudget;
 
 /// Bytes of one channel's requests and unsent answers from which on it takes in no more.
 pub(super) const CHANNEL_BYTES_MAX: usize = 8 << 20;

@@ -11,7 +11,7 @@ use crate::api::http::Listener;
 use crate::api::node::Backend;
 use crate::api::server::Api;
 use crate::api::socket::{self, Socket, SocketError};
-use crate::transport::holdings::{ConnectionBudget, Holdings};
+use crate::tenants::holdings::{ConnectionBudget, Holdings};
 use crate::transport::pki::identity::{Principal, Trust};
 use crate::transport::pki::live::{LiveTrust, Login};
 use crate::transport::pki::logins::{Allowance, account_user};

@@ -35,7 +35,7 @@ fn stopping() -> Failure {
 }
 
 fn displaced() -> Failure {
-    let message = "you have more than half of this node's views, and another user wants one";
+    let message = "you have most of this node's views, and another user wants one";
     Failure::new(Code::Busy, message, "close some, or connect to another node")
 }
 
@@ -148,7 +148,7 @@ pub(super) async fn serve<B: Backend>(
         let _gone = send(output, top::json(&node, query).await?.into()).await;
         return Ok(0);
     }
-    let place = views.places.take(access.name(), Instant::now() + LIST_LIMIT).await;
+    let place = views.places.take(access.tenant(), CancellationToken::new());
     let place = place.ok_or_else(|| {
         let message = format!("{VIEWS_MAX} views are open at this node");
         Failure::new(Code::Busy, message, "close one, or connect to another node")

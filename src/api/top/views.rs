@@ -1,6 +1,7 @@
 //! What the open views of a node share: their places, and one thread.
 
-use crate::api::load::places::Places;
+use crate::tenants::Resource;
+use crate::tenants::loans::Loans;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -15,7 +16,7 @@ const CLOSE_LIMIT: Duration = Duration::from_millis(100);
 /// The open views of a node.
 #[derive(Debug)]
 pub(in crate::api) struct Views {
-    pub(super) places: Places,
+    pub(super) places: Arc<Loans>,
     /// Held during the one search for locks.
     pub(super) scan: Arc<Mutex<()>>,
     pub(super) stopping: CancellationToken,
@@ -24,7 +25,7 @@ pub(in crate::api) struct Views {
 impl Default for Views {
     fn default() -> Views {
         Views {
-            places: Places::new(VIEWS_MAX),
+            places: Loans::new(Resource::Views, VIEWS_MAX),
             scan: Arc::default(),
             stopping: CancellationToken::new(),
         }

@@ -5,7 +5,7 @@
 //! proposes writes under the node's `session`, as far as `write_window` and `rest` allow. A node
 //! without a store asks one with a store: `upstream` and `downstream` are the two ends. `questions`
 //! has what is answered from a store: `reads`, `watches` and `renewals`; `compaction` bounds their
-//! history. Users share a node's places by `pools`, and its time by `turns`.
+//! history. Each request takes its places in the `pools`.
 
 pub(crate) mod admission;
 mod answer_budget;
@@ -23,7 +23,6 @@ pub(crate) mod rest;
 mod session;
 pub(crate) mod submit;
 pub(crate) mod table;
-mod turns;
 pub(crate) mod upkeep;
 pub(crate) mod upstream;
 mod waiting;

@@ -1,15 +1,13 @@
-//! Places for the requests that a node holds, shared so that no user can take them all.
-//!
-//! Three quarters of a limit are open to all, and cost one atomic counter. Beyond them lies a
-//! reserve of half the limit, of which a user may take as much as it leaves free. So one user alone
-//! gets exactly the limit, and others always find room after it.
+//! The pools in which the requests at a node take their places.
 
 use crate::node::state::caller::Caller;
 use crate::node::state::event::RequestError;
 use crate::store::request::{Effect, Request};
+use crate::tenants::Resource;
+use crate::tenants::activity::{Held, Holding};
+use crate::tenants::pool::{Place, Pool};
 use crate::wire::show::report::mebibytes;
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -41,75 +39,6 @@ const PART_MEMORY: usize = 200;
 /// For how long the status names a pool that has refused a request.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(3);
 
-/// What all users together may hold of a pool with this limit.
-pub(crate) const fn with_reserve(limit: usize) -> usize {
-    limit + limit / 4
-}
-
-/// Places of one kind.
-#[derive(Debug)]
-pub(crate) struct Pool {
-    limit: usize,
-    common: AtomicUsize,
-    reserve: Mutex<Reserve>,
-}
-
-#[derive(Debug, Default)]
-struct Reserve {
-    used: usize,
-    users: BTreeMap<Arc<str>, usize>,
-}
-
-/// Some places of a pool, until this is dropped.
-#[derive(Debug)]
-pub(crate) struct PoolPermit {
-    pool: Arc<Pool>,
-    amount: usize,
-    /// Whose they are, if they lie in the reserve.
-    user: Option<Arc<str>>,
-}
-
-impl Pool {
-    pub(crate) fn new(limit: usize) -> Arc<Pool> {
-        Arc::new(Pool { limit, common: AtomicUsize::new(0), reserve: Mutex::default() })
-    }
-
-    fn reserve(&self) -> MutexGuard<'_, Reserve> {
-        self.reserve.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn take(self: &Arc<Pool>, user: &Arc<str>, amount: usize) -> Option<PoolPermit> {
-        let place = |user| Some(PoolPermit { pool: Arc::clone(self), amount, user });
-        if self.common.fetch_add(amount, Relaxed) + amount <= self.limit - self.limit / 4 {
-            return place(None);
-        }
-        self.common.fetch_sub(amount, Relaxed);
-        let reserve = &mut *self.reserve();
-        let own = reserve.users.get(user).copied().unwrap_or(0) + amount;
-        if own + reserve.used + amount > self.limit / 2 {
-            return None;
-        }
-        reserve.used += amount;
-        reserve.users.insert(Arc::clone(user), own);
-        place(Some(Arc::clone(user)))
-    }
-}
-
-impl Drop for PoolPermit {
-    fn drop(&mut self) {
-        let Some(user) = &self.user else {
-            self.pool.common.fetch_sub(self.amount, Relaxed);
-            return;
-        };
-        let reserve = &mut *self.pool.reserve();
-        reserve.used -= self.amount;
-        match reserve.users.get_mut(user) {
-            Some(own) if *own > self.amount => *own -= self.amount,
-            _ => drop(reserve.users.remove(user)),
-        }
-    }
-}
-
 /// One of the places for renewals that each connection has for itself.
 struct OwnRenewal(Caller);
 
@@ -129,9 +58,10 @@ impl Drop for OwnRenewal {
 /// All that one request holds until it is answered.
 #[derive(Default)]
 pub(crate) struct Places {
-    _count: Option<PoolPermit>,
-    _bytes: Option<PoolPermit>,
+    _count: Option<Place>,
+    _bytes: Option<Place>,
     _own: Option<OwnRenewal>,
+    _watch: Option<Holding>,
 }
 
 /// The pools of a node.
@@ -147,16 +77,23 @@ pub(crate) struct Pools {
 
 impl Default for Pools {
     fn default() -> Pools {
-        let [writes, reads, polls, renewals, bytes] =
-            [WRITES_MAX, READS_MAX, WATCHES_MAX, RENEWALS_MAX, BYTES_MAX].map(Pool::new);
-        Pools { writes, reads, polls, renewals, bytes, refused: Mutex::default() }
+        Pools {
+            writes: Pool::new(Resource::Writes, WRITES_MAX),
+            reads: Pool::new(Resource::Reads, READS_MAX),
+            polls: Pool::new(Resource::Watches, WATCHES_MAX),
+            renewals: Pool::new(Resource::Renewals, RENEWALS_MAX),
+            bytes: Pool::new(Resource::RequestMemory, BYTES_MAX),
+            refused: Mutex::default(),
+        }
     }
 }
 
 impl Pools {
-    /// Places for a request, or `busy`.
+    /// Counts a request, and gives it places or `busy`.
     pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Places, RequestError> {
-        let (pool, what) = match request.facts().effect {
+        let (effect, bytes) = (request.facts().effect, request.bytes());
+        caller.activity().requested(bytes);
+        let (pool, what) = match effect {
             Effect::Write { .. } => (&self.writes, "writes"),
             Effect::Read(_) | Effect::Stream(_) | Effect::Query(_) => (&self.reads, "reads"),
             Effect::Watch(_) => (&self.polls, "watches"),
@@ -165,11 +102,13 @@ impl Pools {
                 None => (&self.renewals, "renewals"),
             },
         };
-        let memory = request.bytes() + request.part_count() as usize * PART_MEMORY;
-        self.take_of(pool, what, caller, memory)
+        let memory = bytes + request.part_count() as usize * PART_MEMORY;
+        let _watch =
+            matches!(effect, Effect::Watch(_)).then(|| caller.activity().hold(Held::Watch));
+        Ok(Places { _watch, ..self.take_of(pool, what, caller, memory)? })
     }
 
-    /// The same for the read of one key.
+    /// Places for the read of one key.
     pub(crate) fn take_read(&self, caller: &Caller, key: &[u8]) -> Result<Places, RequestError> {
         self.take_of(&self.reads, "reads", caller, key.len())
     }
@@ -198,12 +137,13 @@ impl Pools {
             *self.refused() = Some((Instant::now(), held));
             RequestError::Busy(why)
         };
-        let count =
-            pool.take(caller.user(), 1).ok_or_else(|| busy(format!("{} {what}", pool.limit)))?;
+        let count = pool
+            .take(caller.tenant(), 1)
+            .ok_or_else(|| busy(format!("{} {what}", pool.limit())))?;
         let too_many_bytes = || busy(format!("{} of requests", mebibytes(BYTES_MAX as u64)));
         let bytes = (memory >= COUNTED_FROM_BYTES)
-            .then(|| self.bytes.take(caller.user(), memory).ok_or_else(too_many_bytes));
-        Ok(Places { _count: Some(count), _bytes: bytes.transpose()?, _own: None })
+            .then(|| self.bytes.take(caller.tenant(), memory).ok_or_else(too_many_bytes));
+        Ok(Places { _count: Some(count), _bytes: bytes.transpose()?, ..Places::default() })
     }
 }
 
@@ -220,19 +160,6 @@ mod tests {
         assert_eq!(pools.problem(), None);
         assert!(take().is_none());
         assert!(pools.problem().is_some_and(|why| why.contains("16384 reads wait")));
-    }
-
-    #[test]
-    fn one_user_gets_the_limit_and_leaves_room_for_others() {
-        let pool = Pool::new(400);
-        let all_for = |user: &str| -> Vec<PoolPermit> {
-            std::iter::from_fn(|| pool.take(&user.into(), 1)).collect()
-        };
-        let held = ["hog", "second", "third"].map(all_for);
-        assert_eq!(held.each_ref().map(Vec::len), [400, 50, 25]);
-        drop(held);
-        assert_eq!(all_for("second").len(), 400);
-        assert!(pool.reserve().users.is_empty());
     }
 
     #[test]

@@ -317,7 +317,14 @@ impl Questions {
                 let reply = job.reply;
                 let reply =
                     Box::new(move |answer: Result<Answered, _>| reply(answer.map(answer_of_watch)));
-                self.watches.poll(poll, job.caller.user(), job.deadline, reply, store, node.now());
+                self.watches.poll(
+                    poll,
+                    job.caller.tenant(),
+                    job.deadline,
+                    reply,
+                    store,
+                    node.now(),
+                );
             }
             (Effect::Renew(id), Purpose::Respond) => self.renewals.push(id, job, store),
             _ => self.reads.push(job, &store.view(), node),

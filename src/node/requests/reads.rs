@@ -5,7 +5,6 @@
 //! deadline or its client. Reads that must wait hold no view, and take turns.
 
 use super::job::Job;
-use super::turns::Turns;
 use super::waiting::READS_WAITING_MAX;
 use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 use crate::node::state::applied::StoreView;
@@ -16,6 +15,8 @@ use crate::node::state::world::World;
 use crate::paxos::depths::Depth;
 use crate::store::cost::Meter;
 use crate::store::request::Request;
+use crate::tenants::Resource;
+use crate::tenants::turns::Turns;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -29,7 +30,8 @@ const TURN_WORK_MAX: u64 = 32 * 1024;
 /// Large reads at once. Each takes a thread, and keeps a view of the store.
 const RUNNING_MAX: usize = 8;
 
-/// Of one user, and of one connection.
+/// Of one certificate with all its users, of one tenant, and of one connection.
+const RUNNING_OF_CERTIFICATE_MAX: usize = RUNNING_MAX / 4 * 3;
 const RUNNING_OF_USER_MAX: usize = RUNNING_MAX / 2;
 const RUNNING_OF_CONNECTION_MAX: usize = RUNNING_OF_USER_MAX / 2;
 
@@ -100,14 +102,16 @@ impl Reads {
             self.start_large(view, node);
         } else {
             self.last_number += 1;
-            self.untried.push(&job.caller.clone(), self.last_number, job);
+            self.untried.push(job.caller.clone().lane(), self.last_number, job);
         }
     }
 
     fn try_small(&mut self, job: Job, view: &StoreView) {
         let meter = Meter::new(&|work| work > SMALL_WORK_MAX);
         let answer = view.answer(&job.question, &meter);
-        self.work += meter.work().max(job.question.request.part_count());
+        let work = meter.work().max(job.question.request.part_count());
+        self.work += work;
+        job.caller.activity().worked(work.saturating_sub(1));
         match answer {
             Some(answer) => (job.reply)(Ok(answer)),
             None => self.queue_large(job),
@@ -115,8 +119,11 @@ impl Reads {
     }
 
     fn queue_large(&mut self, job: Job) {
+        if !Reads::may_run(&self.running, &job.caller) {
+            Resource::LargeReads.count_full();
+        }
         self.last_number += 1;
-        self.large.push(&job.caller.clone(), self.last_number, job);
+        self.large.push(job.caller.clone().lane(), self.last_number, job);
     }
 
     /// Once in each turn. Gives the reads back that wait on a node which has lost its store.
@@ -155,7 +162,7 @@ impl Reads {
         let ended: Vec<Running> = self.running.extract_if(.., has_ended).collect();
         for Running { control, .. } in ended {
             match control.stopped.lock().unwrap_or_else(PoisonError::into_inner).take() {
-                Some(job) if job.is_over(now) => (job.reply)(Err(too_late())),
+                Some(job) if job.is_over(now) => (job.reply)(Err(too_late(&job.caller))),
                 Some(job) => self.queue_large(job),
                 None => {}
             }
@@ -163,10 +170,13 @@ impl Reads {
     }
 
     fn may_run(running: &[Running], caller: &Caller) -> bool {
-        let of_user = running.iter().filter(|it| it.caller.user() == caller.user());
+        let of_certificate = running.iter().filter(|it| it.caller.user() == caller.user());
+        let of_user = of_certificate.clone().filter(|it| it.caller.tenant() == caller.tenant());
         let of_connection =
             of_user.clone().filter(|it| it.caller.connection() == caller.connection());
-        of_user.count() < RUNNING_OF_USER_MAX && of_connection.count() < RUNNING_OF_CONNECTION_MAX
+        of_certificate.count() < RUNNING_OF_CERTIFICATE_MAX
+            && of_user.count() < RUNNING_OF_USER_MAX
+            && of_connection.count() < RUNNING_OF_CONNECTION_MAX
     }
 
     fn start_large(&mut self, view: &StoreView, node: &Node<impl World>) {
@@ -197,7 +207,7 @@ impl Reads {
     pub(crate) fn expire(&mut self, now: Duration) {
         for queue in [&mut self.untried, &mut self.large] {
             for job in queue.extract(|job| job.is_over(now)) {
-                (job.reply)(Err(too_late()));
+                (job.reply)(Err(too_late(&job.caller)));
             }
         }
     }
@@ -206,7 +216,9 @@ impl Reads {
 /// The work of a large read's thread.
 fn run(job: Job, view: OldView<StoreView>, control: Arc<Control>) {
     let must_stop = |_| control.must_stop.load(Relaxed) || job.caller.is_gone() || view.has_ended();
-    let answer = view.with(|view| view.answer(&job.question, &Meter::new(&must_stop))).flatten();
+    let meter = Meter::new(&must_stop);
+    let answer = view.with(|view| view.answer(&job.question, &meter)).flatten();
+    job.caller.activity().worked(meter.work());
     let has_lost_view = view.has_ended();
     drop(view);
     match answer {
@@ -216,7 +228,10 @@ fn run(job: Job, view: OldView<StoreView>, control: Arc<Control>) {
     }
 }
 
-fn too_late() -> RequestError {
+fn too_late(caller: &Caller) -> RequestError {
+    if !caller.is_gone() {
+        caller.activity().refused(Resource::LargeReads);
+    }
     let why = "the read did not end before its deadline: it looks at many keys, or waited behind \
                others that do; read fewer keys at once, or raise --timeout";
     RequestError::Busy(why.to_owned())

@@ -9,7 +9,7 @@
 //! applied.
 
 use super::job::Job;
-use super::pools::{RENEWALS_MAX, with_reserve};
+use super::pools::RENEWALS_MAX;
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::caller::Caller;
 use crate::node::state::event::{Reply, RequestError};
@@ -23,6 +23,7 @@ use crate::store::leases::Renewal;
 use crate::store::outcome::Refusal;
 use crate::store::range::LeaseId;
 use crate::store::request::Response;
+use crate::tenants::pool::with_reserve;
 use crate::wire::log::marks::encode_renewal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

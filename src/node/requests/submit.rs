@@ -179,7 +179,7 @@ impl Handout {
         node: &mut Node<impl World>,
     ) {
         if !self.is_leaderless() && self.requests.would_be_late(&write, now) {
-            return (write.reply)(Err(overloaded()));
+            return (write.reply)(Err(overloaded(&write.caller)));
         }
         if let Some(token) = self.requests.push_write(write, demand, now) {
             self.hand_out_write(token, node);
@@ -205,7 +205,7 @@ impl Handout {
             if let Some(sequence) = late.sequence {
                 self.session.settle(sequence);
             }
-            (late.write.reply)(Err(overloaded()));
+            (late.write.reply)(Err(overloaded(&late.write.caller)));
         }
     }
 
@@ -458,7 +458,7 @@ impl Handout {
                 "within a minute, the most that a write with a request id may wait"
             };
             let error = if waiting.is_held() && !self.is_leaderless() {
-                overloaded()
+                overloaded(&waiting.write.caller)
             } else if waiting.handed_out == 0 {
                 RequestError::NoQuorum(format!(
                     "the write found no leader {limit} ({why}); it was not applied: try again \

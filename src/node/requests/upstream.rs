@@ -10,7 +10,7 @@
 //! its upstream goes away.
 
 use super::job::Job;
-use super::pools::{Pool, PoolPermit, RENEWALS_MAX, with_reserve};
+use super::pools::RENEWALS_MAX;
 use super::removal;
 use super::submit::Handout;
 use super::table::{Table, Waits};
@@ -27,6 +27,8 @@ use crate::store::answer::{Answer, Question};
 use crate::store::outcome::Refusal;
 use crate::store::request::Request;
 use crate::store::versions::SNAPSHOTS_VERSION;
+use crate::tenants::Resource;
+use crate::tenants::pool::{Place, Pool, with_reserve};
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use std::collections::BTreeMap;
@@ -83,7 +85,7 @@ struct Polls(Arc<Pool>);
 
 impl Default for Polls {
     fn default() -> Polls {
-        Polls(Pool::new(POLLS_MAX))
+        Polls(Pool::new(Resource::Watches, POLLS_MAX))
     }
 }
 
@@ -98,7 +100,7 @@ struct Begun {
 /// What the upstream is asked, and where its answer goes.
 enum Wanted {
     Page { query: Query, linearizable: bool, reply: Reply<Found> },
-    Answer { question: Question, caller: Caller, reply: Reply<Answer>, _place: Option<PoolPermit> },
+    Answer { question: Question, caller: Caller, reply: Reply<Answer>, _place: Option<Place> },
 }
 
 struct Waiting {
@@ -276,7 +278,7 @@ impl Upstream {
     pub(crate) fn ask(&mut self, token: u64, job: Job) {
         let Job { question, caller, deadline, reply } = job;
         let poll = matches!(question.request, Request::Watch(_))
-            .then(|| self.polls.0.take(caller.user(), 1));
+            .then(|| self.polls.0.take(caller.tenant(), 1));
         if let Some(None) = poll {
             return reply(Err(RequestError::Busy(format!(
                 "this node keeps no store, and passes on {POLLS_MAX} watches already; watch at a \

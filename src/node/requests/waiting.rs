@@ -8,16 +8,19 @@
 //! A request that was never handed out by its deadline was certainly not applied; one that was may
 //! have been. The two are told apart here and nowhere else.
 
-use super::pools::{self, with_reserve};
+use super::pools;
 use super::table::{Table, Waits};
-use super::turns::Turns;
 use super::write_window::{Demand, WriteWindow};
+use crate::node::state::caller::Caller;
 use crate::node::state::event::{Read, RequestError, Write};
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::ConfirmedRead;
 use crate::store::cost::LARGE_WORK;
 use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
+use crate::tenants::Resource;
+use crate::tenants::pool::with_reserve;
+use crate::tenants::turns::Turns;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -135,7 +138,8 @@ pub(crate) struct Requests {
 }
 
 /// For a write that never left this node, or came back unproposed.
-pub(super) fn overloaded() -> RequestError {
+pub(super) fn overloaded(caller: &Caller) -> RequestError {
+    caller.activity().refused(Resource::Writes);
     let why = "the cluster is overloaded, and could not serve this write before its deadline; \
                nothing was applied: try again shortly, write less at once, or raise --timeout";
     RequestError::Busy(why.to_owned())
@@ -180,7 +184,7 @@ impl Requests {
     /// Whether a write that arrives now would be held until it is too late.
     pub(super) fn would_be_late(&self, write: &Write, now: Duration) -> bool {
         let longest =
-            self.held.first_of(&write.caller).and_then(|held| self.writes.get(&held.token));
+            self.held.first_of(write.caller.lane()).and_then(|held| self.writes.get(&held.token));
         let waited = longest.map(|held| now.saturating_sub(held.arrived));
         is_limited(write)
             && waited.is_some_and(|waited| now + waited + self.window.needed() > write.deadline)
@@ -222,6 +226,7 @@ impl Requests {
             ))));
             return None;
         }
+        write.caller.activity().worked(demand.work);
         self.write_bytes += demand.bytes;
         self.growth += demand.growth;
         let token = self.token();
@@ -230,7 +235,7 @@ impl Requests {
         if may_leave {
             self.window.enter(demand);
         } else {
-            self.held.push(&write.caller, token, QueuedWrite { token, demand });
+            self.held.push(write.caller.lane(), token, QueuedWrite { token, demand });
         }
         let waiting = WaitingWrite {
             write,
@@ -259,7 +264,7 @@ impl Requests {
                 return Some(token);
             }
             if let Some(late) = self.take_write(token) {
-                (late.write.reply)(Err(overloaded()));
+                (late.write.reply)(Err(overloaded(&late.write.caller)));
             }
         }
         None
@@ -366,7 +371,7 @@ impl Requests {
         self.growth -= waiting.demand.growth;
         match waiting.entered {
             Some(_) => self.window.leave(waiting.demand),
-            None => _ = self.held.remove(&waiting.write.caller, token),
+            None => _ = self.held.remove(waiting.write.caller.lane(), token),
         }
         if let Some(sequence) = waiting.sequence {
             self.by_sequence.remove(&sequence);

@@ -7,7 +7,7 @@
 //! Matching, answering and reading far behind each have a [`Budget`] for one turn of the driver.
 //! What is left waits for the next turn, in the order of its arrival.
 
-use super::pools::{self, Pool, WATCHES_MAX};
+use super::pools::WATCHES_MAX;
 use super::watch_index::Span;
 use super::watch_matcher::{Budget, Hit, Matcher, TURN_WORK, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
@@ -17,6 +17,8 @@ use crate::store::Store;
 use crate::store::events::{Events, Poll, Position, Reading, key_work};
 use crate::store::history::History;
 use crate::store::request::Response;
+use crate::tenants::pool::{Place, Pool, with_reserve};
+use crate::tenants::{Resource, Tenant};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,7 +92,7 @@ enum Progress {
 
 struct Cursor {
     span: Arc<Span>,
-    _places: [pools::PoolPermit; 2],
+    _places: [Place; 2],
     previous: bool,
     /// Where the client is.
     given: Position,
@@ -108,7 +110,7 @@ struct Cursor {
 }
 
 impl Cursor {
-    fn new(span: Span, places: [pools::PoolPermit; 2], given: Position, now: Duration) -> Cursor {
+    fn new(span: Span, places: [Place; 2], given: Position, now: Duration) -> Cursor {
         Cursor {
             span: Arc::new(span),
             _places: places,
@@ -204,7 +206,10 @@ struct WatchPools {
 
 impl Default for WatchPools {
     fn default() -> WatchPools {
-        WatchPools { count: Pool::new(WATCHES_MAX), key_bytes: Pool::new(KEY_BYTES_MAX) }
+        WatchPools {
+            count: Pool::new(Resource::Watches, WATCHES_MAX),
+            key_bytes: Pool::new(Resource::WatchKeys, KEY_BYTES_MAX),
+        }
     }
 }
 
@@ -237,7 +242,7 @@ impl Watches {
     }
 
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("watches", self.cursors.len(), pools::with_reserve(WATCHES_MAX))
+        Depth::new("watches", self.cursors.len(), with_reserve(WATCHES_MAX))
     }
 
     /// Whether [`Watches::serve`] has left work for the next turn.
@@ -249,7 +254,7 @@ impl Watches {
     pub(crate) fn poll(
         &mut self,
         poll: &Poll,
-        user: &Arc<str>,
+        user: &Tenant,
         deadline: Duration,
         reply: Reply<Answered>,
         store: &Store<MemoryEngine>,
@@ -276,7 +281,7 @@ impl Watches {
     }
 
     /// Makes the cursor for a poll, in the place of one with the same id and other keys.
-    fn open(&mut self, poll: &Poll, user: &Arc<str>, now: Duration) -> Result<(), RequestError> {
+    fn open(&mut self, poll: &Poll, user: &Tenant, now: Duration) -> Result<(), RequestError> {
         let (id, span) = (poll.watcher, Span::new(poll.watcher, &poll.keys));
         let replaced = self.cursors.get(&id);
         let count = self.pools.count.take(user, 1).ok_or_else(|| {
@@ -510,7 +515,14 @@ mod tests {
                 answers.lock().unwrap().push((watcher, page));
             });
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
-            self.watches.poll(&poll, &Arc::default(), Duration::MAX, reply, &self.store, self.now);
+            self.watches.poll(
+                &poll,
+                &Tenant::default(),
+                Duration::MAX,
+                reply,
+                &self.store,
+                self.now,
+            );
         }
 
         /// One millisecond. Returns the number of answers in it.
@@ -700,7 +712,7 @@ mod tests {
                 *refused.lock().unwrap() +=
                     usize::from(matches!(answer, Err(RequestError::Busy(_))));
             });
-            rig.watches.poll(&poll, &Arc::default(), Duration::MAX, reply, &rig.store, rig.now);
+            rig.watches.poll(&poll, &Tenant::default(), Duration::MAX, reply, &rig.store, rig.now);
         }
         assert_eq!((*refused.lock().unwrap(), buffer.is_unique()), (4200 - 4096, true));
     }

@@ -207,6 +207,13 @@ impl NodeHandle {
         deadline: Instant,
         reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
     ) {
+        let activity = Arc::clone(caller.activity());
+        let reply = move |answer: Result<Answered, RequestError>| {
+            if let Ok(Ok(response)) = &answer {
+                activity.answered(response.bytes());
+            }
+            reply(answer);
+        };
         let Some(reply) = holding(self.pools.take(caller, &request), reply) else { return };
         let (caller, deadline, reply) =
             (caller.clone(), self.on_node_clock(deadline), Box::new(reply));
@@ -228,6 +235,14 @@ impl NodeHandle {
         deadline: Instant,
         reply: impl FnOnce(Stored) + Send + 'static,
     ) {
+        let activity = Arc::clone(caller.activity());
+        activity.requested(key.len());
+        let reply = move |stored: Stored| {
+            if let Ok(Some(stored)) = &stored {
+                activity.answered(stored.value.len());
+            }
+            reply(stored);
+        };
         if consistency == Consistency::Local
             && let Some(view) = &*self.views.load()
         {

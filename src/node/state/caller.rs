@@ -3,8 +3,11 @@
 use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::{LoginName, Requester, Scope};
 use crate::store::range::KeyRange;
-use std::sync::Arc;
+use crate::tenants::Tenant;
+use crate::tenants::activity::Activity;
+use crate::tenants::turns::Lane;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Only the order of two numbers matters, so a simulation repeats itself beside others.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
@@ -16,6 +19,8 @@ pub struct Caller(Arc<State>);
 #[derive(Debug)]
 struct State {
     requester: Requester,
+    tenant: Tenant,
+    activity: OnceLock<Arc<Activity>>,
     insight: Insight,
     connection: u64,
     is_gone: AtomicBool,
@@ -50,8 +55,22 @@ impl Caller {
     }
 
     pub(crate) fn on(connection: u64, requester: Requester, insight: Insight) -> Caller {
-        let (is_gone, renewals) = Default::default();
-        Caller(Arc::new(State { requester, insight, connection, is_gone, renewals }))
+        let (tenant, (activity, is_gone, renewals)) = (requester.tenant(), Default::default());
+        let state = State { requester, tenant, activity, insight, connection, is_gone, renewals };
+        Caller(Arc::new(state))
+    }
+
+    pub(crate) fn tenant(&self) -> &Tenant {
+        &self.0.tenant
+    }
+
+    /// Its place in a queue.
+    pub(crate) fn lane(&self) -> Lane<'_> {
+        (self.tenant(), self.0.connection)
+    }
+
+    pub(crate) fn activity(&self) -> &Arc<Activity> {
+        self.0.activity.get_or_init(|| Activity::of(self.tenant()))
     }
 
     pub(crate) fn requester(&self) -> &Requester {

@@ -5,7 +5,7 @@
 //! until its client has taken it, and no more answers are made for a full account. A connection
 //! that holds little goes on while the sidecar's account is full, so that no client stops another.
 
-pub(super) use crate::api::memory::{Account, Charge, PIECE_BYTES};
+pub(super) use crate::tenants::memory::{Account, Charge, PIECE_BYTES};
 
 /// When an account is full. One connection can fill only a part of the sidecar's.
 pub(super) struct Limits {

@@ -67,7 +67,7 @@ pub(crate) const LOGIN_BYTES_MAX: usize = 64;
 
 /// What a program on a node's host says that its person is called. It is shown, and never trusted.
 /// One pointer, for each change in the history has room for it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LoginName(Arc<Box<str>>);
 
 impl LoginName {

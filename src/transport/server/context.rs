@@ -1,9 +1,9 @@
 //! What all accepted connections of a node share.
 
 use super::{PeerEvents, Sessions};
+use crate::tenants::holdings::Holdings;
 use crate::transport::LocalNode;
 use crate::transport::counters::Counters;
-use crate::transport::holdings::Holdings;
 use crate::transport::pki::live::LiveTrust;
 use crate::transport::settings::Settings;
 use arc_swap::ArcSwap;

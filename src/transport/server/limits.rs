@@ -5,14 +5,16 @@
 //! is through within milliseconds, while an attacker that fills the table sits in it. So a flood
 //! from one address costs only that address, and peers still get in.
 //!
-//! One user may have all connections until another wants one. So while a user has more than half
-//! of a full node, a few more clients may log in, and one of another user takes its newest place.
+//! One user may have all connections until another wants one. So while a user has several at a
+//! full node, a few more clients may log in, and the user with most gives way to another.
 
-use crate::telemetry::throttle::throttled;
+use crate::tenants::activity::Activity;
+use crate::tenants::loans::{Loan, Loans};
+use crate::tenants::{Resource, Tenant};
 use crate::transport::settings::Settings;
 use crate::transport::socket::SocketControl;
 use arc_swap::ArcSwap;
-use rustix::process::{Resource, getrlimit};
+use rustix::process::getrlimit;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -32,7 +34,7 @@ const SPARE_LOGINS_MAX: usize = 16;
 /// would wait in the kernel's queue and hear nothing.
 pub(super) fn connections_possible() -> usize {
     let connections = |files: u64| files.saturating_sub(FILES_KEPT).max(files / 2);
-    let files = getrlimit(Resource::Nofile).current;
+    let files = getrlimit(rustix::process::Resource::Nofile).current;
     files.map_or(usize::MAX, |files| usize::try_from(connections(files)).unwrap_or(usize::MAX))
 }
 
@@ -43,6 +45,8 @@ pub(crate) struct Admission {
     /// What the system lets this process have.
     possible: usize,
     state: Mutex<AdmissionState>,
+    /// Those of users. The limit is not theirs alone, so it is judged here.
+    users: Arc<Loans>,
 }
 
 #[derive(Debug, Default)]
@@ -52,8 +56,6 @@ struct AdmissionState {
     /// In order of arrival.
     strangers: BTreeMap<u64, Stranger>,
     per_source: HashMap<IpAddr, usize>,
-    /// The connections of each user, in order of arrival.
-    users: HashMap<String, BTreeMap<u64, SocketControl>>,
 }
 
 #[derive(Debug)]
@@ -70,7 +72,7 @@ pub(crate) struct ConnectionPermit {
     cut: CancellationToken,
     /// It came when the node was full.
     is_spare: bool,
-    user: Option<String>,
+    loan: Option<Loan>,
 }
 
 /// What one more connection means.
@@ -84,7 +86,8 @@ pub(crate) enum Entry {
 
 impl Admission {
     pub(crate) fn new(settings: Arc<ArcSwap<Settings>>, possible: usize) -> Arc<Admission> {
-        Arc::new(Admission { settings, possible, state: Mutex::default() })
+        let users = Loans::new(Resource::Connections, usize::MAX);
+        Arc::new(Admission { settings, possible, state: Mutex::default(), users })
     }
 
     fn lock(&self) -> MutexGuard<'_, AdmissionState> {
@@ -110,9 +113,7 @@ impl Admission {
         }
         let most = self.connections_max();
         let is_spare = state.connections >= most;
-        if is_spare
-            && (state.connections >= most + SPARE_LOGINS_MAX || state.beyond_share(most).is_none())
-        {
+        if is_spare && (state.connections >= most + SPARE_LOGINS_MAX || !self.users.is_uneven()) {
             return Entry::Full;
         }
         state.connections += 1;
@@ -128,7 +129,7 @@ impl Admission {
                 number,
                 cut: token,
                 is_spare,
-                user: None,
+                loan: None,
             },
             cut,
         }
@@ -142,14 +143,6 @@ impl Admission {
 }
 
 impl AdmissionState {
-    /// The user that has more than half of so many connections, and more than one.
-    fn beyond_share(
-        &mut self,
-        most: usize,
-    ) -> Option<(&String, &mut BTreeMap<u64, SocketControl>)> {
-        self.users.iter_mut().find(|(_, connections)| connections.len() > (most / 2).max(1))
-    }
-
     fn cut_oldest(&mut self, eligible: impl Fn(&Stranger) -> bool) -> usize {
         let oldest = self.strangers.iter().find(|(_, stranger)| eligible(stranger));
         let Some(number) = oldest.map(|(number, _)| *number) else { return 0 };
@@ -181,20 +174,13 @@ impl ConnectionPermit {
     ) -> Result<(), String> {
         let (most, mut state) = (self.admission.connections_max(), self.admission.lock());
         state.forget(self.number);
-        if self.is_spare && state.connections - state.strangers.len() > most {
-            let other = state.beyond_share(most).filter(|(name, _)| Some(name.as_str()) != user);
-            let (name, connections) = other.ok_or_else(|| no_room(most))?;
-            connections.pop_last().into_iter().for_each(|(_, newest)| newest.cut());
-            throttled!(
-                warn,
-                principal = name,
-                "connection closed: the node is full, and this user has more than half"
-            );
+        let (users, tenant) = (&self.admission.users, Tenant::named(user.unwrap_or_default()));
+        let is_over = self.is_spare && state.connections - state.strangers.len() > most;
+        if is_over && !users.make_room_for(&tenant) {
+            Activity::of(&tenant).refused(Resource::Connections);
+            return Err(no_room(most));
         }
-        if let Some(user) = user {
-            state.users.entry(user.to_owned()).or_default().insert(self.number, control.clone());
-            self.user = Some(user.to_owned());
-        }
+        self.loan = user.and_then(|_| users.try_take(&tenant, control.cutter()));
         Ok(())
     }
 
@@ -209,14 +195,6 @@ impl Drop for ConnectionPermit {
         let mut state = self.admission.lock();
         state.forget(self.number);
         state.connections -= 1;
-        if let Some(user) = &self.user
-            && let Some(connections) = state.users.get_mut(user)
-        {
-            connections.remove(&self.number);
-            if connections.is_empty() {
-                state.users.remove(user);
-            }
-        }
     }
 }
 
@@ -314,11 +292,11 @@ mod tests {
         for user in [Some("bob"), None, Some("bob"), Some("carol")] {
             others.push(log_in(user).unwrap());
             let newest = greedy.pop().unwrap();
-            assert!(!admission.lock().users["greedy"].contains_key(&newest.number));
+            assert!(newest.loan.as_ref().unwrap().lost.is_cancelled());
         }
-        assert!(matches!(admission.enter(address(1)), Entry::Full));
+        assert_eq!(log_in(Some("greedy")).unwrap_err(), no_room(8));
         drop((greedy, others));
-        assert!(admission.lock().users.is_empty());
+        assert!(admission.users.is_unused());
     }
 
     #[test]

@@ -22,7 +22,6 @@ mod window_reserve;
 
 use super::client_threads::ClientThreads;
 use super::counters::Counters;
-use super::holdings::Holdings;
 use super::settings::{Settings, VERSION_LINE};
 use super::socket::{Socket, SocketControl};
 use super::{Lane, LocalNode};
@@ -30,6 +29,7 @@ use crate::advice::Advise;
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::throttle::throttled;
 use crate::telemetry::watchdog::{Beat, Watchdog, Watched, Work};
+use crate::tenants::holdings::Holdings;
 use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::pki::identity::NodeKeys;
 use crate::transport::pki::live::{Changes, LiveTrust, Visitor};

@@ -1,7 +1,7 @@
 //! The input of a session: a bounded buffer whose fullness is told to the sender.
 
 use super::session::Life;
-use crate::transport::holdings::{ConnectionBudget, Reservation};
+use crate::tenants::holdings::{ConnectionBudget, Reservation};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

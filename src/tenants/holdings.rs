@@ -5,12 +5,13 @@
 //! that read their answers. It cannot stop what SSH has already allowed them to send, so at
 //! [`HELD_BYTES_MAX`] the user that holds most loses a connection.
 
-use crate::telemetry::throttle::throttled;
+use super::activity::{Activity, Held, Holding};
+use super::memory::{Account, Charge};
+use super::shares::Shares;
+use super::{Resource, Tenant, lock};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,6 +24,9 @@ pub(crate) const TIGHT_BYTES: usize = 48 << 20;
 
 /// A user that holds less does not wait for others, unless the node holds twice [`TIGHT_BYTES`].
 const USER_RESERVE_BYTES: usize = 8 << 20;
+
+/// The same for all users of one certificate together.
+const CERTIFICATE_RESERVE_BYTES: usize = TIGHT_BYTES + TIGHT_BYTES / 2;
 
 /// While memory is tight, each user begins one large piece of work in this time. So memory that is
 /// never given back stops no work for good: it reaches the limit, and its connection is closed.
@@ -40,22 +44,28 @@ const STALLED_WEIGHT: usize = 16;
 /// Shorter output is not counted: a channel has ten pieces of it at most.
 const UNCOUNTED_BYTES_MAX: usize = 1024;
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// What all clients of a node hold.
 #[derive(Debug, Default)]
 pub(crate) struct Holdings {
-    bytes: AtomicUsize,
-    users: Mutex<BTreeMap<String, Weak<User>>>,
+    all: Arc<Account>,
+    clients: Mutex<Clients>,
+}
+
+#[derive(Debug, Default)]
+struct Clients {
+    users: BTreeMap<Tenant, Weak<User>>,
+    connections: Vec<Weak<Connection>>,
+    /// How many entries there were when those of closed connections were last removed.
+    pruned_to: usize,
 }
 
 #[derive(Debug)]
 struct User {
-    name: String,
-    bytes: AtomicUsize,
-    connections: Mutex<Vec<Weak<Connection>>>,
+    tenant: Tenant,
+    /// That of a certificate includes its users.
+    account: Arc<Account>,
+    /// For a user of a sidecar.
+    certificate: Option<Arc<User>>,
     /// When its last large work began.
     began: Mutex<Instant>,
 }
@@ -63,12 +73,18 @@ struct User {
 #[derive(Debug)]
 struct Connection {
     node: Arc<Holdings>,
-    user: Arc<User>,
     /// None once it is closed: its memory is about to be freed.
-    bytes: Mutex<Option<usize>>,
-    /// Whether it has given anything back since a connection was last closed.
-    has_moved: AtomicBool,
+    open: Mutex<Option<Open>>,
     cut: CancellationToken,
+}
+
+#[derive(Debug)]
+struct Open {
+    user: Arc<User>,
+    charge: Charge,
+    /// Whether it has given anything back since a connection was last closed.
+    has_moved: bool,
+    _counted: Holding,
 }
 
 /// One connection's part in the [`Holdings`]. The default counts nothing, for the local socket.
@@ -82,6 +98,30 @@ pub(crate) struct Reservation {
     bytes: usize,
 }
 
+impl Clients {
+    fn user(&mut self, tenant: &Tenant, all: &Arc<Account>) -> Arc<User> {
+        if let Some(user) = self.users.get(tenant).and_then(Weak::upgrade) {
+            return user;
+        }
+        let whole = Tenant { user: None, ..tenant.clone() };
+        let certificate = tenant.user.is_some().then(|| self.user(&whole, all));
+        let account = certificate.as_ref().map_or(all, |it| &it.account).part(usize::MAX, 0);
+        let began = Mutex::new(Instant::now());
+        let user = Arc::new(User { tenant: tenant.clone(), account, certificate, began });
+        self.users.insert(tenant.clone(), Arc::downgrade(&user));
+        user
+    }
+
+    /// Only when the entries have doubled, so that it costs the same for any number of them.
+    fn prune(&mut self) {
+        if self.users.len() + self.connections.len() > 2 * self.pruned_to {
+            self.users.retain(|_, user| user.strong_count() > 0);
+            self.connections.retain(|connection| connection.strong_count() > 0);
+            self.pruned_to = self.users.len() + self.connections.len();
+        }
+    }
+}
+
 impl Holdings {
     /// Takes in a connection of this user, which `cut` closes.
     pub(crate) fn enter(
@@ -89,91 +129,92 @@ impl Holdings {
         name: &str,
         cut: CancellationToken,
     ) -> ConnectionBudget {
-        let mut users = lock(&self.users);
-        let user = users.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (bytes, connections) = Default::default();
-            let began = Mutex::new(Instant::now());
-            let user = Arc::new(User { name: name.to_owned(), bytes, connections, began });
-            users.retain(|_, user| user.strong_count() > 0);
-            users.insert(name.to_owned(), Arc::downgrade(&user));
-            user
-        });
-        let connection = Arc::new(Connection {
-            node: Arc::clone(self),
-            user: Arc::clone(&user),
-            bytes: Mutex::new(Some(0)),
-            has_moved: AtomicBool::new(true),
-            cut,
-        });
-        let mut connections = lock(&user.connections);
-        connections.retain(|connection| connection.strong_count() > 0);
-        connections.push(Arc::downgrade(&connection));
+        let open = Mutex::new(Some(self.open(&Tenant::named(name))));
+        let connection = Arc::new(Connection { node: Arc::clone(self), open, cut });
+        lock(&self.clients).connections.push(Arc::downgrade(&connection));
         ConnectionBudget(Some(connection))
     }
 
+    fn open(&self, tenant: &Tenant) -> Open {
+        let mut clients = lock(&self.clients);
+        clients.prune();
+        let user = clients.user(tenant, &self.all);
+        let _counted = Activity::of(tenant).hold(Held::Connection);
+        Open { charge: user.account.charge(0), user, has_moved: true, _counted }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
+        self.all.used()
     }
 
     /// Closes connections until the rest is within the limit.
     fn make_room(&self) {
-        let users = lock(&self.users);
+        let clients = lock(&self.clients);
         while self.bytes() > HELD_BYTES_MAX {
-            let all = users.values().filter_map(Weak::upgrade);
-            let Some(user) = all.max_by_key(|user| user.bytes.load(Relaxed)) else { return };
-            let weight = |connection: &Arc<Connection>| {
-                let has_moved = connection.has_moved.swap(false, Relaxed);
-                lock(&connection.bytes).unwrap_or(0) * if has_moved { 1 } else { STALLED_WEIGHT }
-            };
-            let connections = lock(&user.connections);
-            let heaviest = connections.iter().filter_map(Weak::upgrade).max_by_key(weight);
-            if !heaviest.is_some_and(|connection| connection.close()) {
-                return;
+            let (mut shares, connections) =
+                (Shares::default(), clients.connections.iter().filter_map(Weak::upgrade));
+            for connection in connections.clone() {
+                if let Some(open) = &*lock(&connection.open) {
+                    shares.add(&open.user.tenant, open.charge.bytes());
+                }
             }
+            let Some(tenant) = shares.largest() else { return };
+            let Some(heaviest) = connections.max_by_key(|it| it.weigh(&tenant)) else { return };
+            *lock(&heaviest.open) = None;
+            heaviest.cut.cancel();
+            Activity::of(&tenant).displaced(Resource::Buffers);
         }
     }
 }
 
 impl Connection {
     fn change(&self, from: usize, to: usize) {
-        let mut own = lock(&self.bytes);
-        let Some(bytes) = own.as_mut() else { return };
-        *bytes = *bytes + to - from;
-        // Atomic sums wrap, so this also subtracts.
-        self.user.bytes.fetch_add(to.wrapping_sub(from), Relaxed);
-        self.node.bytes.fetch_add(to.wrapping_sub(from), Relaxed);
-        drop(own);
-        if to < from {
-            self.has_moved.store(true, Relaxed);
-        } else if self.node.bytes() > HELD_BYTES_MAX {
+        match &mut *lock(&self.open) {
+            Some(Open { charge, has_moved, .. }) if to < from => {
+                charge.lower_by(from - to);
+                *has_moved = true;
+            }
+            Some(Open { charge, .. }) => charge.raise_to(charge.bytes() + to - from),
+            None => return,
+        }
+        if to > from && self.node.bytes() > HELD_BYTES_MAX {
             self.node.make_room();
         }
     }
 
-    /// False if it was closed before.
-    fn close(&self) -> bool {
-        let Some(bytes) = lock(&self.bytes).take() else { return false };
-        self.user.bytes.fetch_sub(bytes, Relaxed);
-        self.node.bytes.fetch_sub(bytes, Relaxed);
-        self.cut.cancel();
-        throttled!(
-            warn,
-            principal = self.user.name,
-            bytes,
-            "connection closed: unread requests and answers take all of the node's buffers, and \
-             this user has most; it must read its answers, or send fewer large requests at once"
-        );
-        true
+    /// How much it counts when a connection of this tenant must be closed.
+    fn weigh(&self, tenant: &Tenant) -> Option<usize> {
+        let mut open = lock(&self.open);
+        let open = open.as_mut().filter(|open| open.user.tenant == *tenant)?;
+        let times = if std::mem::take(&mut open.has_moved) { 1 } else { STALLED_WEIGHT };
+        Some(open.charge.bytes() * times)
+    }
+
+    fn user(&self) -> Option<Arc<User>> {
+        lock(&self.open).as_ref().map(|open| Arc::clone(&open.user))
     }
 }
 
 impl ConnectionBudget {
-    /// Whether the node is short of memory, and this user must help.
+    /// The connection of a sidecar serves this user from now on.
+    pub(crate) fn count_for(&self, tenant: &Tenant) {
+        let Some(own) = &self.0 else { return };
+        let moved = own.node.open(tenant);
+        if let Some(open) = &mut *lock(&own.open) {
+            let bytes = std::mem::replace(open, moved).charge.bytes();
+            open.charge.raise_to(bytes);
+        }
+    }
+
+    /// Whether the node is short of memory, and this tenant must help.
     pub(crate) fn is_tight(&self) -> bool {
+        let holds_much = |user: Arc<User>| {
+            let of_certificate = user.certificate.as_ref().map_or(0, |it| it.account.used());
+            user.account.used() > USER_RESERVE_BYTES || of_certificate > CERTIFICATE_RESERVE_BYTES
+        };
         self.0.as_ref().is_some_and(|own| {
             let all = own.node.bytes();
-            all > TIGHT_BYTES
-                && (own.user.bytes.load(Relaxed) > USER_RESERVE_BYTES || all > 2 * TIGHT_BYTES)
+            all > TIGHT_BYTES && (all > 2 * TIGHT_BYTES || own.user().is_some_and(holds_much))
         })
     }
 
@@ -186,14 +227,17 @@ impl ConnectionBudget {
     /// Holds the bytes of large work, once there is room for it. A future that waits here and is
     /// not polled delays no other.
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
-        if let Some(own) = &self.0 {
+        if let Some(user) = self.0.as_ref().and_then(|own| own.user()) {
             let (since, (mut pause, longest)) = (Instant::now(), LOOK_AGAIN);
-            let is_due = || lock(&own.user.began).elapsed() >= TIGHT_PACE;
+            let is_due = || lock(&user.began).elapsed() >= TIGHT_PACE;
+            if self.is_tight() {
+                Resource::Buffers.count_full();
+            }
             while self.is_tight() && !is_due() && since.elapsed() < WAIT_MAX {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(longest);
             }
-            *lock(&own.user.began) = Instant::now();
+            *lock(&user.began) = Instant::now();
         }
         self.hold(bytes)
     }

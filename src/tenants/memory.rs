@@ -217,6 +217,22 @@ impl Charge {
         self.bytes += more;
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn lower_by(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        for account in self.account.chain() {
+            let before = account.used.fetch_sub(bytes, Ordering::SeqCst);
+            account.released.fetch_add(bytes, Ordering::Relaxed);
+            let has_passed = |mark| before >= mark && before - bytes < mark;
+            if has_passed(account.limit) || has_passed(account.reserve) {
+                account.has_room_again.notify_waiters();
+            }
+        }
+    }
+
     pub(crate) fn account(&self) -> &Arc<Account> {
         &self.account
     }
@@ -237,14 +253,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        for account in self.account.chain() {
-            let before = account.used.fetch_sub(self.bytes, Ordering::SeqCst);
-            account.released.fetch_add(self.bytes, Ordering::Relaxed);
-            let has_passed = |mark| before >= mark && before - self.bytes < mark;
-            if has_passed(account.limit) || has_passed(account.reserve) {
-                account.has_room_again.notify_waiters();
-            }
-        }
+        self.lower_by(self.bytes);
     }
 }
 

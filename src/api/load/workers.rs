@@ -1,0 +1,72 @@
+//! Threads that parse large requests and encode large answers.
+
+use crate::node::runtime::gentle::spawn_gently;
+use crate::tenants::pool::Pool;
+use crate::tenants::{Resource, Tenant};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// At once for one tenant; with the reserve a node has two. Parsing a request can take many times
+/// its size in memory.
+const WORKERS_MAX: usize = 1;
+
+#[derive(Debug)]
+pub(in crate::api) struct Workers(Arc<Pool>);
+
+impl Default for Workers {
+    fn default() -> Workers {
+        Workers(Pool::new(Resource::LargeMessages, WORKERS_MAX))
+    }
+}
+
+impl Workers {
+    /// Runs a computation on another thread, in the user's turn. It needs no polling, and is
+    /// left out if the future is dropped before its turn.
+    pub(in crate::api) fn run<T: Send + 'static, W: FnOnce() -> T + Send + 'static>(
+        &self,
+        tenant: &Tenant,
+        work: W,
+    ) -> impl Future<Output = T> + use<T, W> {
+        let (pool, tenant) = (Arc::clone(&self.0), tenant.clone());
+        let (mut done, result) = oneshot::channel();
+        tokio::spawn(async move {
+            let turn = tokio::select! {
+                biased;
+                () = done.closed() => return,
+                turn = pool.wait(&tenant) => turn,
+            };
+            spawn_gently("large-request", move || {
+                // A result that is not wanted any more is freed here too.
+                drop(done.send(catch_unwind(AssertUnwindSafe(work))));
+                drop(turn);
+            });
+        });
+        async move {
+            match result.await {
+                Ok(result) => result.unwrap_or_else(|panic| resume_unwind(panic)),
+                // The runtime is stopping, or no thread could be started: the client gives up.
+                Err(_) => std::future::pending().await,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn a_user_has_one_turn_and_others_pass_its_further_work() {
+        let (workers, [greedy, other]) =
+            (Workers::default(), ["greedy", "other"].map(Tenant::named));
+        let first = workers.0.wait(&greedy).await;
+        let mut second = Box::pin(workers.run(&greedy, || ()));
+        let thread = workers.run(&other, || std::thread::current().id()).await;
+        assert_ne!(thread, std::thread::current().id());
+        assert!((&mut second).now_or_never().is_none());
+        drop(first);
+        second.await;
+    }
+}

@@ -1,0 +1,55 @@
+//! The name under which a client shares a cluster with others.
+
+use super::leases::scope::{LoginName, Requester};
+use std::fmt;
+use std::sync::Arc;
+
+/// The user of root and of the node's own account.
+pub(crate) const LOCAL: &str = "local";
+
+/// The users of a host's accounts begin with this.
+const ACCOUNT: &str = "unix:";
+
+/// A user, or a user of a sidecar. The second is written `via:CERTIFICATE/NAME`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Tenant {
+    /// The user that has logged in at the node.
+    pub(crate) certificate: Arc<str>,
+    /// The user that it speaks for. Any certificate may claim any name here.
+    pub(crate) user: Option<LoginName>,
+}
+
+impl Tenant {
+    pub(crate) fn named(name: &str) -> Tenant {
+        Tenant { certificate: name.into(), user: None }
+    }
+
+    /// The login name of a program on a node's host is only shown, and makes no tenant.
+    pub(crate) fn of(user: &Arc<str>, login: Option<&LoginName>) -> Tenant {
+        let is_on_host = **user == *LOCAL || user.starts_with(ACCOUNT);
+        Tenant { certificate: Arc::clone(user), user: login.filter(|_| !is_on_host).cloned() }
+    }
+}
+
+impl Requester {
+    pub(crate) fn tenant(&self) -> Tenant {
+        Tenant::of(&self.user, self.login.as_ref())
+    }
+}
+
+/// Not escaped: a name may hold any character.
+impl fmt::Display for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.user {
+            Some(user) => write!(f, "via:{}/{}", self.certificate, user.as_str()),
+            None => f.write_str(&self.certificate),
+        }
+    }
+}
+
+#[cfg(test)]
+impl Tenant {
+    pub(crate) fn via(certificate: &str, user: &str) -> Tenant {
+        Tenant::of(&certificate.into(), LoginName::new(user.as_bytes()).as_ref())
+    }
+}

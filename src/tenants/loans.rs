@@ -1,0 +1,178 @@
+//! Places that clients keep for long. One tenant may have all of them until another wants one:
+//! then the tenant that holds most loses its newest.
+
+use super::activity::Activity;
+use super::shares::Shares;
+use super::{Resource, Tenant, lock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+/// Places of one kind.
+#[derive(Debug)]
+pub(crate) struct Loans {
+    resource: Resource,
+    limit: usize,
+    state: Mutex<State>,
+    returned: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    shares: Shares,
+    /// The last place of a tenant in this order is lost first.
+    places: BTreeMap<(Tenant, Rank, u64), CancellationToken>,
+    last_number: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Protected,
+    Ordinary,
+}
+
+/// One place, until it is dropped or lost.
+#[derive(Debug)]
+pub(crate) struct Loan {
+    loans: Arc<Loans>,
+    tenant: Tenant,
+    number: u64,
+    /// Cancelled when another tenant has got the place. Its holder must end then.
+    pub(crate) lost: CancellationToken,
+}
+
+impl Loans {
+    pub(crate) fn new(resource: Resource, limit: usize) -> Arc<Loans> {
+        Arc::new(Loans { resource, limit, state: Mutex::default(), returned: Notify::new() })
+    }
+
+    pub(crate) fn is_unused(&self) -> bool {
+        lock(&self.state).places.is_empty()
+    }
+
+    /// Whether a tenant without a place could take one from another.
+    pub(crate) fn is_uneven(&self) -> bool {
+        lock(&self.state).shares.yielding_to(&Tenant::default()).is_some()
+    }
+
+    /// Takes a place from a tenant that has more than `wanting`. False if there is no such tenant.
+    pub(crate) fn make_room_for(&self, wanting: &Tenant) -> bool {
+        self.displace(&mut lock(&self.state), wanting).is_some()
+    }
+
+    fn displace(&self, state: &mut State, wanting: &Tenant) -> Option<()> {
+        let last = (state.shares.yielding_to(wanting)?, Rank::Ordinary, u64::MAX);
+        let newest = state.places.range(..=last).next_back()?.0.clone();
+        state.places.remove(&newest)?.cancel();
+        state.shares.remove(&newest.0, 1);
+        Activity::of(&newest.0).displaced(self.resource);
+        Some(())
+    }
+
+    /// A place that cancels `lost` when it is lost. None if the tenant has its share of a full
+    /// pool.
+    pub(crate) fn try_take(
+        self: &Arc<Loans>,
+        tenant: &Tenant,
+        lost: CancellationToken,
+    ) -> Option<Loan> {
+        let state = &mut *lock(&self.state);
+        if state.places.len() >= self.limit {
+            self.displace(state, tenant)?;
+        }
+        state.last_number += 1;
+        let number = state.last_number;
+        state.shares.add(tenant, 1);
+        state.places.insert((tenant.clone(), Rank::Ordinary, number), lost.clone());
+        Some(Loan { loans: Arc::clone(self), tenant: tenant.clone(), number, lost })
+    }
+
+    /// The same, and none counts as a refusal.
+    pub(crate) fn take(
+        self: &Arc<Loans>,
+        tenant: &Tenant,
+        lost: CancellationToken,
+    ) -> Option<Loan> {
+        let loan = self.try_take(tenant, lost);
+        if loan.is_none() {
+            Activity::of(tenant).refused(self.resource);
+        }
+        loan
+    }
+
+    /// Waits until a place is given back. The caller bounds the wait.
+    pub(crate) async fn wait(self: &Arc<Loans>, tenant: &Tenant) -> Loan {
+        loop {
+            let returned = self.returned.notified();
+            if let Some(loan) = self.try_take(tenant, CancellationToken::new()) {
+                return loan;
+            }
+            returned.await;
+        }
+    }
+}
+
+impl Loan {
+    fn key(&self, rank: Rank) -> (Tenant, Rank, u64) {
+        (self.tenant.clone(), rank, self.number)
+    }
+
+    /// From now on it is lost only after all other places of its tenant.
+    pub(crate) fn protect(&self) {
+        let places = &mut lock(&self.loans.state).places;
+        if let Some(lost) = places.remove(&self.key(Rank::Ordinary)) {
+            places.insert(self.key(Rank::Protected), lost);
+        }
+    }
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        let State { shares, places, .. } = &mut *lock(&self.loans.state);
+        let mut remove = |rank| places.remove(&self.key(rank)).is_some();
+        if remove(Rank::Ordinary) || remove(Rank::Protected) {
+            shares.remove(&self.tenant, 1);
+            self.loans.returned.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn all_for(loans: &Arc<Loans>, tenant: &Tenant) -> Vec<Loan> {
+        std::iter::from_fn(|| loans.try_take(tenant, CancellationToken::new())).collect()
+    }
+
+    fn kept(held: &[Loan]) -> Vec<usize> {
+        (0..held.len()).filter(|at| !held[*at].lost.is_cancelled()).collect()
+    }
+
+    #[test]
+    fn one_tenant_has_all_places_until_others_want_their_share() {
+        let loans = Loans::new(Resource::Waits, 6);
+        let greedy = all_for(&loans, &Tenant::named("greedy"));
+        greedy[5].protect();
+        let other = all_for(&loans, &Tenant::named("other"));
+        assert_eq!((kept(&greedy), other.len()), (vec![0, 1, 5], 3));
+        let third = all_for(&loans, &Tenant::named("third"));
+        assert_eq!((kept(&greedy), kept(&other), third.len()), (vec![0, 5], vec![0, 1], 2));
+        drop((greedy, other, third));
+        assert!(loans.is_unused() && !loans.is_uneven());
+    }
+
+    #[test]
+    fn the_users_of_a_certificate_share_its_half() {
+        let loans = Loans::new(Resource::Waits, 12);
+        let [other, a, b, c] = [
+            Tenant::named("other"),
+            Tenant::via("sidecar", "a"),
+            Tenant::via("sidecar", "b"),
+            Tenant::via("sidecar", "c"),
+        ]
+        .map(|tenant| all_for(&loans, &tenant));
+        assert_eq!([&other, &a, &b, &c].map(|held| kept(held).len()), [6, 2, 2, 2]);
+    }
+}

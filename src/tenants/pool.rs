@@ -1,0 +1,208 @@
+//! Places that are never taken back, shared so that no tenant can take them all.
+//!
+//! Three quarters of a limit are open to all, and cost one atomic counter. Beyond them lies a
+//! reserve of half the limit, of which a tenant may take as much as it leaves free. So one tenant
+//! alone gets exactly the limit, and others find room after it.
+
+use super::activity::Activity;
+use super::shares::Shares;
+use super::turns::Turns;
+use super::{Resource, Tenant, lock};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// What all tenants together may hold of a pool with this limit.
+pub(crate) const fn with_reserve(limit: usize) -> usize {
+    limit + limit.div_ceil(4)
+}
+
+/// Places of one kind.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    resource: Resource,
+    limit: usize,
+    common: AtomicUsize,
+    has_waiters: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    reserve: Shares,
+    waiters: Turns<(Tenant, oneshot::Sender<Place>)>,
+    last_waiter: u64,
+}
+
+/// Some places of a pool, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pool: Arc<Pool>,
+    amount: usize,
+    /// Whose they are, if they lie in the reserve. Boxed, for each request carries this.
+    tenant: Option<Box<Tenant>>,
+}
+
+/// Leaves the queue when it is dropped.
+struct Waiter<'a>(&'a Pool, &'a Tenant, u64);
+
+impl Pool {
+    /// `limit` is what one tenant alone gets.
+    pub(crate) fn new(resource: Resource, limit: usize) -> Arc<Pool> {
+        let (common, has_waiters, state) = Default::default();
+        Arc::new(Pool { resource, limit, common, has_waiters, state })
+    }
+
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    fn take_common(self: &Arc<Pool>, amount: usize) -> Option<Place> {
+        let open = self.limit - self.limit.div_ceil(4);
+        let add = |used: usize| Some(used + amount).filter(|sum| *sum <= open);
+        self.common.fetch_update(SeqCst, SeqCst, add).ok()?;
+        Some(Place { pool: Arc::clone(self), amount, tenant: None })
+    }
+
+    fn take_reserved(
+        self: &Arc<Pool>,
+        reserve: &mut Shares,
+        tenant: &Tenant,
+        amount: usize,
+    ) -> Option<Place> {
+        reserve.may_take(tenant, amount, 2 * self.limit.div_ceil(4)).then(|| {
+            reserve.add(tenant, amount);
+            Place { pool: Arc::clone(self), amount, tenant: Some(Box::new(tenant.clone())) }
+        })
+    }
+
+    /// Places that are free now, for a caller that does not refuse its request without them.
+    pub(crate) fn try_take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Place> {
+        self.take_common(amount)
+            .or_else(|| self.take_reserved(&mut lock(&self.state).reserve, tenant, amount))
+    }
+
+    /// The same, and none counts as a refusal.
+    pub(crate) fn take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Place> {
+        self.try_take(tenant, amount).or_else(|| self.refuse(tenant))
+    }
+
+    fn refuse(&self, tenant: &Tenant) -> Option<Place> {
+        Activity::of(tenant).refused(self.resource);
+        None
+    }
+
+    /// Waits for one place, in turns with other tenants. The place goes to this future whether it
+    /// is polled or not. The caller bounds the wait.
+    pub(crate) async fn wait(self: &Arc<Pool>, tenant: &Tenant) -> Place {
+        if !self.has_waiters.load(SeqCst)
+            && let Some(place) = self.try_take(tenant, 1)
+        {
+            return place;
+        }
+        self.resource.count_full();
+        let (sender, place) = oneshot::channel();
+        let _waiter = {
+            let state = &mut *lock(&self.state);
+            state.last_waiter += 1;
+            state.waiters.push((tenant, 0), state.last_waiter, (tenant.clone(), sender));
+            self.has_waiters.store(true, SeqCst);
+            Waiter(self, tenant, state.last_waiter)
+        };
+        self.serve_waiters();
+        place.await.expect("only the waiter itself leaves the queue without a place")
+    }
+
+    /// The same for so long; none counts as a refusal.
+    pub(crate) async fn wait_for(
+        self: &Arc<Pool>,
+        tenant: &Tenant,
+        patience: Duration,
+    ) -> Option<Place> {
+        tokio::time::timeout(patience, self.wait(tenant)).await.ok().or_else(|| self.refuse(tenant))
+    }
+
+    fn serve_waiters(self: &Arc<Pool>) {
+        while self.has_waiters.load(SeqCst)
+            && let Some((sender, place)) = self.next_waiter()
+        {
+            // Not under the lock: the place of a waiter that has just left is dropped here.
+            drop(sender.send(place));
+        }
+    }
+
+    fn next_waiter(self: &Arc<Pool>) -> Option<(oneshot::Sender<Place>, Place)> {
+        let State { reserve, waiters, .. } = &mut *lock(&self.state);
+        self.has_waiters.store(!waiters.is_empty(), SeqCst);
+        if self.common.load(SeqCst) + reserve.total() >= with_reserve(self.limit) {
+            return None;
+        }
+        let mut place = None;
+        let (_, sender) = waiters.pop_if(|(tenant, _)| {
+            place = self.take_common(1).or_else(|| self.take_reserved(reserve, tenant, 1));
+            place.is_some()
+        })?;
+        Some((sender, place?))
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.state).waiters.remove((self.1, 0), self.2);
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        match &self.tenant {
+            None => _ = self.pool.common.fetch_sub(self.amount, SeqCst),
+            Some(tenant) => lock(&self.pool.state).reserve.remove(tenant, self.amount),
+        }
+        self.pool.serve_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    fn all_for(pool: &Arc<Pool>, tenant: &Tenant) -> Vec<Place> {
+        std::iter::from_fn(|| pool.try_take(tenant, 1)).collect()
+    }
+
+    #[test]
+    fn one_tenant_gets_the_limit_and_leaves_room_for_others() {
+        let pool = Pool::new(Resource::Reads, 400);
+        let held = ["hog", "second", "third"].map(|name| all_for(&pool, &Tenant::named(name)));
+        assert_eq!(held.each_ref().map(Vec::len), [400, 50, 25]);
+        drop(held);
+        assert_eq!(all_for(&pool, &Tenant::named("second")).len(), 400);
+        assert_eq!(lock(&pool.state).reserve.largest(), None);
+    }
+
+    #[test]
+    fn users_of_one_certificate_leave_room_for_each_other_and_for_other_certificates() {
+        let pool = Pool::new(Resource::Reads, 400);
+        let of_user = |number: u32| all_for(&pool, &Tenant::via("sidecar", &number.to_string()));
+        let held: Vec<_> = (0..1000).map(of_user).collect();
+        assert_eq!((held[0].len(), held[1].len(), held[2].len()), (400, 25, 12));
+        assert_eq!(all_for(&pool, &Tenant::named("other")).len(), 25);
+    }
+
+    #[test]
+    fn waiters_take_turns_and_one_that_leaves_passes_its_place_on() {
+        let pool = Pool::new(Resource::Imports, 1);
+        let [hog, other, third] = ["hog", "other", "third"].map(Tenant::named);
+        let [first, _second] = [&hog, &other].map(|it| pool.wait(it).now_or_never().unwrap());
+        let [mut next, mut last, mut late] = [&hog, &hog, &third].map(|it| Box::pin(pool.wait(it)));
+        assert!(
+            [&mut next, &mut last, &mut late].into_iter().all(|it| it.now_or_never().is_none())
+        );
+        drop((first, next));
+        assert!((&mut last).now_or_never().is_none());
+        assert!(late.now_or_never().is_some());
+        assert!(last.now_or_never().is_some());
+    }
+}

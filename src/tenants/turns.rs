@@ -1,0 +1,163 @@
+//! A queue in which certificates take turns, and so do the users of one certificate and the
+//! connections of one user. The requests of one connection keep their order.
+
+use super::Tenant;
+use crate::store::leases::scope::LoginName;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+/// A tenant, and the number of one of its connections.
+pub(crate) type Lane<'a> = (&'a Tenant, u64);
+
+/// Members that are served in the order of their keys, round after round.
+#[derive(Debug)]
+struct Ring<K, V> {
+    members: BTreeMap<K, V>,
+    last: Option<K>,
+}
+
+impl<K, V> Default for Ring<K, V> {
+    fn default() -> Ring<K, V> {
+        Ring { members: BTreeMap::new(), last: None }
+    }
+}
+
+impl<K: Ord + Clone, V: Default> Ring<K, V> {
+    /// In the order of their turns.
+    fn in_turn(&self) -> impl Iterator<Item = (&K, &V)> {
+        let later = self.members.range((self.last.as_ref().map_or(Unbounded, Excluded), Unbounded));
+        later.chain(&self.members).take(self.members.len())
+    }
+
+    fn member(&mut self, key: &K) -> &mut V {
+        self.members.entry(key.clone()).or_default()
+    }
+
+    /// The same, and it has had its turn.
+    fn served(&mut self, key: &K) -> &mut V {
+        self.last = Some(key.clone());
+        self.member(key)
+    }
+
+    /// Whether any member is left.
+    fn retain(&mut self, mut stays: impl FnMut(&mut V) -> bool) -> bool {
+        self.members.retain(|_, member| stays(member));
+        !self.members.is_empty()
+    }
+
+    /// Whether it was the last member.
+    fn leave(&mut self, key: &K) -> bool {
+        self.members.remove(key);
+        self.members.is_empty()
+    }
+}
+
+/// Requests by connection and number.
+type OfUser<T> = Ring<u64, BTreeMap<u64, T>>;
+
+/// No member of a ring is empty.
+#[derive(Debug)]
+pub(crate) struct Turns<T> {
+    certificates: Ring<Arc<str>, Ring<Option<LoginName>, OfUser<T>>>,
+    length: usize,
+}
+
+impl<T> Default for Turns<T> {
+    fn default() -> Turns<T> {
+        Turns { certificates: Ring::default(), length: 0 }
+    }
+}
+
+impl<T> Turns<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.length
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.length == 0
+    }
+
+    /// `number` is higher than those of the connection's earlier requests.
+    pub(crate) fn push(&mut self, (tenant, connection): Lane<'_>, number: u64, request: T) {
+        let user = self.certificates.member(&tenant.certificate).member(&tenant.user);
+        self.length += usize::from(user.member(&connection).insert(number, request).is_none());
+    }
+
+    /// The oldest request of this connection.
+    pub(crate) fn first_of(&self, (tenant, connection): Lane<'_>) -> Option<&T> {
+        let user = self.certificates.members.get(&tenant.certificate)?.members.get(&tenant.user)?;
+        user.members.get(&connection)?.values().next()
+    }
+
+    pub(crate) fn remove(&mut self, (tenant, connection): Lane<'_>, number: u64) -> Option<T> {
+        let users = self.certificates.members.get_mut(&tenant.certificate)?;
+        let connections = users.members.get_mut(&tenant.user)?;
+        let requests = connections.members.get_mut(&connection)?;
+        let request = requests.remove(&number)?;
+        if requests.is_empty() && connections.leave(&connection) && users.leave(&tenant.user) {
+            self.certificates.leave(&tenant.certificate);
+        }
+        self.length -= 1;
+        Some(request)
+    }
+
+    /// The next request that may go. One that may not holds up only its own connection.
+    pub(crate) fn pop_if(&mut self, mut may_go: impl FnMut(&T) -> bool) -> Option<T> {
+        let mut first_of = |connections: &OfUser<T>| {
+            connections.in_turn().find_map(|(connection, requests)| {
+                let (number, request) = requests.first_key_value()?;
+                may_go(request).then_some((*connection, *number))
+            })
+        };
+        let (tenant, (connection, number)) =
+            self.certificates.in_turn().find_map(|(certificate, users)| {
+                let (user, first) =
+                    users.in_turn().find_map(|(user, it)| Some((user, first_of(it)?)))?;
+                Some((Tenant { certificate: Arc::clone(certificate), user: user.clone() }, first))
+            })?;
+        self.certificates.served(&tenant.certificate).served(&tenant.user).served(&connection);
+        self.remove((&tenant, connection), number)
+    }
+
+    /// Takes out all requests that fit.
+    pub(crate) fn extract(&mut self, fits: impl Fn(&T) -> bool) -> Vec<T> {
+        let mut taken = Vec::new();
+        let mut stays = |requests: &mut BTreeMap<u64, T>| {
+            taken.extend(requests.extract_if(.., |_, it| fits(it)).map(|(_, request)| request));
+            !requests.is_empty()
+        };
+        self.certificates.retain(|users| users.retain(|user| user.retain(&mut stays)));
+        self.length -= taken.len();
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_take_turns_and_so_do_the_connections_of_each() {
+        let [hog, other] = ["hog", "other"].map(Tenant::named);
+        let (a, b, c, mut turns) = ((&hog, 1), (&hog, 2), (&other, 3), Turns::default());
+        let all = [(a, "a1"), (a, "a2"), (a, "a3"), (b, "b1"), (c, "c1"), (c, "c2")];
+        (0..).zip(all).for_each(|(number, (lane, name))| turns.push(lane, number, name));
+        assert_eq!(turns.first_of(c), Some(&"c1"));
+        assert_eq!(turns.remove(a, 1), Some("a2"));
+        assert_eq!(turns.pop_if(|name| *name == "a3"), None, "a connection keeps its order");
+        let order: Vec<_> = std::iter::from_fn(|| turns.pop_if(|_| true)).collect();
+        assert_eq!((order, turns.len()), (vec!["a1", "c1", "b1", "c2", "a3"], 0));
+    }
+
+    #[test]
+    fn many_names_give_a_certificate_no_more_turns() {
+        let mut turns = Turns::default();
+        for (number, name) in (0..).zip(["a", "a", "b"]) {
+            turns.push((&Tenant::via("hog", name), 0), number, name);
+            turns.push((&Tenant::named("other"), 0), number, "-");
+        }
+        assert_eq!(std::iter::from_fn(|| turns.pop_if(|_| true)).collect::<String>(), "a-b-a-");
+        assert!(turns.certificates.members.is_empty());
+    }
+}

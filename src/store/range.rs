@@ -105,6 +105,19 @@ pub(super) fn is_before(key: &[u8], end: Option<&[u8]>) -> bool {
     end.is_none_or(|end| key < end)
 }
 
+/// What a key holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyValue {
+    /// The bytes that were put.
+    pub value: Bytes,
+    /// The revision at which the key came to be; a key that was deleted starts again.
+    pub create_revision: u64,
+    /// The revision at which it was last put.
+    pub mod_revision: u64,
+    /// How often it was put since it came to be, from 1.
+    pub version: u64,
+}
+
 /// A key with all that is stored about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -16,10 +16,9 @@ use super::leases::LeaseInfo;
 use super::leases::holders::{LeaseHolder, NOTE_BYTES_MAX};
 use super::outcome::TxnOutcome;
 use super::parts::{PART_BYTES, limit, put_parts, read_parts, txn_parts};
-use super::range::{Detail, Item, KeyRange, LeaseId};
+use super::range::{Detail, Item, KeyRange, KeyValue, LeaseId};
 use super::txn::{Attach, Op, OpResult, Txn, TxnResult};
 use super::versions::{HISTORY_VERSION, IMPORT_STEPS_VERSION};
-use super::view::KeyValue;
 use bytes::Bytes;
 use std::sync::Arc;
 

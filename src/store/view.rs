@@ -8,18 +8,7 @@ use crate::paxos::ballot::{ClusterTime, Slot};
 use bytes::Bytes;
 use std::ops::Bound;
 
-/// What a key holds.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyValue {
-    /// The bytes that were put.
-    pub value: Bytes,
-    /// The revision at which the key came to be; a key that was deleted starts again.
-    pub create_revision: u64,
-    /// The revision at which it was last put.
-    pub mod_revision: u64,
-    /// How often it was put since it came to be, from 1.
-    pub version: u64,
-}
+pub use super::range::KeyValue;
 
 /// An immutable state of the store. Cheap to make and to clone, and as consistent as the slot it
 /// was made at.

@@ -1,6 +1,7 @@
 //! What a watch asks for and gets: the changes of some keys, from a place in the history on.
 
 use super::engine::Row;
+use super::history::key_order::{KeyOrder, Search};
 use super::history::{CHUNKS_FREED_MAX, History, KeyChange};
 use super::outcome::Refusal;
 use super::range::{Item, KeyRange};
@@ -156,11 +157,18 @@ impl History {
         }
     }
 
+    /// The reverse of [`History::index_at`].
+    fn position_of(&self, index: usize) -> Option<Position> {
+        let revision = self.get(index)?.revision;
+        Some(Position { revision, offset: (index - self.index_of(revision)) as u64 })
+    }
+
     /// One page of events, and its work in looks at a change.
     pub(crate) fn events(
         &self,
         reading: &Reading<'_>,
         SortedRuns { runs, .. }: &SortedRuns,
+        order: &mut KeyOrder,
     ) -> Result<(Events, usize), Refusal> {
         let Reading { keys, previous, from, last } = *reading;
         if from.revision < self.first() && !planted!(WatchSkipsCompacted) {
@@ -169,6 +177,7 @@ impl History {
         let mut runs = runs.range(runs.partition_point(|run| run.end <= from)..).peekable();
         let (mut events, mut bytes, mut looks) = (Vec::new(), 0, 0);
         let (mut index, mut at, look) = (self.index_at(from), from, key_work(keys.start()));
+        let mut search = Search::new(order, self, keys);
         let next = loop {
             let Some(change) = self.get(index).filter(|change| change.revision <= last) else {
                 let end = if planted!(WatchRepeatsRevision) { last } else { last + 1 };
@@ -189,6 +198,14 @@ impl History {
                 let end = index + (run.end.offset - at.offset) as usize;
                 passed = self.skip_sorted(index..end, keys) - index;
                 looks += SEARCH_LOOKS * look;
+            } else if !is_full {
+                let (next, searched) = search.after_miss(index);
+                looks += searched * look;
+                if next - index > SEARCH_LOOKS
+                    && let Some(last_passed) = self.position_of(next - 1)
+                {
+                    (index, at, looks) = (next - 1, last_passed, looks + SEARCH_LOOKS);
+                }
             }
             (index, looks) = (index + passed, looks + look);
             at.offset += passed as u64;

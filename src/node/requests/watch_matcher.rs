@@ -7,6 +7,7 @@
 use super::watch_index::{Index, Span};
 use crate::store::events::{Position, SortedRuns, key_work};
 use crate::store::history::History;
+use crate::store::history::key_order::KeyOrder;
 use crate::store::range::KeyRange;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -67,6 +68,7 @@ pub(super) struct Matcher {
     /// A clone that may be the last owner of many changes, and so is freed in steps.
     spent: Option<History>,
     pub(super) runs: SortedRuns,
+    pub(super) order: KeyOrder,
     pub(super) budget: Budget,
     pub(super) hits: Vec<Hit>,
 }
@@ -91,6 +93,7 @@ impl Matcher {
         self.future.clear();
         self.backlog.clear();
         self.runs.clear();
+        self.order = KeyOrder::default();
     }
 
     /// Whether all changes from this revision on are still to be matched.

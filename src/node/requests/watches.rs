@@ -172,7 +172,7 @@ impl Cursor {
         let (mut page, mut work) = (Events { events: Vec::new(), next: self.given.max(end) }, 0);
         if let Some(from) = self.behind() {
             let reading = Reading { keys, previous: self.previous, from, last };
-            (page, work) = match history.events(&reading, &matcher.runs) {
+            (page, work) = match history.events(&reading, &matcher.runs, &mut matcher.order) {
                 Ok(read) => read,
                 Err(refusal) => {
                     self.answer(Ok(Err(refusal.into())), now);
@@ -740,6 +740,37 @@ mod tests {
         }
         crowd.settle();
         assert!(crowd.got.iter().all(|got| *got == ["a1", "a2", "a3", "a4"]));
+    }
+
+    /// Each answer stands for a bounded number of looks at a change.
+    #[test]
+    fn watches_that_catch_up_do_not_each_walk_the_history() {
+        const KEYS: usize = 70_000;
+        let three = |first| KeyRange::Between(key(first).into(), key(first + 3).into());
+        let mut crowd = Crowd::new(0, std::iter::empty());
+        let written: Vec<usize> = (0..KEYS).map(|number| number * 7919 % KEYS).collect();
+        for part in written.chunks(100) {
+            crowd.write(Request::txn(Txn::of(
+                part.iter().map(|it| Op::put(key(*it), "")).collect(),
+            )));
+        }
+        // The first watches sort the history. The others read it after compactions.
+        for (round, from) in [1, 1, 1, 150, 400].into_iter().enumerate() {
+            crowd.apply(&Contents { upkeep: Some(Upkeep::Compact(from)), ..Contents::default() });
+            let (watchers, before) = (round * 50..(round + 1) * 50, crowd.answers);
+            for watcher in watchers.clone() {
+                crowd.ranges.push(three(watcher * 250));
+                crowd.got.push(Vec::new());
+                crowd.poll(watcher as u64, Position::at(from));
+            }
+            crowd.settle();
+            assert!(round < 2 || crowd.answers - before <= 50, "{}", crowd.answers - before);
+            for watcher in watchers {
+                let kept = written[(from as usize - 1) * 100..].iter();
+                let wanted = kept.filter(|it| (watcher * 250..watcher * 250 + 3).contains(it));
+                assert_eq!(crowd.got[watcher], wanted.map(|it| key(*it)).collect::<Vec<_>>());
+            }
+        }
     }
 
     #[test]

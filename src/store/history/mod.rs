@@ -4,6 +4,7 @@
 //! changes, so a write costs one append. The list is replicated state and lies in snapshots; it
 //! begins with the first change under cluster version 4. See `docs/decisions/0023-history.md`.
 
+pub(crate) mod key_order;
 pub mod lookback;
 mod pages;
 pub mod undo;

@@ -5,7 +5,7 @@
 //! The others move on with the history, so a compaction never overtakes a quiet watch.
 //!
 //! Matching, answering and reading far behind each have a [`Budget`] for one turn of the driver.
-//! What is left waits for the next turn, in the order of its arrival.
+//! What is left waits for the next turn, in queues in which tenants take turns.
 
 use super::pools::WATCHES_MAX;
 use super::watch_index::Span;
@@ -18,8 +18,9 @@ use crate::store::events::{Events, Poll, Position, Reading, key_work};
 use crate::store::history::History;
 use crate::store::request::Response;
 use crate::tenants::pool::{Place, Pool, with_reserve};
+use crate::tenants::turns::Turns;
 use crate::tenants::{Resource, Tenant};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,13 +71,19 @@ impl Pace {
 /// Watches that wait for their turn.
 #[derive(Default)]
 struct Queue {
-    ids: VecDeque<u64>,
+    ids: Turns<u64>,
+    last_number: u64,
     budget: Budget,
 }
 
 impl Queue {
+    fn push(&mut self, cursor: &Cursor) {
+        self.last_number += 1;
+        self.ids.push((&cursor.tenant, 0), self.last_number, cursor.span.id);
+    }
+
     fn next(&mut self) -> Option<u64> {
-        let id = self.budget.is_left().then(|| self.ids.pop_front())??;
+        let id = self.budget.is_left().then(|| self.ids.pop_if(|_| true))??;
         self.budget.spend(WATCH_WORK);
         Some(id)
     }
@@ -92,6 +99,7 @@ enum Progress {
 
 struct Cursor {
     span: Arc<Span>,
+    tenant: Tenant,
     _places: [Place; 2],
     previous: bool,
     /// Where the client is.
@@ -110,9 +118,16 @@ struct Cursor {
 }
 
 impl Cursor {
-    fn new(span: Span, places: [Place; 2], given: Position, now: Duration) -> Cursor {
+    fn new(
+        span: Span,
+        tenant: Tenant,
+        places: [Place; 2],
+        given: Position,
+        now: Duration,
+    ) -> Cursor {
         Cursor {
             span: Arc::new(span),
+            tenant,
             _places: places,
             previous: false,
             given,
@@ -132,9 +147,9 @@ impl Cursor {
         }
     }
 
-    fn enqueue(&mut self, queue: &mut VecDeque<u64>) {
+    fn enqueue(&mut self, queue: &mut Queue) {
         if !std::mem::replace(&mut self.is_queued, true) {
-            queue.push_back(self.span.id);
+            queue.push(self);
         }
     }
 
@@ -225,7 +240,7 @@ pub(crate) struct Watches {
     /// Those of them that have many changes to look at.
     far_behind: Queue,
     /// Those that wait until the matcher has finished a revision.
-    early: VecDeque<u64>,
+    early: Vec<u64>,
     /// How far the matcher was when they last went on.
     early_after: u64,
     pace: Pace,
@@ -274,7 +289,7 @@ impl Watches {
         cursor.until = deadline.min(now.saturating_add(Duration::from_millis(poll.wait_millis)));
         (cursor.previous, cursor.reply) = (poll.previous, Some(reply));
         let is_first = self.ready.ids.is_empty();
-        cursor.enqueue(&mut self.ready.ids);
+        cursor.enqueue(&mut self.ready);
         if is_first {
             self.serve_queues(store.history(), now);
         }
@@ -297,7 +312,8 @@ impl Watches {
         })?;
         let is_queued = replaced.is_some_and(|cursor| cursor.is_queued);
         self.remove(id, now);
-        let cursor = Cursor { is_queued, ..Cursor::new(span, [count, bytes], poll.from, now) };
+        let cursor =
+            Cursor { is_queued, ..Cursor::new(span, user.clone(), [count, bytes], poll.from, now) };
         self.cursors.insert(id, Box::new(cursor));
         Ok(())
     }
@@ -327,10 +343,16 @@ impl Watches {
         for cursor in self.cursors.values_mut() {
             cursor.progress =
                 Progress::Behind(cursor.behind().unwrap_or(cursor.given.max(unmatched)));
-            cursor.enqueue(&mut self.ready.ids);
+            cursor.enqueue(&mut self.ready);
         }
         self.matcher.restart(revision);
-        self.ready.ids.append(&mut self.early);
+        self.queue_early();
+    }
+
+    fn queue_early(&mut self) {
+        for cursor in self.early.drain(..).filter_map(|id| self.cursors.get(&id)) {
+            self.ready.push(cursor);
+        }
     }
 
     /// Queues the watches for which the matcher has news.
@@ -339,12 +361,12 @@ impl Watches {
             let cursor = self.cursors.get_mut(&id).expect("the index has only cursors");
             cursor.progress = Progress::Behind(cursor.given.max(at));
             if cursor.reply.is_some() {
-                cursor.enqueue(&mut self.ready.ids);
+                cursor.enqueue(&mut self.ready);
             }
         }
         let matched = self.matcher.matched();
         if std::mem::replace(&mut self.early_after, matched) != matched {
-            self.ready.ids.append(&mut self.early);
+            self.queue_early();
         }
     }
 
@@ -360,7 +382,7 @@ impl Watches {
         while self.pace.resting.first().is_some_and(|(until, _)| *until <= now) {
             let rested =
                 self.pace.resting.pop_first().and_then(|(_, id)| self.cursors.get_mut(&id));
-            rested.into_iter().for_each(|cursor| cursor.enqueue(&mut self.ready.ids));
+            rested.into_iter().for_each(|cursor| cursor.enqueue(&mut self.ready));
         }
         self.serve_queues(store.history(), now);
         (self.matcher.budget, self.ready.budget, self.far_behind.budget) = Default::default();
@@ -380,9 +402,10 @@ impl Watches {
         // The revision of the newest change that is too far back.
         let far = history.len().checked_sub(NEAR_CHANGES_MAX + 1).and_then(|at| history.get(at));
         while let Some(id) = self.ready.next() {
-            let behind = self.cursors.get(&id).and_then(|cursor| cursor.behind());
-            if behind.zip(far).is_some_and(|(behind, far)| behind.revision <= far.revision) {
-                self.far_behind.ids.push_back(id);
+            let Some(cursor) = self.cursors.get(&id) else { continue };
+            if cursor.behind().zip(far).is_some_and(|(behind, far)| behind.revision <= far.revision)
+            {
+                self.far_behind.push(cursor);
             } else {
                 let work = self.serve_one(id, history, now);
                 self.ready.budget.spend(work);
@@ -409,7 +432,8 @@ impl Watches {
         } else {
             let work = cursor.serve(history, &mut self.matcher, &mut self.pace, now);
             if cursor.reply.is_some() && cursor.behind().is_some() {
-                cursor.enqueue(&mut self.early);
+                cursor.is_queued = true;
+                self.early.push(id);
             }
             return work;
         }
@@ -435,7 +459,7 @@ impl Watches {
         self.lagging = 0;
         for cursor in self.cursors.values_mut() {
             if cursor.until <= now {
-                cursor.enqueue(&mut self.ready.ids);
+                cursor.enqueue(&mut self.ready);
             }
             let next = cursor.behind().zip(newest_old);
             self.lagging += usize::from(next.is_some_and(|(at, old)| at.revision <= old.revision));
@@ -451,7 +475,7 @@ impl Watches {
                 self.ready.budget.spend(WATCH_WORK);
                 cursor.release(now);
             } else {
-                cursor.enqueue(&mut self.ready.ids);
+                cursor.enqueue(&mut self.ready);
             }
         }
     }
@@ -482,15 +506,17 @@ mod tests {
         watches: Watches,
         answers: Arc<Mutex<Vec<(u64, Events)>>>,
         seen: Vec<Vec<u64>>,
+        /// Of the next polls.
+        tenant: Tenant,
         now: Duration,
     }
 
     impl Rig {
         fn new(watchers: u64) -> Rig {
             let store = Store::new(MemoryEngine::default()).begin_anew(4);
-            let (watches, answers, now) = Default::default();
+            let (watches, answers, tenant, now) = Default::default();
             let seen = vec![Vec::new(); watchers as usize];
-            let mut rig = Rig { store, watches, answers, seen, now };
+            let mut rig = Rig { store, watches, answers, seen, tenant, now };
             rig.apply(SessionId::NONE, Operation::OpenSession { nonce: 1 });
             (0..watchers).for_each(|watcher| rig.poll(watcher, Position::at(1)));
             rig
@@ -515,14 +541,7 @@ mod tests {
                 answers.lock().unwrap().push((watcher, page));
             });
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
-            self.watches.poll(
-                &poll,
-                &Tenant::default(),
-                Duration::MAX,
-                reply,
-                &self.store,
-                self.now,
-            );
+            self.watches.poll(&poll, &self.tenant, Duration::MAX, reply, &self.store, self.now);
         }
 
         /// One millisecond. Returns the number of answers in it.
@@ -771,6 +790,18 @@ mod tests {
                 assert_eq!(crowd.got[watcher], wanted.map(|it| key(*it)).collect::<Vec<_>>());
             }
         }
+    }
+
+    #[test]
+    fn a_tenant_catches_up_before_the_many_watches_of_another() {
+        let mut crowd = Crowd::new(1000, std::iter::empty());
+        (crowd.ranges, crowd.got) = (vec![KeyRange::prefix("k/"); 3001], vec![Vec::new(); 3001]);
+        crowd.rig.tenant = Tenant::via("sidecar", "noisy");
+        (0..3000).for_each(|watcher| crowd.poll(watcher, Position::at(1)));
+        crowd.rig.tenant = Tenant::via("sidecar", "quiet");
+        crowd.poll(3000, Position::at(1));
+        (0..2).for_each(|_| _ = crowd.turn());
+        assert_eq!(crowd.got[3000].len(), 1000);
     }
 
     #[test]

@@ -29,6 +29,19 @@ impl Tenant {
         let is_on_host = **user == *LOCAL || user.starts_with(ACCOUNT);
         Tenant { certificate: Arc::clone(user), user: login.filter(|_| !is_on_host).cloned() }
     }
+
+    /// Whether this is its whole name, or that of its certificate.
+    pub(crate) fn is_covered_by(&self, name: &str) -> bool {
+        let user =
+            || name.strip_prefix("via:")?.strip_prefix(&*self.certificate)?.strip_prefix('/');
+        *self.certificate == *name
+            || self.user.as_ref().is_some_and(|it| user() == Some(it.as_str()))
+    }
+
+    /// The same for a filter, which may also give the bare name of a sidecar's user.
+    pub(crate) fn is_found_by(&self, name: &str) -> bool {
+        self.is_covered_by(name) || self.user.as_ref().is_some_and(|it| it.as_str() == name)
+    }
 }
 
 impl Requester {

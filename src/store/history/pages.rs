@@ -6,6 +6,7 @@ use crate::paxos::ballot::ClusterTime;
 use crate::store::events::key_work;
 use crate::store::outcome::Refusal;
 use crate::store::range::{Item, Position};
+use crate::store::tenant::Tenant;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -73,7 +74,9 @@ impl History {
                 break;
             }
             let is_wanted = asked.keys.contains(&change.key)
-                && asked.user.as_deref().is_none_or(|user| *user == *change.user);
+                && asked.user.as_deref().is_none_or(|user| {
+                    Tenant::of(&change.user, change.login.as_ref()).is_found_by(user)
+                });
             if !allows((look + CHANGE_WORK * usize::from(is_wanted)) as u64) {
                 break;
             }

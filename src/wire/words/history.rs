@@ -19,7 +19,7 @@ pub(super) const HISTORY: VerbSpec = VerbSpec {
         switch("--prefix", "all keys that start with the operand"),
         option("--since", "DURATION", "only changes that are not older"),
         option("--from-revision", "R", "begin with the changes of revision R"),
-        option("--user", "USER", "only the changes of this user, without the name in brackets"),
+        option("--user", "USER", "only this user's; one of a sidecar is via:CERTIFICATE/NAME"),
         switch("--values", "with the values, and a row for each key"),
         option("--limit", "N", "end after N changes"),
     ],

@@ -12,6 +12,7 @@ mod limits;
 mod moving;
 mod renewals;
 mod services;
+mod tenant_views;
 mod tls;
 mod users;
 mod watches;

@@ -1,0 +1,49 @@
+//! What an operator sees of tenants, at a node with a store and at one without.
+
+use super::api::client::Client;
+use super::users::log_in;
+use super::{Server, block_on, put};
+use crate::beside_others;
+use crate::harness::{ALL_ROLES, Cluster, Quorums};
+
+/// Its first character turns a terminal's text around.
+const ODD: &str = "\u{202e}odd";
+
+/// `edge` has no store, and a sidecar is connected to it.
+fn with_sidecar() -> (Cluster, Server) {
+    let cluster = Cluster::found_with(&[("node1", ALL_ROLES), ("edge", "")], Quorums::Majority);
+    let entry = |(name, prefix)| {
+        format!("\"{name}\": {{rights: \"write:{prefix}\", password_file: password}}\n")
+    };
+    std::fs::write(cluster.path("users"), [("alice", "a/"), (ODD, "o/")].map(entry).concat())
+        .unwrap();
+    std::fs::write(cluster.path("password"), "secret\n").unwrap();
+    let users = format!("--etcd-users={}", cluster.path("users").display());
+    let sidecar =
+        Server::sidecar_with(&cluster, &[&users, "--ssh-config", config.to_str().unwrap()]);
+    (cluster, sidecar)
+}
+
+async fn user(sidecar: &Server, name: &str) -> Client {
+    log_in(&sidecar.grpc().await, name, "secret").await.unwrap()
+}
+
+#[test]
+fn the_history_is_filtered_by_a_user_of_a_sidecar() {
+    let _others = beside_others();
+    let (cluster, sidecar) = with_sidecar();
+    block_on(async {
+        put(&user(&sidecar, "alice").await, "a/key", "v").await;
+        put(&user(&sidecar, ODD).await, "o/key", "v").await;
+    });
+    for (name, found) in [
+        ("via:operator/alice", [true, false]),
+        ("alice", [true, false]),
+        ("operator", [true, true]),
+        ("via:other/alice", [false, false]),
+    ] {
+        let listed =
+            cluster.ssh("edge", &format!("paxos history --prefix --user {name}")).expect(0).out();
+        assert_eq!(["a/key", "o/key"].map(|key| listed.contains(key)), found, "{name}");
+    }
+}

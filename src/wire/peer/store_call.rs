@@ -285,7 +285,7 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
         }
         StoreCall::Ask { token, patience, question } => {
             let micros = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
-            encode(VERSION, ASK, &(token, micros, WireQuestion::from(question)), out);
+            encode(VERSION, ASK, &(token, micros, WireQuestion::new(question, protocol)), out);
         }
         StoreCall::Keep { token } => encode(VERSION, KEEP, token, out),
         StoreCall::Leave { token } => encode(VERSION, LEAVE, token, out),

@@ -8,10 +8,11 @@
 use super::store_call::{Found, Query};
 use crate::store::answer::{Answer, Purpose, Question};
 use crate::store::leases::holders::Insight;
-use crate::store::leases::scope::{Requester, Scope, Span};
+use crate::store::leases::scope::{LoginName, Requester, Scope, Span};
 use crate::store::outcome::{Refusal, TxnOutcome};
 use crate::store::request::{Record, Request, Response};
 use crate::store::txn::Txn;
+use crate::wire::frame::TENANTS_PROTOCOL;
 use crate::wire::mirrors::{RequestMirror, ResponseMirror};
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -25,7 +26,7 @@ const ASKED: u8 = 0;
 const ANSWERED: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// request, purpose, user, the start and the end of each range of its scope, insight.
+/// request, purpose, user, the start and the end of each range of its scope, insight, login name.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireQuestion(
     #[serde(with = "RequestMirror")] Request,
@@ -33,6 +34,7 @@ pub(super) struct WireQuestion(
     String,
     Option<Vec<Span>>,
     WireInsight,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<String>,
 );
 
 #[derive(Serialize, Deserialize)]
@@ -49,8 +51,9 @@ enum WirePurpose {
     Check { request_id: Option<String> },
 }
 
-impl From<&Question> for WireQuestion {
-    fn from(Question { request, purpose, requester, insight, .. }: &Question) -> WireQuestion {
+impl WireQuestion {
+    pub(super) fn new(question: &Question, protocol: u16) -> WireQuestion {
+        let Question { request, purpose, requester, insight, .. } = question;
         let purpose = match purpose.clone() {
             Purpose::Respond => WirePurpose::Respond,
             Purpose::Results(TxnOutcome { revision, succeeded, wrote }) => {
@@ -65,12 +68,14 @@ impl From<&Question> for WireQuestion {
             Insight::Admin => WireInsight::Admin,
         };
         let (user, scope) = (requester.user.to_string(), spans(&requester.scope));
-        WireQuestion(request.clone(), purpose, user, scope, insight)
+        let login = requester.login.as_ref().filter(|_| protocol >= TENANTS_PROTOCOL);
+        let login = login.map(|login| login.as_str().to_owned());
+        WireQuestion(request.clone(), purpose, user, scope, insight, login)
     }
 }
 
 impl From<WireQuestion> for Question {
-    fn from(WireQuestion(request, purpose, user, spans, insight): WireQuestion) -> Question {
+    fn from(WireQuestion(request, purpose, user, spans, insight, login): WireQuestion) -> Question {
         let purpose = match purpose {
             WirePurpose::Respond => Purpose::Respond,
             WirePurpose::Results { revision, succeeded, wrote } => {
@@ -78,7 +83,8 @@ impl From<WireQuestion> for Question {
             }
             WirePurpose::Check { request_id } => Purpose::Check { request_id },
         };
-        let requester = Requester { user: user.into(), scope: spans.map(Scope::new), login: None };
+        let login = login.and_then(|login| LoginName::new(login.as_bytes()));
+        let requester = Requester { user: user.into(), scope: spans.map(Scope::new), login };
         let insight = match insight {
             WireInsight::Nothing => Insight::Nothing,
             WireInsight::Reader(spans) => Insight::Reader(spans.map(Scope::new)),

@@ -1,6 +1,9 @@
 //! What an operator sees of tenants, at a node with a store and at one without.
 
 use super::api::client::Client;
+use super::api::messages::{Done, GrantRequest, Lease, Renewed};
+use super::api::methods::Method;
+use super::api::status::Status;
 use super::users::log_in;
 use super::{Server, block_on, put};
 use crate::beside_others;
@@ -46,4 +49,23 @@ fn the_history_is_filtered_by_a_user_of_a_sidecar() {
             cluster.ssh("edge", &format!("paxos history --prefix --user {name}")).expect(0).out();
         assert_eq!(["a/key", "o/key"].map(|key| listed.contains(key)), found, "{name}");
     }
+}
+
+async fn grant(client: &Client, id: i64) {
+    client.call::<Renewed>(Method::Grant, &GrantRequest { ttl: 600, id }).await.unwrap();
+}
+
+#[test]
+fn a_node_without_a_store_tells_the_users_of_a_sidecar_apart() {
+    let _others = beside_others();
+    let (_cluster, sidecar) = with_sidecar();
+    block_on(async {
+        let (alice, other) = (user(&sidecar, "alice").await, user(&sidecar, ODD).await);
+        grant(&alice, 1).await;
+        alice.call::<Done>(Method::KeepAlive, &Lease { id: 1 }).await.unwrap();
+        assert_eq!(
+            other.call::<Done>(Method::KeepAlive, &Lease { id: 1 }).await,
+            Err(Status::DENIED)
+        );
+    });
 }

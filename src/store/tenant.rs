@@ -30,6 +30,14 @@ impl Tenant {
         Tenant { certificate: Arc::clone(user), user: login.filter(|_| !is_on_host).cloned() }
     }
 
+    /// As rows and messages hold it.
+    pub(crate) fn from_names(certificate: &str, user: Option<&str>) -> Tenant {
+        Tenant {
+            user: user.and_then(|it| LoginName::new(it.as_bytes())),
+            ..Tenant::named(certificate)
+        }
+    }
+
     /// Whether this is its whole name, or that of its certificate.
     pub(crate) fn is_covered_by(&self, name: &str) -> bool {
         let user =

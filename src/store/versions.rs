@@ -30,5 +30,8 @@ pub(crate) const IMPORT_STEPS_VERSION: u16 = 5;
 /// Every node can read sparse segments of the log.
 pub(crate) const SPARSE_SEGMENTS_VERSION: u16 = 5;
 
+/// A lease records the user of a sidecar that was granted it.
+pub(crate) const TENANTS_VERSION: u16 = 6;
+
 /// The highest of them.
-pub(crate) const NEWEST: u16 = 5;
+pub(crate) const NEWEST: u16 = 6;

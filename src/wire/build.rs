@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 /// The first line. Its form is fixed: released controllers refuse a longer one. A test compares the
 /// cluster versions with [`CLUSTER_VERSIONS`].
 static MARK: &str =
-    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-5;");
+    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-6;");
 
 /// The second line: a word for each [`Capability`]. Readers ignore words that they do not know.
 static CAPABILITIES: &str =

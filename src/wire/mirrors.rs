@@ -4,7 +4,7 @@
 //! get, delete and list, and keep writing those. Everything newer is carried as the mirrors here
 //! encode it. A mirror lists every variant, so a new request does not compile without its encoding.
 //! Variants are encoded by name; their fields keep their order. A last field that came with
-//! version 5 is left out while it is empty, and must be empty for older programs.
+//! version 5 or 6 is left out while it is empty, and must be empty for older programs.
 
 use crate::store::command::Condition;
 use crate::store::events::{Event, Events, Poll, Position};
@@ -385,6 +385,7 @@ mirrors! {
     }
 
     struct LeaseHolderMirror for LeaseHolder = "LeaseHolder" {
-        age_seconds: u64, user: Option<String>, note: Option<String>
+        age_seconds: u64, user: Option<String>, note: Option<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")] login: Option<String>,
     }
 }

@@ -299,12 +299,15 @@ pub(crate) fn encode_response(
         }
         Ok(newer) => {
             let mut response = newer.clone();
-            match (&mut response, dialect) {
-                (Response::Lease(lease), Dialect::First) => lease.holder = None,
-                (Response::Leases { leases, .. }, Dialect::First) => {
-                    leases.iter_mut().for_each(|lease| lease.holder = None);
-                }
-                _ => {}
+            let leases = match &mut response {
+                Response::Lease(lease) => std::slice::from_mut(lease),
+                Response::Leases { leases, .. } => &mut leases[..],
+                _ => &mut [],
+            };
+            // Released clients refuse fields that they do not know.
+            for lease in leases {
+                lease.holder.take_if(|_| dialect == Dialect::First);
+                lease.holder.iter_mut().for_each(|holder| holder.login = None);
             }
             encode(RPC_VERSION, ANY_RESPONSE, &AnyResponseFields(id, response), out);
         }

@@ -24,8 +24,8 @@ const STEPS_MAX: usize = 40;
 
 /// What a build says of itself, here and in the second version.
 const MARKS: [&str; 2] = [
-    concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-5;"),
-    "version=0.9.9 cluster-versions=1-6;",
+    concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-6;"),
+    "version=0.9.9 cluster-versions=1-7;",
 ];
 
 fn write_inventory(cluster: &Cluster) {
@@ -89,7 +89,7 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
         log_in_with(&cluster, &keys);
         for node in NODES {
             let status = cluster.status(node).expect("it answers");
-            assert_eq!(status["cluster_version"], 5, "{next}");
+            assert_eq!(status["cluster_version"], 6, "{next}");
         }
         assert!(!state().contains("raise_to"), "older programs refuse what they do not know");
         is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
@@ -465,7 +465,7 @@ fn with_all_nodes_down_rollback_reads_the_version_from_the_disks() {
 
     // The controller's own records know nothing of this raise.
     cluster.ctl(&upgrade).expect(0);
-    cluster.ssh("node1", "paxos version raise 6").expect(0);
+    cluster.ssh("node1", "paxos version raise 7").expect(0);
     NODES.iter().for_each(|node| cluster.kill(node));
     assert!(roll_back(78).contains("rollback is no longer possible"));
 }
@@ -489,7 +489,7 @@ fn rollback_is_possible_until_the_version_is_raised() {
     ctl_now(&cluster, &keys, &raise).expect(0);
     for node in NODES {
         poll_until("the version is raised", || {
-            cluster.status(node).filter(|status| status["cluster_version"] == 6)
+            cluster.status(node).filter(|status| status["cluster_version"] == 7)
         });
     }
     let closed = ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(78);
@@ -500,7 +500,7 @@ fn rollback_is_possible_until_the_version_is_raised() {
     let mut old = Command::new(env!("CARGO_BIN_EXE_paxos"));
     old.arg("node").arg("--config").arg(cluster.directory("node3").join("config.yaml"));
     let refused = run(&mut old, b"").expect(78);
-    assert!(refused.said().contains("the cluster is at version 6"), "{}", refused.said());
+    assert!(refused.said().contains("the cluster is at version 7"), "{}", refused.said());
     ctl_now(&cluster, &keys, &["deploy", "--yes"]).expect(0);
     is_settled(&cluster, &keys, "0.9.9");
 }

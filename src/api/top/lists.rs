@@ -252,7 +252,7 @@ fn holder(store: &StoreView, access: &Access, id: LeaseId) -> HolderReport {
     store.holder(id, access.caller().insight()).map_or_else(HolderReport::default, |holder| {
         HolderReport {
             age_seconds: Some(holder.age_seconds),
-            user: holder.user.map(|user| visible(user.as_bytes())),
+            user: holder.tenant().map(|tenant| visible(tenant.to_string().as_bytes())),
             note: holder.note.map(|note| visible_value(note.as_bytes())),
         }
     })

@@ -11,9 +11,10 @@
 //! ```text
 //! 4 | id    ends when empty u8 | replicated time u64 | user | start | end | start | end | …
 //! ```
-//! Names and keys follow their length, a u32. An empty end stands for none.
+//! Names and keys follow their length, a u32. An empty end stands for none. From cluster version 6
+//! on, [`HAS_LOGIN`] in the first byte says that the user of a sidecar follows the user.
 
-use super::scope::{Requester, Scope};
+use super::scope::{LoginName, Requester, Scope};
 use super::{ATTACHED, HOLDER, NOTE, SECOND, key_count, lease, row_key};
 use crate::paxos::ballot::ClusterTime;
 use crate::store::cost::LARGE_WORK;
@@ -21,11 +22,15 @@ use crate::store::engine::{ReadEngine, Space};
 use crate::store::outcome::Refusal;
 use crate::store::range::LeaseId;
 use crate::store::request::{Part, Request};
+use crate::store::tenant::Tenant;
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeSet;
 
 /// Memory that a holder's row takes beside the name and the ranges in it.
 const ROW_MEMORY: u64 = 170;
+
+/// Marks the row of a holder that is a user of a sidecar.
+const HAS_LOGIN: u8 = 2;
 
 /// Room for a program's name, a process id and a host's name.
 pub(crate) const NOTE_BYTES_MAX: usize = 200;
@@ -44,12 +49,18 @@ pub struct LeaseHolder {
     pub user: Option<String>,
     /// What the holder said of itself, which nothing has checked. It takes the same rights.
     pub note: Option<String>,
+    /// The user of a sidecar, if `user` is that sidecar's certificate. Frames have no room for it.
+    pub(crate) login: Option<String>,
 }
 
 impl LeaseHolder {
+    pub(crate) fn tenant(&self) -> Option<Tenant> {
+        Some(Tenant::from_names(self.user.as_ref()?, self.login.as_deref()))
+    }
+
     /// About its bytes in an answer.
     pub(crate) fn bytes(&self) -> usize {
-        let texts = self.user.iter().chain(&self.note);
+        let texts = self.user.iter().chain(&self.note).chain(&self.login);
         size_of::<LeaseHolder>() + texts.map(String::len).sum::<usize>()
     }
 }
@@ -79,6 +90,7 @@ struct HolderRow<'a> {
     ends_when_empty: bool,
     granted: ClusterTime,
     user: &'a [u8],
+    login: Option<&'a str>,
     /// The ranges that the holder may write, still encoded.
     spans: &'a [u8],
 }
@@ -90,9 +102,12 @@ fn take<'a>(row: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 impl<'a> HolderRow<'a> {
     fn decode(mut row: &'a [u8]) -> Option<HolderRow<'a>> {
-        let ends_when_empty = row.split_off(..1)?[0] == 1;
+        let flags = row.split_off(..1)?[0];
         let granted = ClusterTime(u64::from_be_bytes(row.split_off(..8)?.try_into().ok()?));
-        Some(HolderRow { ends_when_empty, granted, user: take(&mut row)?, spans: row })
+        let (ends_when_empty, user) = (flags & !HAS_LOGIN == 1, take(&mut row)?);
+        let login =
+            if flags & HAS_LOGIN > 0 { Some(str::from_utf8(take(&mut row)?).ok()?) } else { None };
+        Some(HolderRow { ends_when_empty, granted, user, login, spans: row })
     }
 
     /// Whether the scope has all keys that the holder may write.
@@ -107,13 +122,19 @@ pub(super) fn has_layout(row: &[u8]) -> bool {
     HolderRow::decode(row).is_some()
 }
 
-pub(super) fn encode(holder: &Requester, now: ClusterTime, ends_when_empty: bool) -> Vec<u8> {
-    let mut row = vec![u8::from(ends_when_empty)];
+pub(super) fn encode(
+    holder: &Requester,
+    login: Option<&LoginName>,
+    now: ClusterTime,
+    ends_when_empty: bool,
+) -> Vec<u8> {
+    let mut row = vec![u8::from(ends_when_empty) + HAS_LOGIN * u8::from(login.is_some())];
     row.put_u64(now.0);
     let everything = [Default::default()];
     let spans = holder.scope.as_ref().map_or(&everything[..], Scope::spans).iter();
     let bounds = spans.flat_map(|(start, end)| [&**start, end.as_deref().unwrap_or_default()]);
-    for bytes in [holder.user.as_bytes()].into_iter().chain(bounds) {
+    let login = login.map(|login| login.as_str().as_bytes());
+    for bytes in [holder.user.as_bytes()].into_iter().chain(login).chain(bounds) {
         row.put_u32(u32::try_from(bytes.len()).expect("an entry is far shorter than 4 GiB"));
         row.put_slice(bytes);
     }
@@ -124,7 +145,8 @@ pub(super) fn encode(holder: &Requester, now: ClusterTime, ends_when_empty: bool
 pub(crate) fn memory_of(holder: &Requester) -> u64 {
     let spans = holder.scope.iter().flat_map(Scope::spans);
     let bytes = spans.map(|(start, end)| 8 + start.len() + end.as_ref().map_or(0, |end| end.len()));
-    ROW_MEMORY + (holder.user.len() + bytes.sum::<usize>()) as u64
+    let login = holder.login.as_ref().map_or(0, |login| 4 + login.as_str().len());
+    ROW_MEMORY + (holder.user.len() + login + bytes.sum::<usize>()) as u64
 }
 
 /// What `look` makes of a lease's holder; none if it records none.
@@ -175,10 +197,12 @@ pub(in crate::store) fn shown(
         Insight::Admin => true,
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let (granted, user) = look_at(rows, id, |holder| (holder.granted, text(holder.user)))?;
+    let (granted, user, login) =
+        look_at(rows, id, |it| (it.granted, text(it.user), it.login.map(str::to_owned)))?;
     Some(LeaseHolder {
         age_seconds: now.0.saturating_sub(granted.0) / SECOND,
         user: is_named.then_some(user),
+        login: login.filter(|_| is_named),
         note: note(rows, id).filter(|_| is_named).map(|note| text(&note)),
     })
 }

@@ -27,7 +27,7 @@ use super::range::{KeyRange, LeaseId};
 use super::rows::{decode_pair, pair};
 use super::writer::Writer;
 use crate::paxos::ballot::ClusterTime;
-use crate::store::versions::BUDGET_VERSION;
+use crate::store::versions::{BUDGET_VERSION, TENANTS_VERSION};
 use bytes::Bytes;
 use holders::LeaseHolder;
 use std::collections::BTreeMap;
@@ -378,7 +378,9 @@ impl<E: Engine> Writer<'_, E> {
         if self.meta.cluster_version < BUDGET_VERSION {
             return;
         }
-        let row = holders::encode(&self.requester(), granted, for_key);
+        let holder = self.requester();
+        let login = holder.tenant().user.filter(|_| self.meta.cluster_version >= TENANTS_VERSION);
+        let row = holders::encode(&holder, login.as_ref(), granted, for_key);
         self.put(Space::Meta, &row_key(HOLDER, id, &[]), &row);
         if !note.is_empty() {
             self.put(Space::Meta, &row_key(NOTE, id, &[]), note);

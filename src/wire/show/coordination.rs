@@ -101,6 +101,7 @@ pub(crate) fn holder_fields(holder: Option<&LeaseHolder>) -> Fields {
     Fields::default()
         .with_some("age_seconds", holder.map(|holder| holder.age_seconds))
         .with_some("user", holder.and_then(|holder| holder.user.clone()))
+        .with_some("login", holder.and_then(|holder| holder.login.clone()))
         .with_some("note", holder.and_then(|holder| holder.note.clone()))
 }
 
@@ -110,7 +111,9 @@ pub(crate) fn age(seconds: u64) -> String {
 }
 
 /// Such as: granted 3m05s ago to alice, who says "backup, pid 7 on web1".
-pub(crate) fn holder_text(LeaseHolder { age_seconds, user, note }: &LeaseHolder) -> String {
+pub(crate) fn holder_text(holder: &LeaseHolder) -> String {
+    let LeaseHolder { age_seconds, note, .. } = holder;
+    let user = holder.tenant().map(|tenant| tenant.to_string());
     let user = user.iter().map(|user| format!(" to {}", visible(user.as_bytes())));
     let note = note.iter().map(|note| format!(", who says \"{}\"", visible_value(note.as_bytes())));
     format!("granted {} ago{}", age(*age_seconds), user.chain(note).collect::<String>())

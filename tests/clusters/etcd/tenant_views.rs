@@ -69,3 +69,14 @@ fn a_node_without_a_store_tells_the_users_of_a_sidecar_apart() {
         );
     });
 }
+
+#[test]
+fn a_lease_names_the_user_of_a_sidecar() {
+    let _others = beside_others();
+    let (cluster, sidecar) = with_sidecar();
+    block_on(async { grant(&user(&sidecar, ODD).await, 1).await });
+    let listed = cluster.ssh("edge", "paxos lease list").expect(0).out();
+    assert!(listed.ends_with(" to via:operator/\\xE2\\x80\\xAEodd\n"), "{listed}");
+    let lease = &cluster.ssh("node1", "paxos lease list --json").expect(0).json()["leases"][0];
+    assert!(lease["user"] == "operator" && lease["login"] == ODD, "{lease}");
+}

@@ -63,7 +63,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     let saved = old.ssh("node2", "paxos snapshot save").expect(0).stdout;
     let copy = outside.path().join("copy");
     fs::write(&copy, &saved).unwrap();
-    assert_eq!(info(&old, &copy).expect(0).json()["cluster_version"], 5);
+    assert_eq!(info(&old, &copy).expect(0).json()["cluster_version"], 6);
 
     // A damaged file, and the cluster that exists, are left alone.
     old.ctl(&["restore", path, "--yes"]).expect(78);

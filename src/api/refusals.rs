@@ -20,6 +20,7 @@ pub(super) struct Subject {
     /// Its lease, if it names only one.
     lease: Option<LeaseId>,
     has_large_value: bool,
+    is_about_tenants: bool,
 }
 
 impl Subject {
@@ -40,12 +41,19 @@ impl Subject {
         }
         let lease = lease.filter(|_| !has_several);
         let needs_version = facts.cluster_version.max(HISTORY_VERSION);
-        Subject { key: facts.key.clone(), kind: facts.kind, needs_version, lease, has_large_value }
+        Subject {
+            key: facts.key.clone(),
+            kind: facts.kind,
+            needs_version,
+            lease,
+            has_large_value,
+            is_about_tenants: request.is_about_tenants(),
+        }
     }
 
     /// Whether `--consistency` applies to it.
     pub(super) fn is_about_keys(&self) -> bool {
-        self.kind != Kind::Lease
+        self.kind != Kind::Lease && !self.is_about_tenants
     }
 
     fn refused(&self, refusal: Refusal) -> Failure {
@@ -93,7 +101,13 @@ impl Subject {
                 "use a lease of your own (`paxos lease grant 30s`), or a certificate that may \
                  write all that its holder may",
             ),
-            Refusal::Version(version) if self.has_large_value && self.kind != Kind::Txn => {
+            Refusal::Version(version) => self.too_new(version),
+        }
+    }
+
+    fn too_new(&self, version: u16) -> Failure {
+        match self.kind {
+            kind if self.has_large_value && kind != Kind::Txn => {
                 let message = format!(
                     "the value has more than {VALUE_BYTES_MAX} bytes, the limit of cluster version \
                      {version}"
@@ -101,14 +115,19 @@ impl Subject {
                 Failure::new(Code::TooLarge, message, format!("split it, or {RAISE}"))
             }
             // An older program with the store gives this answer at any cluster version.
-            Refusal::Version(_) if self.kind == Kind::History => {
+            kind if kind == Kind::History || self.is_about_tenants => {
+                let what = if self.is_about_tenants {
+                    "this request needs"
+                } else {
+                    "history and undo need"
+                };
                 let message = format!(
-                    "history and undo need cluster version {HISTORY_VERSION}, and a node with a \
+                    "{what} cluster version {HISTORY_VERSION}, and a node with a \
                      store that runs this release"
                 );
                 Failure::new(Code::ConditionFailed, message, format!("upgrade, and {RAISE}"))
             }
-            Refusal::Version(version) => {
+            _ => {
                 let message = format!(
                     "this request needs cluster version {}, and the cluster is at {version}; \
                      nothing was written",

@@ -367,6 +367,7 @@ impl RpcClient {
 fn too_new(request: &Request) -> Option<&'static str> {
     match request {
         Request::History(_) => Some("history and undo"),
+        Request::FindLeases(..) => Some("the leases of one user"),
         Request::ImportStep(_) => Some("--add and --etcd-await-import"),
         _ => None,
     }

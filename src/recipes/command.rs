@@ -104,9 +104,7 @@ pub(crate) async fn run(
             Recipe::Delete { keys, is_dry: true } => deletion::rehearse(cluster, keys).await?,
             Recipe::Delete { keys, is_dry: false } => deletion::delete(cluster, keys).await?,
             Recipe::Keep(id) => return keep(cluster, *id).await,
-            Recipe::Prune { ttl_seconds, is_confirmed } => {
-                prune(cluster, *ttl_seconds, *is_confirmed).await?
-            }
+            Recipe::Prune { filter, is_confirmed } => prune(cluster, filter, *is_confirmed).await?,
             Recipe::Observe { name, limit } => {
                 return observe(cluster, name, *limit, style, console).await;
             }

@@ -1,26 +1,34 @@
 //! Revokes leases without keys, such as those that `put --ttl` leaves behind below cluster
-//! version 5.
+//! version 5, or the leases of one tenant.
 
 use super::Ask;
-use crate::wire::client_request::{LeaseId, Request, Response};
+use crate::wire::client_request::{LeaseFilter, LeaseId, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::show::answer::Answer;
+use crate::wire::show::escape::visible;
 use crate::wire::show::fields::Fields;
 use futures::{StreamExt, TryStreamExt};
 
 /// Revocations under way at once.
 const AT_ONCE: usize = 128;
 
-/// Counts the empty leases of so many seconds, and revokes them if that is confirmed.
+/// Counts the leases that pass the filter, and revokes them if that is confirmed.
 pub(super) async fn prune(
     cluster: &impl Ask,
-    ttl_seconds: u64,
+    filter: &LeaseFilter,
     is_confirmed: bool,
 ) -> Result<Answer, Failure> {
     let (mut count, mut after) = (0, None);
     loop {
-        let asked = cluster.ask(Request::FindEmptyLeases { ttl_seconds, after }, cluster.timeout());
+        let request = match *filter {
+            // Older programs know this one.
+            LeaseFilter { user: None, ttl_seconds: Some(ttl_seconds), with_keys: false } => {
+                Request::FindEmptyLeases { ttl_seconds, after }
+            }
+            _ => Request::FindLeases(Box::new(filter.clone()), after),
+        };
+        let asked = cluster.ask(request, cluster.timeout());
         let Response::Leases { leases, .. } = asked.await? else { return Err(mismatch()) };
         let ids: Vec<LeaseId> = leases.iter().map(|lease| lease.id).collect();
         let Some(last) = ids.last() else { break };
@@ -30,13 +38,19 @@ pub(super) async fn prune(
             revoking.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
         }
     }
-    let leases = format!(
-        "{count} {} of {ttl_seconds}s without keys",
-        if count == 1 { "lease" } else { "leases" }
-    );
+    let mut leases = format!("{count} {}", if count == 1 { "lease" } else { "leases" });
+    leases.extend(filter.ttl_seconds.map(|seconds| format!(" of {seconds}s")));
+    leases.extend(filter.user.iter().map(|user| format!(" of {}", visible(user.as_bytes()))));
+    leases += if filter.with_keys { " with or without keys" } else { " without keys" };
     let line = match is_confirmed {
+        _ if count == 0 && filter.user.as_ref().is_some_and(|it| !it.starts_with("via:")) => {
+            format!("there are {leases}; a user of a sidecar is written via:CERTIFICATE/NAME")
+        }
         true => format!("revoked {leases}"),
         false if count == 0 => format!("there are {leases}"),
+        false if filter.with_keys => {
+            format!("would revoke {leases}, and so end their keys and locks; repeat with --yes")
+        }
         false => format!(
             "would revoke {leases}; an empty lease may be the idle session of a client; \
              repeat with --yes"

@@ -14,6 +14,7 @@ use super::import_steps;
 use super::leases::holders::{Insight, LeaseHolder};
 use super::leases::scope::Requester;
 use super::leases::{self, LeaseInfo, holders};
+use super::leases::{filter::LeaseFilter, tenants};
 use super::outcome::{Refusal, TxnOutcome};
 use super::past::Past;
 use super::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead};
@@ -176,10 +177,10 @@ impl<S: ReadEngine> View<S> {
                 Ok(Response::Leases { leases, count: self.leases().count })
             }
             Request::FindEmptyLeases { ttl_seconds, after } => {
-                let found = leases::empty(self.rows(), *ttl_seconds, *after, meter);
-                let leases = found.into_iter().filter_map(|id| self.lease(id)).collect();
-                Ok(Response::Leases { leases, count: self.leases().count })
+                let filter = LeaseFilter { ttl_seconds: Some(*ttl_seconds), ..Default::default() };
+                Ok(self.find_leases(&filter, *after, meter))
             }
+            Request::FindLeases(filter, after) => Ok(self.find_leases(filter, *after, meter)),
             Request::History(asked) => {
                 let (now, allows) = ((self.revision(), question.present), |it| meter.allows(it));
                 self.history().look_back(asked, now, allows).map(Response::Changes)
@@ -196,6 +197,17 @@ impl<S: ReadEngine> View<S> {
             | Request::Begin
             | Request::Import(_) => Ok(Response::Missing),
         }
+    }
+
+    fn find_leases(
+        &self,
+        filter: &LeaseFilter,
+        after: Option<LeaseId>,
+        meter: &Meter<'_>,
+    ) -> Response {
+        let found = tenants::find(self.rows(), filter, after, meter);
+        let leases = found.into_iter().filter_map(|id| self.lease(id)).collect();
+        Response::Leases { leases, count: self.leases().count }
     }
 
     fn import_step(&self, step: &ImportStep, present: Present) -> Result<Response, Refusal> {

@@ -22,6 +22,7 @@ use super::versions::{HISTORY_VERSION, IMPORT_STEPS_VERSION};
 use bytes::Bytes;
 use std::sync::Arc;
 
+pub use super::leases::filter::LeaseFilter;
 pub use super::range::At;
 
 pub(crate) use super::parts::Part;
@@ -106,6 +107,8 @@ pub enum Request {
         /// The last one that was found before.
         after: Option<LeaseId>,
     },
+    /// The same for any filter.
+    FindLeases(Box<LeaseFilter>, Option<LeaseId>),
     /// Tell of past changes.
     History(Box<Lookback>),
     /// Drop the history before this revision.
@@ -258,6 +261,11 @@ impl Request {
         if let Request::GrantLease { note, .. } = self { note } else { "" }
     }
 
+    /// Whether only programs that know tenants can read it, whatever the cluster version is.
+    pub(crate) fn is_about_tenants(&self) -> bool {
+        matches!(self, Request::FindLeases(..))
+    }
+
     /// Makes it a request that programs of cluster version 4 can read.
     pub(crate) fn drop_note(&mut self) {
         if let Request::GrantLease { note, .. } = self {
@@ -300,9 +308,10 @@ impl Request {
             Request::GrantLease { .. } => (Kind::Lease, NEW, &NO_KEY, computed),
             Request::RenewLease(id) => (Kind::Lease, NEW, &NO_KEY, Effect::Renew(*id)),
             Request::RevokeLease(_) => (Kind::Lease, NEW, &NO_KEY, written),
-            Request::ShowLease { .. } | Request::ListLeases | Request::FindEmptyLeases { .. } => {
-                (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh))
-            }
+            Request::ShowLease { .. }
+            | Request::ListLeases
+            | Request::FindEmptyLeases { .. }
+            | Request::FindLeases(..) => (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh)),
             Request::History(asked) => {
                 // Any store that has the last revision gives the same page.
                 let consistency = if asked.last.is_some() { Consistency::Local } else { fresh };
@@ -346,6 +355,10 @@ impl Request {
             Request::RenewLease(id) | Request::RevokeLease(id) => visit(Part::UsesLease(*id)),
             Request::ShowLease { .. } | Request::ListLeases => visit(Part::ReadsLeases),
             Request::FindEmptyLeases { .. } => visit(Part::PrunesLeases),
+            Request::FindLeases(filter, _) => {
+                visit(Part::PrunesLeases);
+                filter.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));
+            }
             Request::History(asked) => {
                 read_parts(
                     asked.keys.borrowed(),

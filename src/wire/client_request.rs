@@ -17,6 +17,7 @@ pub(crate) use crate::store::history::undo::{Goal, Part as UndoPart, Step, Undo,
 pub(crate) use crate::store::import::{ImportSize, ImportStep, Imported};
 pub use crate::store::leases::LeaseInfo;
 use crate::store::leases::TTL_SECONDS_MAX;
+pub(crate) use crate::store::leases::filter::LeaseFilter;
 pub use crate::store::leases::holders::LeaseHolder;
 pub(crate) use crate::store::leases::holders::NOTE_BYTES_MAX;
 pub(crate) use crate::store::leases::scope::{LoginName, Scope};

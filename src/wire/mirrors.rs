@@ -11,6 +11,7 @@ use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::history::lookback::{Change, Changes, Lookback};
 use crate::store::import::{ImportSize, ImportStep, Imported};
 use crate::store::leases::LeaseInfo;
+use crate::store::leases::filter::LeaseFilter;
 use crate::store::leases::holders::LeaseHolder;
 use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
@@ -179,6 +180,7 @@ mirrors! {
         ShowLease { #[serde(with = "via")] id: LeaseId, keys: bool },
         ListLeases,
         FindEmptyLeases { ttl_seconds: u64, #[serde(with = "via")] after: Option<LeaseId> },
+        FindLeases(#[serde(with = "via")] Box<LeaseFilter>, #[serde(with = "via")] Option<LeaseId>),
         History(#[serde(with = "via")] Box<Lookback>),
         Compact(u64),
         Begin,
@@ -384,6 +386,9 @@ mirrors! {
         holder: Option<LeaseHolder>,
     }
 
+    struct LeaseFilterMirror for LeaseFilter = "LeaseFilter" {
+        user: Option<String>, ttl_seconds: Option<u64>, with_keys: bool
+    }
     struct LeaseHolderMirror for LeaseHolder = "LeaseHolder" {
         age_seconds: u64, user: Option<String>, note: Option<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")] login: Option<String>,

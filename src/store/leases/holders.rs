@@ -176,6 +176,10 @@ pub(super) fn note(rows: &impl ReadEngine, id: LeaseId) -> Option<Bytes> {
     rows.peek(Space::Meta, &row_key(NOTE, id, &[]), Bytes::copy_from_slice)
 }
 
+pub(super) fn tenant_of(rows: &impl ReadEngine, id: LeaseId) -> Option<Tenant> {
+    look_at(rows, id, |it| Tenant::from_names(&String::from_utf8_lossy(it.user), it.login))
+}
+
 /// When the lease was granted, if to this user.
 pub(super) fn granted_to(rows: &impl ReadEngine, id: LeaseId, user: &str) -> Option<ClusterTime> {
     look_at(rows, id, |holder| (holder.user == user.as_bytes()).then_some(holder.granted))?

@@ -15,11 +15,13 @@
 //! "leases"              count | next id | skipped time | how many ran out
 //! ```
 
+pub(crate) mod filter;
 pub(crate) mod holders;
 mod ids;
 pub(crate) mod scope;
+pub(crate) mod tenants;
 
-use super::cost::{LARGE_WORK, Meter};
+use super::cost::LARGE_WORK;
 use super::engine::{Engine, ReadEngine, Space};
 use super::locks::lock_of;
 use super::outcome::Refusal;
@@ -214,25 +216,6 @@ fn each_after(
         let id = key.strip_prefix(&[LEASE]).map(super::rows::decode_number);
         id.is_some_and(|id| visit(LeaseId(id.cast_signed()), decode_pair(row).0))
     });
-}
-
-/// The next few leases of so many seconds that have no key; none if there are no more.
-pub(super) fn empty(
-    engine: &impl ReadEngine,
-    seconds: u64,
-    after: Option<LeaseId>,
-    meter: &Meter<'_>,
-) -> Vec<LeaseId> {
-    // Few, so that they are still empty when they are revoked.
-    const PAGE_LEASES: usize = 256;
-    let mut found = Vec::new();
-    each_after(engine, after, |id, its_seconds| {
-        if its_seconds == seconds && key_count(engine, id) == 0 {
-            found.push(id);
-        }
-        found.len() < PAGE_LEASES && meter.allows(2)
-    });
-    found
 }
 
 /// The keys of a lease, in order.

@@ -9,7 +9,7 @@ use crate::store::answer::{Answer, Question};
 use crate::store::command::SessionId;
 use crate::store::outcome::Refusal;
 use crate::store::outcome::code::OutcomeCode;
-use crate::wire::frame::QUESTIONS_PROTOCOL;
+use crate::wire::frame::{QUESTIONS_PROTOCOL, TENANTS_PROTOCOL};
 use crate::wire::show::answer::Record;
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -278,7 +278,11 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
                 WireRead(token, page, linearizable, micros, key, prefix, after, limit, keys_only);
             encode(VERSION, READ, &fields, out);
         }
-        StoreCall::Ask { token, patience, question } if protocol < QUESTIONS_PROTOCOL => {
+        // In this form a program that does not know the request still answers.
+        StoreCall::Ask { token, patience, question }
+            if protocol < QUESTIONS_PROTOCOL
+                || (protocol < TENANTS_PROTOCOL && question.request.is_about_tenants()) =>
+        {
             let (token, patience, query) = (*token, *patience, store_question::as_list(question));
             let call = StoreCall::Read { token, page: 0, linearizable: true, patience, query };
             encode_call(&call, protocol, out);

@@ -7,6 +7,7 @@ use super::operands::{
     parse_ttl, parse_value,
 };
 use super::recipe::{Ending, EtcdSource, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
+use crate::store::leases::filter::LeaseFilter;
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::KeyRange;
 use crate::store::request::Request;
@@ -74,18 +75,28 @@ pub(super) const WATCH: VerbSpec = VerbSpec {
 
 pub(super) const LEASE: VerbSpec = VerbSpec {
     name: "lease",
-    forms: &["grant DURATION", "renew ID", "revoke ID", "show ID", "list", "prune DURATION"],
+    forms: &[
+        "grant DURATION",
+        "renew ID",
+        "revoke ID",
+        "show ID",
+        "list",
+        "prune DURATION",
+        "prune --user USER",
+    ],
     summary: "grant, renew or revoke a lease; its keys are deleted when it ends",
     flags: &[
         switch("--keep", "with renew: keep renewing until interrupted"),
         switch("--yes", "with prune: revoke the leases, and do not only count them"),
+        option("--user", "USER", "with prune: those of a certificate, or of via:CERTIFICATE/NAME"),
+        switch("--with-keys", "with prune --user: also leases with keys, which are deleted"),
         NOTE,
         REQUEST_ID,
     ],
     operands: (1, 2),
     details: "grant prints the ID. A lease lasts whole seconds, at least two. To renew or\n\
               revoke it takes the right to write its keys. Exit status 3 for an unknown one.\n\
-              prune revokes all leases of that DURATION which have no key, and takes the\n\
+              prune revokes all leases of that DURATION or USER without a key, and takes the\n\
               right admin. An empty lease may be the idle session of a client.",
 };
 
@@ -195,17 +206,15 @@ pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure
             paxos_hint!("write {}", "lease renew ID --keep"),
         ));
     }
-    if given.has("--yes") && word != b"prune" {
-        return Err(Failure::usage("--yes is for lease prune", "leave it out"));
+    let of_prune = ["--yes", "--user", "--with-keys"].into_iter().find(|flag| given.has(flag));
+    if let Some(flag) = of_prune.filter(|_| word != b"prune") {
+        return Err(Failure::usage(format!("{flag} is for lease prune"), "leave it out"));
     }
     if given.has("--note") && word != b"grant" {
         return Err(Failure::usage("--note is for lease grant", "leave it out"));
     }
     let request = match (word, given.operands.get(1)) {
-        (b"prune", Some(ttl)) => {
-            let (ttl_seconds, is_confirmed) = (parse_ttl(ttl, "a lease")?, given.has("--yes"));
-            return Ok(Recipe::Prune { ttl_seconds, is_confirmed }.into());
-        }
+        (b"prune", ttl) if ttl.is_some() || given.has("--user") => return parse_prune(given),
         (b"grant", Some(ttl)) => {
             let note = parse_note(given)?.unwrap_or_default();
             Request::GrantLease { id: None, ttl_seconds: parse_ttl(ttl, "a lease")?, note }
@@ -220,6 +229,17 @@ pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure
         _ => return Err(not_so(&LEASE, word)),
     };
     Ok(request.into())
+}
+
+fn parse_prune(given: &Arguments<'_>) -> Result<Meaning, Failure> {
+    let user = given.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
+    let with_keys = given.has("--with-keys");
+    if user.as_ref().map_or(with_keys, String::is_empty) {
+        return Err(Failure::usage("no user is named", "name the leases' holder with --user USER"));
+    }
+    let ttl_seconds = given.operands.get(1).map(|ttl| parse_ttl(ttl, "a lease")).transpose()?;
+    let filter = LeaseFilter { user, ttl_seconds, with_keys };
+    Ok(Recipe::Prune { filter, is_confirmed: given.has("--yes") }.into())
 }
 
 fn parse_note(given: &Arguments<'_>) -> Result<Option<String>, Failure> {

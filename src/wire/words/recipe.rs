@@ -5,6 +5,7 @@ use crate::store::history::lookback::Lookback;
 use crate::store::history::undo::Goal;
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::{KeyRange, LeaseId};
+use crate::store::request::LeaseFilter;
 use crate::store::request::Request;
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
@@ -43,9 +44,9 @@ pub(crate) enum Recipe {
     },
     /// Renews a lease until it is ended.
     Keep(LeaseId),
-    /// Counts the leases of so many seconds that have no key, and revokes them if confirmed.
+    /// Counts some leases, and revokes them if confirmed.
     Prune {
-        ttl_seconds: u64,
+        filter: LeaseFilter,
         is_confirmed: bool,
     },
     /// Takes a lock under a lease of its own, and holds it.

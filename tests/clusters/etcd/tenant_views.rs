@@ -1,7 +1,7 @@
 //! What an operator sees of tenants, at a node with a store and at one without.
 
 use super::api::client::Client;
-use super::api::messages::{Done, GrantRequest, Lease, Renewed};
+use super::api::messages::{Done, GrantRequest, Lease, PutRequest, Renewed};
 use super::api::methods::Method;
 use super::api::status::Status;
 use super::users::log_in;
@@ -79,4 +79,32 @@ fn a_lease_names_the_user_of_a_sidecar() {
     assert!(listed.ends_with(" to via:operator/\\xE2\\x80\\xAEodd\n"), "{listed}");
     let lease = &cluster.ssh("node1", "paxos lease list --json").expect(0).json()["leases"][0];
     assert!(lease["user"] == "operator" && lease["login"] == ODD, "{lease}");
+}
+
+#[test]
+fn the_leases_of_one_tenant_are_pruned() {
+    let _others = beside_others();
+    let (cluster, sidecar) = with_sidecar();
+    block_on(async {
+        let alice = user(&sidecar, "alice").await;
+        grant(&alice, 1).await;
+        grant(&alice, 2).await;
+        grant(&user(&sidecar, ODD).await, 3).await;
+        let leased = PutRequest { key: "a/k".into(), lease: 2, ..Default::default() };
+        alice.call::<Done>(Method::Put, &leased).await.unwrap();
+    });
+    let prune = |flags: &str| cluster.ssh("edge", &format!("paxos lease prune {flags} --json"));
+    prune("10m --with-keys --yes").expect(64);
+    prune("--user= --yes").expect(64);
+    for (flags, count, exit_of_get) in [
+        ("operator --with-keys", 3, 0),
+        ("operator 1h", 0, 0),
+        ("alice --yes", 0, 0),
+        ("via:operator/alice --yes", 1, 0),
+        ("via:operator/alice --with-keys --yes", 1, 3),
+        ("operator", 1, 3),
+    ] {
+        assert_eq!(prune(&format!("--user {flags}")).expect(0).json()["count"], count, "{flags}");
+        cluster.ssh("node1", "paxos get a/k").expect(exit_of_get);
+    }
 }

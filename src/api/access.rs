@@ -170,6 +170,7 @@ impl Access {
             return Ok(());
         }
         let mut allowed = match request {
+            Request::Usage(prefix) => self.check_usage(prefix),
             // Even one without keys shows the revision.
             Request::Txn { .. } | Request::Begin | Request::ImportStep(_) => {
                 self.needs(Rights::may_read_any, "run transactions", "read")
@@ -182,6 +183,15 @@ impl Access {
             }
         });
         allowed
+    }
+
+    /// It takes the right to read some key under the prefix, whether that exists or not.
+    fn check_usage(&self, prefix: &[u8]) -> Result<(), Failure> {
+        let is_under = |keys: &KeyRange| keys.start().starts_with(prefix);
+        if self.may(|rights| rights.readable().iter().flatten().any(is_under)) {
+            return Ok(());
+        }
+        self.check_list(prefix)
     }
 
     fn allow_part(&self, part: Part<'_>) -> Result<(), Failure> {

@@ -16,7 +16,7 @@ use crate::recipes::queue::Queue;
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
-use crate::store::request::Response;
+use crate::store::request::{Request, Response};
 use crate::telemetry::metrics;
 use crate::tenants::holdings::ConnectionBudget;
 use crate::transport::pki::keyring::SignedBundle;
@@ -138,6 +138,11 @@ impl<B: Backend> Executor<B> {
                 Ok(Answer::Probed(health::report(probe, &node.status(), node.unready())))
             }
             Verb::Members => Ok(Answer::Members(status::members(&self.backend().status()))),
+            Verb::Usage(prefix) => {
+                let request = Request::Usage(prefix);
+                let response = self.ask(access, request.clone().into(), deadline).await?;
+                Ok(Answer::of(request, response, false))
+            }
             Verb::Leader => self.leader(),
             Verb::Transfer { to } => self.transfer(access, to, deadline).await,
             Verb::ChangeMembers(change) => self.change_members(access, change, deadline).await,

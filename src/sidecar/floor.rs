@@ -48,6 +48,7 @@ impl Floor {
             Response::Txn(result) => result.revision,
             Response::Events(page) => page.events.last().map_or(0, |event| event.revision),
             Response::Changes(page) => page.last,
+            Response::Usage(usage) => usage.revision,
             Response::Missing
             | Response::Lease(_)
             | Response::Leases { .. }

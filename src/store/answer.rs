@@ -161,21 +161,7 @@ impl<S: ReadEngine> View<S> {
                 }
                 Ok(Response::Lease(info))
             }
-            Request::ListLeases => {
-                let all = leases::all(self.rows())
-                    .take(LEASES_LISTED_MAX)
-                    .take_while(|_| meter.allows(1));
-                let mut leases: Vec<_> = all.filter_map(|id| self.lease(id)).collect();
-                let (mut room, insight) = (HOLDERS_BYTES_MAX, &question.insight);
-                for lease in &mut leases {
-                    if room == 0 || !meter.allows(insight.work()) {
-                        break;
-                    }
-                    lease.holder = self.holder(lease.id, insight);
-                    room = room.saturating_sub(lease.holder.as_ref().map_or(0, LeaseHolder::bytes));
-                }
-                Ok(Response::Leases { leases, count: self.leases().count })
-            }
+            Request::ListLeases => Ok(self.list_leases(&question.insight, meter)),
             Request::FindEmptyLeases { ttl_seconds, after } => {
                 let filter = LeaseFilter { ttl_seconds: Some(*ttl_seconds), ..Default::default() };
                 Ok(self.find_leases(&filter, *after, meter))
@@ -184,6 +170,9 @@ impl<S: ReadEngine> View<S> {
             Request::History(asked) => {
                 let (now, allows) = ((self.revision(), question.present), |it| meter.allows(it));
                 self.history().look_back(asked, now, allows).map(Response::Changes)
+            }
+            Request::Usage(prefix) => {
+                Ok(Response::Usage(Box::new(self.usage(prefix, &question.insight, meter))))
             }
             Request::ImportStep(step) => self.import_step(step, question.present),
             // Their answers are made elsewhere; only a faulty peer asks for one here.
@@ -197,6 +186,20 @@ impl<S: ReadEngine> View<S> {
             | Request::Begin
             | Request::Import(_) => Ok(Response::Missing),
         }
+    }
+
+    fn list_leases(&self, insight: &Insight, meter: &Meter<'_>) -> Response {
+        let all = leases::all(self.rows()).take(LEASES_LISTED_MAX).take_while(|_| meter.allows(1));
+        let mut leases: Vec<_> = all.filter_map(|id| self.lease(id)).collect();
+        let mut room = HOLDERS_BYTES_MAX;
+        for lease in &mut leases {
+            if room == 0 || !meter.allows(insight.work()) {
+                break;
+            }
+            lease.holder = self.holder(lease.id, insight);
+            room = room.saturating_sub(lease.holder.as_ref().map_or(0, LeaseHolder::bytes));
+        }
+        Response::Leases { leases, count: self.leases().count }
     }
 
     fn find_leases(

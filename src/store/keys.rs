@@ -66,6 +66,7 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
         | Request::RenewLease(_)
         | Request::ShowLease { .. }
         | Request::FindEmptyLeases { .. }
+        | Request::Usage(_)
         | Request::FindLeases(..)
         | Request::History(_)
         | Request::ListLeases => {}
@@ -136,6 +137,7 @@ impl<E: Engine> Writer<'_, E> {
             | Request::RenewLease(_)
             | Request::ShowLease { .. }
             | Request::FindEmptyLeases { .. }
+            | Request::Usage(_)
             | Request::FindLeases(..)
             | Request::History(_)
             | Request::ListLeases => unreachable!("the decoder refuses reads"),

@@ -39,6 +39,7 @@ pub mod sessions;
 pub(crate) mod tenant;
 pub mod txn;
 pub mod upkeep;
+pub(crate) mod usage;
 pub(crate) mod versions;
 pub mod view;
 mod writer;

@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 pub use super::leases::filter::LeaseFilter;
 pub use super::range::At;
+pub use super::usage::Usage;
 
 pub(crate) use super::parts::Part;
 
@@ -109,6 +110,8 @@ pub enum Request {
     },
     /// The same for any filter.
     FindLeases(Box<LeaseFilter>, Option<LeaseId>),
+    /// Sum up the keys under this prefix that the client may read.
+    Usage(Bytes),
     /// Tell of past changes.
     History(Box<Lookback>),
     /// Drop the history before this revision.
@@ -157,6 +160,8 @@ pub enum Response {
     Events(Events),
     /// Past changes.
     Changes(Changes),
+    /// What some keys take.
+    Usage(Box<Usage>),
     /// One lease.
     Lease(LeaseInfo),
     /// All leases.
@@ -209,6 +214,7 @@ impl Response {
             }
             Response::Events(page) => page.events.iter().map(super::events::Event::bytes).sum(),
             Response::Changes(page) => page.changes.iter().map(Change::bytes).sum(),
+            Response::Usage(usage) => usage.bytes(),
             Response::Lease(lease) => lease.keys.iter().map(|key| PART_BYTES + key.len()).sum(),
             Response::Leases { leases, .. } => {
                 let holders = leases.iter().flat_map(|lease| &lease.holder);
@@ -263,7 +269,7 @@ impl Request {
 
     /// Whether only programs that know tenants can read it, whatever the cluster version is.
     pub(crate) fn is_about_tenants(&self) -> bool {
-        matches!(self, Request::FindLeases(..))
+        matches!(self, Request::FindLeases(..) | Request::Usage(_))
     }
 
     /// Makes it a request that programs of cluster version 4 can read.
@@ -317,6 +323,7 @@ impl Request {
                 let consistency = if asked.last.is_some() { Consistency::Local } else { fresh };
                 (Kind::History, NEW, asked.keys.start(), Effect::Query(consistency))
             }
+            Request::Usage(prefix) => (Kind::List, NEW, prefix, Effect::Query(fresh)),
             Request::Compact(_) => (Kind::Compact, NEW, &NO_KEY, written),
             Request::Begin => (Kind::Txn, NEW, &NO_KEY, written),
             Request::Import(_) => (Kind::Import, NEW, &NO_KEY, written),
@@ -367,6 +374,8 @@ impl Request {
                 );
                 asked.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));
             }
+            // The store leaves out what the client may not read.
+            Request::Usage(prefix) => visit(Part::After(prefix)),
             Request::Compact(_) => visit(Part::Compacts),
             Request::Begin => {}
             Request::ImportStep(step) => step.parts(visit),

@@ -16,6 +16,7 @@ use crate::store::leases::holders::LeaseHolder;
 use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
 use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
+use crate::store::usage::{Usage, UsagePart};
 use crate::store::view::KeyValue;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -181,6 +182,7 @@ mirrors! {
         ListLeases,
         FindEmptyLeases { ttl_seconds: u64, #[serde(with = "via")] after: Option<LeaseId> },
         FindLeases(#[serde(with = "via")] Box<LeaseFilter>, #[serde(with = "via")] Option<LeaseId>),
+        Usage(Bytes),
         History(#[serde(with = "via")] Box<Lookback>),
         Compact(u64),
         Begin,
@@ -208,6 +210,7 @@ mirrors! {
         Changes(#[serde(with = "via")] Changes),
         Lease(#[serde(with = "via")] LeaseInfo),
         Leases { #[serde(with = "via")] leases: Vec<LeaseInfo>, count: u64 },
+        Usage(#[serde(with = "via")] Box<Usage>),
         ImportRoom { needed_bytes: u64, free_bytes: u64, cluster_version: u16 },
         ImportFound { is_complete: bool, revision: u64 },
     }
@@ -389,6 +392,12 @@ mirrors! {
     struct LeaseFilterMirror for LeaseFilter = "LeaseFilter" {
         user: Option<String>, ttl_seconds: Option<u64>, with_keys: bool
     }
+    struct UsageMirror for Usage = "Usage" {
+        revision: u64,
+        #[serde(with = "via")] total: UsagePart,
+        #[serde(with = "via")] parts: Vec<UsagePart>,
+    }
+    struct UsagePartMirror for UsagePart = "UsagePart" { name: Bytes, keys: u64, bytes: u64 }
     struct LeaseHolderMirror for LeaseHolder = "LeaseHolder" {
         age_seconds: u64, user: Option<String>, note: Option<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")] login: Option<String>,

@@ -23,8 +23,9 @@ impl Job {
         deadline: Duration,
         reply: Reply<Answer>,
     ) -> Job {
-        let shows_holders = matches!(request, Request::ShowLease { .. } | Request::ListLeases);
-        let insight = if shows_holders { caller.insight().clone() } else { Insight::Nothing };
+        let needs_insight =
+            matches!(request, Request::ShowLease { .. } | Request::ListLeases | Request::Usage(_));
+        let insight = if needs_insight { caller.insight().clone() } else { Insight::Nothing };
         let question = Question::new(request, purpose, caller.requester().clone(), insight);
         Job { question, caller, deadline, reply }
     }

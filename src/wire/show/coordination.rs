@@ -216,6 +216,7 @@ pub(super) fn fields(request: &Request, response: &Response) -> Fields {
             let leases: Vec<Fields> = leases.iter().map(lease_fields).collect();
             none.with("count", *count).with("leases", leases)
         }
+        (_, Response::Usage(usage)) => super::usage::fields(usage),
         _ => none,
     }
 }
@@ -240,6 +241,7 @@ pub(super) fn table(request: &Request, response: &Response) -> String {
             std::iter::once(lease_row(lease)).chain(keys).collect()
         }
         (_, Response::Leases { leases, .. }) => leases.iter().map(lease_row).collect(),
+        (_, Response::Usage(usage)) => super::usage::text(usage),
         _ => String::new(),
     }
 }

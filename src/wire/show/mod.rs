@@ -22,3 +22,4 @@ pub mod settings_report;
 pub mod snapshot_file;
 pub(crate) mod table;
 pub mod trace;
+pub(crate) mod usage;

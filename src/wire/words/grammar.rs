@@ -175,6 +175,7 @@ const FIRST_VERBS: &[VerbSpec] = &[
 
 /// The verbs that help lists after those about keys.
 const LAST_VERBS: &[VerbSpec] = &[
+    super::tenants::USAGE,
     VerbSpec {
         name: "batch",
         forms: &["< FILE"],

@@ -24,6 +24,7 @@ mod other_tools;
 pub(crate) mod recipe;
 pub mod request;
 pub mod spelling;
+mod tenants;
 pub(crate) mod top;
 pub(crate) mod txn;
 mod txn_json;

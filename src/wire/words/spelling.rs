@@ -58,6 +58,7 @@ impl Words {
                 self.option("--window", window.to_string().as_bytes());
                 self.switch("--raw", *raw);
             }
+            Verb::Usage(prefix) => self.option("--", prefix),
             Verb::Probe(probe) => self.switch(probe.flag(), true),
             Verb::Metrics(MetricsFormat::Prometheus) => self.option("--format", b"prometheus"),
             Verb::Logs(query) => self.logs(query),

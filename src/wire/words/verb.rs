@@ -95,6 +95,8 @@ pub(crate) enum Verb {
     Recipe(Recipe, Sorted),
     /// The live view.
     Top(TopQuery, Sorted),
+    /// What the keys under this prefix take.
+    Usage(Bytes),
     /// The cluster as the node sees it.
     Status,
     /// In one word.
@@ -174,6 +176,7 @@ impl Verb {
                 sorted.verb.map_or("", |spec| spec.name)
             }
             Verb::Top(..) => "top",
+            Verb::Usage(_) => "usage",
             Verb::Status => "status",
             Verb::Health | Verb::Probe(_) => "health",
             Verb::Members | Verb::ChangeMembers(_) => "members",
@@ -205,7 +208,7 @@ impl Verb {
     /// Whether it is about what the cluster keeps, and not about how a node is: for that it is
     /// worth waiting until a node is there.
     pub(crate) fn wants_keys(&self) -> bool {
-        self.is_write() || matches!(self, Verb::Data(_))
+        self.is_write() || matches!(self, Verb::Data(_) | Verb::Usage(_))
     }
 
     /// The verb for a person at a terminal, who is told how to undo the deletion of a range.
@@ -245,6 +248,7 @@ impl Verb {
                 *consistency != Consistency::Local
             }
             Verb::Recipe(..) | Verb::Batch { .. } => false,
+            Verb::Usage(_) => true,
             _ => self.is_write(),
         }
     }

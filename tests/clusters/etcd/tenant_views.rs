@@ -7,7 +7,9 @@ use super::api::status::Status;
 use super::users::log_in;
 use super::{Server, block_on, put};
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, Quorums};
+use crate::coordination::shell;
+use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, run};
+use serde_json::json;
 
 /// Its first character turns a terminal's text around.
 const ODD: &str = "\u{202e}odd";
@@ -22,8 +24,11 @@ fn with_sidecar() -> (Cluster, Server) {
         .unwrap();
     std::fs::write(cluster.path("password"), "secret\n").unwrap();
     let users = format!("--etcd-users={}", cluster.path("users").display());
-    let sidecar =
-        Server::sidecar_with(&cluster, &[&users, "--ssh-config", config.to_str().unwrap()]);
+    let address = format!("127.0.0.1:{}", super::free_port());
+    let words = "--socket \"$PWD/p.sock\" --api-socket=off --etcd-listen";
+    let mut command = shell(&cluster, &format!("exec paxos sidecar {users} {words} {address}"));
+    command.env("PAXOS_CFG__SSH_CONFIG", config);
+    let sidecar = Server::listening(&mut command, address);
     (cluster, sidecar)
 }
 
@@ -107,4 +112,47 @@ fn the_leases_of_one_tenant_are_pruned() {
         assert_eq!(prune(&format!("--user {flags}")).expect(0).json()["count"], count, "{flags}");
         cluster.ssh("node1", "paxos get a/k").expect(exit_of_get);
     }
+}
+
+fn as_app(cluster: &Cluster, words: &str) -> Ran {
+    let config = cluster.path("keys/people/app.ssh_config");
+    if !config.exists() {
+        cluster.keys(&["issue", "app", "--role", "read:a/x/,read:c/"]).expect(0);
+    }
+    run(cluster.ssh_with(&config).args(["edge", "paxos", words, "--json"]), b"")
+}
+
+/// More keys under `b/` than a node reads on the thread of its driver, of 8 bytes each.
+fn fill(cluster: &Cluster) {
+    let line = |number| format!("{}\n", json!({"key": format!("b/{number:04}"), "value": "vv"}));
+    let lines: String = (0..3000).map(line).collect();
+    cluster.ssh_input("node1", "paxos import", lines.as_bytes()).expect(0);
+}
+
+#[test]
+fn usage_sums_up_what_the_client_may_read() {
+    let _others = beside_others();
+    let (cluster, _sidecar) = with_sidecar();
+    fill(&cluster);
+    for key in ["a/x/1", "a/x/2", "a/secret", "b/large", "\x1b[2J/k"] {
+        cluster.ssh("node1", &format!("paxos put {key} 12345")).expect(0);
+    }
+    let table = "SIZE      KEYS  PREFIX\n\
+                 23.4 KiB  3001  b/\n\
+                 33 B      3     a/\n\
+                 11 B      1     \\x1B[2J/\n\
+                 23.5 KiB  3005  (total)\n";
+    for way in ["--to node1", "--to edge", "--socket p.sock"] {
+        assert_eq!(
+            run(&mut shell(&cluster, &format!("paxos {way} usage")), b"").expect(0).out(),
+            table
+        );
+    }
+    let many = cluster.ssh("edge", "paxos usage b --json").expect(0).json();
+    assert_eq!(many["parts"].as_array().unwrap().len(), 200);
+    assert!(many["parts"][0]["prefix"] == "b/large" && many["more"] == true, "{many}");
+    let own = as_app(&cluster, "usage").expect(0).json();
+    assert_eq!(own["parts"], json!([{"prefix": "a/", "keys": 2, "bytes": 20}]));
+    assert_eq!(own["bytes"], 20);
+    as_app(&cluster, "usage b/").expect(77);
 }

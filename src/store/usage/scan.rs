@@ -1,0 +1,41 @@
+//! Goes through the keys that a client may read.
+
+use super::{Usage, UsagePart};
+use crate::store::cost::{Meter, work_of_row};
+use crate::store::engine::{ReadEngine, Space};
+use crate::store::leases::holders::Insight;
+use crate::store::leases::scope::Scope;
+use crate::store::range::is_before;
+use crate::store::rows::split_key_value;
+use crate::store::view::View;
+use bytes::Bytes;
+use std::ops::Bound;
+
+impl<S: ReadEngine> View<S> {
+    /// It is of no use once the meter has stopped.
+    pub(in crate::store) fn usage(
+        &self,
+        prefix: &Bytes,
+        insight: &Insight,
+        meter: &Meter<'_>,
+    ) -> Usage {
+        let readable = match insight {
+            Insight::Nothing => Scope::new(Vec::new()),
+            Insight::Reader(Some(scope)) => scope.clone(),
+            Insight::Reader(None) | Insight::Admin => Scope::new(vec![Default::default()]),
+        };
+        let total = UsagePart { name: prefix.clone(), keys: 0, bytes: 0 };
+        let mut usage = Usage { revision: self.revision(), total, parts: Vec::new() };
+        for (start, end) in readable.spans().iter().take_while(|_| meter.allows(1)) {
+            self.rows().scan(Space::Keys, Bound::Included(&start.max(prefix)[..]), |key, row| {
+                let is_wanted = key.starts_with(prefix) && is_before(key, end.as_deref());
+                if is_wanted {
+                    usage.add(key, key.len() + split_key_value(row).1.len());
+                }
+                is_wanted && meter.allows(work_of_row(key.len()))
+            });
+        }
+        usage.keep_largest();
+        usage
+    }
+}

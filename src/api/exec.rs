@@ -64,8 +64,8 @@ pub(super) async fn serve<B: Backend>(
             finish(output, Code::Usage.exit()).await;
         }
         ExecRequest::Subsystem(name) if name == SAMPLE_SUBSYSTEM => {
-            let sample = serde_json::to_vec(&executor.samples.own(executor.backend()));
-            let _gone = send(&output, sample.unwrap_or_default().into()).await;
+            let sample = executor.sample_for(&session.principal).await;
+            let _gone = send(&output, sample.into()).await;
             finish(output, 0).await;
         }
         ExecRequest::Subsystem(name) => {

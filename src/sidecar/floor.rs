@@ -51,6 +51,7 @@ impl Floor {
             Response::Usage(usage) => usage.revision,
             Response::Missing
             | Response::Lease(_)
+            | Response::LeaseCounts(_)
             | Response::Leases { .. }
             | Response::ImportRoom { .. } => 0,
         };

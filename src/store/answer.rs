@@ -171,6 +171,7 @@ impl<S: ReadEngine> View<S> {
                 let (now, allows) = ((self.revision(), question.present), |it| meter.allows(it));
                 self.history().look_back(asked, now, allows).map(Response::Changes)
             }
+            Request::CountLeases => Ok(Response::LeaseCounts(tenants::count(self.rows(), meter))),
             Request::Usage(prefix) => {
                 Ok(Response::Usage(Box::new(self.usage(prefix, &question.insight, meter))))
             }

@@ -66,6 +66,7 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
         | Request::RenewLease(_)
         | Request::ShowLease { .. }
         | Request::FindEmptyLeases { .. }
+        | Request::CountLeases
         | Request::Usage(_)
         | Request::FindLeases(..)
         | Request::History(_)
@@ -137,6 +138,7 @@ impl<E: Engine> Writer<'_, E> {
             | Request::RenewLease(_)
             | Request::ShowLease { .. }
             | Request::FindEmptyLeases { .. }
+            | Request::CountLeases
             | Request::Usage(_)
             | Request::FindLeases(..)
             | Request::History(_)

@@ -81,7 +81,7 @@ pub(crate) enum Part<'a> {
     /// Renews it, revokes it or attaches a key to it.
     UsesLease(LeaseId),
     ReadsLeases,
-    /// Looks for leases of any user, to revoke them.
+    /// Looks for leases of any user, to count or to revoke them.
     PrunesLeases,
     Compacts,
     /// Sets revisions.

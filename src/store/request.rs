@@ -13,6 +13,7 @@ use super::events::{Events, Poll};
 use super::history::lookback::{Change, Changes, Lookback};
 use super::import::{ImportStep, Imported};
 use super::leases::LeaseInfo;
+use super::leases::filter::{self, LeaseCount};
 use super::leases::holders::{LeaseHolder, NOTE_BYTES_MAX};
 use super::outcome::TxnOutcome;
 use super::parts::{PART_BYTES, limit, put_parts, read_parts, txn_parts};
@@ -110,6 +111,8 @@ pub enum Request {
     },
     /// The same for any filter.
     FindLeases(Box<LeaseFilter>, Option<LeaseId>),
+    /// Count the leases of each tenant, in any store.
+    CountLeases,
     /// Sum up the keys under this prefix that the client may read.
     Usage(Bytes),
     /// Tell of past changes.
@@ -162,6 +165,8 @@ pub enum Response {
     Changes(Changes),
     /// What some keys take.
     Usage(Box<Usage>),
+    /// Certificates, the users that they speak for, and the numbers of their leases.
+    LeaseCounts(Vec<LeaseCount>),
     /// One lease.
     Lease(LeaseInfo),
     /// All leases.
@@ -214,6 +219,7 @@ impl Response {
             }
             Response::Events(page) => page.events.iter().map(super::events::Event::bytes).sum(),
             Response::Changes(page) => page.changes.iter().map(Change::bytes).sum(),
+            Response::LeaseCounts(counts) => counts.iter().map(filter::bytes_of).sum(),
             Response::Usage(usage) => usage.bytes(),
             Response::Lease(lease) => lease.keys.iter().map(|key| PART_BYTES + key.len()).sum(),
             Response::Leases { leases, .. } => {
@@ -269,7 +275,7 @@ impl Request {
 
     /// Whether only programs that know tenants can read it, whatever the cluster version is.
     pub(crate) fn is_about_tenants(&self) -> bool {
-        matches!(self, Request::FindLeases(..) | Request::Usage(_))
+        matches!(self, Request::FindLeases(..) | Request::CountLeases | Request::Usage(_))
     }
 
     /// Makes it a request that programs of cluster version 4 can read.
@@ -324,6 +330,7 @@ impl Request {
                 (Kind::History, NEW, asked.keys.start(), Effect::Query(consistency))
             }
             Request::Usage(prefix) => (Kind::List, NEW, prefix, Effect::Query(fresh)),
+            Request::CountLeases => (Kind::Lease, NEW, &NO_KEY, Effect::Query(Consistency::Local)),
             Request::Compact(_) => (Kind::Compact, NEW, &NO_KEY, written),
             Request::Begin => (Kind::Txn, NEW, &NO_KEY, written),
             Request::Import(_) => (Kind::Import, NEW, &NO_KEY, written),
@@ -361,7 +368,7 @@ impl Request {
             Request::GrantLease { ttl_seconds, .. } => visit(Part::Grants(*ttl_seconds)),
             Request::RenewLease(id) | Request::RevokeLease(id) => visit(Part::UsesLease(*id)),
             Request::ShowLease { .. } | Request::ListLeases => visit(Part::ReadsLeases),
-            Request::FindEmptyLeases { .. } => visit(Part::PrunesLeases),
+            Request::FindEmptyLeases { .. } | Request::CountLeases => visit(Part::PrunesLeases),
             Request::FindLeases(filter, _) => {
                 visit(Part::PrunesLeases);
                 filter.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));

@@ -38,6 +38,10 @@ impl Tenant {
         }
     }
 
+    pub(crate) fn names(&self) -> (String, Option<String>) {
+        (self.certificate.to_string(), self.user.as_ref().map(|it| it.as_str().to_owned()))
+    }
+
     /// Whether this is its whole name, or that of its certificate.
     pub(crate) fn is_covered_by(&self, name: &str) -> bool {
         let user =

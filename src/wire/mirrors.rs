@@ -11,7 +11,7 @@ use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::history::lookback::{Change, Changes, Lookback};
 use crate::store::import::{ImportSize, ImportStep, Imported};
 use crate::store::leases::LeaseInfo;
-use crate::store::leases::filter::LeaseFilter;
+use crate::store::leases::filter::{LeaseCount, LeaseFilter};
 use crate::store::leases::holders::LeaseHolder;
 use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
@@ -182,6 +182,7 @@ mirrors! {
         ListLeases,
         FindEmptyLeases { ttl_seconds: u64, #[serde(with = "via")] after: Option<LeaseId> },
         FindLeases(#[serde(with = "via")] Box<LeaseFilter>, #[serde(with = "via")] Option<LeaseId>),
+        CountLeases,
         Usage(Bytes),
         History(#[serde(with = "via")] Box<Lookback>),
         Compact(u64),
@@ -211,6 +212,7 @@ mirrors! {
         Lease(#[serde(with = "via")] LeaseInfo),
         Leases { #[serde(with = "via")] leases: Vec<LeaseInfo>, count: u64 },
         Usage(#[serde(with = "via")] Box<Usage>),
+        LeaseCounts(Vec<LeaseCount>),
         ImportRoom { needed_bytes: u64, free_bytes: u64, cluster_version: u16 },
         ImportFound { is_complete: bool, revision: u64 },
     }

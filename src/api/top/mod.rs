@@ -2,11 +2,14 @@
 //!
 //! [`samples`] gathers the figures of the members, once for all views. [`lists`] reads the data of
 //! the further tabs.
+//! [`users`] gathers the figures of the tenants, and [`census`] sums them.
 //!
 //! What must never happen: a view changes the cluster, or shows a key that its client may not read.
 
+mod census;
 mod lists;
 pub(super) mod samples;
+mod users;
 pub(super) mod views;
 
 use super::access::Access;

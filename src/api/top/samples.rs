@@ -1,6 +1,7 @@
 //! The figures of this node and of its peers. However many views are open, peers are asked at most
 //! twice in a second.
 
+use super::census::Census;
 use crate::api::node::Backend;
 use crate::api::status;
 use crate::node::observe::status::{MemberStatus, PeerState};
@@ -11,12 +12,14 @@ use crate::top::report::{Latencies, ROWS_MAX, Sample};
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::samples::SampleLinks;
 use crate::wire::error::Code;
+use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 /// How long the figures serve further views.
-const SHARED_FOR: Duration = Duration::from_millis(500);
+pub(super) const SHARED_FOR: Duration = Duration::from_millis(500);
 
 /// How long a frame waits for the peers: a login on a local network. A later answer is in the next
 /// frame.
@@ -24,6 +27,12 @@ const PEERS_LIMIT: Duration = Duration::from_millis(300);
 
 /// Peers that are asked: more than any cluster has voters.
 const PEERS_MAX: usize = 16;
+
+/// The same for a census of the tenants, which nodes without a role serve too.
+const CENSUS_PEERS_MAX: usize = 64;
+
+/// How often a census waits for a peer. It has no next frame, and is wanted under load.
+const CENSUS_TRIES: usize = 4;
 
 const READS: [&str; 2] = ["get", "list"];
 const WRITES: [&str; 4] = ["put", "delete", "txn", "lease"];
@@ -42,6 +51,8 @@ pub(in crate::api) struct Samples {
     metrics: Arc<Metrics>,
     started: Instant,
     gathered: Mutex<Gathered>,
+    /// The last one, and when it ended.
+    pub(super) census: Mutex<Option<(Instant, Arc<Census>)>>,
 }
 
 impl std::fmt::Debug for Samples {
@@ -54,7 +65,7 @@ impl Samples {
     /// Without links it knows only this node.
     pub(in crate::api) fn new(metrics: Arc<Metrics>, links: Option<SampleLinks>) -> Samples {
         let gathered = Mutex::new(Gathered { links, last: None });
-        Samples { metrics, started: Instant::now(), gathered }
+        Samples { metrics, started: Instant::now(), gathered, census: Mutex::default() }
     }
 
     pub(super) fn recent(&self) -> &Recent {
@@ -83,6 +94,26 @@ impl Samples {
         }
     }
 
+    /// The sample of every other member as it came, by name. It is empty if none came.
+    pub(super) async fn of_all_peers(&self, backend: &impl Backend) -> BTreeMap<String, Bytes> {
+        let status = backend.status();
+        let mut peers: Vec<_> = status.members.iter().filter(|it| it.id != status.id).collect();
+        let mut samples: BTreeMap<_, _> =
+            peers.iter().map(|it| (it.name.clone(), Bytes::new())).collect();
+        peers.retain(|it| it.state != PeerState::Down);
+        peers.sort_by_key(|it| it.roles.is_empty());
+        let mut asked: Vec<_> = peers.into_iter().take(CENSUS_PEERS_MAX).map(address).collect();
+        for _ in 0..CENSUS_TRIES {
+            if !asked.is_empty()
+                && let Some(links) = &mut self.gathered.lock().await.links
+            {
+                samples.extend(links.ask(&asked, PEERS_LIMIT).await);
+                asked.retain(|peer| samples[&peer.name].is_empty());
+            }
+        }
+        samples
+    }
+
     /// This node's sample, and those of the peers that answer.
     pub(super) async fn of_cluster(&self, backend: &impl Backend) -> (Sample, Vec<Sample>) {
         let Gathered { links, last } = &mut *self.gathered.lock().await;
@@ -93,11 +124,7 @@ impl Samples {
         let is_asked = |member: &&MemberStatus| {
             member.id != status.id && !member.roles.is_empty() && member.state != PeerState::Down
         };
-        let address = |member: &MemberStatus| PeerAddress {
-            id: member.id,
-            name: member.name.clone(),
-            address: member.address.clone(),
-        };
+
         let asked: Vec<_> =
             status.members.iter().filter(is_asked).take(PEERS_MAX).map(address).collect();
         let mut peers = Vec::new();
@@ -110,6 +137,10 @@ impl Samples {
         *last = Some((Instant::now(), own.clone(), peers.clone()));
         (own, peers)
     }
+}
+
+fn address(member: &MemberStatus) -> PeerAddress {
+    PeerAddress { id: member.id, name: member.name.clone(), address: member.address.clone() }
 }
 
 fn merged(histograms: &[Histogram]) -> Latencies {

@@ -1,11 +1,14 @@
 //! The leases of each tenant.
 
-use super::filter::LeaseFilter;
+use super::filter::{LeaseCount, LeaseFilter, bytes_of};
 use super::holders::tenant_of;
 use super::{each_after, key_count};
+use crate::store::answer::ANSWER_BYTES_MAX;
 use crate::store::cost::Meter;
 use crate::store::engine::ReadEngine;
 use crate::store::range::LeaseId;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// Few, so that they are still empty when they are revoked.
 const PAGE_LEASES: usize = 256;
@@ -29,4 +32,29 @@ pub(in crate::store) fn find(
         found.len() < PAGE_LEASES && meter.allows(2)
     });
     found
+}
+
+/// The tenants with the most leases, as many as fit into an answer.
+pub(in crate::store) fn count(rows: &impl ReadEngine, meter: &Meter<'_>) -> Vec<LeaseCount> {
+    let mut counts = BTreeMap::new();
+    each_after(rows, None, |id, _| {
+        if let Some(tenant) = tenant_of(rows, id) {
+            *counts.entry(tenant).or_insert(0) += 1;
+        }
+        meter.allows(2)
+    });
+    let mut counts: Vec<LeaseCount> = counts
+        .into_iter()
+        .map(|(tenant, count)| {
+            let (certificate, user) = tenant.names();
+            (certificate, user, count)
+        })
+        .collect();
+    counts.sort_by_key(|(.., count)| Reverse(*count));
+    let mut bytes = 0;
+    counts.retain(|count| {
+        bytes += bytes_of(count);
+        bytes <= ANSWER_BYTES_MAX
+    });
+    counts
 }

@@ -13,6 +13,7 @@ use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, St
 use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
 use super::snapshot_file::SnapshotFileReport;
 use super::trace::TraceReport;
+use super::users::UsersReport;
 pub use crate::store::request::{Page, Record};
 use crate::store::request::{Request, Response};
 use crate::wire::error::{Code, Failure};
@@ -27,6 +28,8 @@ use std::io::Write;
 pub(crate) enum Answer {
     /// To `status`; from cluster version 4 on, also about history, watches and leases.
     Status(Box<StatusReport>, Option<CoordinationReport>, Option<LastBackupReport>),
+    /// To `users`.
+    Users(UsersReport),
     /// To `health`.
     Health(HealthReport),
     /// To `health` with a flag.
@@ -151,6 +154,7 @@ impl Answer {
                 report.table_with(more.iter().flat_map(|it| it.rows()).chain(backup).collect())
             }
             Answer::Response(both) => return coordination::table(&both.0, &both.1).into(),
+            Answer::Users(report) => report.to_table(),
             Answer::Short(_, line) => format!("{line}\n"),
             Answer::Health(report) => format!("{}\n", report.health),
             Answer::Probed(report) => report.lines(),
@@ -278,6 +282,7 @@ fn write_answer<M: SerializeMap>(
             more.iter().try_for_each(|more| map.serialize_entry("coordination", more))
         }
         Answer::Response(both) => coordination::fields(&both.0, &both.1).write(map),
+        Answer::Users(report) => report.write_fields(map),
         Answer::Short(fields, _) => fields.write(map),
         Answer::Health(report) => {
             map.serialize_entry("health", &report.health)?;
@@ -326,14 +331,16 @@ fn write_answer<M: SerializeMap>(
             map.serialize_entry("bytes", bytes)
         }
         Answer::SnapshotFile(report) => report.write_fields(map),
-        Answer::Trace(report) => {
-            map.serialize_entry("slot", &report.slot)?;
-            map.serialize_entry("events", &report.events)?;
-            map.serialize_entry("summary", &report.summary)?;
-            map.serialize_entry("silent", &report.silent)?;
-            map.serialize_entry("forgotten", &report.forgotten)
-        }
+        Answer::Trace(report) => write_trace(report, map),
     }
+}
+
+fn write_trace<M: SerializeMap>(report: &TraceReport, map: &mut M) -> Result<(), M::Error> {
+    map.serialize_entry("slot", &report.slot)?;
+    map.serialize_entry("events", &report.events)?;
+    map.serialize_entry("summary", &report.summary)?;
+    map.serialize_entry("silent", &report.silent)?;
+    map.serialize_entry("forgotten", &report.forgotten)
 }
 
 fn write_status<M: SerializeMap>(

@@ -23,3 +23,4 @@ pub mod snapshot_file;
 pub(crate) mod table;
 pub mod trace;
 pub(crate) mod usage;
+pub(crate) mod users;

@@ -176,6 +176,7 @@ const FIRST_VERBS: &[VerbSpec] = &[
 /// The verbs that help lists after those about keys.
 const LAST_VERBS: &[VerbSpec] = &[
     super::tenants::USAGE,
+    super::tenants::USERS,
     VerbSpec {
         name: "batch",
         forms: &["< FILE"],

@@ -57,6 +57,7 @@ pub(super) fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Ver
     let operand = |index: usize| sorted.operands.get(index).map(Vec::as_slice);
     Ok(match spec.name {
         "status" => Verb::Status,
+        "users" => Verb::Users,
         "usage" => Verb::Usage(super::operands::parse_prefix(operand(0).unwrap_or_default())?),
         "health" => parse_health(sorted)?,
         "members" => member_words::parse(spec, sorted)?,

@@ -80,6 +80,7 @@ impl Words {
             Verb::Help(Some(about)) => self.word(about.name.as_bytes()),
             Verb::Help(None)
             | Verb::Status
+            | Verb::Users
             | Verb::Health
             | Verb::Members
             | Verb::Leader

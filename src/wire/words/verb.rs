@@ -97,6 +97,8 @@ pub(crate) enum Verb {
     Top(TopQuery, Sorted),
     /// What the keys under this prefix take.
     Usage(Bytes),
+    /// What each tenant holds and does.
+    Users,
     /// The cluster as the node sees it.
     Status,
     /// In one word.
@@ -177,6 +179,7 @@ impl Verb {
             }
             Verb::Top(..) => "top",
             Verb::Usage(_) => "usage",
+            Verb::Users => "users",
             Verb::Status => "status",
             Verb::Health | Verb::Probe(_) => "health",
             Verb::Members | Verb::ChangeMembers(_) => "members",

@@ -8,7 +8,7 @@ use super::users::log_in;
 use super::{Server, block_on, put};
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, run};
+use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, poll_until, run};
 use serde_json::json;
 
 /// Its first character turns a terminal's text around.
@@ -155,4 +155,36 @@ fn usage_sums_up_what_the_client_may_read() {
     assert_eq!(own["parts"], json!([{"prefix": "a/", "keys": 2, "bytes": 20}]));
     assert_eq!(own["bytes"], 20);
     as_app(&cluster, "usage b/").expect(77);
+}
+
+#[test]
+fn an_admin_sees_the_users_of_all_nodes_and_others_only_themselves() {
+    let _others = beside_others();
+    let (cluster, sidecar) = with_sidecar();
+    as_app(&cluster, "get secret").expect(77);
+    block_on(async {
+        grant(&user(&sidecar, ODD).await, 1).await;
+        put(&user(&sidecar, "alice").await, "a/k", "v").await;
+    });
+    let users = |node| cluster.ssh(node, "paxos users --json").expect(0).json();
+    for node in ["node1", "edge"] {
+        let all = poll_until("all nodes answer", || {
+            Some(users(node)).filter(|it| it["silent"] == json!([]))
+        });
+        let rows = all["users"].as_array().unwrap();
+        let row = |name: &str| rows.iter().find(|row| row["user"] == name).expect(name);
+        assert_eq!(row(&format!("via:operator/{ODD}"))["leases"], 1, "{all}");
+        assert_eq!(row("via:operator/alice")["leases"], 0, "{all}");
+        assert!(row("app")["refusals"] == 1 && row("app")["refused_by"] == "denied", "{all}");
+        assert_eq!(rows.len(), 4, "{all}");
+    }
+    let table = run(&mut shell(&cluster, "paxos --socket p.sock users"), b"").expect(0).out();
+    assert!(table.contains("\nvia:operator/\\xE2\\x80\\xAEodd "), "{table}");
+    let own = as_app(&cluster, "users").expect(0).json();
+    assert!(own["users"][0]["user"] == "app" && own["users"][1].is_null(), "{own}");
+    let mut ssh = cluster.ssh_with(&cluster.path("keys/people/app.ssh_config"));
+    let sample = run(ssh.args(["-s", "edge", "paxos-sample"]), b"").expect(0).out();
+    assert!(sample.contains("watchers") && !sample.contains("alice"), "{sample}");
+    cluster.kill("edge");
+    poll_until("edge is named", || (users("node1")["silent"] == json!(["edge"])).then_some(()));
 }

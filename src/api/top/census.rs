@@ -1,0 +1,177 @@
+//! The figures of the tenants as one node tells them to another, and their sums.
+
+use crate::store::leases::filter::LeaseCount;
+use crate::tenants::Tenant;
+use crate::tenants::activity::Figures;
+use crate::wire::show::users::{UserRow, UsersReport};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Of the tenants in a sample, which has a mebibyte at most: about 15,000 with usual names.
+const SAMPLE_BYTES_MAX: usize = 768 << 10;
+
+/// So many bytes a second, or leases, weigh as much as one request a second.
+const BYTES_PER_LOAD: u64 = 1024;
+const LEASES_PER_LOAD: u64 = 100;
+
+/// The figures in the order of [`UserRow`], without the leases.
+type Numbers = [u64; 7];
+
+/// Certificate, user, figures, and the cause of the last refusal.
+#[derive(Serialize, Deserialize)]
+struct Entry(String, Option<String>, Numbers, Option<String>);
+
+/// What a sample for a peer says of tenants.
+#[derive(Serialize, Deserialize)]
+pub(super) struct NodeTenants {
+    tenants: Vec<Entry>,
+    more_tenants: bool,
+}
+
+/// The sums of all tenants, the heaviest first.
+pub(super) struct Census {
+    rows: Vec<(Tenant, UserRow)>,
+    more: bool,
+    silent: Vec<String>,
+}
+
+fn add(row: &mut UserRow, numbers: Numbers) {
+    let sums = [
+        &mut row.connections,
+        &mut row.watches,
+        &mut row.requests_per_second,
+        &mut row.bytes_per_second,
+        &mut row.rows_per_second,
+        &mut row.refusals_per_second,
+        &mut row.refusals,
+    ];
+    sums.into_iter().zip(numbers).for_each(|(sum, number)| *sum = sum.saturating_add(number));
+}
+
+/// Rows count like requests, so that a few dear requests outweigh many plain ones.
+fn load(row: &UserRow) -> u64 {
+    let parts = [
+        row.connections,
+        row.watches,
+        row.leases.unwrap_or(0) / LEASES_PER_LOAD,
+        row.requests_per_second,
+        row.bytes_per_second / BYTES_PER_LOAD,
+        row.rows_per_second,
+        row.refusals_per_second,
+    ];
+    parts.into_iter().fold(0, u64::saturating_add)
+}
+
+impl NodeTenants {
+    /// The heaviest ones that fit into a sample.
+    pub(super) fn new(figures: Vec<Figures>) -> NodeTenants {
+        let entry = |it: Figures| {
+            let rates = [
+                it.requests_per_second,
+                it.bytes_per_second,
+                it.work_per_second,
+                it.refusals_per_second,
+            ];
+            let [requests, bytes, rows, refusals] = rates.map(|rate| rate.ceil() as u64);
+            let numbers =
+                [it.connections, it.watches, requests, bytes, rows, refusals, it.refusals];
+            let (certificate, user) = it.tenant.names();
+            Entry(certificate, user, numbers, it.last_refused_by.map(str::to_owned))
+        };
+        let mut tenants: Vec<Entry> = figures.into_iter().map(entry).collect();
+        tenants.sort_by_cached_key(|Entry(_, _, numbers, _)| {
+            let mut row = UserRow::default();
+            add(&mut row, *numbers);
+            Reverse(load(&row))
+        });
+        let mut bytes = 0;
+        tenants.retain(|entry| {
+            bytes += serde_json::to_vec(entry).map_or(0, |text| text.len() + 1);
+            bytes <= SAMPLE_BYTES_MAX
+        });
+        NodeTenants { tenants, more_tenants: bytes > SAMPLE_BYTES_MAX }
+    }
+}
+
+impl Census {
+    /// Of the nodes by name, with what each has told.
+    pub(super) fn new(
+        nodes: impl Iterator<Item = (String, Option<NodeTenants>)>,
+        leases: Option<Vec<LeaseCount>>,
+    ) -> Census {
+        let (mut rows, mut more, mut silent) = (BTreeMap::new(), false, Vec::new());
+        let no_leases = leases.as_ref().map(|_| 0);
+        let empty = |tenant: &Tenant| UserRow {
+            user: tenant.to_string(),
+            leases: no_leases,
+            ..UserRow::default()
+        };
+        for (name, told) in nodes {
+            let Some(told) = told else {
+                silent.push(name);
+                continue;
+            };
+            more |= told.more_tenants;
+            for Entry(certificate, user, numbers, cause) in told.tenants {
+                let tenant = Tenant::from_names(&certificate, user.as_deref());
+                let row = rows.entry(tenant).or_insert_with_key(empty);
+                add(row, numbers);
+                row.refused_by = cause.or(row.refused_by.take());
+            }
+        }
+        for (certificate, user, count) in leases.into_iter().flatten() {
+            let tenant = Tenant::from_names(&certificate, user.as_deref());
+            rows.entry(tenant).or_insert_with_key(empty).leases = Some(count);
+        }
+        let mut rows: Vec<_> = rows.into_iter().collect();
+        rows.sort_by_cached_key(|(_, row)| Reverse(load(row)));
+        Census { rows, more, silent }
+    }
+
+    /// The first rows of all tenants, or of those that this name covers.
+    pub(super) fn report(&self, only: Option<&str>, rows_max: usize) -> UsersReport {
+        let mut rows =
+            self.rows.iter().filter(|(it, _)| only.is_none_or(|name| it.is_covered_by(name)));
+        let users = rows.by_ref().take(rows_max).map(|(_, row)| row.clone()).collect();
+        UsersReport { users, more: self.more || rows.next().is_some(), silent: self.silent.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn figures(user: &str, requests_per_second: f64, work_per_second: f64) -> Figures {
+        Figures {
+            tenant: Tenant::via("sidecar", user),
+            connections: 1,
+            watches: 0,
+            requests_per_second,
+            bytes_per_second: 100.0 * requests_per_second,
+            work_per_second,
+            refusals_per_second: 0.0,
+            refusals: 0,
+            last_refused_by: None,
+        }
+    }
+
+    #[test]
+    fn a_few_dear_requests_come_first_among_thousands_of_tenants() {
+        for (count, is_cut) in [(10_000, false), (30_000, true)] {
+            let node = |name: &str| {
+                let plain =
+                    (0..count).map(|number| figures(&format!("user-{number}"), 4000.0, 0.0));
+                let all = plain.chain([figures("z\x1b[2J\n", 2.0, 100_000.0)]).collect();
+                (name.to_owned(), Some(NodeTenants::new(all)))
+            };
+            let report =
+                Census::new(["n1", "n2"].into_iter().map(node), None).report(None, usize::MAX);
+            assert_eq!((report.more, report.users.len() <= count), (is_cut, is_cut));
+            assert_eq!(
+                report.users[0].cells()[..5],
+                [r"via:sidecar/z\x1B[2J\n", "2", "0", "-", "4"]
+            );
+        }
+    }
+}

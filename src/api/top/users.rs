@@ -1,0 +1,93 @@
+//! Gathers the figures of the tenants, for `paxos users` and for the tab of that name.
+//!
+//! What must never happen: a client that is no admin gets the row of another certificate.
+
+use super::census::{Census, NodeTenants};
+use super::samples::{SHARED_FOR, Samples};
+use crate::api::access::Access;
+use crate::api::executor::{Executor, in_time};
+use crate::api::node::Backend;
+use crate::node::state::caller::Caller;
+use crate::store::leases::filter::LeaseCount;
+use crate::store::leases::holders::Insight;
+use crate::store::request::{Request, Response};
+use crate::tenants::activity::figures;
+use crate::top::report::{ROWS_MAX, Sample};
+use crate::transport::pki::identity::Principal;
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::users::UsersReport;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+
+/// After this time the rows go without their leases.
+const LEASES_LIMIT: Duration = Duration::from_millis(1200);
+
+impl<B: Backend> Executor<B> {
+    /// The heaviest tenants that the client may see.
+    pub(in crate::api) async fn users(
+        &self,
+        access: &Access,
+        rows_max: usize,
+        deadline: Instant,
+    ) -> Result<UsersReport, Failure> {
+        // In a task, so that a client that does not read holds up no other.
+        let (samples, backend) = (Arc::clone(&self.samples), self.backend().clone());
+        let gathering = tokio::spawn(async move { shared_census(&samples, &backend).await });
+        let late = || Failure::new(Code::Busy, "the users were not counted in time", "try again");
+        let census = async { gathering.await.ok().flatten().ok_or_else(late) };
+        let census = in_time(deadline, census, late).await?;
+        let is_admin = *access.caller().insight() == Insight::Admin;
+        let own = (!is_admin).then(|| access.tenant().to_string());
+        let rows_max = if is_admin { rows_max } else { ROWS_MAX };
+        Ok(self.workers.run(access.tenant(), move || census.report(own.as_deref(), rows_max)).await)
+    }
+
+    /// This node's sample as JSON. Any client may ask for it, so only that for a peer has tenants.
+    pub(in crate::api) async fn sample_for(&self, asker: &Principal) -> Vec<u8> {
+        #[derive(serde::Serialize)]
+        struct ForPeer {
+            #[serde(flatten)]
+            sample: Sample,
+            #[serde(flatten)]
+            tenants: NodeTenants,
+        }
+        let sample = self.samples.own(self.backend());
+        if !matches!(asker, Principal::Node { .. }) {
+            return serde_json::to_vec(&sample).unwrap_or_default();
+        }
+        let encode =
+            || serde_json::to_vec(&ForPeer { sample, tenants: NodeTenants::new(figures()) });
+        spawn_blocking(encode).await.ok().and_then(Result::ok).unwrap_or_default()
+    }
+}
+
+/// One census serves all clients that wait for it, and those that come soon after.
+async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<Census>> {
+    let mut last = samples.census.lock().await;
+    if let Some((_, census)) = last.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
+        return Some(Arc::clone(census));
+    }
+    let (peers, leases) = tokio::join!(samples.of_all_peers(backend), count_leases(backend));
+    let own = backend.status().node.clone();
+    let summing = spawn_blocking(move || {
+        let peers =
+            peers.into_iter().map(|(name, text)| (name, serde_json::from_slice(&text).ok()));
+        Census::new(peers.chain([(own, Some(NodeTenants::new(figures())))]), leases)
+    });
+    let census = Arc::new(summing.await.ok()?);
+    *last = Some((Instant::now(), Arc::clone(&census)));
+    Some(census)
+}
+
+/// The node asks for itself: that work would put the operator who looks on top of the list.
+async fn count_leases(backend: &impl Backend) -> Option<Vec<LeaseCount>> {
+    let ((sender, answer), deadline) = (oneshot::channel(), Instant::now() + LEASES_LIMIT);
+    let reply = |answer| drop(sender.send(answer));
+    backend.start_request(&Caller::named(""), Request::CountLeases.into(), deadline, reply);
+    match tokio::time::timeout(LEASES_LIMIT, answer).await.ok()?.ok()? {
+        Ok(Ok(Response::LeaseCounts(counts))) => Some(counts),
+        _ => None,
+    }
+}

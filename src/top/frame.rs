@@ -16,7 +16,7 @@ use ratatui::widgets::{Block, Clear, Padding, Paragraph, Widget, Wrap};
 const KEYS: [(&str, &str); 7] = [
     ("q", "quit"),
     ("?", "help"),
-    ("1-4", "tab"),
+    ("1-5", "tab"),
     ("f", "freeze"),
     ("s", "sort"),
     ("/", "prefix"),
@@ -30,7 +30,7 @@ const DETAIL_KEYS: [(&str, &str); 5] =
     [("q", "quit"), ("?", "help"), ("Esc", "back"), ("f", "freeze"), ("↑↓", "scroll")];
 
 const HELP: &str = "\
-1 to 4, Tab, ← →   choose a tab
+1 to 5, Tab, ← →   choose a tab
 ↑ ↓ PgUp PgDn      select a row, or scroll; also Home and End
 Enter, Esc         open the selected key, lock or lease; go back
 s, r               sort by the next column; reverse the order
@@ -64,12 +64,13 @@ pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
         (None, Tab::Protocol) => tabs::protocol(view, body, &mut buffer),
         (None, Tab::Keys) => tabs::keys(view, body, &mut buffer),
         (None, Tab::Locks) => tabs::locks(view, body, &mut buffer),
+        (None, Tab::Users) => tabs::users(view, body, &mut buffer),
     }
     let key = |(key, what)| [Span::raw(key).bold(), Span::raw(format!(" {what}  ")).dim()];
     let offered = match view.query.tab {
         _ if view.opened.is_some() => DETAIL_KEYS.to_vec(),
         Tab::Keys | Tab::Locks => [&KEYS[..KEYS.len() - 1], &LIST_KEYS].concat(),
-        Tab::Overview | Tab::Protocol => KEYS.to_vec(),
+        Tab::Overview | Tab::Protocol | Tab::Users => KEYS.to_vec(),
     };
     let usual = || offered.into_iter().flat_map(key).collect();
     view.typed.as_deref().map_or_else(usual, prompt).render(keys, &mut buffer);
@@ -98,11 +99,12 @@ pub(super) fn stacked<const N: usize>(mut area: Rect, heights: [u16; N]) -> [Rec
 /// A height at which no list is cut.
 pub(super) fn rows_to_print(view: &View, columns: u16) -> u16 {
     const OTHER_ROWS: usize = 24;
-    let Report { protocol, keys, locks, .. } = &view.report;
+    let Report { protocol, keys, locks, users, .. } = &view.report;
     let rows = view.report.best_informed().status.members.len()
         + detail::lines(view, columns).len()
         + protocol.as_ref().map_or(0, Vec::len)
         + keys.as_ref().map_or(0, |keys| keys.rows.len())
+        + users.as_ref().map_or(0, |it| it.users.len())
         + locks.as_ref().map_or(0, |locks| 2 * locks.contenders.len().max(locks.leases.len()));
     u16::try_from(rows + OTHER_ROWS).unwrap_or(u16::MAX)
 }

@@ -4,6 +4,7 @@ use crate::wire::error::Failure;
 use crate::wire::show::event::{Moment, ProtocolEvent};
 use crate::wire::show::last_backup::LastBackupReport;
 use crate::wire::show::report::StatusReport;
+use crate::wire::show::users::UsersReport;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,8 @@ pub(crate) struct Report {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<KeyDetail>,
     pub(crate) locks: Option<Locks>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) users: Option<UsersReport>,
     /// Why the data of the tab is missing.
     pub(crate) refused: Option<Failure>,
 }

@@ -30,7 +30,7 @@ impl View {
         (self.ordered(contenders), self.ordered(leases))
     }
 
-    fn ordered<T>(&self, mut rows: Vec<T>) -> Vec<T> {
+    pub(super) fn ordered<T>(&self, mut rows: Vec<T>) -> Vec<T> {
         if self.is_reversed {
             rows.reverse();
         }
@@ -40,7 +40,7 @@ impl View {
     /// What each row of the tab stands for, from top to bottom.
     pub(super) fn subjects(&self) -> Vec<Subject> {
         match self.query.tab {
-            Tab::Overview | Tab::Protocol => Vec::new(),
+            Tab::Overview | Tab::Protocol | Tab::Users => Vec::new(),
             Tab::Keys => self.key_rows().iter().map(|row| Subject::Key(row.whole_key())).collect(),
             Tab::Locks => {
                 let (contenders, leases) = self.lock_rows();
@@ -56,7 +56,7 @@ impl View {
     pub(super) fn selected(&self) -> Option<usize> {
         let (keys, locks) = (self.report.keys.as_ref(), self.report.locks.as_ref());
         let rows = match self.query.tab {
-            Tab::Overview | Tab::Protocol => 0,
+            Tab::Overview | Tab::Protocol | Tab::Users => 0,
             Tab::Keys => keys.map_or(0, |it| it.rows.len()),
             Tab::Locks => locks.map_or(0, |it| it.contenders.len() + it.leases.len()),
         };

@@ -1,4 +1,4 @@
-//! The further tabs: the protocol's events, keys, and locks with leases and watchers.
+//! The further tabs: the protocol's events, keys, locks with leases and watchers, and users.
 
 use super::frame::{cell, grouped, stacked};
 use super::grid::Grid;
@@ -8,11 +8,13 @@ use super::view::View;
 use crate::wire::show::coordination::age;
 use crate::wire::show::escape::{one_line, visible};
 use crate::wire::show::event::{Columns, ProtocolEvent, What};
+use crate::wire::show::users::{HEAD, UserRow};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Widget};
+use std::cmp::Reverse;
 
 const LEGEND: [&str; 2] = [
     "Phase 1 elects a leader: it sends Prepare, and a quorum answers Promise.",
@@ -118,6 +120,34 @@ pub(super) fn locks(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let of_locks = of_locks.with_names_within(usize::from(upper.width / 3));
     view.scroll = of_locks.draw(view.scroll, upper, buffer);
     view.lower_scroll = of_leases.draw(view.lower_scroll, lower, buffer);
+}
+
+pub(super) fn users(view: &mut View, area: Rect, buffer: &mut Buffer) {
+    let Some(report) = &view.report.users else { return };
+    let notes: Vec<_> = report.notes().map(Line::raw).collect();
+    let [above, table] = split(notes.len() as u16, area);
+    Paragraph::new(notes).yellow().render(above, buffer);
+    let (column, mut rows) = (view.sorted_by(&HEAD), Vec::from_iter(&report.users));
+    let figure = |row: &UserRow| match column {
+        "CONNS" => row.connections,
+        "WATCHES" => row.watches,
+        "LEASES" => row.leases.unwrap_or(0),
+        "REQ/S" => row.requests_per_second,
+        "BYTES/S" => row.bytes_per_second,
+        "ROWS/S" => row.rows_per_second,
+        "REFUSALS" => row.refusals,
+        // They come in the order of their load.
+        _ => 0,
+    };
+    rows.sort_by_key(|row| Reverse(figure(row)));
+    let grid = Grid {
+        head: &HEAD,
+        rows: view.ordered(rows).iter().map(|row| row.cells().map(cell).to_vec()).collect(),
+        sorted: (column != HEAD[0]).then_some((column, view.is_reversed)),
+        ..Grid::default()
+    };
+    let grid = grid.with_names_within(usize::from(table.width / 4));
+    view.scroll = grid.draw(view.scroll, table, buffer);
 }
 
 pub(super) fn place(contender: &Contender) -> Span<'static> {

@@ -68,6 +68,7 @@ fn report(second: u64) -> Report {
         keys: None,
         key: None,
         locks: None,
+        users: None,
         refused: None,
     }
 }
@@ -163,7 +164,8 @@ fn a_cluster_without_a_quorum_says_why_and_what_to_do() {
 
 #[test]
 fn the_further_tabs_and_help() {
-    for (name, keys) in [("protocol", "2"), ("keys", "\t\tsr"), ("locks", "\x1b[D"), ("help", "?")]
+    for (name, keys) in
+        [("protocol", "2"), ("keys", "\t\tsr"), ("locks", "\x1b[D\x1b[D"), ("help", "?")]
     {
         let mut view = with_lists(view(), "web");
         view.press_all(keys.as_bytes());

@@ -126,7 +126,7 @@ impl View {
                 self.show(None);
             }
             Key::Byte(b'\r' | b'\n') if self.opened.is_none() => self.show(self.selected_subject()),
-            Key::Byte(digit @ b'1'..=b'4') => self.open(Tab::ALL[usize::from(digit - b'1')]),
+            Key::Byte(digit @ b'1'..=b'5') => self.open(Tab::ALL[usize::from(digit - b'1')]),
             Key::Byte(b'\t') | Key::Right => self.open(step(1)),
             Key::Left => self.open(step(Tab::ALL.len() - 1)),
             Key::Byte(b'f' | b' ') => self.is_frozen ^= true,

@@ -68,6 +68,7 @@ impl<B: Backend> Source for ForClient<'_, B> {
             keys: None,
             key: None,
             locks: None,
+            users: None,
             refused: None,
         };
         let (prefix, deadline) = (&query.prefix, Instant::now() + LIST_LIMIT);
@@ -86,6 +87,10 @@ impl<B: Backend> Source for ForClient<'_, B> {
                         lists::key(executor, access, key, deadline).await.map(|it| report.key = it)
                     }
                 }
+            }
+            Tab::Users => {
+                let users = executor.users(access, top::report::ROWS_MAX, deadline).await;
+                users.map(|users| report.users = Some(users))
             }
             Tab::Locks => {
                 let locks = lists::locks(executor, access, prefix, deadline).await;

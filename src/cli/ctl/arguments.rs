@@ -178,7 +178,7 @@ pub(super) enum ClusterVerb {
     Top {
         #[command(flatten)]
         words: Words,
-        /// overview, protocol, keys or locks (default: overview)
+        /// overview, protocol, keys, locks or users (default: overview)
         #[arg(long, value_name = "TAB")]
         tab: Option<String>,
         /// Only keys and locks that start with this

@@ -116,7 +116,7 @@ const FIRST_VERBS: &[VerbSpec] = &[
         forms: &["[PREFIX]"],
         summary: "a live view of the cluster: health, members, load, protocol, keys, locks",
         flags: &[
-            option("--tab", "TAB", "overview, protocol, keys or locks (default: overview)"),
+            option("--tab", "TAB", "overview, protocol, keys, locks or users (default: overview)"),
             option("--key", "KEY", "show this key and its value, as Enter does in the tab keys"),
             switch("--no-color", "no colours, as with the variable NO_COLOR"),
         ],

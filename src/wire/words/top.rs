@@ -13,10 +13,12 @@ pub(crate) enum Tab {
     Protocol,
     Keys,
     Locks,
+    Users,
 }
 
 impl Tab {
-    pub(crate) const ALL: [Tab; 4] = [Tab::Overview, Tab::Protocol, Tab::Keys, Tab::Locks];
+    pub(crate) const ALL: [Tab; 5] =
+        [Tab::Overview, Tab::Protocol, Tab::Keys, Tab::Locks, Tab::Users];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -24,6 +26,7 @@ impl Tab {
             Tab::Protocol => "protocol",
             Tab::Keys => "keys",
             Tab::Locks => "locks",
+            Tab::Users => "users",
         }
     }
 
@@ -31,7 +34,7 @@ impl Tab {
         let is_it = |tab: &Tab| tab.name().as_bytes().eq_ignore_ascii_case(word);
         Tab::ALL.into_iter().find(is_it).ok_or_else(|| {
             let message = format!("there is no tab \"{}\"", printable(word));
-            Failure::usage(message, "name overview, protocol, keys or locks")
+            Failure::usage(message, "name overview, protocol, keys, locks or users")
         })
     }
 }
@@ -59,7 +62,7 @@ impl TopQuery {
     pub(crate) fn with_key(self, key: Option<&[u8]>) -> Result<Self, Failure> {
         let Some(key) = key else { return Ok(self) };
         check_key_length(key.len())?;
-        if key.is_empty() || matches!(self.tab, Tab::Protocol | Tab::Locks) {
+        if key.is_empty() || matches!(self.tab, Tab::Protocol | Tab::Locks | Tab::Users) {
             let message = "--key takes a key, and shows it in the tab keys";
             let hint = paxos_hint!("write {}, without --tab", "top --key KEY");
             return Err(Failure::usage(message, hint));

@@ -182,6 +182,8 @@ fn an_admin_sees_the_users_of_all_nodes_and_others_only_themselves() {
     assert!(table.contains("\nvia:operator/\\xE2\\x80\\xAEodd "), "{table}");
     let own = as_app(&cluster, "users").expect(0).json();
     assert!(own["users"][0]["user"] == "app" && own["users"][1].is_null(), "{own}");
+    assert!(cluster.ssh("node1", "paxos top --tab users").expect(0).out().contains("/alice "));
+    assert!(!as_app(&cluster, "top --tab users").expect(0).out().contains("alice"));
     let mut ssh = cluster.ssh_with(&cluster.path("keys/people/app.ssh_config"));
     let sample = run(ssh.args(["-s", "edge", "paxos-sample"]), b"").expect(0).out();
     assert!(sample.contains("watchers") && !sample.contains("alice"), "{sample}");

@@ -7,6 +7,7 @@ mod client;
 mod cluster_version_3;
 mod cluster_version_4;
 mod cluster_version_5;
+mod cluster_version_6;
 mod consensus;
 mod controller;
 mod disk_fixture;

@@ -23,6 +23,10 @@ fn with_sidecar() -> (Cluster, Server) {
     std::fs::write(cluster.path("users"), [("alice", "a/"), (ODD, "o/")].map(entry).concat())
         .unwrap();
     std::fs::write(cluster.path("password"), "secret\n").unwrap();
+    let all = format!("\n{}", std::fs::read_to_string(cluster.ssh_config()).unwrap());
+    let edge = all.split("\nHost ").find(|block| block.starts_with("edge")).unwrap();
+    let config = cluster.path("edge.ssh_config");
+    std::fs::write(&config, format!("Host {edge}\n")).unwrap();
     let users = format!("--etcd-users={}", cluster.path("users").display());
     let address = format!("127.0.0.1:{}", super::free_port());
     let words = "--socket \"$PWD/p.sock\" --api-socket=off --etcd-listen";

@@ -14,6 +14,7 @@ use crate::paxos::members::change::MemberChange;
 use crate::recipes::command::take;
 use crate::recipes::queue::Queue;
 use crate::store::command::VALUE_BYTES_MAX;
+use crate::store::leases::holders::Insight;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Request, Response};
@@ -130,7 +131,12 @@ impl<B: Backend> Executor<B> {
             Verb::Status => {
                 let report = Box::new(status::report(&self.backend().status()));
                 let backup = Some(self.last_backup.report());
-                Ok(Answer::Status(report, status::coordination(&self.coordination), backup))
+                let is_admin = matches!(access.caller().insight(), Insight::Admin);
+                Ok(Answer::Status(
+                    report,
+                    status::coordination(&self.coordination, is_admin),
+                    backup,
+                ))
             }
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),
             Verb::Probe(probe) => {

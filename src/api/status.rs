@@ -207,7 +207,11 @@ fn seconds(span: Duration) -> f64 {
 }
 
 /// History, watches and leases; none without a store, or below cluster version 4.
-pub(super) fn coordination(metrics: &CoordinationMetrics) -> Option<CoordinationReport> {
+pub(super) fn coordination(
+    metrics: &CoordinationMetrics,
+    is_admin: bool,
+) -> Option<CoordinationReport> {
+    let most = metrics.history_crowded_by.load_full();
     let count = |gauge: i64| u64::try_from(gauge).unwrap_or_default();
     let report = CoordinationReport {
         history_oldest_revision: count(metrics.history_oldest_revision.get()),
@@ -215,6 +219,8 @@ pub(super) fn coordination(metrics: &CoordinationMetrics) -> Option<Coordination
         history_bytes: count(metrics.history_bytes.get()),
         history_bytes_max: count(metrics.history_bytes_max.get()),
         history_short: metrics.history_short.get() > 0,
+        history_crowded: most.is_some(),
+        history_most_by: most.as_deref().filter(|name| is_admin && !name.is_empty()).cloned(),
         watchers: count(metrics.watchers.get()),
         watchers_lagging: count(metrics.watchers_lagging.get()),
         leases: count(metrics.leases.get()),

@@ -1,9 +1,11 @@
 //! Metrics of the history, of watches and of leases. All are 0 on a node without a store.
 
 use super::metrics::register;
+use arc_swap::ArcSwapOption;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use std::sync::Arc;
 
 /// Set by the node's loop; `paxos status` reads them too.
 #[derive(Debug, Clone, Default)]
@@ -12,6 +14,8 @@ pub(crate) struct CoordinationMetrics {
     pub(crate) history_bytes_max: Gauge,
     pub(crate) history_seconds: Gauge,
     pub(crate) history_short: Gauge,
+    /// While less than half of `history_keep` has room, the tenant that wrote most. On no page.
+    pub(crate) history_crowded_by: Arc<ArcSwapOption<String>>,
     pub(crate) history_oldest_revision: Gauge,
     pub(crate) watchers: Gauge,
     pub(crate) watchers_lagging: Gauge,

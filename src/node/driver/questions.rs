@@ -111,6 +111,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         metrics.history_bytes_max.set(of_budget(&|budget| budget.bytes_max));
         metrics.history_seconds.set(of_budget(&|budget| budget.age(now).as_secs()));
         metrics.history_short.set(of_budget(&|budget| budget.is_short(now).into()));
+        let most = budget.as_ref().and_then(|budget| budget.crowded_by(self.history_keep, now));
+        if most.is_some() || metrics.history_crowded_by.load().is_some() {
+            metrics.history_crowded_by.store(most.map(|tenant| tenant.to_string().into()));
+        }
         let store = self.store();
         metrics.history_oldest_revision.set(count(store.map_or(0, |s| s.history().oldest())));
         let (watchers, lagging) = self.questions.watches.counts();

@@ -15,6 +15,8 @@ use crate::store::history::FREED_PART;
 use crate::store::history::lookback::Present;
 use crate::store::upkeep::{HistoryLimit, Upkeep};
 use crate::store::versions::BUDGET_VERSION;
+use crate::tenants::Tenant;
+use crate::tenants::shares::Shares;
 use std::time::Duration;
 
 /// The default of `history_keep`: longer than Kubernetes waits before it compacts by itself.
@@ -28,6 +30,12 @@ const SHORT_BELOW: Duration = Duration::from_secs(5 * 60);
 
 /// The history takes no more than one part in so many of the store's limit.
 const STORE_PART: u64 = 4;
+
+/// A full store keeps one part in so many of its limit for the history, on top of it.
+const RESERVE_PART: u64 = 16;
+
+/// The tenant that wrote most is found from so many changes, at equal distances in memory.
+const SAMPLES: u64 = 61;
 
 /// Until the log names a limit, costly writes wait while the history is so far beyond its own.
 const EXCESS_BYTES_MAX: u64 = 16 << 20;
@@ -49,7 +57,7 @@ pub(crate) struct HistoryBudget<'a> {
 }
 
 impl<'a> HistoryBudget<'a> {
-    /// `memory` is what the store takes and may take. Data comes before history.
+    /// `memory` is what the store takes and may take. Data comes before history, but for a reserve.
     pub(crate) fn new(
         store: &'a Store<MemoryEngine>,
         setting: u64,
@@ -60,7 +68,7 @@ impl<'a> HistoryBudget<'a> {
         let free_bytes = limit.saturating_sub(bytes);
         HistoryBudget {
             store,
-            bytes_max: fixed_bytes_max.min(free_bytes),
+            bytes_max: fixed_bytes_max.min(free_bytes.max(limit / RESERVE_PART)),
             fixed_bytes_max,
             free_bytes,
         }
@@ -89,8 +97,25 @@ impl<'a> HistoryBudget<'a> {
 
     /// Whether memory keeps the history shorter than watchers may need.
     pub(crate) fn is_short(&self, now: ClusterTime) -> bool {
-        let is_full = self.bytes() >= self.bytes_max - 2 * (self.bytes_max / FREED_PART);
-        is_full && self.age(now) < SHORT_BELOW
+        self.is_full() && self.age(now) < SHORT_BELOW
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes() >= self.bytes_max - 2 * (self.bytes_max / FREED_PART)
+    }
+
+    /// The tenant that wrote most of the history, if less than half of `keep` has room.
+    pub(crate) fn crowded_by(&self, keep: Duration, now: ClusterTime) -> Option<Tenant> {
+        if !self.is_full() || self.age(now) >= keep / 2 {
+            return None;
+        }
+        let (history, mut shares) = (self.store.history(), Shares::default());
+        for newer in (0..SAMPLES).map(|sample| self.bytes() * sample / SAMPLES) {
+            let after = history.partition(|index, _| history.memory_from(index) > newer);
+            let change = history.get(after.checked_sub(1)?)?;
+            shares.add(&Tenant::of(&change.user, change.login.as_ref()), 1);
+        }
+        shares.largest()
     }
 
     pub(crate) fn is_pressing(&self) -> bool {

@@ -20,6 +20,11 @@ pub(crate) struct CoordinationReport {
     pub(crate) history_bytes_max: u64,
     /// Its limit in bytes keeps the history below five minutes.
     pub(crate) history_short: bool,
+    /// It keeps it below half of `history_keep`.
+    pub(crate) history_crowded: bool,
+    /// The tenant that wrote most of it then; only for an admin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) history_most_by: Option<String>,
     pub(crate) watchers: u64,
     pub(crate) watchers_lagging: u64,
     pub(crate) leases: u64,
@@ -37,6 +42,13 @@ impl CoordinationReport {
         );
         if self.history_short {
             history.push_str("; warning: less than 5 minutes fit, raise history_bytes_max");
+        } else if self.history_crowded {
+            history.push_str(
+                "; warning: less than half of history_keep fits, raise history_bytes_max",
+            );
+        }
+        if let Some(tenant) = &self.history_most_by {
+            history.push_str(&format!("; {} wrote most of it", visible(tenant.as_bytes())));
         }
         vec![
             ("history", history),

@@ -90,7 +90,7 @@ impl Subject {
                 let message = "a put keeps the value or the lease of a key that does not exist";
                 Failure::new(Code::NotFound, message, "give both")
             }
-            Refusal::NoSession => session_over(),
+            Refusal::NoSession => no_client_session(),
             Refusal::OverBudget(budget) => over_budget(budget),
             Refusal::ForeignLease(id) => Failure::new(
                 Code::Denied,
@@ -163,6 +163,15 @@ fn over_budget(budget: Budget) -> Failure {
         ),
     };
     Failure::new(Code::TooLarge, format!("the transaction {what}; nothing was written"), hint)
+}
+
+fn no_client_session() -> Failure {
+    Failure::new(
+        Code::SessionExpired,
+        "the request id names a session that is over or was never opened, or a number \
+         outside its window; this attempt wrote nothing",
+        "use an id of another form: session-HEX-N-M is reserved for client libraries",
+    )
 }
 
 fn session_over() -> Failure {

@@ -81,7 +81,18 @@ const TABLE: &[(&str, &[&str])] = &[
     ("client", &["recipes", "wire", "transport", "telemetry"]),
     (
         "controller",
-        &["paxos", "client", "wire", "transport", "config", "telemetry", "ctrl_c", "names", "etcd"],
+        &[
+            "paxos",
+            "client",
+            "wire",
+            "transport",
+            "config",
+            "telemetry",
+            "ctrl_c",
+            "names",
+            "etcd",
+            "sidecar",
+        ],
     ),
     (
         "sidecar",

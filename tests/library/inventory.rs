@@ -432,3 +432,21 @@ fn a_duplicate_is_reported_with_its_line() {
     assert_eq!(problem.line, 12, "{error}");
     assert!(problem.to_string().contains("\"paxos_port\" stands here a second time"), "{error}");
 }
+
+#[test]
+fn the_settings_of_a_sidecar_are_judged_before_a_deployment() {
+    let with = |settings: &str| {
+        let sidecar = "paxos_sidecars:\n  hosts:\n    app:\n      paxos_sidecar_rights: read\n";
+        load(&format!("{}{sidecar}      paxos_sidecar_settings: {settings}\n", three("", [""; 3])))
+    };
+    with("{connections_max: 8000, timeout: 10s}").unwrap();
+    for (settings, said) in [
+        ("{connection_max: 1}", "did you mean connections_max?"),
+        ("{requests_max: 0}", "write a whole number"),
+        ("{http: off}", "use paxos_sidecar_http"),
+        ("[timeout]", "write a mapping"),
+    ] {
+        let error = with(settings).unwrap_err().to_string();
+        assert!(error.contains(said), "{error}");
+    }
+}

@@ -87,8 +87,8 @@ pub enum Fault {
     /// A value without effect, of a variable that the first release accepted with any value.
     #[error("{variable} is {value:?}, which has no effect; write {wanted}")]
     NoEffect { variable: &'static str, value: String, wanted: &'static str },
-    /// A setting of nodes that is not usable.
-    #[error("paxos_settings: {0}")]
+    /// A setting that is not usable, after the name of its variable.
+    #[error("{0}")]
     Setting(String),
     /// A setting that follows from other parts of the inventory.
     #[error("paxos_settings: {key} cannot be set here; use {instead}")]

@@ -8,9 +8,12 @@ use super::access::Access;
 use super::etcd_port::EtcdPort;
 use super::groups::{Host, Tree};
 use super::problem::Fault;
+use super::tuning::for_ansible;
 use crate::controller::host::Layout;
 use crate::controller::host::connection::Connection;
+use crate::files::yaml::Value;
 use crate::paxos::members::change::is_node_name;
+use crate::sidecar::settings::Values;
 use crate::transport::pki::identity::is_person_name;
 use crate::transport::pki::rights::Rights;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,9 +29,11 @@ pub(super) const ETCD_AUTH: &str = "paxos_sidecar_etcd_auth";
 const GROUP: &str = "paxos_sidecar_group";
 const HTTP: &str = "paxos_sidecar_http";
 const DIRECTORY: &str = "paxos_sidecar_dir";
+const SETTINGS: &str = "paxos_sidecar_settings";
 
 /// The variables of a sidecar. They have no effect on a host outside of the group.
-pub(super) const VARIABLES: [&str; 6] = [RIGHTS, ETCD_PORT, ETCD_AUTH, GROUP, HTTP, DIRECTORY];
+pub(super) const VARIABLES: [&str; 7] =
+    [RIGHTS, ETCD_PORT, ETCD_AUTH, GROUP, HTTP, DIRECTORY, SETTINGS];
 
 /// A sidecar has no capabilities, so it cannot listen below this port.
 const PORT_MIN: u16 = 1024;
@@ -59,6 +64,8 @@ pub(crate) struct SidecarSpec {
     pub(crate) unix_group: Option<String>,
     /// Where it serves health and metrics.
     pub(crate) http: Option<SocketAddr>,
+    /// The settings that have no variable of their own, by key.
+    pub(crate) settings: BTreeMap<String, String>,
 }
 
 /// The name in the certificate of a host's sidecar.
@@ -117,12 +124,17 @@ impl Checker {
         if !host.variables.contains_key(RIGHTS) {
             self.missing(host, RIGHTS, "say what its applications may do, such as write:/service/");
         }
+        let settings = host.variables.get(SETTINGS).and_then(|it| {
+            let read = further_settings(&it.value, it.line);
+            read.map_err(|(line, fault)| self.problem((it.file.clone(), line), fault)).ok()
+        });
+        let settings = settings.unwrap_or_default();
         let binary = self.path(host, "paxos_binary", true).map(|(path, _)| path);
         let rights = self.text(host, RIGHTS).map(|(words, at)| self.rights(at, RIGHTS, words))?;
         let (name, groups) = (host.name.clone(), host.groups.clone());
         let host = SidecarHost { name, connection, directory, binary, groups };
         let etcd_port = port.and_then(|(port, _)| u16::try_from(port).ok());
-        Some(SidecarSpec { host, rights, etcd_port, is_open, etcd, unix_group, http })
+        Some(SidecarSpec { host, rights, etcd_port, is_open, etcd, unix_group, http, settings })
     }
 
     /// The names of the host and the cluster become part of paths and of a certificate.
@@ -211,6 +223,45 @@ fn http_address(text: &str) -> Option<Option<SocketAddr>> {
     let local = text.parse().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let address: SocketAddr = local.ok().or_else(|| text.parse().ok())?;
     (address.port() >= PORT_MIN).then_some(Some(address))
+}
+
+/// Judges them as the sidecar will. An error has its line.
+fn further_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>, (u64, Fault)> {
+    let wrong = |line, what: &str| (line, Fault::Setting(format!("{SETTINGS}: {what}")));
+    let entries = match (for_ansible(SETTINGS, line, value), value) {
+        (Some(fault), _) => return Err(fault),
+        (None, Value::Map(entries)) => &entries[..],
+        (None, Value::Null) => &[],
+        (None, _) => return Err(wrong(line, "write a mapping from settings to values")),
+    };
+    let (mut values, mut settings) = (Values::default(), BTreeMap::new());
+    for entry in entries {
+        let key = entry.key.escape_debug().to_string();
+        let Value::Scalar(scalar) = &entry.node.value else {
+            return Err(wrong(entry.line, &format!("give {key} a single value")));
+        };
+        let known = values.set(&key, scalar.text.clone(), key.clone());
+        known.map_err(|it| wrong(entry.line, &format!("{}; {}", it.message, it.hint)))?;
+        if let Some(instead) = set_elsewhere(&key) {
+            return Err(wrong(entry.line, &format!("{key} cannot be set here; use {instead}")));
+        }
+        settings.insert(key, scalar.text.clone());
+    }
+    values.without_etcd().map_err(|it| wrong(line, &format!("{}; {}", it.message, it.hint)))?;
+    Ok(settings)
+}
+
+/// What to set instead of a setting that follows from other variables.
+fn set_elsewhere(key: &str) -> Option<&'static str> {
+    match key {
+        "ssh_config" | "socket" | "api_socket" | "etcd_socket" => Some(DIRECTORY),
+        "http" => Some(HTTP),
+        // A limit has no variable.
+        _ if key.starts_with("etcd_") && !key.ends_with("_max") => {
+            Some("the variables paxos_sidecar_etcd_*")
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

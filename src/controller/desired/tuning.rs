@@ -130,7 +130,7 @@ impl Checker {
         read.unwrap_or_else(|problems| {
             for problem in problems {
                 let at = if let Location::Line(line) = problem.place { line } else { *line };
-                self.once(file, at, Fault::Setting(problem.what));
+                self.once(file, at, Fault::Setting(format!("{SETTINGS}: {}", problem.what)));
             }
             Tuning::new()
         })
@@ -146,7 +146,7 @@ impl Checker {
 }
 
 /// The first value in there that only Ansible can fill in or decrypt, with its line.
-fn for_ansible(name: &str, line: u64, value: &Value) -> Option<(u64, Fault)> {
+pub(super) fn for_ansible(name: &str, line: u64, value: &Value) -> Option<(u64, Fault)> {
     match value {
         Value::Null => None,
         Value::Scalar(scalar) => unusable(name, scalar).map(|fault| (line, fault)),

@@ -112,7 +112,10 @@ impl Sidecar {
 }
 
 pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
-    let needs_token = spec.etcd_port.is_some() && !spec.is_open && !spec.etcd.has_proofs();
+    let needs_token = spec.etcd_port.is_some()
+        && !spec.is_open
+        && !spec.etcd.has_proofs()
+        && !spec.settings.contains_key("token_file");
     let mut settings =
         "# Written by paxos-ctl from the inventory; deploy replaces it.\n".to_owned();
     if let Some(group) = &spec.unix_group {
@@ -128,7 +131,9 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     {
         set(key, &paths.run_directory().join(name).display());
     }
-    set("access", &if paths.is_system_wide() { "group" } else { "owner" });
+    if !spec.settings.contains_key("access") {
+        set("access", &if paths.is_system_wide() { "group" } else { "owner" });
+    }
     if let Some(port) = spec.etcd_port {
         set("etcd_listen", &SocketAddr::new(spec.etcd.address(), port));
         set("etcd_auth", &if spec.is_open { "none" } else { "token" });
@@ -153,6 +158,7 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     if let Some(address) = spec.http {
         set("http", &address);
     }
+    spec.settings.iter().for_each(|(key, value)| set(key, value));
     Setup { settings, group: spec.unix_group.clone(), needs_token, copies, users }
 }
 

@@ -320,6 +320,22 @@ pub static DEFINITIONS: &[Definition] = &[
                   history_bytes_max lets them; the shortest value among the nodes counts.",
     },
     Definition {
+        key: "quotas",
+        kind: Kind::Quotas,
+        otherwise: Otherwise::Follows("none"),
+        reloads: true,
+        meaning: "The bytes of keys and values that each of these prefixes may have; beyond them \
+                  this node refuses writes that add data there.",
+    },
+    Definition {
+        key: "limits",
+        kind: Kind::Rates,
+        otherwise: Otherwise::Follows("none"),
+        reloads: true,
+        meaning: "How much each of these tenants may write in a second at this node; further \
+                  writes wait.",
+    },
+    Definition {
         key: "autopilot.mode",
         kind: Kind::Autopilot(|s| &mut s.autopilot.mode),
         otherwise: Otherwise::Is("off"),

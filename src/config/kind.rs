@@ -1,6 +1,7 @@
 //! The types of settings: how a value is parsed, validated and shown.
 
 use super::autopilot::AutopilotMode;
+use super::tenants;
 use super::{PeerHint, Settings};
 use crate::files::quantity;
 use crate::files::yaml::{self, Node, Value};
@@ -53,6 +54,10 @@ pub enum Kind {
     Autopilot(Field<AutopilotMode>),
     /// A list of `NODE=ZONE`.
     Zones(Field<BTreeMap<String, String>>),
+    /// A mapping from prefixes to sizes.
+    Quotas,
+    /// A mapping from tenants to rates.
+    Rates,
 }
 
 /// Replaces a character that is invalid in the file's encoding.
@@ -81,6 +86,10 @@ impl Kind {
                 "off, error, warn, info, debug or trace, or a filter as in RUST_LOG"
             }
             Kind::Autopilot(_) => "off, dry_run or on",
+            Kind::Quotas => "a mapping from prefixes to sizes, such as {jobs/: 200MiB}",
+            Kind::Rates => {
+                "a mapping such as {ci: {writes_per_second: 200, bytes_per_second: 1MiB}}"
+            }
             Kind::Zones(_) => "a list of NODE=ZONE, such as [node1=north, node2=east]",
         }
     }
@@ -110,6 +119,8 @@ impl Kind {
             Kind::Addresses(field) => *field(settings) = addresses(node, &misfit)?,
             Kind::Nodes(field) => *field(settings) = nodes(node, &misfit)?,
             Kind::Zones(field) => *field(settings) = zones(node, &misfit)?,
+            Kind::Quotas => settings.tenants.quotas = tenants::quotas(node, &misfit)?,
+            Kind::Rates => settings.tenants.rates = tenants::rates(node, &misfit)?,
             _ => {
                 let text = single(node, &misfit)?;
                 self.read_text(text, settings)
@@ -151,7 +162,9 @@ impl Kind {
             Kind::Autopilot(field) => {
                 *field(settings) = AutopilotMode::read(text).ok_or(None)?;
             }
-            Kind::Addresses(_) | Kind::Nodes(_) | Kind::Zones(_) => return Err(None),
+            Kind::Addresses(_) | Kind::Nodes(_) | Kind::Zones(_) | Kind::Quotas | Kind::Rates => {
+                return Err(None);
+            }
         }
         Ok(())
     }
@@ -174,6 +187,8 @@ impl Kind {
             }
             Kind::Http(field) => field(settings).map_or("off".to_owned(), |at| at.to_string()),
             Kind::Autopilot(field) => field(settings).name().to_owned(),
+            Kind::Quotas => settings.tenants.quotas_text(),
+            Kind::Rates => settings.tenants.rates_text(),
             Kind::Zones(field) => {
                 let zone = |(node, zone): (&String, &String)| format!("{node}={zone}");
                 field(settings).iter().map(zone).collect::<Vec<_>>().join(", ")
@@ -187,7 +202,7 @@ impl Kind {
         let is_one_of = |words: &[&str]| words.iter().any(|w| written.eq_ignore_ascii_case(w));
         let is_portable = match self {
             // A number may be written as 1e+06.
-            Kind::Count(..) => false,
+            Kind::Count(..) | Kind::Quotas | Kind::Rates => false,
             Kind::Size(..) => {
                 let unit = written.trim_start_matches(|c: char| c.is_ascii_digit()).trim_start();
                 unit.is_empty() || UNITS.iter().any(|(name, _)| *name == unit || name[..2] == *unit)
@@ -220,13 +235,18 @@ impl Kind {
             Kind::Nodes(field) => field(to).clone_from(field(from)),
             Kind::Http(field) => *field(to) = *field(from),
             Kind::Autopilot(field) => *field(to) = *field(from),
+            Kind::Quotas => to.tenants.quotas.clone_from(&from.tenants.quotas),
+            Kind::Rates => to.tenants.rates.clone_from(&from.tenants.rates),
             Kind::Zones(field) => field(to).clone_from(field(from)),
         }
     }
 }
 
 /// The text of a single value that means what is written.
-fn single<'n>(node: &'n Node, misfit: &dyn Fn(&str) -> String) -> Result<&'n str, String> {
+pub(super) fn single<'n>(
+    node: &'n Node,
+    misfit: &dyn Fn(&str) -> String,
+) -> Result<&'n str, String> {
     let text = match &node.value {
         Value::Scalar(scalar) => scalar.text.trim(),
         Value::Null => "",
@@ -369,7 +389,7 @@ fn id(text: &str) -> Option<u64> {
 
 /// Parses a whole number. Helm and JSON write large ones as `1e+06` and `2048.0`. A leading zero is
 /// ambiguous to programs, and an inner point or comma to people.
-fn number(text: &str) -> Option<u64> {
+pub(super) fn number(text: &str) -> Option<u64> {
     if text.len() > 1 && text.starts_with('0') {
         return None;
     }
@@ -402,11 +422,11 @@ fn time_text(time: Duration) -> String {
 /// without the B.
 const UNITS: [(&str, usize); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
-fn size(text: &str) -> Option<usize> {
+pub(super) fn size(text: &str) -> Option<usize> {
     usize::try_from(number(text).or_else(|| quantity::size(text))?).ok()
 }
 
-fn size_text(bytes: usize) -> String {
+pub(super) fn size_text(bytes: usize) -> String {
     let unit = UNITS.iter().find(|(_, unit)| bytes > 0 && bytes.is_multiple_of(*unit));
     unit.map_or_else(|| bytes.to_string(), |(name, unit)| format!("{}{name}", bytes / unit))
 }

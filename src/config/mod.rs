@@ -4,7 +4,8 @@
 //! `paxos config`, and the page `docs/settings.md` are made from it. `kind` has the types of
 //! values, `given` finds the values in a file and in the environment, `loaded` makes settings of
 //! them, `memory` computes the store's default limit, `autopilot` has the autopilot's settings,
-//! [`live`] replaces values while the node runs, and [`report`] shows them.
+//! [`tenants`] has quotas and rates, [`live`] replaces values while the node runs, and [`report`]
+//! shows them.
 
 pub mod autopilot;
 pub mod definitions;
@@ -14,6 +15,7 @@ pub mod live;
 mod loaded;
 mod memory;
 pub(crate) mod report;
+pub mod tenants;
 
 pub use definitions::DEFINITIONS;
 pub use given::{Environment, Location, Problem, Source};
@@ -191,6 +193,8 @@ pub struct Settings {
     pub history_bytes_max: usize,
     /// How long changes stay in the history.
     pub history_keep: Duration,
+    /// Quotas and rates.
+    pub tenants: tenants::TenantLimits,
     /// Replacing dead acceptors.
     pub autopilot: AutopilotSettings,
     /// The SSH server, and the links to peers.
@@ -257,6 +261,7 @@ impl Settings {
             is_store_limit_given: false,
             history_bytes_max: 0,
             history_keep: Duration::ZERO,
+            tenants: tenants::TenantLimits::default(),
             autopilot: AutopilotSettings::default(),
             ssh: SshSettings {
                 login_timeout: Duration::ZERO,

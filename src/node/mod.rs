@@ -5,8 +5,10 @@
 //!
 //! Each part of the state has a file of its own, and is changed nowhere else. [`state`] has the
 //! roles, the store, the log and the peers; [`requests`] what clients wait for; [`snapshots`] and
-//! [`members`] what their names say. [`start`] begins a log, and [`observe`] reports.
+//! [`members`] what their names say. [`start`] begins a log, and [`observe`] reports. `admission`
+//! judges writes before they are proposed.
 
+mod admission;
 pub mod driver;
 pub mod members;
 pub mod observe;

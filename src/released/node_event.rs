@@ -174,6 +174,7 @@ impl Event {
             new::Event::Ask(_)
             | new::Event::HistoryLimit(_)
             | new::Event::HistoryKeep(_)
+            | new::Event::TenantLimits(_)
             | new::Event::Condition(..)
             | new::Event::Resume => {
                 event.refuse(newer_than_adapter);

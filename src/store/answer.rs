@@ -69,6 +69,8 @@ pub enum Answer {
         /// The store's.
         cluster_version: u16,
     },
+    /// A checked write has no room, for this reason. From cluster version 6 on.
+    NoSpace(String),
 }
 
 impl From<Result<Response, Refusal>> for Answer {

@@ -13,6 +13,7 @@ use super::operation::{Command, Operation};
 use super::order::{Order, Verdict};
 use super::outcome::Outcome;
 use super::outcome::code::OutcomeCode;
+use super::prefixes::{self, PrefixTotals, Prefixes};
 use super::range::LeaseId;
 use super::request::Request;
 use super::rows::{
@@ -30,6 +31,7 @@ use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
 use crate::paxos::proposer::mark::Mark;
 use bytes::Bytes;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// What belongs to the clients and the trust of one cluster, and not to its data.
 const OF_ONE_CLUSTER: [Space; 7] = [
@@ -71,6 +73,8 @@ pub struct Store<E> {
     history_limit: Option<HistoryLimit>,
     /// Of the slots that this value has applied; not replicated.
     work: u64,
+    /// Not replicated either.
+    totals: PrefixTotals,
 }
 
 impl<E: Engine> Store<E> {
@@ -100,6 +104,7 @@ impl<E: Engine> Store<E> {
             changed_keys,
             history_limit,
             work: 0,
+            totals: PrefixTotals::default(),
         }
     }
 
@@ -211,6 +216,38 @@ impl<E: Engine> Store<E> {
         let spaces = [Space::Requests, Space::RequestAges];
         let memory = |space| self.engine.bytes_of(space) + self.meta.requests * E::ROW_OVERHEAD;
         (self.meta.requests, spaces.into_iter().map(memory).sum())
+    }
+
+    /// How many request ids a certificate has, with all its users.
+    pub(crate) fn request_ids_of(&self, certificate: &str) -> u64 {
+        let [start, end] = [b'\n', b'\n' + 1].map(|end| [certificate.as_bytes(), &[end]].concat());
+        self.engine.count_between(Space::Requests, &start, Some(&end))
+    }
+
+    pub(crate) fn is_short_of_sessions(&self) -> bool {
+        sessions::is_short_of_sessions(&self.meta)
+    }
+
+    /// Whether this id asks for a session that its client will not get.
+    pub(crate) fn denies_session(&self, id: &str) -> bool {
+        ClientSequence::of(id, self.meta.cluster_version).is_some_and(|it| it.sequence == 0)
+            && !sessions::has_room_for_session(&self.engine, &self.meta, id)
+    }
+
+    /// The bytes of a key and its value, and the revision that created it.
+    pub(crate) fn size_and_origin(&self, key: &[u8]) -> Option<(u64, u64)> {
+        self.engine.peek(Space::Keys, key, |row| {
+            (prefixes::size(key, row), split_key_value(row).0.create_revision)
+        })
+    }
+
+    /// Keeps the totals of these prefixes from now on, and takes a step in counting new ones.
+    pub(crate) fn count_prefixes(&mut self, prefixes: &Arc<Prefixes>) {
+        self.totals.follow(prefixes, &self.engine);
+    }
+
+    pub(crate) fn totals(&self) -> &PrefixTotals {
+        &self.totals
     }
 
     /// Whether this request id needs no room: a command had it, or it names a client's session.
@@ -341,6 +378,7 @@ impl<E: Engine> Store<E> {
             history: self.history.clone(),
             early_bundles: self.early_bundles.clone(),
             changed_keys: Vec::new(),
+            totals: self.totals.clone(),
             ..*self
         }
     }
@@ -462,6 +500,9 @@ impl<E: Engine> Store<E> {
         }
         let has_history = self.meta.cluster_version >= HISTORY_VERSION;
         (self.meta, self.leases) = sums;
+        if self.totals.has_any() {
+            self.totals.add(&self.changed_keys);
+        }
         if has_history {
             self.add_to_history(&edits, command.and_then(|it| it.requester.as_ref()));
         } else {

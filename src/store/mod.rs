@@ -32,6 +32,7 @@ pub(crate) mod order;
 pub mod outcome;
 mod parts;
 pub(crate) mod past;
+pub(crate) mod prefixes;
 pub mod range;
 pub mod request;
 mod rows;

@@ -32,11 +32,14 @@ use super::operation::{Command, Operation};
 use super::outcome::Outcome;
 use super::outcome::Refusal;
 use super::outcome::code::OutcomeCode;
+use super::rows::Meta;
 use super::rows::{
     IDS_TIMED_KEY, NamedRequest, Session, decode_number, decode_outcome, decode_pair,
     decode_request_time, encode_outcome, nonce_key, number_key, pair, request_key, session_key,
 };
+use super::tenant::Stake;
 use super::versions::HISTORY_VERSION;
+use super::versions::TENANTS_VERSION;
 pub use super::versions::TIMED_IDS_VERSION;
 use super::writer::Writer;
 use crate::paxos::ballot::{ClusterTime, Slot};
@@ -134,6 +137,25 @@ pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
         rows.peek(Space::Outcomes, &pair(session, sequence), |_| ())
     };
     rows.peek(Space::Requests, request_key(scoped_id), |_| ()).or_else(in_session).is_some()
+}
+
+/// Whether any certificate may have its share of the sessions.
+pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
+    let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
+    !Stake::alone(meta.sessions).is_below(Stake::USUAL_TIMES, free)
+}
+
+/// Whether the client of this id gets another session. Its write is executed in any case.
+pub(super) fn has_room_for_session(rows: &impl ReadEngine, meta: &Meta, scoped_id: &str) -> bool {
+    let (client, mut held) = (client_of(scoped_id), 0);
+    if meta.cluster_version >= TENANTS_VERSION && is_short_of_sessions(meta) {
+        rows.scan(Space::Sessions, Bound::Unbounded, |_, row| {
+            held += u64::from(Session::of(client, row).is_some());
+            true
+        });
+    }
+    let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
+    Stake::alone(held).is_below(Stake::USUAL_TIMES, free)
 }
 
 /// The principal of a client's own session. With the line feed, it is the name of no node.
@@ -260,7 +282,7 @@ impl<E: Engine> Writer<'_, E> {
         let client = client_of(request_id);
         if sequence == 0 {
             return self.once_by_request_id(slot, request_id, &command.operation, |writer| {
-                if writer.meta.sessions < CLIENT_SESSIONS_MAX {
+                if has_room_for_session(writer, &writer.meta, request_id) {
                     writer.open_session(slot, client, nonce);
                 }
                 execute(writer)

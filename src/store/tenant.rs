@@ -78,3 +78,26 @@ impl Tenant {
         Tenant::of(&certificate.into(), LoginName::new(user.as_bytes()).as_ref())
     }
 }
+
+/// How much a tenant holds of a table that all stores share.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stake {
+    pub(crate) own: u64,
+    /// With all other users of its certificate.
+    pub(crate) of_certificate: u64,
+}
+
+impl Stake {
+    /// A tenant alone gets eight ninths of a table, and two get eight seventeenths each.
+    pub(crate) const USUAL_TIMES: u64 = 8;
+
+    pub(crate) fn alone(own: u64) -> Stake {
+        Stake { own, of_certificate: own }
+    }
+
+    /// Whether the mean of both amounts is below so many times what is free. So those that hold
+    /// most stop first, and leave room for the next user and for the next certificate.
+    pub(crate) fn is_below(self, times: u64, free: u64) -> bool {
+        self.own.midpoint(self.of_certificate) < free.saturating_mul(times)
+    }
+}

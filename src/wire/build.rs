@@ -18,7 +18,7 @@ static MARK: &str =
 
 /// The second line: a word for each [`Capability`]. Readers ignore words that they do not know.
 static CAPABILITIES: &str =
-    "paxos-supports/1 live-settings store-limit autopilot history log-file history-keep;";
+    "paxos-supports/1 live-settings store-limit autopilot history log-file history-keep limits;";
 
 /// The length of the second line's prefix, with its space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;
@@ -59,16 +59,19 @@ pub(crate) enum Capability {
     LogFile,
     /// It accepts the setting `history_keep`.
     HistoryKeep,
+    /// It accepts the settings `quotas` and `limits`.
+    Limits,
 }
 
 impl Capability {
-    const ALL: [Capability; 6] = [
+    const ALL: [Capability; 7] = [
         Self::LiveSettings,
         Self::StoreLimit,
         Self::Autopilot,
         Self::History,
         Self::LogFile,
         Self::HistoryKeep,
+        Self::Limits,
     ];
 
     /// Its word in the second line. A released word never changes.
@@ -80,6 +83,7 @@ impl Capability {
             Self::History => "history",
             Self::LogFile => "log-file",
             Self::HistoryKeep => "history-keep",
+            Self::Limits => "limits",
         }
     }
 
@@ -88,7 +92,7 @@ impl Capability {
         black_box(match self {
             Self::LiveSettings => Some(OLD_LIVE_SETTINGS),
             Self::StoreLimit | Self::Autopilot => Some(OLD_AUTOPILOT),
-            Self::History | Self::LogFile | Self::HistoryKeep => None,
+            Self::History | Self::LogFile | Self::HistoryKeep | Self::Limits => None,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! A store that has as much data as it may: what is refused then, and what works all the same.
 
 use crate::beside_others;
+use crate::coordination::{sh, with_edge};
 use crate::harness::{Cluster, Ran, poll_until};
 use std::fs;
 
@@ -51,9 +52,8 @@ fn a_full_store_takes_reads_and_deletions_and_then_new_data_again() {
     let metrics = cluster.ssh("node2", "paxos metrics").expect(0).out();
     assert!(metrics.contains("\npaxos_store_bytes_max 1048576\n"), "{metrics}");
 
-    // 75 would mean that the command ran, and lost its lock.
-    let mut lock = crate::coordination::shell(&cluster, "paxos lock m -o json -- true");
-    assert_eq!(code(&crate::harness::run(&mut lock, b"").expect(69)), "no_space");
+    // Locks have a reserve.
+    sh(&cluster, "paxos lock m -- true").expect(0);
 
     // What is no more data is written.
     put("node3", 5).expect(0);
@@ -66,4 +66,76 @@ fn a_full_store_takes_reads_and_deletions_and_then_new_data_again() {
     put("node1", 100).expect(0);
     // Another node learns a moment later that there is room.
     poll_until("node2 takes new data", || (put("node2", 101).exit() == 0).then_some(()));
+}
+
+fn deploy_with(cluster: &Cluster, variable: &str) {
+    cluster.edit_inventory(|text| {
+        text.replacen("  vars:\n", &format!("  vars:\n    {variable}\n"), 1)
+    });
+    cluster.deploy().expect(0);
+}
+
+#[test]
+fn a_quota_holds_at_every_node_for_every_write_and_after_a_restart() {
+    let _beside = beside_others();
+    let cluster = with_edge();
+    let value = "v".repeat(600);
+    let first = format!("paxos put q/old {value} --request-id first");
+    cluster.ssh("edge", &first).expect(0);
+    sh(&cluster, "paxos export q/ >saved").expect(0);
+    let deleted = cluster.ssh("edge", "paxos delete q/old -o json").json()["revision"].clone();
+    let pid = cluster.pid("edge");
+    deploy_with(&cluster, "paxos_quotas: {q/: 1000, 'no: #/': 0, m/: 0}");
+    assert_eq!(cluster.pid("edge"), pid);
+    cluster.ssh("edge", &format!("paxos put q/new {value}")).expect(0);
+
+    let is_refused =
+        |ran: Ran| assert!(ran.said().contains("\"q/\" would exceed"), "{}", ran.said());
+    let refuses = |node: &str| {
+        cluster.ssh(node, "paxos get q/new").expect(0);
+        is_refused(cluster.ssh(node, &format!("paxos put q/more {value}")).expect(75));
+        let txn = format!("then put q/more {value}\n");
+        is_refused(cluster.ssh_input(node, "paxos txn", txn.as_bytes()));
+        cluster.ssh(node, &first).expect(0);
+        assert_eq!(code(&cluster.ssh(node, "paxos put m/k v -o json")), "no_space");
+    };
+    cluster.nodes.iter().for_each(|node| refuses(node));
+    is_refused(sh(&cluster, &format!("paxos undo {deleted} --yes")));
+    is_refused(sh(&cluster, "paxos import <saved"));
+    // 75 would mean that the command ran, and lost its lock.
+    assert_eq!(code(&sh(&cluster, "paxos lock m -o json -- true").expect(69)), "no_space");
+
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    refuses("edge");
+    cluster.start(leader);
+    cluster.wait_healthy();
+    refuses(leader);
+
+    cluster.ssh("edge", "paxos delete q/new").expect(0);
+    let puts = Vec::from_iter((100..200).map(|at| format!("put q/{at} {}\n", &value[..95])));
+    cluster.ssh_input("edge", "paxos batch --window 100", puts.concat().as_bytes());
+    assert_eq!(cluster.ssh("edge", "paxos list q/ --count").out().trim(), "10");
+}
+
+#[test]
+fn another_user_locks_at_a_node_without_a_store_when_one_has_filled_everything() {
+    let _beside = beside_others();
+    let cluster = with_edge();
+    deploy_with(&cluster, "paxos_settings: {store_bytes_max: 2MiB}");
+    cluster.keys(&["issue", "quiet", "--role", "write:quiet/"]).expect(0);
+    let config = cluster.ctl(&["ssh-config", "--person", "quiet"]).expect(0);
+    fs::write(cluster.path("quiet"), config.stdout).unwrap();
+    let batch = |node: &str, count: usize, line: &dyn Fn(usize) -> String| {
+        let lines: String = (0..count).map(line).collect();
+        cluster.ssh_input(node, "paxos batch --window 32", lines.as_bytes()).out()
+    };
+    assert!(batch("edge", 4_500, &|at| format!("put k v --request-id {at}\n")).contains("busy"));
+    assert!(batch("node1", 3_000, &|at| format!("put {at} {at:0300}\n")).contains("error"));
+    sh(&cluster, "paxos -F quiet --to edge lock quiet/job -- true").expect(0);
+
+    let status = |flags: &str| sh(&cluster, &format!("paxos {flags} --to node1 status")).out();
+    poll_until("an admin is told", || status("").contains("wrote most of it").then_some(()));
+    let told = status("-F quiet");
+    assert!(told.contains("warning: less than") && !told.contains("wrote most"), "{told}");
 }

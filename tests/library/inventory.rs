@@ -450,3 +450,18 @@ fn the_settings_of_a_sidecar_are_judged_before_a_deployment() {
         assert!(error.contains(said), "{error}");
     }
 }
+
+#[test]
+fn quotas_and_limits_are_judged_before_a_deployment() {
+    for (variables, said) in [
+        ("paxos_quotas: {a/: much}", "write a size"),
+        ("paxos_quotas: 5MiB", "a mapping from prefixes"),
+        ("paxos_quotas: {a: 1}\n    paxos_settings: {quotas: {b: 1}}", "use paxos_quotas"),
+        ("paxos_limits: {ci: {writes_per_second: 0}}", "above 0"),
+        ("paxos_limits: {ci: {writes: 1}}", "write writes_per_second"),
+        ("paxos_limits: {'via:ci': {writes_per_second: 1}}", "via:CERTIFICATE/NAME"),
+    ] {
+        let error = load(&three(&format!("    {variables}\n"), [""; 3])).unwrap_err().to_string();
+        assert!(error.contains(said), "{error}");
+    }
+}

@@ -57,7 +57,7 @@ use values::At;
 pub const PORT_DEFAULT: u16 = 7022;
 
 /// The variables of a node. Any other name that begins with `paxos_` is a mistake.
-const VARIABLES: [&str; 17] = [
+const VARIABLES: [&str; 19] = [
     "paxos_cluster",
     "paxos_id",
     "paxos_proposer_id",
@@ -75,6 +75,8 @@ const VARIABLES: [&str; 17] = [
     logins::ACCOUNTS,
     logins::USER_CAS,
     SETTINGS,
+    tuning::QUOTAS,
+    tuning::LIMITS,
 ];
 
 const PROPOSERS: &str = "paxos_proposers";

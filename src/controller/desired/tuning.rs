@@ -17,12 +17,19 @@ use super::values::unusable;
 use super::yaml::Value;
 use super::{Checker, NodeSpec};
 use crate::config::{Location, read_some};
+use crate::files::yaml::{Entry, Node};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The variable that holds the settings.
 pub(super) const SETTINGS: &str = "paxos_settings";
+
+pub(super) const QUOTAS: &str = "paxos_quotas";
+pub(super) const LIMITS: &str = "paxos_limits";
+
+/// The settings that are mappings, each with the variable that may give it instead.
+const MAPPINGS: [(&str, &str); 2] = [("quotas", QUOTAS), ("limits", LIMITS)];
 
 /// A setting that has a variable of its own as well.
 const CONNECTIONS: &str = "connections_max";
@@ -52,6 +59,12 @@ pub type Tuning = BTreeMap<&'static str, String>;
 pub fn put(tuning: &Tuning, tree: &mut serde_json::Value) {
     for (key, text) in tuning {
         let place = key.split('.').fold(&mut *tree, |place, part| &mut place[part]);
+        if MAPPINGS.iter().any(|(mapping, _)| mapping == key)
+            && let Ok(mapping) = serde_json::from_str(text)
+        {
+            *place = mapping;
+            continue;
+        }
         // Numbers go without quotes, as people write them.
         *place = text.parse::<u64>().map_or_else(|_| json!(text), |number| json!(number));
     }
@@ -78,6 +91,7 @@ impl Checker {
     /// The settings that a host is given, and its limit of connections, which is not among them.
     pub(super) fn tuning(&mut self, host: &Host) -> (Tuning, Option<u64>) {
         let mut tuning = self.settings(host);
+        self.add_mappings(host, &mut tuning);
         let listed: Option<u64> = tuning.remove(CONNECTIONS).and_then(|text| text.parse().ok());
         let (variable, wanted) =
             ("paxos_connections_max", "a number of connections, 16 to 1000000");
@@ -89,6 +103,29 @@ impl Checker {
             self.misfit(at, variable, own.to_string(), wanted);
         }
         (tuning, Some(own))
+    }
+
+    fn add_mappings(&mut self, host: &Host, tuning: &mut Tuning) {
+        for (key, variable) in MAPPINGS {
+            let Some(setting) = host.variables.get(variable) else { continue };
+            let Setting { file, line, value } = &**setting;
+            let node = Node { line: *line, value: value.clone() };
+            let read = read_some(&[Entry { key: key.to_owned(), line: *line, node }]);
+            let fault = match (for_ansible(variable, *line, value), read) {
+                (Some((_, fault)), _) => fault,
+                _ if tuning.contains_key(key) => {
+                    Fault::SetElsewhere { key: key.to_owned(), instead: variable }
+                }
+                (None, Err(problems)) => Fault::Setting(
+                    problems.into_iter().map(|it| format!("{variable}: {}", it.what)).collect(),
+                ),
+                (None, Ok(read)) => {
+                    tuning.extend(read);
+                    continue;
+                }
+            };
+            self.once(file, *line, fault);
+        }
     }
 
     fn settings(&mut self, host: &Host) -> Tuning {

@@ -36,6 +36,7 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
         "store_bytes_max" => program.has(Capability::StoreLimit),
         "history_bytes_max" => program.has(Capability::History),
         "history_keep" => program.has(Capability::HistoryKeep),
+        "quotas" | "limits" => program.has(Capability::Limits),
         "log_file_bytes_max" => program.has(Capability::LogFile),
         key if key.starts_with("autopilot.") => program.has(Capability::Autopilot),
         _ => true,

@@ -15,6 +15,8 @@ mod writes;
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::SnapshotEvent;
 use crate::disk::{Log, ReadBack};
+use crate::node::admission::Admission;
+use crate::node::admission::gate::Gate;
 use crate::node::members::Members;
 use crate::node::members::autopilot::Autopilot;
 use crate::node::members::contacts::Contacts;
@@ -24,7 +26,6 @@ use crate::node::observe::own_condition::OwnCondition;
 use crate::node::observe::readiness::Readiness;
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::trace::Traces;
-use crate::node::requests::admission::Admission;
 use crate::node::requests::compaction::{HISTORY_BYTES_DEFAULT, HISTORY_KEEP_DEFAULT};
 use crate::node::requests::downstream::Downstreams;
 use crate::node::requests::leadership_transfer::Transfers;
@@ -86,6 +87,7 @@ pub struct Driver<L, P, W> {
     members: Members,
     removal: Removal,
     admission: Admission,
+    gate: Gate,
     autopilot: Autopilot,
     upkeep: UpkeepTimer,
     lag: Lag,
@@ -139,6 +141,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             members,
             removal,
             admission: Admission::new(),
+            gate: Gate::default(),
             autopilot,
             upkeep: UpkeepTimer::default(),
             lag: Lag::default(),
@@ -202,7 +205,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// Requests taken in and not answered yet.
     pub fn pending(&self) -> usize {
-        self.handout.requests.pending() + self.upstream.pending()
+        self.handout.requests.pending() + self.upstream.pending() + self.gate.pending()
     }
 
     /// How deep its queues are, those of the core included, and how deep they may get.
@@ -325,6 +328,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::HistoryLimit(bytes) => self.set_history_limit(bytes),
             Event::HistoryKeep(keep) => self.history_keep = keep,
             Event::Autopilot(settings) => self.autopilot.set(settings),
+            Event::TenantLimits(limits) => self.set_tenant_limits(&limits),
             Event::Resume => {}
             Event::Tick => self.tick(now),
         }
@@ -335,7 +339,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         network.outlook.alive(from, now);
         if let StoreCall::Ask { token, patience, question } = call {
             if let Some(job) = downstreams.question(from, token, patience, question, node) {
-                self.ask_store(job);
+                self.answer_peer(job);
             }
         } else if let Some(answer) = downstreams.on_call(from, call, node, &mut handout.requests) {
             downstreams.send(from, answer, network);
@@ -476,6 +480,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.questions.watches.refuse(removal::refusal, now);
         }
         self.tick_questions(now);
+        self.tick_limits(now);
         self.handout.expire(now, &why, own_cause.is_some());
         self.upstream.expire(now, &why, &mut self.network);
         self.transfers.expire(now, &why);

@@ -60,7 +60,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 Next::Ask(job) => self.ask_store(job),
                 Next::Answer(job) => self.questions.answer(job, &self.node, &mut self.upstream),
                 Next::Version(version) => self.node.applied.learn_version(version),
-                Next::Write(write) => self.admit(write, self.now()),
+                Next::Write(write) => self.enter_gate(write, self.now()),
+                Next::Verdict(ticket, verdict) => {
+                    self.gate.judged(ticket, verdict);
+                    self.leave_gate(self.now());
+                }
                 Next::Cleared { is_answered } => self.handout.requests.end_clearing(is_answered),
             }
         }

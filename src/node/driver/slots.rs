@@ -84,6 +84,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         let Some((command, outcome)) = command else { return };
         let Some(outcome) = outcome else { return self.handout.void(&command) };
+        if self.admission.follows(&command)
+            && let Some(store) = self.node.applied.store()
+        {
+            self.admission.applied(&command, outcome, store);
+        }
         self.downstreams.applied(&command, outcome, self.node.applied.cluster_version());
         self.handout.applied(&command, outcome, &mut self.node);
     }

@@ -1,13 +1,17 @@
 //! The driver's part in admitting the writes of this node's clients.
 
 use super::Driver;
+use crate::config::tenants::TenantLimits;
 use crate::disk::Log;
+use crate::node::requests::job::Job;
 use crate::node::requests::questions::needs_check;
 use crate::node::requests::write_window::Demand;
 use crate::node::state::event::{RequestError, Write};
 use crate::node::state::world::{Peers, World};
+use crate::store::answer::Answer;
 use crate::store::outcome::Refusal;
 use crate::store::versions::BUDGET_VERSION;
+use crate::store::versions::TENANTS_VERSION;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
@@ -19,7 +23,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if is_doubtful || write.needs_version() > version {
             self.questions.check(write);
         } else {
-            self.admit(write, now);
+            self.enter_gate(write, now);
         }
     }
 
@@ -29,8 +33,56 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.handout.requests.rest(rests);
     }
 
-    /// Admits a write that has passed its check, or needs none.
-    pub(super) fn admit(&mut self, write: Write, now: Duration) {
+    pub(super) fn set_tenant_limits(&mut self, limits: &TenantLimits) {
+        self.admission.quotas.set(&limits.quotas);
+        self.gate.set_rates(&limits.rates);
+        self.tick_limits(self.now());
+    }
+
+    pub(super) fn tick_limits(&mut self, now: Duration) {
+        self.node.applied.count_prefixes(self.admission.quotas.prefixes());
+        self.gate.expire(now);
+        self.leave_gate(now);
+    }
+
+    /// Takes a write that has passed its check, or needs none.
+    #[inline]
+    pub(super) fn enter_gate(&mut self, write: Write, now: Duration) {
+        let Driver { node, gate, admission, network, .. } = self;
+        let store = node.applied.store();
+        let needs_verdict = store.is_none()
+            && write
+                .operation
+                .request()
+                .is_some_and(|it| admission.needs_verdict(it, node, &network.outlook));
+        if !needs_verdict && (gate.is_open() || gate.lets_pass(&write, store, now)) {
+            self.admit(write, now);
+        } else if let Some((ticket, write)) = gate.hold(write, needs_verdict, now)
+            && needs_verdict
+        {
+            self.questions.ask_for_room(ticket, write);
+        }
+    }
+
+    pub(super) fn leave_gate(&mut self, now: Duration) {
+        while let Some(write) = self.gate.release(self.node.applied.store(), now) {
+            self.admit(write, now);
+        }
+    }
+
+    /// The question of a node without a store, which may be about a write.
+    pub(super) fn answer_peer(&mut self, job: Job) {
+        let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
+        match self.admission.verdict(&job, &self.node, &self.network.outlook) {
+            Ok(()) => self.ask_store(job),
+            Err(RequestError::NoSpace(why)) if is_understood => {
+                (job.reply)(Ok(Answer::NoSpace(why)))
+            }
+            Err(error) => (job.reply)(Err(RequestError::Busy(error.to_string()))),
+        }
+    }
+
+    fn admit(&mut self, write: Write, now: Duration) {
         let version = self.node.applied.writable_version();
         if write.needs_version() > version {
             // Older nodes would skip it, and their stores would differ.

@@ -5,7 +5,7 @@ use super::status::{
     Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName, SnapshotStatus, StoreStatus,
     TransferStatus, join,
 };
-use crate::node::requests::admission::Admission;
+use crate::node::admission::Admission;
 use crate::node::snapshots::NodeSnapshots;
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;

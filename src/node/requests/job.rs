@@ -47,7 +47,7 @@ pub(super) fn answered(answer: Answer) -> Result<Answered, RequestError> {
     match answer {
         Answer::Response(response) => Ok(Ok(response)),
         Answer::Refused(refusal) => Ok(Err(refusal.into())),
-        Answer::Passed { .. } => {
+        Answer::Passed { .. } | Answer::NoSpace(_) => {
             Err(RequestError::Internal("a peer answered another question".to_owned()))
         }
     }

@@ -1,17 +1,14 @@
 //! Requests of clients, from their arrival at a node to their answer.
 //!
-//! `admission` and `id_budget` refuse writes for lack of space, and `removal` all requests on a
-//! removed node. `waiting` has the reads and writes without an answer, in a `table`. `submit`
-//! proposes writes under the node's `session`, as far as `write_window` and `rest` allow. A node
-//! without a store asks one with a store: `upstream` and `downstream` are the two ends. `questions`
-//! has what is answered from a store: `reads`, `watches` and `renewals`; `compaction` bounds their
-//! history. Each request takes its places in the `pools`.
+//! `removal` refuses all requests on a removed node. `waiting` has the reads and writes without an
+//! answer, in a `table`. `submit` proposes writes under the node's `session`, as far as
+//! `write_window` and `rest` allow. A node without a store asks one with a store: `upstream` and
+//! `downstream` are the two ends. `questions` has what is answered from a store: `reads`, `watches`
+//! and `renewals`; `compaction` bounds their history. Each request takes its places in the `pools`.
 
-pub(crate) mod admission;
 mod answer_budget;
 pub(crate) mod compaction;
 pub(crate) mod downstream;
-mod id_budget;
 pub(crate) mod job;
 pub(crate) mod leadership_transfer;
 pub(crate) mod pools;
@@ -25,7 +22,7 @@ pub(crate) mod submit;
 pub(crate) mod table;
 pub(crate) mod upkeep;
 pub(crate) mod upstream;
-mod waiting;
+pub(super) mod waiting;
 mod watch_index;
 mod watch_matcher;
 mod watches;

@@ -42,6 +42,9 @@ const FIRST_TOKEN: u64 = 1 << 62;
 /// then retried.
 const CLEARING_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Names a write that waits at the gate: its connection, and a number that rises.
+pub(crate) type Ticket = (u64, u64);
+
 /// What follows a reply.
 pub(crate) enum Next {
     Ask(Job),
@@ -51,6 +54,8 @@ pub(crate) enum Next {
     Version(u16),
     /// The write has passed its check.
     Write(Write),
+    /// A store has judged a write that waits at the gate.
+    Verdict(Ticket, Result<(), RequestError>),
     /// The read that clears abandoned work from the window has ended.
     Cleared {
         is_answered: bool,
@@ -142,6 +147,7 @@ impl Check {
     fn on_answer(self, stage: Stage, answer: Result<Answer, RequestError>) {
         match (stage, answer) {
             (_, Err(error)) => self.fail(error),
+            (_, Ok(Answer::NoSpace(why))) => self.fail(RequestError::NoSpace(why)),
             (Stage::Verdict, Ok(Answer::Passed { cluster_version })) => {
                 self.mailbox.push(Next::Version(cluster_version));
                 self.pass();
@@ -258,6 +264,22 @@ impl Questions {
     /// The same for a renewal that is passed on, for an older program would not judge it.
     pub(crate) fn check_renewal(&self, job: Job) {
         Check { mailbox: self.mailbox.clone(), subject: Subject::Renewal(job) }.ask_verdict(None);
+    }
+
+    /// Asks a store whether it has room for a write that waits at the gate.
+    pub(crate) fn ask_for_room(&self, ticket: Ticket, write: &Write) {
+        let Some(request) = write.operation.request().cloned() else { return };
+        let mailbox = self.mailbox.clone();
+        let reply = Box::new(move |answer: Result<Answer, RequestError>| {
+            let verdict = match answer {
+                Ok(Answer::NoSpace(why)) => Err(RequestError::NoSpace(why)),
+                other => other.map(drop),
+            };
+            mailbox.push(Next::Verdict(ticket, verdict));
+        });
+        let (purpose, caller) =
+            (Purpose::Check { request_id: write.scoped_id() }, write.caller.clone());
+        self.mailbox.push(Next::Ask(Job::new(request, purpose, caller, write.deadline, reply)));
     }
 
     /// Waits until a store, here or at a peer, has applied all that is chosen.

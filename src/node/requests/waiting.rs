@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Writes that may wait at one node, of all users together.
-pub(super) const WRITES_WAITING_MAX: usize = with_reserve(pools::WRITES_MAX);
+pub(crate) const WRITES_WAITING_MAX: usize = with_reserve(pools::WRITES_MAX);
 
 /// Their bytes. Small ones have no part in the pool of bytes.
 const WRITES_WAITING_BYTES_MAX: usize = with_reserve(pools::BYTES_MAX) + (8 << 20);
@@ -138,7 +138,7 @@ pub(crate) struct Requests {
 }
 
 /// For a write that never left this node, or came back unproposed.
-pub(super) fn overloaded(caller: &Caller) -> RequestError {
+pub(crate) fn overloaded(caller: &Caller) -> RequestError {
     caller.activity().refused(Resource::Writes);
     let why = "the cluster is overloaded, and could not serve this write before its deadline; \
                nothing was applied: try again shortly, write less at once, or raise --timeout";
@@ -168,7 +168,7 @@ impl Requests {
     }
 
     /// Memory that the writes which wait may add to the store.
-    pub(super) fn growth(&self) -> u64 {
+    pub(crate) fn growth(&self) -> u64 {
         self.growth
     }
 

@@ -59,6 +59,7 @@ fn work(event: &Event) -> Work {
         | Event::StoreLimit(_)
         | Event::HistoryLimit(_)
         | Event::HistoryKeep(_)
+        | Event::TenantLimits(_)
         | Event::Autopilot(_)
         | Event::Resume
         | Event::Tick => Work::News,

@@ -28,6 +28,7 @@ use crate::store::machine::Contents;
 use crate::store::operation::{Command, Operation};
 use crate::store::order::{Order, Verdict};
 use crate::store::outcome::Outcome;
+use crate::store::prefixes::Prefixes;
 use crate::store::upkeep::Upkeep;
 use crate::store::versions::COORDINATION_VERSION;
 use crate::transport::pki::succession::Published;
@@ -385,6 +386,11 @@ impl Applied {
     /// The batch of renewals that the last slot executed.
     pub(crate) fn renewed(&self) -> Option<(u64, u64)> {
         self.renewed
+    }
+
+    /// See [`Store::count_prefixes`].
+    pub(crate) fn count_prefixes(&mut self, prefixes: &Arc<Prefixes>) {
+        self.store.iter_mut().for_each(|store| store.count_prefixes(prefixes));
     }
 
     /// Frees some of the memory of compacted history.

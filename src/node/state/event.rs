@@ -5,6 +5,7 @@ use super::caller::Caller;
 use crate::config::StoreLimit;
 use crate::config::Timeouts;
 use crate::config::autopilot::AutopilotSettings;
+use crate::config::tenants::TenantLimits;
 use crate::disk::ReadBack;
 use crate::disk::snapshots::{Snapshot, SnapshotEvent};
 use crate::node::observe::recorder::Recalled;
@@ -291,6 +292,8 @@ pub enum Event {
     HistoryLimit(u64),
     /// The settings keep changes for this long now.
     HistoryKeep(Duration),
+    /// The settings have these quotas and rates now.
+    TenantLimits(TenantLimits),
     /// The settings say this of the autopilot now.
     Autopilot(AutopilotSettings),
     /// Work on another thread has ended.

@@ -99,6 +99,7 @@ pub(super) enum WireAnswer {
     Response(#[serde(with = "ResponseMirror")] Response),
     Refused { kind: u8, number: u64 },
     Passed { cluster_version: u16 },
+    NoSpace(String),
 }
 
 impl From<&Answer> for WireAnswer {
@@ -110,6 +111,7 @@ impl From<&Answer> for WireAnswer {
                 WireAnswer::Refused { kind, number }
             }
             Answer::Passed { cluster_version } => WireAnswer::Passed { cluster_version },
+            Answer::NoSpace(why) => WireAnswer::NoSpace(why),
         }
     }
 }
@@ -122,6 +124,7 @@ impl WireAnswer {
                 .map(Answer::Refused)
                 .ok_or(DecodeError::Kind { what: "refusal", found: kind }),
             WireAnswer::Passed { cluster_version } => Ok(Answer::Passed { cluster_version }),
+            WireAnswer::NoSpace(why) => Ok(Answer::NoSpace(why)),
         }
     }
 }
@@ -162,7 +165,9 @@ pub(crate) fn as_record(answer: &Answer) -> Found {
     let value = Some(match answer {
         Answer::Response(response) => encoded(ANSWERED, &Recorded(response.clone())),
         // No question of this form gets it.
-        Answer::Passed { .. } => return Found { ended: true, ..Found::default() },
+        Answer::Passed { .. } | Answer::NoSpace(_) => {
+            return Found { ended: true, ..Found::default() };
+        }
         Answer::Refused(refusal) => encoded(REFUSED, &refusal.packed()),
     });
     let record = Record { key: Bytes::new(), value, revision: 0, create_revision: 0, version: 0 };

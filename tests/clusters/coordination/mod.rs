@@ -18,7 +18,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
 /// Three nodes with a store, and `edge` without one.
-fn with_edge() -> Cluster {
+pub fn with_edge() -> Cluster {
     let nodes = [("node1", ALL_ROLES), ("node2", ALL_ROLES), ("node3", ALL_ROLES), ("edge", "")];
     Cluster::found_with(&nodes, Quorums::Majority)
 }
@@ -34,7 +34,7 @@ pub fn shell(cluster: &Cluster, script: &str) -> Command {
 }
 
 #[track_caller]
-fn sh(cluster: &Cluster, script: &str) -> Ran {
+pub fn sh(cluster: &Cluster, script: &str) -> Ran {
     run(&mut shell(cluster, script), b"")
 }
 

@@ -6,6 +6,7 @@ mod memory;
 mod reads;
 mod shapes;
 mod slots;
+mod tenants;
 
 use bytes::Bytes;
 use paxos_ssh::config::StoreLimit;

@@ -10,9 +10,13 @@
 //!   counts for the whole cluster, since no node can do with less data than the others. A value
 //!   that replaces one of at least its size is no more data.
 //!   Request ids have a budget of their own: see `id_budget`.
+//!   Locks have a reserve on top of the limit, of which no tenant gets more than half.
 //! * **Disk.** When the disks of so many acceptors lack room for the next file of their logs that
 //!   the others are no quorum, no value is taken any more. What is left of the current files is for
 //!   deletions, after which the next snapshot is smaller.
+//!
+//! **Tenants.** `ledger` knows which of them hold the room that all stores share. `quotas` and
+//! `rates` are the limits that an operator sets, and writes wait for them at the `gate`.
 //!
 //! Nodes with little left tell all others. One that is gone tells nothing, and stops no write.
 //!
@@ -31,10 +35,16 @@
 //! forwarded write whose new id has no room is replaced by its refusal. That goes through the log
 //! and outlasts other copies of the write, so the client is told `busy`.
 
-use super::id_budget::IdBudget;
-use super::waiting::Requests;
+pub(crate) mod gate;
+mod id_budget;
+mod ledger;
+mod quotas;
+mod rates;
+mod tenants;
+
 use crate::config::StoreLimit;
 use crate::disk::engine::MemoryEngine;
+use crate::node::requests::waiting::Requests;
 use crate::node::state::event::{RequestError, Write};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -48,11 +58,16 @@ use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY, holders};
 use crate::store::locks::lock_of;
 use crate::store::operation::{Command, Operation};
 use crate::store::request::{Part, Request};
+use crate::tenants::Resource;
+use crate::tenants::activity::Activity;
 use crate::wire::log::command::{decode_command, encode_command};
 use crate::wire::peer::body::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MemberSpace};
 use crate::wire::show::report::mebibytes;
 use bytes::Bytes;
+use id_budget::IdBudget;
+use ledger::Ledger;
+use quotas::Quotas;
 use std::time::Duration;
 use tracing::{info, warn};
 
@@ -84,6 +99,10 @@ pub(crate) struct Admission {
     has_disk: bool,
     /// What this node told the others last, and when, while it has little left.
     told: Option<(MemberSpace, Duration)>,
+    ledger: Ledger,
+    /// The smallest limit, while the last tick found the store nearly full or with many outcomes.
+    pressed_limit: Option<u64>,
+    pub(crate) quotas: Quotas,
 }
 
 /// The store with the least room.
@@ -139,7 +158,8 @@ impl Shortage {
     fn next(&self) -> &'static str {
         match self {
             Shortage::Memory(_) => {
-                "delete keys, or raise store_bytes_max on nodes that have the memory"
+                "`paxos usage` shows what takes the room: delete keys, or raise store_bytes_max \
+                 on nodes that have the memory"
             }
             Shortage::Disks(_) => "free space on these disks (reads and deletions still work)",
         }
@@ -184,7 +204,16 @@ fn differs(told: &MemberSpace, now: &MemberSpace) -> bool {
 impl Admission {
     /// Without a limit.
     pub(crate) fn new() -> Admission {
-        Admission { limit: None, loaded_bytes: 0, has_disk: true, told: None }
+        let (ledger, pressed_limit, quotas) = Default::default();
+        Admission {
+            limit: None,
+            loaded_bytes: 0,
+            has_disk: true,
+            told: None,
+            ledger,
+            pressed_limit,
+            quotas,
+        }
     }
 
     /// The settings have this limit now; they say so for the first time when the node starts.
@@ -229,6 +258,7 @@ impl Admission {
         network: &mut Network<impl Peers>,
     ) {
         self.has_disk = has_disk;
+        self.tick_tenants(node, &network.outlook);
         let (store_bytes, store_bytes_max) = self.store(node).unwrap_or_default();
         let (space, now) = (MemberSpace { store_bytes, store_bytes_max, has_disk }, node.now());
         let is_due = self.told.is_none_or(|(told, when)| {
@@ -255,30 +285,44 @@ impl Admission {
     /// Whether a client's write may be proposed, while these others wait at this node. Gives the
     /// memory that it may add to the store.
     pub(crate) fn check(
-        &self,
+        &mut self,
         write: &Write,
         waiting: &Requests,
         node: &Node<impl World>,
         outlook: &PeerTable,
     ) -> Result<u64, RequestError> {
         let Some(request) = write.operation.request() else { return Ok(0) };
+        let (caller, store) = (&write.caller, node.applied.store());
+        let is_repetition =
+            || store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
         let growth =
-            self.check_data(request, write.caller.requester(), waiting.growth(), node, outlook)?;
-        let store = node.applied.store().filter(|_| write.request_id.is_some());
-        let Some((store, tightest)) = store.and_then(|s| Some((s, self.tightest(node, outlook)?)))
-        else {
-            return Ok(growth);
-        };
-        let budget = IdBudget::new(store, tightest.bytes_max);
-        // A repetition adds no id, and is the only way to settle an unknown outcome.
-        let is_known = || write.scoped_id().is_some_and(|id| store.has_request_id(&id));
-        if !budget.has_room(waiting.writes.len(), node.time()) && !is_known() {
-            return Err(budget.refusal());
-        }
-        if budget.has_too_many_outcomes()
-            && write.scoped_id().is_some_and(|id| budget.runs_ahead(&id))
+            match self.check_data(request, caller.requester(), waiting.growth(), node, outlook) {
+                Err(_) if is_repetition() => return Ok(0),
+                checked => checked.inspect_err(|_| caller.activity().refused(Resource::Store))?,
+            };
+        let Some(store) = store else { return Ok(growth) };
+        if write.request_id.is_some()
+            && let Some(tightest) = self.tightest(node, outlook)
         {
-            return Err(IdBudget::too_far_ahead());
+            let (budget, under_way) =
+                (IdBudget::new(store, tightest.bytes_max), waiting.writes.len());
+            if (budget.is_short(under_way) || store.is_short_of_sessions())
+                && let Some(id) = write.scoped_id()
+            {
+                let asked = (caller.tenant(), request, &*id);
+                let lacking = budget.lacks(asked, Some(under_way), &self.ledger, node.time());
+                match lacking.inspect(|it| caller.activity().refused(*it)) {
+                    Some(Resource::Outcomes) => return Err(IdBudget::too_far_ahead()),
+                    Some(_) => return Err(budget.refusal()),
+                    None if store.denies_session(&id) => {
+                        caller.activity().refused(Resource::Sessions)
+                    }
+                    None => {}
+                }
+            }
+        }
+        if self.quotas.cover(request) && !is_repetition() {
+            self.quotas.admit(request, caller, write.deadline, store)?;
         }
         Ok(growth)
     }
@@ -313,6 +357,14 @@ impl Admission {
         let store = node.applied.store();
         match growth(request, client, store) {
             0 => Ok(0),
+            growth if self.lock_fits(request, client, growth + 2 * under_way, tightest) => {
+                Ok(growth)
+            }
+            growth if growth > free && self.lock_fits(request, client, growth, tightest) => {
+                let why = "the store is full, and other locks are under way; nothing was \
+                           written: try again shortly";
+                Err(RequestError::Busy(why.to_owned()))
+            }
             growth if growth > free => match store.map(|s| IdBudget::new(s, tightest.bytes_max)) {
                 Some(ids) if ids.is_in_the_way_of(growth) => Err(ids.refusal()),
                 _ => refused(Shortage::Memory(tightest)),
@@ -342,19 +394,16 @@ impl Admission {
         let excess = tightest.bytes.saturating_sub(tightest.bytes_max);
         let has_too_much = excess > tightest.bytes_max / EXCESS_PART;
         let budget = IdBudget::new(store, tightest.bytes_max);
-        let (has_too_many_ids, has_too_many_outcomes) =
-            (budget.is_exceeded(node.time()), budget.has_far_too_many_outcomes());
-        if !has_too_much && !has_too_many_ids && !has_too_many_outcomes {
+        if !has_too_much && !budget.is_short(0) {
             return;
         }
         commands.retain_mut(|command| {
             let Ok(proposal) = decode_command(command) else { return true };
             let Some(request) = proposal.operation.request() else { return true };
-            let has_no_room = |id: &String| {
-                (has_too_many_ids && !store.has_request_id(id))
-                    || (has_too_many_outcomes && budget.runs_ahead(id))
-            };
-            if proposal.request_id.as_ref().is_some_and(has_no_room) {
+            let tenant = proposal.requester.as_ref().map(Requester::tenant).unwrap_or_default();
+            let lacks = |id| budget.lacks((&tenant, request, id), None, &self.ledger, node.time());
+            if let Some(resource) = proposal.request_id.as_deref().and_then(lacks) {
+                Activity::of(&tenant).refused(resource);
                 let (requester, request_id, operation) = (None, None, Operation::RefuseId);
                 *command =
                     encode_command(&Command { requester, request_id, operation, ..proposal }, None);
@@ -389,7 +438,7 @@ impl Admission {
             && is_nearly_full(tightest.bytes, tightest.bytes_max)
         {
             let low = Shortage::Memory(tightest);
-            ailments.push((low.what(node), format!("before it is full, {}", low.next())));
+            ailments.push((low.what(node), format!("{}, before it is full", low.next())));
         }
         // A disk without any room is reported as such.
         let disk = node.replica().map(|replica| replica.status().disk);

@@ -1,0 +1,112 @@
+//! The settings `quotas` and `limits`.
+
+use super::kind::{number, single, size, size_text};
+use crate::files::yaml::{self, Entry, Node, Value};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+const WRITES: &str = "writes_per_second";
+const BYTES: &str = "bytes_per_second";
+
+/// Says that a text is not what the setting takes.
+type Misfit<'a> = &'a dyn Fn(&str) -> String;
+
+/// Quotas and rates; by default none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TenantLimits {
+    /// Bytes by prefix.
+    pub(crate) quotas: BTreeMap<String, u64>,
+    /// By the name of a tenant.
+    pub(crate) rates: BTreeMap<String, Rate>,
+}
+
+/// What a tenant may write in a second. Neither is 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Rate {
+    pub(crate) writes: Option<u64>,
+    pub(crate) bytes: Option<u64>,
+}
+
+impl Rate {
+    /// The two parts of `via:CERTIFICATE/NAME`.
+    pub(crate) fn user_in(tenant: &str) -> Option<(&str, &str)> {
+        let parts = tenant.strip_prefix("via:")?.split_once('/');
+        parts.filter(|(certificate, user)| !certificate.is_empty() && !user.is_empty())
+    }
+}
+
+impl TenantLimits {
+    pub(super) fn quotas_text(&self) -> String {
+        text(&self.quotas, |bytes| json!(size_text(*bytes as usize)))
+    }
+
+    pub(super) fn rates_text(&self) -> String {
+        text(&self.rates, |rate| {
+            let writes = rate.writes.map(|writes| (WRITES, json!(writes)));
+            let bytes = rate.bytes.map(|bytes| (BYTES, json!(size_text(bytes as usize))));
+            writes.into_iter().chain(bytes).collect()
+        })
+    }
+}
+
+/// JSON, which is YAML too.
+fn text<T>(map: &BTreeMap<String, T>, show: impl Fn(&T) -> serde_json::Value) -> String {
+    map.iter().map(|(key, value)| (key, show(value))).collect::<serde_json::Value>().to_string()
+}
+
+/// Reads a mapping, or a text that holds one, as a variable of the environment does.
+fn mapping<T>(
+    node: &Node,
+    misfit: Misfit<'_>,
+    read: impl Fn(&Entry) -> Result<T, String>,
+) -> Result<BTreeMap<String, T>, String> {
+    let entries = match &node.value {
+        Value::Map(entries) => entries.clone(),
+        Value::Null => Vec::new(),
+        Value::Scalar(scalar) => match yaml::parse(&scalar.text).map(|node| node.value) {
+            Ok(Value::Map(entries)) => entries,
+            _ => return Err(misfit(&scalar.text)),
+        },
+        other => return Err(misfit(other.kind())),
+    };
+    let mut found = BTreeMap::new();
+    for entry in &entries {
+        if found.insert(entry.key.clone(), read(entry)?).is_some() {
+            return Err(format!("has {:?} twice; remove one", entry.key));
+        }
+    }
+    Ok(found)
+}
+
+pub(super) fn quotas(node: &Node, misfit: Misfit<'_>) -> Result<BTreeMap<String, u64>, String> {
+    mapping(node, misfit, |Entry { key, node, .. }| {
+        let text = single(node, misfit)?;
+        let bytes = size(text).map(|bytes| bytes as u64);
+        bytes.ok_or_else(|| format!("has {text:?} for {key:?}; write a size such as 200MiB"))
+    })
+}
+
+pub(super) fn rates(node: &Node, misfit: Misfit<'_>) -> Result<BTreeMap<String, Rate>, String> {
+    mapping(node, misfit, |Entry { key: tenant, node, .. }| {
+        let is_plain =
+            !tenant.is_empty() && !tenant.starts_with("via:") && !tenant.contains(['/', '*']);
+        if !is_plain && Rate::user_in(tenant).is_none() {
+            return Err(format!("has the tenant {tenant:?}; write NAME or via:CERTIFICATE/NAME"));
+        }
+        let parts = mapping(node, misfit, |Entry { key, node, .. }| {
+            let text = single(node, misfit)?;
+            let (amount, wanted) = match key.as_str() {
+                WRITES => (number(text), "a whole number"),
+                BYTES => (size(text).map(|bytes| bytes as u64), "a size"),
+                _ => return Err(format!("has {key:?} for {tenant:?}; write {WRITES} or {BYTES}")),
+            };
+            let amount = amount.filter(|amount| *amount > 0);
+            amount
+                .ok_or_else(|| format!("has {key} {text:?} for {tenant:?}; write {wanted} above 0"))
+        })?;
+        if parts.is_empty() {
+            return Err(format!("has no rate for {tenant:?}; give {WRITES} or {BYTES}"));
+        }
+        Ok(Rate { writes: parts.get(WRITES).copied(), bytes: parts.get(BYTES).copied() })
+    })
+}

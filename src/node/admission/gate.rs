@@ -1,0 +1,162 @@
+//! Where writes wait before admission: for their tenant's rate, and at a node without a store for
+//! the verdict of one. The writes of a connection keep their order, but for releases.
+
+use super::rates::Rates;
+use crate::config::tenants::Rate;
+use crate::disk::engine::MemoryEngine;
+use crate::node::requests::questions::Ticket;
+use crate::node::requests::waiting::{WRITES_WAITING_MAX, overloaded};
+use crate::node::state::event::{RequestError, Write};
+use crate::store::Store;
+use crate::store::cost::COMPARED_ROWS_MAX;
+use crate::store::range::KeyRange;
+use crate::store::request::{Part, Request};
+use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
+use crate::tenants::Resource;
+use crate::tenants::shares::Shares;
+use crate::tenants::turns::Turns;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A write leaves with one part in so many of its time, or not at all: it should get its outcome.
+const LEFT_PART: u32 = 4;
+
+type OwnStore<'a> = Option<&'a Store<MemoryEngine>>;
+
+struct Held {
+    write: Write,
+    until: Duration,
+    awaits_verdict: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Gate {
+    rates: Rates,
+    held: BTreeMap<Ticket, Held>,
+    turns: Turns<Ticket>,
+    counts: Shares,
+    issued: u64,
+}
+
+impl Gate {
+    pub(crate) fn set_rates(&mut self, rates: &BTreeMap<String, Rate>) {
+        self.rates.set(rates);
+    }
+
+    pub(crate) fn pending(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Whether there is no rate, and nothing waits.
+    pub(crate) fn is_open(&self) -> bool {
+        self.rates.is_empty() && self.held.is_empty()
+    }
+
+    /// Whether the write may go on at once. It is charged then.
+    pub(crate) fn lets_pass(&mut self, write: &Write, store: OwnStore<'_>, now: Duration) -> bool {
+        let Some(request) = write.operation.request() else { return true };
+        let tenant = write.caller.tenant();
+        if !self.rates.limit(tenant) {
+            return self.turns.first_of(write.caller.lane()).is_none();
+        }
+        if self.is_release(request, write.caller.connection(), store) {
+            return true;
+        }
+        let passes = (self.counts.of_certificate(tenant) == 0 && self.rates.allow(tenant, now))
+            || store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
+        if passes {
+            self.charge(write, store, now);
+        }
+        passes
+    }
+
+    /// `jobs/1` has the form of a contender's key too, and its deletion must not pass its put.
+    fn is_release(&self, request: &Request, connection: u64, store: OwnStore<'_>) -> bool {
+        let mut is_release = request.is_release();
+        request.parts(&mut |part| {
+            if let (Part::Writes(KeyRange::Key(key)), true) = (part, is_release) {
+                let earlier = self.held.range((connection, 0)..=(connection, u64::MAX));
+                let mut earlier = earlier.filter_map(|(_, held)| held.write.operation.facts());
+                is_release = store.is_none_or(|store| store.has_lease(key))
+                    && earlier.all(|it| **it.key != *key);
+            }
+        });
+        is_release
+    }
+
+    fn charge(&mut self, write: &Write, store: OwnStore<'_>, now: Duration) {
+        let Some(request) = write.operation.request() else { return };
+        let work =
+            store.map_or_else(|| request.work(None::<&MemoryEngine>), |it| it.work_of(request));
+        // A transaction far beyond its budget is refused, and does none of that work.
+        self.rates.charge(write.caller.tenant(), request, work.min(2 * COMPARED_ROWS_MAX), now);
+    }
+
+    /// Takes the write in, or answers that there are too many.
+    pub(crate) fn hold(
+        &mut self,
+        mut write: Write,
+        awaits_verdict: bool,
+        now: Duration,
+    ) -> Option<(Ticket, &Write)> {
+        if self.held.len() >= WRITES_WAITING_MAX {
+            (write.reply)(Err(overloaded(&write.caller)));
+            return None;
+        }
+        if write.request_id.is_some() {
+            write.deadline =
+                write.deadline.min(now + Duration::from_nanos(REQUEST_ID_PROPOSED_MAX));
+        }
+        self.issued += 1;
+        let ticket = (write.caller.connection(), self.issued);
+        self.turns.push(write.caller.lane(), self.issued, ticket);
+        self.counts.add(write.caller.tenant(), 1);
+        let until = write.deadline - write.deadline.saturating_sub(now) / LEFT_PART;
+        Some((
+            ticket,
+            &self.held.entry(ticket).or_insert(Held { write, until, awaits_verdict }).write,
+        ))
+    }
+
+    fn take(&mut self, ticket: Ticket) -> Option<Write> {
+        let Held { write, .. } = self.held.remove(&ticket)?;
+        self.turns.remove(write.caller.lane(), ticket.1);
+        self.counts.remove(write.caller.tenant(), 1);
+        Some(write)
+    }
+
+    pub(crate) fn judged(&mut self, ticket: Ticket, verdict: Result<(), RequestError>) {
+        if let Some(held) = self.held.get_mut(&ticket) {
+            held.awaits_verdict = false;
+        }
+        if let Err(error) = verdict
+            && let Some(write) = self.take(ticket)
+        {
+            (write.reply)(Err(error));
+        }
+    }
+
+    /// The next write that may go on.
+    pub(crate) fn release(&mut self, store: OwnStore<'_>, now: Duration) -> Option<Write> {
+        let may_go =
+            |held: &Held| !held.awaits_verdict && self.rates.allow(held.write.caller.tenant(), now);
+        let ticket = self.turns.pop_if(|ticket| self.held.get(ticket).is_some_and(may_go))?;
+        self.take(ticket).inspect(|write| self.charge(write, store, now))
+    }
+
+    /// Refuses the writes with too little time left. The question for a verdict ends by itself.
+    pub(crate) fn expire(&mut self, now: Duration) {
+        let late = self.held.iter().filter(|(_, held)| held.until <= now && !held.awaits_verdict);
+        for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
+            let Some(Write { caller, reply, .. }) = self.take(ticket) else { continue };
+            if !self.rates.limit(caller.tenant()) {
+                reply(Err(overloaded(&caller)));
+                continue;
+            }
+            caller.activity().refused(Resource::Rate);
+            let why = "this user writes more than its rate allows (paxos_limits); nothing was \
+                       written: write less, or raise --timeout";
+            reply(Err(RequestError::Busy(why.to_owned())));
+        }
+    }
+}

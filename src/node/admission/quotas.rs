@@ -1,0 +1,166 @@
+//! Quotas: how many bytes of keys and values a prefix may have.
+//!
+//! The store keeps the totals. What this node has admitted counts on top of them until it is
+//! applied or its time is up, also where a node without a store has asked.
+
+use crate::disk::engine::MemoryEngine;
+use crate::node::state::caller::Caller;
+use crate::node::state::event::RequestError;
+use crate::store::Store;
+use crate::store::prefixes::Prefixes;
+use crate::store::request::{Part, Request};
+use crate::tenants::Resource;
+use crate::wire::show::escape::visible;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Keys with a promise: many times the writes that may wait at a node.
+const PROMISES_MAX: usize = 128 * 1024;
+
+/// Room for the admitted writes of one key.
+#[derive(Default)]
+struct Promise {
+    /// The most that one of them adds.
+    bytes: u64,
+    writes: usize,
+    until: Duration,
+}
+
+struct Quota {
+    bytes_max: u64,
+    promised: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Quotas {
+    prefixes: Arc<Prefixes>,
+    /// One for each prefix.
+    quotas: Vec<Quota>,
+    promises: BTreeMap<Vec<u8>, Promise>,
+}
+
+impl Quotas {
+    pub(crate) fn set(&mut self, quotas: &BTreeMap<String, u64>) {
+        self.prefixes = Arc::new(Prefixes::new(quotas.keys().map(String::as_bytes)));
+        self.quotas = quotas.values().map(|&bytes_max| Quota { bytes_max, promised: 0 }).collect();
+        for (key, promise) in &self.promises {
+            self.prefixes.covering(key).for_each(|at| self.quotas[at].promised += promise.bytes);
+        }
+    }
+
+    pub(crate) fn prefixes(&self) -> &Arc<Prefixes> {
+        &self.prefixes
+    }
+
+    /// Whether the request puts a key under a quota.
+    pub(crate) fn cover(&self, request: &Request) -> bool {
+        !self.quotas.is_empty() && !self.sizes(request).is_empty()
+    }
+
+    /// Each such key, and its largest size in any branch.
+    fn sizes<'a>(&self, request: &'a Request) -> BTreeMap<&'a [u8], u64> {
+        let mut sizes = BTreeMap::new();
+        request.parts(&mut |part| {
+            if let Part::Adds(key, value) = part
+                && self.prefixes.covering(key).next().is_some()
+            {
+                let size: &mut u64 = sizes.entry(key).or_default();
+                *size = (*size).max((key.len() + value.len()) as u64);
+            }
+        });
+        sizes
+    }
+
+    /// Promises the request its room until the deadline, or refuses it.
+    pub(crate) fn admit(
+        &mut self,
+        request: &Request,
+        caller: &Caller,
+        deadline: Duration,
+        store: &Store<MemoryEngine>,
+    ) -> Result<(), RequestError> {
+        let mut growths = self.sizes(request);
+        // For each quota, what the request adds, and how much of that is not promised yet.
+        let mut added: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
+        for (key, bytes) in &mut growths {
+            *bytes = bytes.saturating_sub(store.size_and_origin(key).map_or(0, |(size, _)| size));
+            let promised = self.promises.get(*key).map_or(0, |promise| promise.bytes);
+            for at in self.prefixes.covering(key).filter(|_| *bytes > 0) {
+                let (all, new) = added.entry(at).or_default();
+                (*all, *new) = (*all + *bytes, *new + bytes.saturating_sub(promised));
+            }
+        }
+        let judged = added.iter().try_for_each(|(at, bytes)| self.judge(*at, *bytes, store));
+        judged.inspect_err(|_| caller.activity().refused(Resource::Quota))?;
+        added.into_iter().for_each(|(at, (_, new))| self.quotas[at].promised += new);
+        for (key, bytes) in growths.into_iter().filter(|(_, bytes)| *bytes > 0) {
+            let it = self.promises.entry(key.to_vec()).or_default();
+            *it = Promise {
+                bytes: it.bytes.max(bytes),
+                writes: it.writes + 1,
+                until: it.until.max(deadline),
+            };
+        }
+        Ok(())
+    }
+
+    /// Does not tell the total: the client may have no right to all keys of the prefix.
+    fn judge(
+        &self,
+        at: usize,
+        (all, new): (u64, u64),
+        store: &Store<MemoryEngine>,
+    ) -> Result<(), RequestError> {
+        let (Quota { bytes_max, promised }, prefix) = (&self.quotas[at], self.prefixes.get(at));
+        let why = match store.totals().bytes(prefix) {
+            Some(used) if used + all > *bytes_max => {
+                let what = format!(
+                    "the keys under \"{}\" would exceed their quota of {bytes_max} bytes",
+                    visible(prefix)
+                );
+                let hint = "`paxos usage` shows what takes the room: delete keys under that \
+                            prefix, or have its quota raised (paxos_quotas)";
+                return Err(RequestError::no_space(&what, hint));
+            }
+            Some(used)
+                if used + promised + new <= *bytes_max && self.promises.len() < PROMISES_MAX =>
+            {
+                return Ok(());
+            }
+            Some(_) => "writes under way may use up",
+            None => "this node still counts the keys for",
+        };
+        Err(RequestError::Busy(format!(
+            "{why} the quota of \"{}\"; nothing was written: try again shortly",
+            visible(prefix)
+        )))
+    }
+
+    pub(crate) fn has_promises(&self) -> bool {
+        !self.promises.is_empty()
+    }
+
+    /// The totals of the store include the request now.
+    pub(crate) fn applied(&mut self, request: &Request) {
+        if !self.has_promises() {
+            return;
+        }
+        for key in self.sizes(request).into_keys() {
+            let Some(promise) = self.promises.get_mut(key) else { continue };
+            promise.writes -= 1;
+            if promise.writes == 0 {
+                self.prefixes
+                    .covering(key)
+                    .for_each(|at| self.quotas[at].promised -= promise.bytes);
+                self.promises.remove(key);
+            }
+        }
+    }
+
+    pub(crate) fn expire(&mut self, now: Duration) {
+        for (key, promise) in self.promises.extract_if(.., |_, promise| promise.until <= now) {
+            self.prefixes.covering(&key).for_each(|at| self.quotas[at].promised -= promise.bytes);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The part of admission that tells tenants apart: the ledger, the reserve for locks, and verdicts
+//! for nodes without a store.
+
+use super::id_budget::IdBudget;
+use super::ledger::LockRow;
+use super::{Admission, EXCESS_PART, Tightest, growth, is_nearly_full};
+use crate::disk::engine::MemoryEngine;
+use crate::node::requests::job::Job;
+use crate::node::state::event::RequestError;
+use crate::node::state::node::Node;
+use crate::node::state::peer_health::PeerTable;
+use crate::node::state::world::World;
+use crate::store::Store;
+use crate::store::answer::Purpose;
+use crate::store::leases::scope::Requester;
+use crate::store::locks::lock_of;
+use crate::store::operation::Command;
+use crate::store::outcome::Outcome;
+use crate::store::request::{Part, Request};
+use crate::store::sessions::ClientSequence;
+use crate::tenants::Resource;
+
+/// Locks may take one part in so many of the limit, on top of it.
+const LOCKS_PART: u64 = 100;
+
+/// A write that adds more is no lock: room for a long name and a candidate's address.
+const LOCK_BYTES_MAX: u64 = 4096;
+
+/// The key of a contender under its own lease, if the request adds nothing else.
+fn contender(request: &Request) -> Option<&[u8]> {
+    let (mut added, mut key, mut lease) = (0, None, None);
+    request.parts(&mut |part| match part {
+        Part::Adds(it, _) => (added, key) = (added + 1, Some(it)),
+        Part::UsesLease(id) => lease = Some(id),
+        _ => {}
+    });
+    key.filter(|key| added == 1 && lock_of(key).is_some_and(|(_, id)| lease == Some(id)))
+}
+
+/// Whether it is one of the two steps of taking a lock.
+fn is_for_lock(request: &Request) -> bool {
+    (matches!(request, Request::GrantLease { .. }) || contender(request).is_some())
+        && request.bytes() as u64 <= LOCK_BYTES_MAX
+}
+
+impl Admission {
+    pub(super) fn tick_tenants(&mut self, node: &Node<impl World>, outlook: &PeerTable) {
+        self.quotas.expire(node.now());
+        let Some(store) = node.applied.store() else {
+            self.ledger = Default::default();
+            return;
+        };
+        self.ledger.sweep(store);
+        let pressed = self.tightest(node, outlook).filter(|it| {
+            is_nearly_full(it.bytes, it.bytes_max)
+                || IdBudget::new(store, it.bytes_max).has_many_outcomes()
+        });
+        self.pressed_limit = pressed.map(|it| it.bytes_max);
+    }
+
+    /// Whether [`Admission::applied`] has anything to do. Most commands cost only this.
+    pub(crate) fn follows(&self, command: &Command) -> bool {
+        self.pressed_limit.is_some()
+            || self.quotas.has_promises()
+            || command.requester.as_ref().is_some_and(|it| it.login.is_some())
+    }
+
+    /// The store has applied a command of any node.
+    pub(crate) fn applied(
+        &mut self,
+        command: &Command,
+        outcome: Outcome,
+        store: &Store<MemoryEngine>,
+    ) {
+        let Some(request) = command.operation.request() else { return };
+        self.quotas.applied(request);
+        let (Some(client), now) = (&command.requester, store.time().0) else { return };
+        let budget = self.pressed_limit.map(|limit| (IdBudget::new(store, limit), limit));
+        if let Some(id) = &command.request_id {
+            match ClientSequence::of(id, store.cluster_version()).filter(|it| it.sequence > 0) {
+                Some(numbers)
+                    if budget.as_ref().is_some_and(|(it, _)| it.has_many_outcomes())
+                        && store.was_used(id) =>
+                {
+                    self.ledger.note_outcome(client.tenant(), numbers, now);
+                }
+                None if client.tenant().user.is_some() => self.ledger.note_id(client.tenant(), now),
+                _ => {}
+            }
+        }
+        if budget.is_some_and(|(it, limit)| it.counted() > limit) && is_for_lock(request) {
+            let is_new = |key: &&[u8]| {
+                store.size_and_origin(key).is_some_and(|(_, created)| created == store.revision())
+            };
+            let row = match (outcome, contender(request).filter(is_new)) {
+                (Outcome::Granted(id), _) => LockRow::Lease(id),
+                (_, Some(key)) => LockRow::Key(key.to_vec()),
+                _ => return,
+            };
+            self.ledger.note_lock(client.tenant(), row, growth(request, client, None), now);
+        }
+    }
+
+    /// Whether the request may take so many bytes of the reserve for locks.
+    pub(super) fn lock_fits(
+        &self,
+        request: &Request,
+        client: &Requester,
+        bytes: u64,
+        tightest: Tightest,
+    ) -> bool {
+        let (stake, free) = self.ledger.locks(&client.tenant(), tightest.bytes_max / LOCKS_PART);
+        is_for_lock(request)
+            && stake.is_below(1, free.saturating_sub(bytes))
+            && tightest.bytes + bytes <= tightest.bytes_max + tightest.bytes_max / EXCESS_PART
+    }
+
+    /// Whether a node without a store must show the request to one.
+    pub(crate) fn needs_verdict(
+        &self,
+        request: &Request,
+        node: &Node<impl World>,
+        outlook: &PeerTable,
+    ) -> bool {
+        let is_low = |it: Tightest| is_nearly_full(it.bytes, it.bytes_max);
+        self.quotas.cover(request)
+            || (self.tightest(node, outlook).is_some_and(is_low) && is_for_lock(request))
+    }
+
+    /// Judges the write that such a node shows. Other questions pass.
+    pub(crate) fn verdict(
+        &mut self,
+        job: &Job,
+        node: &Node<impl World>,
+        outlook: &PeerTable,
+    ) -> Result<(), RequestError> {
+        let (Purpose::Check { request_id }, Some(store)) =
+            (&job.question.purpose, node.applied.store())
+        else {
+            return Ok(());
+        };
+        if request_id.as_ref().is_some_and(|id| store.was_used(id)) {
+            return Ok(());
+        }
+        let (request, caller) = (&job.question.request, &job.caller);
+        if is_for_lock(request) {
+            let checked = self.check_data(request, caller.requester(), 0, node, outlook);
+            checked.inspect_err(|_| caller.activity().refused(Resource::Store))?;
+        }
+        self.quotas.admit(request, caller, job.deadline, store)
+    }
+}

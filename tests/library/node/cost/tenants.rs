@@ -1,0 +1,195 @@
+//! What one tenant may take of the room that all share, and the limits that an operator sets.
+
+use super::*;
+use paxos_ssh::config::{Environment, Loaded};
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::locks::Contender;
+use paxos_ssh::wire::build::CLUSTER_VERSIONS;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn put(key: &str, bytes: usize) -> Request {
+    let (key, value) = (key.to_owned().into(), vec![0; bytes].into());
+    Request::Put { key, value, condition: Condition::Always, lease: Attach::None }
+}
+
+fn delete(key: &str) -> Request {
+    Request::Delete { key: key.to_owned().into(), condition: Condition::Always }
+}
+
+fn in_session(nonce: usize, sequence: usize) -> String {
+    format!("session-{nonce:032x}-{sequence}-0")
+}
+
+/// Two certificates, and two users of one.
+fn pairs() -> [[Caller; 2]; 2] {
+    let names = ["noisy", "quiet"];
+    [names.map(|it| Caller::new(it, None)), names.map(|it| Caller::claiming("sidecar", it))]
+}
+
+impl Node {
+    fn limited_to(bytes: u64) -> Node {
+        let mut node = Node::at(CLUSTER_VERSIONS.1);
+        node.limit(bytes);
+        node
+    }
+
+    fn set(&mut self, settings: &str) {
+        let text = format!("cluster: c\nnode: n\nid: 1\nlisten: a:1\ndata_dir: /d\n{settings}");
+        let loaded = Loaded::parse(text.as_bytes(), &Environment::default()).unwrap();
+        self.turn(Event::TenantLimits(loaded.settings.tenants));
+    }
+
+    fn write(
+        &mut self,
+        caller: &Caller,
+        request: Request,
+        id: Option<&str>,
+    ) -> Result<Answered, RequestError> {
+        let pending = self.hand_in(caller, request, id, SECOND);
+        self.pass_until(|_| pending.is_answered());
+        pending.take()
+    }
+
+    fn served(&mut self, all: &[Pending]) -> usize {
+        self.pass_until(|_| all.iter().all(Pending::is_answered));
+        all.iter().filter(|it| matches!(it.take(), Ok(Ok(_)))).count()
+    }
+
+    /// Puts under so many ids, and says how many were served.
+    fn flood(&mut self, caller: &Caller, count: usize, id: impl Fn(usize) -> String) -> usize {
+        let some = |first: usize| {
+            let one = |at| self.hand_in(caller, put("k", 1), Some(&id(at)), SECOND);
+            let all: Vec<_> = (first..count.min(first + 64)).map(one).collect();
+            self.served(&all)
+        };
+        (0..count).step_by(64).map(some).sum()
+    }
+
+    fn fill_up(&mut self, caller: &Caller) {
+        for bytes in [50_000, 1_000, 0] {
+            while self.write(caller, put(&format!("d{}", self.keys()), bytes), None).is_ok() {}
+        }
+    }
+
+    fn lock(&mut self, caller: &Caller) -> Option<LeaseId> {
+        let Ok(Ok(Response::Lease(lease))) = self.write(caller, Request::grant(600), None) else {
+            return None;
+        };
+        let join = Request::txn(Contender::new(b"lock", lease.id, Bytes::new()).join());
+        matches!(self.write(caller, join, None), Ok(Ok(_))).then_some(lease.id)
+    }
+}
+
+#[test]
+fn the_tenant_with_most_ids_is_refused_first_and_still_releases() {
+    for [noisy, quiet] in pairs() {
+        let mut node = Node::limited_to(4 << 20);
+        let lease = node.lock(&noisy).unwrap();
+        assert!(node.flood(&noisy, 9_000, |at| format!("n{at}")) < 9_000);
+        assert_eq!(node.flood(&quiet, 200, |at| format!("q{at}")), 200);
+        assert_eq!(node.flood(&noisy, 1, |_| "new".to_owned()), 0);
+        assert_eq!(node.flood(&noisy, 1, |_| "n0".to_owned()), 1, "a repetition");
+        node.fill_up(&noisy);
+        node.write(&noisy, Request::RevokeLease(lease), Some("release")).unwrap().unwrap();
+        assert_eq!(node.flood(&Caller::claiming("sidecar", "third"), 3, |at| format!("t{at}")), 3);
+    }
+}
+
+#[test]
+fn one_certificate_leaves_sessions_for_another() {
+    let (mut node, [[noisy, quiet], _]) = (Node::limited_to(64 << 20), pairs());
+    assert_eq!(node.flood(&noisy, 3_100, |at| in_session(at, 0)), 3_100);
+    assert_eq!(node.flood(&noisy, 1, |_| in_session(3_099, 1)), 0);
+    assert_eq!(node.flood(&quiet, 2, |at| in_session(9_999, at)), 2);
+}
+
+#[test]
+fn a_tenant_with_few_outcomes_runs_ahead_beside_one_with_too_many() {
+    let (mut node, [_, [noisy, quiet]]) = (Node::limited_to(64 << 20), pairs());
+    assert!(node.flood(&noisy, 48_000, |at| in_session(at / 8_000, at % 8_000)) < 48_000);
+    assert_eq!(node.flood(&quiet, 256, |at| in_session(99, at)), 256);
+}
+
+#[test]
+fn a_full_store_keeps_history_and_room_for_the_locks_of_others() {
+    for [noisy, quiet] in pairs() {
+        let mut node = Node::limited_to(2 << 20);
+        node.fill_up(&noisy);
+        let taken = (0..100).map_while(|_| node.lock(&noisy)).count();
+        assert!((1..100).contains(&taken), "{taken}");
+        let before = node.store().revision();
+        for _ in 0..50 {
+            let lease = node.lock(&quiet).expect("a release gives its room back");
+            node.ask(&quiet, Request::RevokeLease(lease)).unwrap();
+        }
+        assert!(node.store().memory() <= (2 << 20) * 101 / 100);
+        assert_eq!(node.store().changes_after(before).count(), 100);
+    }
+}
+
+#[test]
+fn quotas_nest_and_count_the_writes_under_way() {
+    let (mut node, user) = (Node::limited_to(64 << 20), admin());
+    node.set("quotas: {a/: 1000, a/b/: 100, a/bb/: 0}");
+    let refusal = |node: &mut Node, key, bytes| match node.write(&user, put(key, bytes), None) {
+        Err(RequestError::NoSpace(why)) => why,
+        other => panic!("{other:?}"),
+    };
+    assert!(refusal(&mut node, "a/b/1", 96).contains("\"a/b/\""));
+    let first = node.write(&user, put("a/b/1", 95), Some("id")).unwrap();
+    node.ask(&user, delete("a/b/1")).unwrap();
+    let all: Vec<_> = (10..40).map(|at| node.begin(&user, put(&format!("a/c{at}"), 95))).collect();
+    assert_eq!(node.served(&all), 10);
+    assert!(refusal(&mut node, "a/b/2", 0).contains("\"a/\""));
+    assert_eq!(node.write(&user, put("a/b/1", 95), Some("id")), Ok(first));
+    node.ask(&user, put("a/c10", 95)).unwrap();
+    node.ask(&user, put("b", 5_000)).unwrap();
+    node.set("");
+    node.ask(&user, put("a/b/2", 5_000)).unwrap();
+}
+
+#[test]
+fn a_new_quota_counts_many_keys_in_steps_while_they_change() {
+    let (mut node, user) = (Node::limited_to(64 << 20), admin());
+    node.fill("a/", 70_000, b"12", Attach::None);
+    node.set("quotas: {a/: 700000}");
+    assert!(matches!(node.write(&user, put("a/x", 0), None), Err(RequestError::Busy(_))));
+    let both = ["a/000000", "a/069999"].map(|key| node.begin(&user, delete(key)));
+    assert_eq!(node.served(&both), 2);
+    node.pass(SECOND);
+    assert!(matches!(node.write(&user, put("a/x", 18), None), Err(RequestError::NoSpace(_))));
+    node.ask(&user, put("a/x", 17)).unwrap();
+}
+
+#[test]
+fn a_rate_holds_one_tenant_back_but_not_its_renewals_and_releases() {
+    for [noisy, quiet] in pairs() {
+        let mut node = Node::limited_to(64 << 20);
+        let lease = node.lock(&noisy).unwrap();
+        node.set(
+            "limits: {noisy: {writes_per_second: 20}, via:sidecar/noisy: {bytes_per_second: 2000}}",
+        );
+        let all: Vec<_> =
+            (0..99).map(|_| node.hand_in(&noisy, put("k", 83), None, 4 * SECOND)).collect();
+        node.ask(&quiet, put("q", 1)).unwrap();
+        node.ask(&noisy, Request::RenewLease(lease)).unwrap();
+        node.ask(&noisy, Request::RevokeLease(lease)).unwrap();
+        assert!(!all[10].is_answered());
+        assert_eq!((node.served(&all[..60]), node.served(&all[64..98])), (60, 0));
+        assert!(matches!(all[98].take(), Err(RequestError::Busy(why)) if why.contains("rate")));
+        let both = [put("jobs/1", 1), delete("jobs/1")].map(|it| node.begin(&noisy, it));
+        assert_eq!(node.served(&both), 2, "in their order");
+    }
+}
+
+#[test]
+fn the_rate_of_a_certificate_covers_its_users_and_their_work() {
+    let (mut node, [_, [one, other]]) = (Node::limited_to(64 << 20), pairs());
+    node.fill("a/", 4_000, b"", Attach::None);
+    node.set("limits: {sidecar: {writes_per_second: 10}}");
+    let dear = comparing(&[all_exist("a/")], "k");
+    node.write(&one, dear.clone(), Some("id")).unwrap().unwrap();
+    assert!(matches!(node.write(&other, put("k", 1), None), Err(RequestError::Busy(_))));
+    node.write(&one, dear, Some("id")).expect("a repetition").unwrap();
+}

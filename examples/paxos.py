@@ -122,9 +122,14 @@ class NoListener(LocalError):
     """Nothing listens at the socket. The sidecar may be restarting."""
 
 
+class SessionExpired(NoQuorum):
+    """The cluster has dropped the session of the write. Nothing was written."""
+
+
 def failure(code: str, *details: Any) -> Error:
     """The exception for a code. One without a class of its own is an `Error` with that code."""
-    code = "no_quorum" if code == "session_expired" else code
+    if code == "session_expired":
+        return SessionExpired(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
     error = kinds.get(code, Error)(*details)
     error.code = code
@@ -475,6 +480,59 @@ def start_thread(name: str, target: Callable[..., object], *args: object) -> Non
         threading.Thread(target=target, args=args, name=f"paxos-{name}", daemon=True).start()
     except RuntimeError as error:
         raise local_error("start a thread", error) from error
+
+
+# ---- _session.py ----
+# The request ids of a client's writes.
+#
+# The cluster keeps a random id for minutes. So a client that writes often opens a session, and
+# numbers its writes in it: the cluster then keeps only the outcomes of those under way.
+
+# Writes with a random id before a session is opened. A short program needs none.
+WRITES_BEFORE_SESSION = 16
+
+# Numbers from the oldest write under way to the newest: half of what the cluster allows.
+SPAN_MAX = 4096
+
+# An idle session is not used again: half the time for which the cluster keeps it.
+IDLE_SECONDS_MAX = 300
+
+
+def random_id() -> str:
+    return os.urandom(16).hex()
+
+
+class Session:
+    """Number 0 opens it. A client replaces one that is over."""
+
+    def __init__(self) -> None:
+        self.is_over = False
+        self.under_way: set[int] = set()
+        self._name = f"session-{random_id()}"
+        self._next, self._oldest = -WRITES_BEFORE_SESSION, 0
+        self._used = time.monotonic()
+        self._numbering = threading.Lock()
+
+    def begin(self) -> tuple[int, str] | None:
+        """The number and the id of the next write; None if that needs a random id."""
+        # It never waits, for a signal handler may write while its thread is here.
+        if not self._numbering.acquire(False):
+            return None
+        try:
+            now, number = time.monotonic(), self._next
+            while self._oldest < number and self._oldest not in self.under_way:
+                self._oldest += 1
+            if now - self._used > IDLE_SECONDS_MAX:
+                self.is_over = True
+            if self.is_over or self._oldest == 0 < number or number - self._oldest >= SPAN_MAX:
+                return None
+            self._next, self._used = number + 1, now
+            if number < 0:
+                return None
+            self.under_way.add(number)
+            return number, f"{self._name}-{number}-{self._oldest}"
+        finally:
+            self._numbering.release()
 
 
 # ---- _process.py ----
@@ -1003,6 +1061,7 @@ class BaseClient(ProcessBound):
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
         self._gate = Gate(OWN_CONNECTIONS_MAX)
+        self._session = Session()
         self._links: dict[str, Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
@@ -1120,7 +1179,30 @@ class Requests:
     async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
                     flags: Sequence[str] = (), data: bytes | None = None) -> Fields:
         """Gives the write a request id: with it, it may be sent again and is applied once."""
-        request_id = request_id or os.urandom(16).hex()
+        session = self.client._session
+        if session.is_over:
+            session = self.client._session = Session()
+        if numbered := None if request_id else session.begin():
+            number, goes_on = numbered[0], False
+            try:
+                answer = await self._write(verb, operands, numbered[1], flags, data)
+                goes_on = True
+                return answer
+            except SessionExpired:
+                pass
+            except Error as error:
+                # A later write would let the cluster forget the outcome that a repeat needs.
+                goes_on = number > 0 and not isinstance(error, UnknownOutcome)
+                raise
+            finally:
+                if goes_on:
+                    session.under_way.discard(number)
+                else:
+                    session.is_over = True
+        return await self._write(verb, operands, request_id or random_id(), flags, data)
+
+    async def _write(self, verb: str, operands: Sequence[Text], request_id: str,
+                     flags: Sequence[str], data: bytes | None) -> Fields:
         request = Request(verb, operands, [*flags, f"--request-id={request_id}"], data)
         try:
             return await self.call(request, UnknownOutcome)
@@ -1142,6 +1224,8 @@ class Requests:
                 share = max(client.timeout / len(client.nodes), 2)
                 limit = max(min(share, deadline - now), 0.1)
                 return await self.ask(node, request, limit, deadline, lost, lane)
+            except SessionExpired as error:
+                raise unknown or error
             except RETRIED as error:
                 if isinstance(error, UnknownOutcome):
                     unknown = error

@@ -15,6 +15,7 @@ from ._channel import Channel, SocketChannel, SshChannel
 from ._errors import Closed, LocalError
 from ._link import BATCH_COMMAND, Link
 from ._process import EXITING, ProcessBound
+from ._session import Session
 from ._waiting import Gate
 
 if TYPE_CHECKING:
@@ -70,6 +71,7 @@ class BaseClient(ProcessBound):
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
         self._gate = Gate(OWN_CONNECTIONS_MAX)
+        self._session = Session()
         self._links: dict[str, Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()

@@ -89,9 +89,14 @@ class NoListener(LocalError):
     """Nothing listens at the socket. The sidecar may be restarting."""
 
 
+class SessionExpired(NoQuorum):
+    """The cluster has dropped the session of the write. Nothing was written."""
+
+
 def failure(code: str, *details: Any) -> Error:
     """The exception for a code. One without a class of its own is an `Error` with that code."""
-    code = "no_quorum" if code == "session_expired" else code
+    if code == "session_expired":
+        return SessionExpired(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
     error = kinds.get(code, Error)(*details)
     error.code = code

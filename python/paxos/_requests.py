@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import math
-import os
 import time
 from typing import Sequence
 
 from ._channel import Channel
 from ._cluster import CALLS, RENEWALS, BaseClient
-from ._errors import (Busy, Closed, Denied, Error, LocalError, NoListener, NoQuorum, SshError,
-                      UnknownOutcome)
+from ._errors import (Busy, Closed, Denied, Error, LocalError, NoListener, NoQuorum, SessionExpired,
+                      SshError, UnknownOutcome)
 from ._link import BATCH_LINE_MAX, GRACE_SECONDS
+from ._session import Session, random_id
 from ._values import Fields, Text, enclosed, parse_answer
 from ._waiting import Waiting
 
@@ -72,7 +72,30 @@ class Requests:
     async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
                     flags: Sequence[str] = (), data: bytes | None = None) -> Fields:
         """Gives the write a request id: with it, it may be sent again and is applied once."""
-        request_id = request_id or os.urandom(16).hex()
+        session = self.client._session
+        if session.is_over:
+            session = self.client._session = Session()
+        if numbered := None if request_id else session.begin():
+            number, goes_on = numbered[0], False
+            try:
+                answer = await self._write(verb, operands, numbered[1], flags, data)
+                goes_on = True
+                return answer
+            except SessionExpired:
+                pass
+            except Error as error:
+                # A later write would let the cluster forget the outcome that a repeat needs.
+                goes_on = number > 0 and not isinstance(error, UnknownOutcome)
+                raise
+            finally:
+                if goes_on:
+                    session.under_way.discard(number)
+                else:
+                    session.is_over = True
+        return await self._write(verb, operands, request_id or random_id(), flags, data)
+
+    async def _write(self, verb: str, operands: Sequence[Text], request_id: str,
+                     flags: Sequence[str], data: bytes | None) -> Fields:
         request = Request(verb, operands, [*flags, f"--request-id={request_id}"], data)
         try:
             return await self.call(request, UnknownOutcome)
@@ -94,6 +117,8 @@ class Requests:
                 share = max(client.timeout / len(client.nodes), 2)
                 limit = max(min(share, deadline - now), 0.1)
                 return await self.ask(node, request, limit, deadline, lost, lane)
+            except SessionExpired as error:
+                raise unknown or error
             except RETRIED as error:
                 if isinstance(error, UnknownOutcome):
                     unknown = error

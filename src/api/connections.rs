@@ -18,6 +18,8 @@ pub struct Connections {
     state: Mutex<OpenConnections>,
     /// Wakes the listener's task, which waits for a place or for the end of all connections.
     changed: Notify,
+    /// A new connection has begun to wait for a place.
+    crowded: Notify,
 }
 
 #[derive(Debug)]
@@ -50,7 +52,11 @@ impl Connections {
     /// Room for so many.
     pub fn new(max: usize) -> Arc<Connections> {
         let state = OpenConnections { max, next: 0, open: BTreeMap::new(), is_crowded: false };
-        Arc::new(Connections { state: Mutex::new(state), changed: Notify::new() })
+        Arc::new(Connections {
+            state: Mutex::new(state),
+            changed: Notify::new(),
+            crowded: Notify::new(),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, OpenConnections> {
@@ -66,7 +72,7 @@ impl Connections {
     /// Waits for a place. For the listener's task only.
     pub async fn enter(self: &Arc<Connections>) -> HttpPermit {
         loop {
-            match self.try_enter() {
+            match self.try_enter().inspect_err(|_| self.crowded.notify_waiters()) {
                 Ok(place) => return place,
                 Err(Some(idle)) => _ = timeout_at(idle, self.changed.notified()).await,
                 Err(None) => self.changed.notified().await,
@@ -142,6 +148,14 @@ impl HttpPermit {
     /// Whether a new connection waits for a place.
     pub(crate) fn is_waited_for(&self) -> bool {
         self.connections.state().is_crowded
+    }
+
+    /// Resolves when one does.
+    pub(crate) async fn waited_for(&self) {
+        let crowded = self.connections.crowded.notified();
+        if !self.is_waited_for() {
+            crowded.await;
+        }
     }
 
     /// Resolves when a new connection has got the place; then this one is to be closed.

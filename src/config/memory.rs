@@ -32,7 +32,7 @@ const LIMIT_BYTES_MAX: u64 = 1 << 62;
 const STEP_BYTES: u64 = 1 << 20;
 
 /// How much memory this process may have, in bytes; none if the system does not say.
-pub(super) fn of_process() -> Option<u64> {
+pub(crate) fn of_process() -> Option<u64> {
     #[cfg(target_os = "linux")]
     let total = nix::sys::sysinfo::sysinfo().ok().map(|system| system.ram_total());
     #[cfg(not(target_os = "linux"))]

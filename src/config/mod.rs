@@ -13,7 +13,7 @@ mod given;
 pub mod kind;
 pub mod live;
 mod loaded;
-mod memory;
+pub(crate) mod memory;
 pub(crate) mod report;
 pub mod tenants;
 

@@ -74,6 +74,7 @@ impl Settings {
             timeout: self.timeout,
             requests_max: self.requests_max,
             connections_max: self.connections_max,
+            port_connections_max: None,
             etcd_socket: None,
             etcd_port: None,
             etcd_import: None,

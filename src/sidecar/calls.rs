@@ -9,9 +9,9 @@ use super::budget::{AS_BYTES, Terms};
 use super::cluster::Cluster;
 use super::metrics::{Interface, Metrics};
 use super::room::Room;
-use super::waits::WaitPermit;
 use crate::api::send_all;
 use crate::client::TIMEOUT_MAX;
+use crate::tenants::loans::Loan;
 use crate::tenants::memory::{Account, Charge, INTAKE_WAIT_MAX, SMALL_BYTES};
 use crate::transport::server::session::{Output, Stdin};
 use crate::wire::client_request::{Effect, Request};
@@ -67,7 +67,7 @@ impl Requests<'_> {
 /// Serves until the program is gone, and answers the exit status. `unread` counts its answers.
 pub(super) async fn serve(
     (cluster, room, metrics): (&Cluster, &Room, &Metrics),
-    place: Result<WaitPermit, Failure>,
+    place: Result<Loan, Failure>,
     dialect: Dialect,
     stdin: Stdin,
     output: &Output,

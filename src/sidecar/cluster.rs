@@ -14,6 +14,8 @@ use crate::client::endpoint::{AskError, ChannelEvent};
 use crate::client::members::Member;
 use crate::client::ssh_config::Node;
 use crate::store::versions::HISTORY_VERSION;
+use crate::tenants::pool::Pool;
+use crate::tenants::{Resource, Tenant};
 use crate::transport::client::ClientIdentity;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
@@ -27,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 #[doc(hidden)]
@@ -68,7 +70,7 @@ pub struct Cluster {
     state: Mutex<ClusterHealth>,
     metrics: Arc<Metrics>,
     reload: Notify,
-    questions: Semaphore,
+    questions: Arc<Pool>,
 }
 
 /// A client, and what its keys were read from.
@@ -198,7 +200,7 @@ impl Cluster {
         let ssh_config = ssh_config.to_owned();
         let (login, floor) = (ArcSwap::from_pointee(login), ArcSwap::default());
         let (members, reload) = Default::default();
-        let questions = Semaphore::new(QUESTIONS_MAX);
+        let questions = Pool::new(Resource::Questions, QUESTIONS_MAX);
         Ok(Cluster { ssh_config, login, floor, members, state, metrics, reload, questions })
     }
 
@@ -220,10 +222,14 @@ impl Cluster {
     }
 
     /// Like [`ask`], for a client. The wait for its turn is part of `timeout`, and ends as `busy`.
-    pub(super) async fn ask_in_turn(&self, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
+    pub(super) async fn ask_in_turn(
+        &self,
+        tenant: &Tenant,
+        verb: Verb,
+        timeout: Duration,
+    ) -> Result<Told, Failure> {
         let started = Instant::now();
-        let turn = tokio::time::timeout(timeout / 2, self.questions.acquire()).await;
-        let _turn = turn.map_err(|_| {
+        let _turn = self.questions.wait_for(tenant, timeout / 2).await.ok_or_else(|| {
             let message = "too many questions about the cluster wait at this sidecar";
             Failure::new(Code::Busy, message, "ask again in a second, and less often")
         })?;

@@ -17,6 +17,7 @@ use crate::api::http::{
 };
 use crate::api::http::{EVENT_STREAM, Service, framing, header, with_header};
 use crate::recipes::command::Style;
+use crate::tenants::Tenant;
 use crate::tenants::memory::Account;
 use crate::wire::client_request as data;
 use crate::wire::error::{Code, Failure};
@@ -233,7 +234,7 @@ impl Http {
             other => matches!(other, Recipe::Import { .. } | Recipe::Show { .. }),
         };
         let _place = match request.extensions().get::<Arc<Waits>>().filter(|_| !is_short) {
-            Some(waits) => Some(waits.enter().await?),
+            Some(waits) => Some(waits.enter(&Tenant::default()).await?),
             None => None,
         };
         let (cluster, room) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
@@ -294,7 +295,8 @@ impl Http {
         let _place = self.room.enter()?;
         allow(request, READING)?;
         let timeout = timeout_alone(query_of(request), self.timeout)?;
-        let told = self.pages.cluster.ask_in_turn(verb, timeout).await.map_err(|failure| {
+        let told = self.pages.cluster.ask_in_turn(&Tenant::default(), verb, timeout).await;
+        let told = told.map_err(|failure| {
             match failure.code {
                 // The place exists, and will have a leader again.
                 Code::NotFound => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, failure),

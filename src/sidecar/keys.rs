@@ -4,6 +4,8 @@ use super::cluster::Cluster;
 use super::delegate::Delegate;
 use crate::client::TIMEOUT_MAX;
 use crate::recipes::Ask;
+use crate::tenants::Tenant;
+use crate::tenants::activity::Activity;
 use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::line::Line;
@@ -69,16 +71,26 @@ pub(super) async fn level_with_node(cluster: &Cluster, timeout: Duration) -> Res
     }
 }
 
+/// etcd's errors have fixed texts, so the cause of a refusal and its hint go to the log.
+pub(super) fn log_refusal(tenant: &Tenant, Failure { code, message, hint, .. }: &Failure) {
+    if matches!(code, Code::Denied | Code::NoSpace | Code::TooLarge | Code::Busy) {
+        Activity::of(tenant).refused_by(code.name(), &format_args!("{message}; {hint}"));
+    }
+}
+
 /// The cluster for a recipe, which outlasts a change of the sidecar's credentials.
 pub(super) struct Through {
     pub(super) cluster: Arc<Cluster>,
     pub(super) user: Option<Arc<Delegate>>,
+    pub(super) tenant: Tenant,
     pub(super) timeout: Duration,
 }
 
 impl Ask for Through {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await
+        let answer =
+            ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await;
+        answer.inspect_err(|failure| log_refusal(&self.tenant, failure))
     }
 
     fn timeout(&self) -> Duration {

@@ -4,25 +4,25 @@
 //! lease or keeps it from passing a lock on.
 
 use super::budget::Budget;
+use crate::tenants::pool::{Place, Pool};
+use crate::tenants::{Resource, Tenant};
 use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Releases at a time beyond the other requests: one for each connection of a listener.
-const RELEASES_MAX: u32 = 256;
+const RELEASES_MAX: usize = 256;
 
-/// Renewals at a time. Each connection bounds its own, so this is never reached.
-const RENEWALS_MAX: u32 = 1 << 28;
+/// How often a sidecar that stops looks whether its requests have ended.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// A bounded number of places.
 #[derive(Debug)]
 pub struct Room {
-    places: Semaphore,
-    count: u32,
-    releases: Semaphore,
-    renewals: Semaphore,
+    places: Arc<Pool>,
+    releases: Arc<Pool>,
     taken: Gauge,
     /// The memory for the requests and their answers. etcd's API has its own.
     pub(super) budget: Budget,
@@ -31,80 +31,74 @@ pub struct Room {
 /// A place; free again when it is dropped.
 #[derive(Debug)]
 pub struct RoomPermit<'a> {
-    _permit: SemaphorePermit<'a>,
+    /// None for a renewal: each connection bounds its own.
+    _place: Option<Place>,
     taken: &'a Gauge,
 }
 
 impl Room {
-    /// So many places; `taken` shows how many are in use.
+    /// So many places for one tenant; `taken` shows how many are in use.
     pub fn new(count: usize, taken: Gauge) -> Room {
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
-        let places = usize::try_from(count).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        let [releases, renewals] =
-            [RELEASES_MAX, RENEWALS_MAX].map(|it| Semaphore::new(it as usize));
-        Room {
-            places: Semaphore::new(places),
-            count,
-            releases,
-            renewals,
-            taken,
-            budget: Budget::default(),
-        }
+        let [places, releases] =
+            [count.min(usize::MAX / 2), RELEASES_MAX].map(|it| Pool::new(Resource::Requests, it));
+        Room { places, releases, taken, budget: Budget::default() }
     }
 
-    /// Takes a place.
+    /// Takes a place for a client with the sidecar's own rights.
     ///
     /// # Errors
     /// `busy` if there is none.
     pub fn enter(&self) -> Result<RoomPermit<'_>, Failure> {
-        self.take(self.places.try_acquire().ok())
+        self.or_busy(self.places.take(&Tenant::default(), 1))
     }
 
     /// The same for a request that may be a renewal or a release.
     pub(super) fn enter_for(&self, request: &Request) -> Result<RoomPermit<'_>, Failure> {
-        self.take(self.free_place(request))
+        self.for_holder(&Tenant::default(), request).map_or_else(|| self.enter(), Ok)
     }
 
-    fn free_place(&self, request: &Request) -> Option<SemaphorePermit<'_>> {
+    fn for_holder(&self, tenant: &Tenant, request: &Request) -> Option<RoomPermit<'_>> {
         if matches!(request, Request::RenewLease(_)) {
-            return self.renewals.try_acquire().ok();
+            return Some(self.permit(None));
         }
-        let of_releases = || request.is_release().then(|| self.releases.try_acquire().ok())?;
-        self.places.try_acquire().ok().or_else(of_releases)
+        let place = request.is_release().then(|| self.releases.try_take(tenant, 1))?;
+        place.map(|place| self.permit(Some(place)))
     }
 
     /// Waits for a place, but no longer than `limit`.
     pub(super) async fn wait(
         &self,
+        tenant: &Tenant,
         request: &Request,
         limit: Duration,
     ) -> Result<RoomPermit<'_>, Failure> {
-        if let Some(permit) = self.free_place(request) {
-            return self.take(Some(permit));
+        match self.for_holder(tenant, request) {
+            Some(permit) => Ok(permit),
+            None => self.or_busy(self.places.wait_for(tenant, limit).await),
         }
-        let waited = tokio::time::timeout(limit, self.places.acquire()).await;
-        self.take(waited.ok().and_then(Result::ok))
     }
 
-    fn take<'a>(&'a self, permit: Option<SemaphorePermit<'a>>) -> Result<RoomPermit<'a>, Failure> {
-        let permit = permit.ok_or_else(|| {
+    fn permit(&self, _place: Option<Place>) -> RoomPermit<'_> {
+        self.taken.inc();
+        RoomPermit { _place, taken: &self.taken }
+    }
+
+    fn or_busy(&self, place: Option<Place>) -> Result<RoomPermit<'_>, Failure> {
+        place.map(|place| self.permit(Some(place))).ok_or_else(|| {
+            let count = self.places.limit();
             Failure::new(
                 Code::Busy,
-                format!("{} requests are in progress at this sidecar already", self.count),
+                format!("{count} requests are in progress at this sidecar already"),
                 "nothing was changed; send it again in a second, or raise requests_max",
             )
-        })?;
-        self.taken.inc();
-        Ok(RoomPermit { _permit: permit, taken: &self.taken })
+        })
     }
 
     /// Waits until no request is in progress.
     pub async fn emptied(&self) {
-        let _never_closed = tokio::join!(
-            self.places.acquire_many(self.count),
-            self.releases.acquire_many(RELEASES_MAX),
-            self.renewals.acquire_many(RENEWALS_MAX),
-        );
+        while self.taken.get() > 0 {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
     }
 }
 

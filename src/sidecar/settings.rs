@@ -101,7 +101,12 @@ pub const SETTINGS: &[Setting] = &[
     setting("access", "WHO", "group", "who may open the sockets: owner, group or everyone"),
     setting("timeout", "DURATION", "5s", "the default timeout of an HTTP request; at most 60s"),
     setting("requests-max", "N", "256", "the most requests in progress; further ones fail as busy"),
-    setting("connections-max", "N", "256", "the most connections to each socket and address"),
+    setting(
+        "connections-max",
+        "N",
+        "256",
+        "the most connections to each socket and address; unless set, up to 8192 to etcd_listen",
+    ),
 ];
 
 /// Settings that can be used.
@@ -125,6 +130,8 @@ pub(crate) struct SidecarSettings {
     pub(crate) requests_max: usize,
     /// Connections to each socket and address.
     pub(crate) connections_max: usize,
+    /// The same for the port of etcd's API; none for as many as open files and memory allow.
+    pub(crate) port_connections_max: Option<usize>,
     /// Where etcd's API is served on this machine.
     pub(crate) etcd_socket: Option<PathBuf>,
     /// Where it is served over TCP, and to whom.
@@ -233,6 +240,7 @@ impl Values {
             }
             (None, _) => None,
         };
+        let connections_max = count(&self.given("connections-max"))?;
         Ok(SidecarSettings {
             ssh_config: path(&self.given("ssh-config"))?,
             socket: self.optional("socket", path)?.filter(|at| self.is_wanted("socket", at)),
@@ -244,7 +252,8 @@ impl Values {
             access: access(&self.given("access"))?,
             timeout: timeout(&self.given("timeout"))?,
             requests_max: count(&self.given("requests-max"))?,
-            connections_max: count(&self.given("connections-max"))?,
+            connections_max,
+            port_connections_max: self.0.contains_key("connections-max").then_some(connections_max),
             etcd_socket: None,
             etcd_port: None,
             etcd_import: None,

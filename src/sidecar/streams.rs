@@ -3,10 +3,10 @@
 use super::budget::Terms;
 use super::cluster::Cluster;
 use super::room::Room;
-use super::waits::WaitPermit;
 use crate::api::http::{self, EVENT_STREAM, Response};
 use crate::recipes::Ask;
 use crate::recipes::command::{self, Console, Style};
+use crate::tenants::loans::Loan;
 use crate::tenants::memory::{Account, Charge};
 use crate::wire::client_request::{self, Request};
 use crate::wire::error::{Code, Failure};
@@ -30,7 +30,7 @@ pub(super) struct Context {
     /// Of each request.
     pub(super) timeout: Duration,
     /// Kept until the recipe has ended, which may be after its client is gone.
-    pub(super) _place: Option<WaitPermit>,
+    pub(super) _place: Option<Loan>,
 }
 
 /// A recipe's way to the cluster, the body of its request, and that of its response.

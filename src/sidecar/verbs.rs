@@ -12,7 +12,7 @@ use super::cluster::{Cluster, not_taken};
 use super::lists::Listing;
 use super::metrics::{Interface, Metrics};
 use super::room::{Room, RoomPermit};
-use super::waits::{WaitPermit, Waits};
+use super::waits::Waits;
 use super::{calls, keys};
 use crate::api::answer_failure;
 use crate::api::exec::dialect_of;
@@ -22,6 +22,8 @@ use crate::client::TIMEOUT_MAX;
 use crate::client::backoff::Backoff;
 use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
+use crate::tenants::Tenant;
+use crate::tenants::loans::Loan;
 use crate::tenants::memory::{Account, PIECE_BYTES, SMALL_BYTES};
 use crate::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use crate::transport::server::Sessions;
@@ -81,12 +83,15 @@ impl Verbs {
     }
 
     /// A place among the requests, and one among the waits if the command may last for long.
-    fn enter(&self, verb: &Verb) -> Result<(RoomPermit<'_>, Option<WaitPermit>), Failure> {
+    fn enter(&self, verb: &Verb) -> Result<(RoomPermit<'_>, Option<Loan>), Failure> {
         if let Verb::Data(words) = verb {
             return Ok((self.room.enter_for(&words.asked.request)?, None));
         }
         let lasts = verb.is_batch() || verb.is_endless() || matches!(verb, Verb::Top(..));
-        Ok((self.room.enter()?, lasts.then(|| self.waits.try_enter()).transpose()?))
+        Ok((
+            self.room.enter()?,
+            lasts.then(|| self.waits.try_enter(&Tenant::default())).transpose()?,
+        ))
     }
 
     /// `unread` counts the answers that the program has not read yet.
@@ -96,8 +101,15 @@ impl Verbs {
         };
         if let Some(dialect) = dialect_of(&line) {
             let parts = (&*self.cluster, &*self.room, &*self.metrics);
-            let exit =
-                calls::serve(parts, self.waits.try_enter(), dialect, stdin, &output, unread).await;
+            let exit = calls::serve(
+                parts,
+                self.waits.try_enter(&Tenant::default()),
+                dialect,
+                stdin,
+                &output,
+                unread,
+            )
+            .await;
             return finish(output, exit).await;
         }
         let started = Instant::now();

@@ -216,7 +216,7 @@ impl Activity {
     /// One of its places went to another tenant.
     pub(crate) fn displaced(&self, resource: Resource) {
         resource.count_full();
-        let why = "ended a connection or a stream: the pool is full, and this tenant holds most";
+        let why = "lost a place: the pool is full, and this tenant holds most of it";
         self.refused_by(resource.name(), &why);
     }
 

@@ -1,8 +1,10 @@
 //! The messages of one call: read from its request's body, and written into its response's.
 
+use super::Etcd;
 use super::memory::{Account, CALL_BYTES, Charge, PIECE_BYTES, STREAM_BYTES};
 use crate::etcd::frames::{Format, Message, Raw, Splitter};
 use crate::etcd::status::{DEADLINE_EXCEEDED, INTERNAL, OK, Status};
+use crate::tenants::Resource;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -38,6 +40,7 @@ const URGENT_BYTES: usize = 4 << 10;
 
 /// The requests of a call.
 pub(super) struct Input {
+    user: Arc<Etcd>,
     body: Incoming,
     format: Format,
     splitter: Splitter,
@@ -45,13 +48,19 @@ pub(super) struct Input {
 }
 
 impl Input {
-    pub(super) fn new(body: Incoming, format: Format, is_small: bool, charge: Charge) -> Input {
+    pub(super) fn new(
+        user: Arc<Etcd>,
+        body: Incoming,
+        format: Format,
+        is_small: bool,
+        charge: Charge,
+    ) -> Input {
         let bytes_max = match format {
             _ if is_small => SMALL_BYTES_MAX,
             Format::Grpc => GRPC_BYTES_MAX,
             Format::Json => JSON_BYTES_MAX,
         };
-        Input { body, format, splitter: Splitter::new(format, bytes_max), charge }
+        Input { user, body, format, splitter: Splitter::new(format, bytes_max), charge }
     }
 
     /// Where what the call keeps is counted.
@@ -101,7 +110,7 @@ impl Input {
         while self.fill().await? {
             self.splitter.check()?;
             if !self.account().has_room() {
-                return Err(Status::TOO_MANY_REQUESTS);
+                return Err(self.user.refuse(Resource::RequestMemory));
             }
         }
         let raw = self.splitter.next()?;

@@ -3,7 +3,8 @@
 use super::bodies::{Answer, Input, Sink};
 use super::memory::{Account, CALL_BYTES, Charge};
 use super::server::{Connection, InUse};
-use super::{Etcd, gate, in_time, watch};
+use super::share::{DISPLACED, Share};
+use super::{gate, watch};
 use crate::api::http::framing;
 use crate::etcd::frames::{Format, Message};
 use crate::etcd::messages::{AuthStatusResponse, Done};
@@ -11,7 +12,8 @@ use crate::etcd::methods::Method;
 use crate::etcd::status::{
     DEADLINE_EXCEEDED, INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, Status, UNIMPLEMENTED,
 };
-use crate::sidecar::waits::WaitPermit;
+use crate::tenants::Resource;
+use crate::tenants::loans::Loan;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, ORIGIN};
@@ -56,32 +58,39 @@ pub(super) async fn answer(
         }
     };
     let needs_leader = needs_leader(&head.headers);
-    let (etcd, place) = match admit(&call.0, method, &head.headers, needs_leader).await {
+    let (share, place) = match admit(&call.0, method, &head.headers, needs_leader).await {
         Ok(admitted) => admitted,
         Err(status) => return Answer::error(format, &status, method.is_stream()),
     };
     let Some(call) = call.admitted() else { return refuse(Status::STOPPED) };
-    let charge = account(&call.0, method).charge(CALL_BYTES);
-    let mut input = Input::new(body, format, method.is_stream() || is_open(method), charge);
+    let charge = account(&call.0, &share, method).charge(CALL_BYTES);
+    let is_small = method.is_stream() || is_open(method);
+    let mut input = Input::new(Arc::clone(&share.etcd), body, format, is_small, charge);
     if method.is_stream() {
-        let (sink, queued) = Sink::new(format, &call.0.answers, method == Method::KeepAlive);
-        tokio::spawn(stream((call, place), etcd, method, needs_leader, input, sink));
+        let (sink, queued) = Sink::new(format, &share.answers, method == Method::KeepAlive);
+        tokio::spawn(stream((call, place), share, method, needs_leader, input, sink));
         return Answer::stream(format, queued).await;
     }
     let serving = async {
-        let serving = serve_one(&call.0, &etcd, method, format, &mut input);
+        let serving = serve_one(&call.0, &share, method, format, &mut input);
         // Other calls end soon by themselves, and a write must not be reported as refused.
         if !matches!(method, Method::Lock | Method::Campaign) {
             return serving.await;
         }
-        etcd.revoked.run_until_cancelled(serving).await.unwrap_or(Err(Status::INVALID_TOKEN))
+        tokio::select! {
+            biased;
+            served = serving => served,
+            () = share.etcd.revoked.cancelled() => Err(Status::INVALID_TOKEN),
+            () = call.0.closing.cancelled() => Err(DISPLACED),
+            () = lost(place.as_deref()) => Err(DISPLACED),
+        }
     };
     let served = match time_limit(&head.headers) {
         Some(limit) => tokio::time::timeout(limit, serving).await.unwrap_or(Err(LATE)),
         None => serving.await,
     };
     match served {
-        Ok(bytes) => Answer::one(format, &call.0.answers, bytes),
+        Ok(bytes) => Answer::one(format, &share.answers, bytes),
         Err(status) => refuse(status),
     }
 }
@@ -152,13 +161,11 @@ fn is_open(method: Method) -> bool {
 }
 
 /// Where the request of a call counts.
-fn account(connection: &Connection, method: Method) -> &Arc<Account> {
+fn account<'a>(connection: &'a Connection, share: &'a Share, method: Method) -> &'a Arc<Account> {
     match method {
-        Method::KeepAlive | Method::Revoke | Method::Unlock | Method::Resign => {
-            &connection.of_holders
-        }
+        Method::KeepAlive | Method::Revoke | Method::Unlock | Method::Resign => &share.of_holders,
         _ if is_open(method) => &connection.of_strangers,
-        _ => &connection.requests,
+        _ => &share.requests,
     }
 }
 
@@ -169,13 +176,15 @@ async fn admit(
     method: Method,
     headers: &HeaderMap,
     needs_leader: bool,
-) -> Result<(Arc<Etcd>, Option<Arc<WaitPermit>>), Status> {
+) -> Result<(Arc<Share>, Option<Arc<Loan>>), Status> {
     let etcd = match connection.door.guard.as_ref().filter(|_| !is_open(method)) {
         Some(guard) => Box::pin(guard.check(connection, headers)).await?,
         None => Arc::clone(&connection.door.etcd),
     };
-    if !account(connection, method).has_room() {
-        return Err(Status::TOO_MANY_REQUESTS);
+    let (share, waits) = (connection.share(etcd), &connection.door.waits);
+    let etcd = &share.etcd;
+    if !account(connection, &share, method).has_room() {
+        return Err(etcd.refuse(Resource::RequestMemory));
     }
     let is_early =
         etcd.waits_for().is_some() && !matches!(method, Method::HealthCheck | Method::HealthWatch);
@@ -184,28 +193,47 @@ async fn admit(
     }
     let place = match method {
         Method::Watch | Method::Observe | Method::Lock | Method::Campaign => {
-            Some(connection.wait().await?)
+            Some(share.wait(waits).await?)
         }
-        Method::KeepAlive | Method::HealthWatch => connection.try_wait(),
+        Method::KeepAlive | Method::HealthWatch => share.try_wait(waits),
         _ => None,
     };
-    Ok((etcd, place))
+    if matches!(method, Method::KeepAlive | Method::Lock | Method::Campaign) {
+        share.protect(place.as_deref());
+    }
+    Ok((share, place))
+}
+
+/// Resolves when another tenant has got this place.
+async fn lost(place: Option<&Loan>) {
+    match place {
+        Some(place) => place.lost.cancelled().await,
+        None => std::future::pending().await,
+    }
 }
 
 async fn stream(
-    (call, place): (InUse, Option<Arc<WaitPermit>>),
-    etcd: Arc<Etcd>,
+    (call, place): (InUse, Option<Arc<Loan>>),
+    share: Arc<Share>,
     method: Method,
     needs_leader: bool,
     mut input: Input,
     sink: Sink,
 ) {
-    let connection = Arc::clone(&call.0);
-    // A stream of renewals is never refused. Without a place it leaves its connection idle between
-    // two renewals, so that a new connection can replace that.
-    let _in_use = place.is_some().then_some(call);
+    let (connection, etcd) = (Arc::clone(&call.0), &share.etcd);
+    let displaced = connection.closing.child_token();
+    // A stream of renewals needs no place. Without one it leaves its connection idle between two
+    // renewals, so that a new connection can replace that.
+    let in_use = place.is_some().then_some(call);
+    let losing = async {
+        lost(place.as_deref()).await;
+        drop(in_use);
+        if method == Method::KeepAlive {
+            std::future::pending::<()>().await;
+        }
+    };
     let serving = match method {
-        Method::Watch => watch::serve(&etcd, &mut input, &sink).boxed(),
+        Method::Watch => watch::serve(etcd, &mut input, &sink, &displaced).boxed(),
         Method::KeepAlive => etcd.keep_alive(&connection, &mut input, &sink).boxed(),
         Method::HealthWatch => etcd.watch_health(&mut input, &sink).boxed(),
         _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
@@ -214,6 +242,7 @@ async fn stream(
     let status = tokio::select! {
         ended = serving => ended.err().unwrap_or(Status::SUCCESS),
         () = sink.closed() => return,
+        _ = displaced.run_until_cancelled(losing) => DISPLACED,
         () = etcd.stop.cancelled() => Status::STOPPED,
         () = etcd.revoked.cancelled() => Status::INVALID_TOKEN,
         _ = has_leader.wait_for(|has| !has), if needs_leader => Status::NO_LEADER,
@@ -243,30 +272,30 @@ fn reply_charged<'a, R: Message, A: Message, F: Future<Output = Result<A, Status
 
 async fn serve_one(
     connection: &Connection,
-    etcd: &Arc<Etcd>,
+    share: &Share,
     method: Method,
     format: Format,
     input: &mut Input,
 ) -> Result<Vec<u8>, Status> {
-    let (door, room) = (&connection.door, &connection.answers);
+    let (door, etcd, room) = (&connection.door, &share.etcd, &share.answers);
     let call = (format, input);
     let serving = match method {
         Method::Range => reply(call, |it| etcd.range(it, room)),
         Method::Put => reply(call, |it| etcd.put(it, room)),
         Method::Delete => reply(call, |it| etcd.delete(it, room)),
-        Method::Txn => reply(call, |it| etcd.txn(it, &connection.requests, room)),
+        Method::Txn => reply(call, |it| etcd.txn(it, &share.requests, room)),
         Method::Compact => reply(call, |it| etcd.compact(it)),
         Method::Grant => reply(call, |it| etcd.grant(it)),
         Method::Revoke => reply(call, |it| etcd.revoke(it)),
         Method::TimeToLive => {
-            reply(call, |it| in_time(room.room()).and_then(|()| etcd.time_to_live(it)))
+            reply(call, |it| etcd.room_in(room).and_then(|()| etcd.time_to_live(it)))
         }
-        Method::Leases => reply(call, |it| in_time(room.room()).and_then(|()| etcd.leases(it))),
+        Method::Leases => reply(call, |it| etcd.room_in(room).and_then(|()| etcd.leases(it))),
         Method::Lock => reply_charged(format, call.1, |it, charge| etcd.lock(it, charge)),
         Method::Unlock => reply(call, |it| etcd.unlock(it)),
         Method::Campaign => reply_charged(format, call.1, |it, charge| etcd.campaign(it, charge)),
         Method::Proclaim => reply(call, |it| etcd.proclaim(it)),
-        Method::Leader => reply(call, |it| in_time(room.room()).and_then(|()| etcd.leader(it))),
+        Method::Leader => reply(call, |it| etcd.room_in(room).and_then(|()| etcd.leader(it))),
         Method::Resign => reply(call, |it| etcd.resign(it)),
         Method::Status => reply(call, |it| etcd.status(it, door)),
         Method::Alarm => reply(call, |it| etcd.alarm(it)),

@@ -35,15 +35,21 @@ pub(in crate::sidecar) async fn open(
         etcd.metrics.awaits_import.set(1);
         serving.spawn(Arc::clone(&etcd).await_import(import, listener.clone()));
     }
-    let door = |url: String, members, guard| {
-        info!(url, "etcd's API {} served", if awaits_import { "will be" } else { "is" });
-        Door { etcd: Arc::clone(&etcd), url, members, guard }
+    let door = |url: String, members, guard, connections_max: usize| {
+        info!(
+            url,
+            connections_max,
+            "etcd's API {} served",
+            if awaits_import { "will be" } else { "is" }
+        );
+        Door::new(Arc::clone(&etcd), url, members, guard, connections_max)
     };
     if let Some(path) = settings.etcd_socket.clone() {
         let socket = bind(&path, |path| Socket::bind(path, settings.access))?;
         let path = std::path::absolute(&path).unwrap_or(path);
-        let door = door(format!("unix://{}", path.display()), Vec::new(), None);
-        serving.spawn(serve(socket, door, settings.connections_max));
+        let door =
+            door(format!("unix://{}", path.display()), Vec::new(), None, settings.connections_max);
+        serving.spawn(serve(socket, door));
     }
     serving.spawn(Arc::clone(&etcd).follow_quorum());
     let Some((Port { tls, login, members, .. }, listener)) = port.zip(listener) else {
@@ -63,13 +69,15 @@ pub(in crate::sidecar) async fn open(
         }
     };
     let (address, guard) = (listener.address, proof.map(Guard::new));
+    let possible = super::tcp_port::connections_possible().max(settings.connections_max);
+    let connections_max = settings.port_connections_max.unwrap_or(possible);
     if let Some(files) = tls {
         let listener = TlsListener::start(listener, files).await?;
-        let door = door(format!("https://{address}"), members, guard);
-        serving.spawn(serve(listener, door, settings.connections_max));
+        let door = door(format!("https://{address}"), members, guard, connections_max);
+        serving.spawn(serve(listener, door));
     } else {
-        let door = door(format!("http://{address}"), members, guard);
-        serving.spawn(serve(listener, door, settings.connections_max));
+        let door = door(format!("http://{address}"), members, guard, connections_max);
+        serving.spawn(serve(listener, door));
     }
     Ok(kept)
 }

@@ -2,7 +2,7 @@
 
 use super::memory::Account;
 use super::requests::{self, key_value};
-use super::{Etcd, in_time};
+use super::{Etcd, ROOM_WAIT_MAX};
 use crate::etcd::messages::{
     AtRevision, DeleteRequest, DeleteResponse, Done, Header, PutRequest, PutResponse, RangeRequest,
     RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse,
@@ -12,10 +12,11 @@ use crate::store::answer::ANSWER_BYTES_MAX;
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX};
 use crate::store::request::{Consistency, Request, Response, bytes_of_results};
 use crate::store::txn::{Op, OpResult, Txn};
+use crate::tenants::Resource;
+use crate::tenants::pool::Place;
 use crate::wire::rpc::mismatch;
 use prost::Message;
 use std::sync::Arc;
-use tokio::sync::SemaphorePermit;
 
 /// A longer answer to a read is dropped if there is no room for it, and read again later.
 const KEPT_BYTES_MAX: usize = 64 << 10;
@@ -100,7 +101,7 @@ impl Etcd {
         let (may_write, txn) = (txn.may_write(), Arc::new(txn));
         let (mut turn, mut needs_turn) = (None, false);
         loop {
-            in_time(room.room()).await?;
+            self.room_in(room).await?;
             if needs_turn && turn.is_none() {
                 turn = Some(self.turn().await?);
             }
@@ -112,7 +113,7 @@ impl Etcd {
             needs_turn = bytes >= ANSWER_BYTES_MAX;
             if !may_write && bytes > KEPT_BYTES_MAX {
                 if needs_turn && turn.is_none() && self.answers.has_room() {
-                    turn = self.large_answers.try_acquire().ok();
+                    turn = self.large_answers.try_take(&self.tenant, 1);
                 }
                 if !room.has_room() || (needs_turn && turn.is_none()) {
                     turn = None;
@@ -137,13 +138,10 @@ impl Etcd {
     }
 
     /// Waits until an answer of any size may be put together.
-    async fn turn(&self) -> Result<SemaphorePermit<'_>, Status> {
-        let waiting = async {
-            let turn = self.large_answers.acquire().await.expect("it is never closed");
-            self.answers.room().await;
-            turn
-        };
-        in_time(waiting).await
+    pub(super) async fn turn(&self) -> Result<Place, Status> {
+        let turn = self.large_answers.wait_for(&self.tenant, ROOM_WAIT_MAX).await;
+        let turn = turn.ok_or(Status::TOO_MANY_REQUESTS)?;
+        self.room_in(&self.answers).await.map(|()| turn)
     }
 
     async fn execute_one(
@@ -210,7 +208,7 @@ impl Etcd {
             size?;
         }
         if !memory.has_room() {
-            return Err(Status::TOO_MANY_REQUESTS);
+            return Err(self.refuse(Resource::RequestMemory));
         }
         let _parts = memory.charge(bytes_of_parts(&txn));
         self.execute(txn, consistency, room).await

@@ -2,7 +2,7 @@
 
 use super::requests::{key_value, positive};
 use super::server::Door;
-use super::{Etcd, RAFT_TERM, TIMEOUT, in_time};
+use super::{Etcd, RAFT_TERM, TIMEOUT};
 use crate::etcd::messages::{
     Alarm, AlarmRequest, AlarmResponse, AtRevision, Done, Empty, HashResponse, Member,
     MemberListResponse, MoveLeaderRequest, StatusResponse,
@@ -49,7 +49,7 @@ impl Etcd {
     }
 
     pub(super) async fn status(&self, _: Empty, door: &Door) -> Result<StatusResponse, Status> {
-        let status = self.cluster.ask_in_turn(Verb::Status, TIMEOUT).await?.json;
+        let status = self.cluster.ask_in_turn(&self.tenant, Verb::Status, TIMEOUT).await?.json;
         let has_leader = !status["leader"].is_null();
         let (bytes, slot) = (&status["store"]["bytes"], |name: &str| status[name].as_u64());
         let revision = slot("revision").unwrap_or(0).max(self.revision());
@@ -72,7 +72,8 @@ impl Etcd {
         if request.action == ACTIVATE && request.alarm != 0 {
             return Err(Status::fixed(UNIMPLEMENTED, "paxos: alarms cannot be raised by hand"));
         } else if request.action != DEACTIVATE && request.alarm <= NO_SPACE {
-            let told = self.cluster.ask_in_turn(Verb::Probe(Probe::Ready), TIMEOUT).await?;
+            let told =
+                self.cluster.ask_in_turn(&self.tenant, Verb::Probe(Probe::Ready), TIMEOUT).await?;
             let mut checks = told.json["checks"].as_array().into_iter().flatten();
             let is_full = checks.any(|check| check["name"] == "space" && check["why"] != "");
             alarms
@@ -83,7 +84,7 @@ impl Etcd {
 
     /// CRC-32C of all keys at a revision: equal at all sidecars, but not to etcd's.
     pub(super) async fn hash(&self, request: AtRevision) -> Result<HashResponse, Status> {
-        let _turn = in_time(self.large_answers.acquire()).await?;
+        let _turn = self.turn().await?;
         self.begin().await?;
         let mut pages = Pages::new(KeyRange::prefix(""), positive(request.revision));
         let (cluster, mut hash) = (self.through(), crc32c::crc32c(b"keys"));

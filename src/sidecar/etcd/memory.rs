@@ -1,9 +1,9 @@
 //! Bounds on the memory of calls, in bytes.
 //!
-//! Each stream, each connection and the sidecar have an account, and bytes count in all three for
-//! as long as they are held. A request that finds an account full is refused. An answer counts
-//! until its client has taken it, and no more answers are made for a full account. A connection
-//! that holds little goes on while the sidecar's account is full, so that no client stops another.
+//! Each stream, each connection, each user and the sidecar have an account, and bytes count in all
+//! of them for as long as they are held. A request that finds an account full is refused. An answer
+//! counts until its client has taken it, and no more answers are made for a full account. A user or
+//! a connection that holds little goes on while the sidecar's account is full.
 
 pub(super) use crate::tenants::memory::{Account, Charge, PIECE_BYTES};
 
@@ -16,8 +16,13 @@ pub(super) struct Limits {
 pub(super) const REQUESTS: Limits = Limits { sidecar: 256 << 20, connection: 96 << 20 };
 pub(super) const ANSWERS: Limits = Limits { sidecar: 128 << 20, connection: 32 << 20 };
 
-/// What each connection may hold although the sidecar's account is full.
-pub(super) const RESERVE_BYTES: usize = 512 << 10;
+/// What each user may hold although the sidecar's account is full: a few of the largest requests.
+pub(super) const USER_RESERVE_BYTES: usize = 4 << 20;
+
+/// The same for each connection of a listener with this limit: less where there are thousands.
+pub(super) fn reserve_bytes(connections_max: usize) -> usize {
+    (ANSWERS.sidecar / connections_max).clamp(64 << 10, 512 << 10)
+}
 
 /// What the renewals and releases of a connection may hold whatever its other calls do.
 pub(super) const HOLDER_BYTES: usize = 1 << 20;

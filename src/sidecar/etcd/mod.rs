@@ -7,7 +7,7 @@
 //!   handshakes, within the bounds of [`handshakes`]. [`import`] holds calls back during a move.
 //! * [`server`] accepts connections, [`calls`] routes and guards each call, and [`bodies`] reads
 //!   and writes its messages. [`memory`] bounds what they hold. [`authority`] mends a header
-//!   that some clients get wrong.
+//!   that some clients get wrong. A [`share`] is what one user holds on one connection.
 //! * [`requests`] translates requests about keys, and [`kv`] runs them; [`pages`] completes answers
 //!   that are larger than a frame.
 //! * [`watch`], [`leases`], [`locks`], [`member`] and [`health`] are the other services.
@@ -29,6 +29,7 @@ mod memory;
 mod pages;
 mod requests;
 mod server;
+mod share;
 mod tcp_port;
 mod tls;
 mod token;
@@ -47,6 +48,11 @@ use super::metrics::{Interface, Metrics};
 use super::room::Room;
 use crate::etcd::messages::Header;
 use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
+use crate::tenants::activity::Activity;
+use crate::tenants::loans::Loans;
+use crate::tenants::pool::Pool;
+use crate::tenants::{Resource, Tenant};
+use crate::transport::pki::delegation::Delegation;
 use crate::wire::client_request::{Consistency, Effect, Request, Response, Txn, TxnResult};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
@@ -54,12 +60,14 @@ use memory::Account;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 /// The time for one request, as in etcd.
 const TIMEOUT: Duration = Duration::from_secs(7);
+
+/// How much of that it may wait for a place. With less time left it is not worth sending.
+const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How long a request waits for memory for its answer: as long as Kubernetes waits for a list.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -80,11 +88,12 @@ const LARGE_ANSWERS_MAX: usize = 2;
 const MEMBER_ID: u64 = 0x7061_786f_7373_7368;
 const RAFT_TERM: u64 = 1;
 
-/// What the calls of one user share. Those of all users share all but `user` and `revoked`.
+/// What the calls of one user share. [`Etcd::for_user`] shows what differs between users.
 #[derive(Clone)]
 pub(super) struct Etcd {
     /// None where clients have the sidecar's own rights.
     user: Option<Arc<Delegate>>,
+    tenant: Tenant,
     /// Its entry in the list of users has changed.
     revoked: CancellationToken,
     /// Its id in a list of several sidecars.
@@ -100,8 +109,8 @@ pub(super) struct Etcd {
     requests: Arc<Account>,
     strangers: Arc<Account>,
     answers: Arc<Account>,
-    watches: Arc<Semaphore>,
-    large_answers: Arc<Semaphore>,
+    watches: Arc<Loans>,
+    large_answers: Arc<Pool>,
 }
 
 impl Etcd {
@@ -111,6 +120,7 @@ impl Etcd {
     ) -> Etcd {
         Etcd {
             user: None,
+            tenant: Tenant::default(),
             revoked: CancellationToken::new(),
             advertised_id: None,
             awaits_import: Arc::default(),
@@ -123,9 +133,38 @@ impl Etcd {
             requests: Account::new(memory::REQUESTS.sidecar),
             strangers: Account::new(memory::STRANGERS.sidecar),
             answers: Account::new(memory::ANSWERS.sidecar),
-            watches: Arc::new(Semaphore::new(WATCHES_MAX)),
-            large_answers: Arc::new(Semaphore::new(LARGE_ANSWERS_MAX)),
+            watches: Loans::new(Resource::Watches, WATCHES_MAX),
+            large_answers: Pool::new(Resource::LargeMessages, LARGE_ANSWERS_MAX),
         }
+    }
+
+    /// The API as this user sees it.
+    fn for_user(&self, delegation: &Delegation) -> Etcd {
+        let part = |of: &Arc<Account>| of.part(usize::MAX, memory::USER_RESERVE_BYTES);
+        Etcd {
+            user: Some(Arc::new(Delegate::new(delegation))),
+            tenant: Tenant::named(delegation.user.as_str()),
+            revoked: CancellationToken::new(),
+            requests: part(&self.requests),
+            answers: part(&self.answers),
+            ..self.clone()
+        }
+    }
+
+    /// Refuses a call for want of this.
+    fn refuse(&self, resource: Resource) -> Status {
+        Activity::of(&self.tenant).refused(resource);
+        Status::TOO_MANY_REQUESTS
+    }
+
+    /// Waits until there is memory for an answer.
+    async fn room_in(&self, answers: &Account) -> Result<(), Status> {
+        if answers.has_room() {
+            return Ok(());
+        }
+        Resource::Buffers.count_full();
+        let waited = tokio::time::timeout(ROOM_WAIT_MAX, answers.room()).await;
+        waited.map_err(|_| self.refuse(Resource::Buffers))
     }
 
     /// Finds out whether the cluster has a quorum, until the sidecar stops.
@@ -171,12 +210,24 @@ impl Etcd {
         let (started, effect) = (Instant::now(), request.facts().effect);
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
         let asking = async {
-            let _place = self.room.wait(&request, TIMEOUT).await?;
+            let _place = self.room.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
             self.begin().await?;
             let left = TIMEOUT.saturating_sub(started.elapsed());
-            keys::ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), left).await
+            let answer =
+                keys::ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), left).await;
+            answer.inspect_err(|failure| keys::log_refusal(&self.tenant, failure))
         };
-        let answer = asking.await;
+        let has_leader = self.has_leader.subscribe();
+        let mut answer = asking.await;
+        // The cluster served others all the while, so its time went by in a queue.
+        if let Err(Failure { code: code @ Code::NoQuorum, .. }) = &mut answer
+            && started.elapsed() >= QUEUE_WAIT_MAX
+            && *has_leader.borrow()
+            && has_leader.has_changed().is_ok_and(|has| !has)
+        {
+            *code = Code::Busy;
+            self.refuse(Resource::Requests);
+        }
         if needs_quorum && answer.is_ok() {
             self.served.fetch_add(1, Ordering::Relaxed);
         }
@@ -203,7 +254,12 @@ impl Etcd {
 
     /// For what waits long, and so takes no place.
     fn through(&self) -> Through {
-        Through { cluster: Arc::clone(&self.cluster), user: self.user.clone(), timeout: TIMEOUT }
+        Through {
+            cluster: Arc::clone(&self.cluster),
+            user: self.user.clone(),
+            tenant: self.tenant.clone(),
+            timeout: TIMEOUT,
+        }
     }
 
     /// The highest revision that the sidecar has seen.
@@ -241,19 +297,11 @@ impl Etcd {
     }
 }
 
-/// Waits for memory, or for a turn.
-async fn in_time<T>(waiting: impl Future<Output = T>) -> Result<T, Status> {
-    tokio::time::timeout(ROOM_WAIT_MAX, waiting).await.map_err(|_| Status::TOO_MANY_REQUESTS)
-}
-
-/// etcd's error for a failure. Its text is fixed, so the cause and the hint go to the log.
+/// etcd's error for a failure.
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Status {
         let Failure { code, message, hint, .. } = &failure;
-        match code {
-            Code::Denied | Code::NoSpace | Code::TooLarge => warn!("{message}; {hint}"),
-            _ => debug!("{message}; {hint}"),
-        }
+        debug!("{message}; {hint}");
         let own = |code| Status::new(code, format!("paxos: {message}; {hint}"));
         match code {
             Code::Compacted => Status::COMPACTED,

@@ -107,7 +107,9 @@ impl Etcd {
             let bytes = std::mem::take(&mut point.bytes);
             (largest, further) = (bytes.max(largest), further + bytes.min(largest));
             if further > FURTHER_BYTES_MAX {
-                return Err(too_many_large_reads());
+                let failure = too_many_large_reads();
+                crate::sidecar::keys::log_refusal(&self.tenant, &failure);
+                return Err(failure);
             }
         }
         Ok(())

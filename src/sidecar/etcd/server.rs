@@ -3,17 +3,16 @@
 use super::authority::AnyAuthority;
 use super::bodies::Answer;
 use super::gate::{Entrance, Guard, Visitor};
-use super::memory::{
-    ANSWERS, Account, CALL_BYTES, Charge, HOLDER_BYTES, REQUESTS, RESERVE_BYTES, STRANGER_BYTES,
-    STRANGERS,
-};
+use super::memory::{Account, CALL_BYTES, Charge, STRANGER_BYTES, STRANGERS};
+use super::share::Share;
 use super::{Etcd, calls};
 use crate::api::connections::{Connections, HttpPermit};
 use crate::api::http::peer::{Filler, Peer};
 use crate::api::http::{Grace, UNBUFFERED, with_header};
 use crate::etcd::status::Status;
-use crate::sidecar::waits::{WaitPermit, Waits};
-use crate::wire::error::Failure;
+use crate::sidecar::waits::Waits;
+use crate::tenants::Resource;
+use crate::tenants::loans::Loans;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
 use hyper::service::service_fn;
@@ -21,9 +20,10 @@ use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// Calls at a time on one connection; its client keeps further ones waiting.
 const STREAMS_MAX: u32 = 16_384;
@@ -36,10 +36,6 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 
 /// Bytes of a request's headers.
 const HEAD_BYTES_MAX: u32 = 16 << 10;
-
-/// While the sidecar has no memory for answers, a client that holds more than its reserve must
-/// take a mebibyte in this time, or it is cut off.
-const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// How long calls in progress may take when the sidecar stops: longer than a request.
 const STOP_MAX: Duration = Duration::from_secs(8);
@@ -56,6 +52,23 @@ pub(super) struct Door {
     pub(super) members: Vec<String>,
     /// None where every client that can connect is let in.
     pub(super) guard: Option<Guard>,
+    pub(super) waits: Waits,
+    /// The connections of users.
+    pub(super) of_users: Arc<Loans>,
+}
+
+impl Door {
+    pub(super) fn new(
+        etcd: Arc<Etcd>,
+        url: String,
+        members: Vec<String>,
+        guard: Option<Guard>,
+        connections_max: usize,
+    ) -> Door {
+        let waits = Waits::within(connections_max);
+        let of_users = Loans::new(Resource::Connections, waits.connections_of_users());
+        Door { etcd, url, members, guard, waits, of_users }
+    }
 }
 
 /// What the calls of one connection share.
@@ -63,17 +76,17 @@ pub(super) struct Connection {
     pub(super) door: Arc<Door>,
     pub(super) visitor: Visitor,
     may_half_close: bool,
-    pub(super) requests: Arc<Account>,
-    /// The part of `requests` for renewals and releases.
-    pub(super) of_holders: Arc<Account>,
+    shares: Mutex<Vec<Arc<Share>>>,
     /// For calls without a login, and those whose login is not judged yet.
     pub(super) of_strangers: Arc<Account>,
-    pub(super) answers: Arc<Account>,
     place: HttpPermit,
     calls: Mutex<usize>,
-    waits: Arc<Waits>,
-    /// The one place that all its waits and streams share.
-    waiting: Mutex<Weak<WaitPermit>>,
+    /// It is beyond its user's share, so it is served only until a new client waits for a place.
+    pub(super) surplus: CancellationToken,
+    /// One does: its streams end, and its other calls are finished.
+    pub(super) closing: CancellationToken,
+    /// Closes it at once.
+    pub(super) cut: CancellationToken,
 }
 
 impl Connection {
@@ -89,28 +102,26 @@ impl Connection {
         self.of_strangers.has_room().then(charge).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
-    /// Its place among the waits, if it has one or one is free.
-    pub(super) fn try_wait(&self) -> Option<Arc<WaitPermit>> {
-        self.share(|| self.waits.try_enter()).ok()
-    }
-
-    /// The same, but it stands by for a place. Fails with `busy`.
-    pub(super) async fn wait(&self) -> Result<Arc<WaitPermit>, Failure> {
-        if let Some(place) = self.try_wait() {
-            return Ok(place);
+    /// What this user holds on it.
+    pub(super) fn share(&self, user: Arc<Etcd>) -> Arc<Share> {
+        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = shares.iter().find(|share| Arc::ptr_eq(&share.etcd, &user)) {
+            return Arc::clone(known);
         }
-        let entered = self.waits.enter().await;
-        self.share(|| entered)
+        shares.retain(|share| !share.etcd.revoked.is_cancelled());
+        let share = Arc::new(Share::new(user, self));
+        shares.push(Arc::clone(&share));
+        share
     }
 
-    fn share(
-        &self,
-        enter: impl FnOnce() -> Result<WaitPermit, Failure>,
-    ) -> Result<Arc<WaitPermit>, Failure> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = waiting.upgrade().map_or_else(|| enter().map(Arc::new), Ok)?;
-        *waiting = Arc::downgrade(&place);
-        Ok(place)
+    /// Resolves when it must take no more calls.
+    async fn must_close(&self) {
+        let in_the_way = async {
+            self.surplus.cancelled().await;
+            self.place.waited_for().await;
+            self.closing.cancel();
+        };
+        self.door.etcd.stop.run_until_cancelled(in_the_way).await;
     }
 }
 
@@ -153,9 +164,8 @@ impl Drop for InUse {
 }
 
 /// Serves until the sidecar stops, and until the calls in progress are answered then.
-pub(super) async fn serve<L: Entrance>(listener: L, door: Door, connections_max: usize) {
-    let waits = Arc::new(Waits::within(connections_max));
-    let (door, connections) = (Arc::new(door), Connections::new(waits.connections_max()));
+pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
+    let (connections, door) = (Connections::new(door.waits.connections_max()), Arc::new(door));
     let (etcd, stop) = (&door.etcd, &door.etcd.stop);
     loop {
         let accepting = listener.accept();
@@ -170,19 +180,17 @@ pub(super) async fn serve<L: Entrance>(listener: L, door: Door, connections_max:
         };
         let Some(place) = stop.run_until_cancelled(connections.enter()).await else { break };
         place.set_idle_after(Grace::FOR_WRITES.before_first);
-        let requests = etcd.requests.part(REQUESTS.connection, RESERVE_BYTES);
         let connection = Connection {
             door: Arc::clone(&door),
             visitor: L::visitor(&stream),
             may_half_close: L::MAY_HALF_CLOSE,
-            of_holders: requests.part(REQUESTS.connection, HOLDER_BYTES),
-            requests,
+            shares: Mutex::default(),
             of_strangers: etcd.strangers.part(STRANGERS.connection, STRANGER_BYTES),
-            answers: etcd.answers.part(ANSWERS.connection, RESERVE_BYTES),
             place,
             calls: Mutex::default(),
-            waits: Arc::clone(&waits),
-            waiting: Mutex::default(),
+            surplus: CancellationToken::new(),
+            closing: CancellationToken::new(),
+            cut: CancellationToken::new(),
         };
         tokio::spawn(attend(Peer::new(stream, L::HIDES_CLOSE), Arc::new(connection)));
     }
@@ -201,14 +209,11 @@ async fn attend(peer: Peer, connection: Arc<Connection>) {
         }
         etcd.stop.run_until_cancelled(peer.clone().linger()).await;
     };
-    let is_needed = || !etcd.answers.has_room();
     tokio::select! {
         biased;
         () = serving => {}
         () = connection.place.lost() => {}
-        () = connection.answers.stalled(RESERVE_BYTES, STALL_MAX, is_needed) => {
-            tracing::warn!("a client of etcd's API takes no answers, and is cut off");
-        }
+        () = connection.cut.cancelled() => {}
     }
 }
 
@@ -254,7 +259,7 @@ async fn converse(peer: &Peer, connection: &Arc<Connection>) {
     let mut serving = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = &mut serving => ended,
-        () = connection.door.etcd.stop.cancelled() => {
+        () = connection.must_close() => {
             serving.as_mut().graceful_shutdown();
             timeout(STOP_MAX, serving).await.unwrap_or(Ok(()))
         }

@@ -3,6 +3,7 @@
 use crate::api::http::Listener;
 use crate::sidecar::{cannot_listen, try_listen};
 use crate::wire::error::Failure;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{self, ErrorKind::AddrInUse};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,6 +14,26 @@ use tracing::{info, warn};
 
 /// Clients find the port closed for at most this long.
 const BIND_EVERY: Duration = Duration::from_millis(50);
+
+/// Connections of a port unless the settings say otherwise. Their watches fit into one channel to a
+/// node.
+const CONNECTIONS_MAX: u64 = 8192;
+
+/// Open files for all else: handshakes, the other listeners, and connections to nodes.
+const FILES_KEPT: u64 = 768;
+
+/// Memory that the process needs for each connection: its buffers and its reserves.
+const CONNECTION_BYTES: u64 = 256 << 10;
+
+/// Raises the limit on open files as far as the system allows, and says how many connections they
+/// and the memory are enough for.
+pub(super) fn connections_possible() -> usize {
+    let limit = getrlimit(Resource::Nofile);
+    let _else_it_stays = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let by_files = getrlimit(Resource::Nofile).current.map(|it| it.saturating_sub(FILES_KEPT));
+    let by_memory = crate::config::memory::of_process().map(|it| it / CONNECTION_BYTES);
+    by_files.into_iter().chain(by_memory).fold(CONNECTIONS_MAX, u64::min) as usize
+}
 
 #[derive(Clone)]
 pub(super) struct TcpPort {

@@ -13,7 +13,6 @@ use super::gate::{digest, hex};
 use crate::etcd::members::USERS_MAX;
 use crate::files::encoding;
 use crate::files::yaml::{self, Entry, Value};
-use crate::sidecar::delegate::Delegate;
 use crate::sidecar::token;
 use crate::transport::pki::delegation::Delegation;
 use crate::wire::error::{Code, Failure};
@@ -24,7 +23,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 /// A changed password or right holds after this long at the latest.
@@ -138,10 +136,9 @@ impl Users {
         let ended: Vec<_> = before.iter().filter(|(name, _)| !is_kept(name)).collect();
         for (name, listed) in listed {
             let kept = before.get(&name).filter(|(known, _)| *known == listed);
-            let etcd = kept.map(|(_, etcd)| Arc::clone(etcd)).unwrap_or_else(|| {
-                let user = Some(Arc::new(Delegate::new(&listed.delegation)));
-                Arc::new(Etcd { user, revoked: CancellationToken::new(), ..(*self.etcd).clone() })
-            });
+            let etcd = kept
+                .map(|(_, etcd)| Arc::clone(etcd))
+                .unwrap_or_else(|| Arc::new(self.etcd.for_user(&listed.delegation)));
             all.insert(name, (listed, etcd));
         }
         info!(file = %self.file.display(), users = all.len(), "loaded the users");

@@ -19,6 +19,7 @@ use crate::store::events::{Events, Position};
 use crate::store::range::{Detail, KeyRange, RangeRead};
 use crate::store::request::{Consistency, Request};
 use crate::store::txn::{Op, Txn};
+use crate::tenants::Resource;
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
 use futures::future::{Abortable, BoxFuture};
@@ -26,6 +27,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// The id in a message about no one watch.
 const NO_WATCH: i64 = -1;
@@ -53,6 +55,8 @@ enum Progress {
 struct Stream<'a> {
     etcd: &'a Etcd,
     sink: &'a Sink,
+    /// Ends the stream when one of its watches has lost its place.
+    lost: &'a CancellationToken,
     watchers: BTreeMap<i64, Watcher>,
     next_id: i64,
     polls: FuturesUnordered<Abortable<BoxFuture<'static, Polled>>>,
@@ -64,12 +68,18 @@ struct Stream<'a> {
     is_asked_again: bool,
 }
 
-pub(super) async fn serve(etcd: &Etcd, input: &mut Input, sink: &Sink) -> Result<(), Status> {
+pub(super) async fn serve(
+    etcd: &Etcd,
+    input: &mut Input,
+    sink: &Sink,
+    lost: &CancellationToken,
+) -> Result<(), Status> {
     let (watchers, next_id, polls, starved, retrying, progress, is_asked_again) =
         Default::default();
     let mut stream = Stream {
         etcd,
         sink,
+        lost,
         watchers,
         next_id,
         polls,
@@ -155,8 +165,10 @@ impl Stream<'_> {
                 status => return Ok(Err(status.message.into())),
             },
         };
-        let place = Arc::clone(&self.etcd.watches).try_acquire_owned().ok();
-        let Some(place) = place.filter(|_| input.account().has_room()) else {
+        if !input.account().has_room() {
+            return Ok(Err(self.etcd.refuse(Resource::RequestMemory).message.into()));
+        }
+        let Some(place) = self.etcd.watches.take(&self.etcd.tenant, self.lost.clone()) else {
             return Ok(Err(Status::TOO_MANY_REQUESTS.message.into()));
         };
         let id = match plan.watch_id {

@@ -8,13 +8,14 @@ use crate::sidecar::keys::Through;
 use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::range::KeyRange;
 use crate::store::request::{Request, Response};
+use crate::tenants::loans::Loan;
+use crate::tenants::pool::{Place, Pool};
 use crate::wire::error::Failure;
 use crate::wire::rpc::mismatch;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
 use prost::Message;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long a poll waits for an event. A node that hangs is left after about this time.
 pub(super) const POLL_WAIT: Duration = Duration::from_secs(4);
@@ -35,7 +36,7 @@ const NO_DELETE: i32 = 1;
 const DELETE: i32 = 1;
 
 /// The watch's id, its next page, and the turn that it has waited for.
-pub(super) type Polled = (i64, Result<Events, Failure>, Option<OwnedSemaphorePermit>);
+pub(super) type Polled = (i64, Result<Events, Failure>, Option<Place>);
 
 pub(super) struct Watcher {
     poll: Poll,
@@ -45,11 +46,11 @@ pub(super) struct Watcher {
     /// The events so far of a revision that is larger than a page.
     partial: Vec<Event>,
     /// Few such revisions are put together at a time.
-    pub(super) turn: Option<OwnedSemaphorePermit>,
+    pub(super) turn: Option<Place>,
     pub(super) needs_turn: bool,
     polling: Option<AbortHandle>,
     last_message: Instant,
-    _place: (OwnedSemaphorePermit, Charge),
+    _place: (Loan, Charge),
 }
 
 impl Drop for Watcher {
@@ -63,7 +64,7 @@ impl Watcher {
         keys: KeyRange,
         start: u64,
         mut plan: WatchCreate,
-        place: (OwnedSemaphorePermit, Charge),
+        place: (Loan, Charge),
     ) -> Watcher {
         // The list may be as long as a request.
         plan.filters =
@@ -101,13 +102,13 @@ impl Watcher {
         id: i64,
         wait: Duration,
         cluster: Through,
-        turns: &Arc<Semaphore>,
+        turns: &Arc<Pool>,
     ) -> Abortable<BoxFuture<'static, Polled>> {
         let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
         let turns = (self.needs_turn && self.turn.is_none()).then(|| Arc::clone(turns));
         let polling = async move {
             let turn = match turns {
-                Some(turns) => turns.acquire_owned().await.ok(),
+                Some(turns) => Some(turns.wait(&cluster.tenant).await),
                 None => None,
             };
             let page = match insist(&cluster, Request::Watch(poll), POLL_TIMEOUT).await {

@@ -15,7 +15,7 @@ use rustix::process::Signal;
 
 const MIB: usize = 1 << 20;
 
-fn peak_mebibytes(server: &Server) -> usize {
+pub(super) fn peak_mebibytes(server: &Server) -> usize {
     let status =
         std::fs::read_to_string(format!("/proc/{}/status", server.process.0.id())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();

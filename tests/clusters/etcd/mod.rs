@@ -13,6 +13,7 @@ mod moving;
 mod renewals;
 mod services;
 mod tenant_views;
+mod tenants;
 mod tls;
 mod users;
 mod watches;

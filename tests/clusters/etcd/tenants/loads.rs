@@ -1,0 +1,134 @@
+//! A cluster with the users `noisy` and `quiet`, and the loads of the first.
+
+use super::super::api::client::Client;
+use super::super::api::frames::Format;
+use super::super::api::messages::{WatchCreate, WatchResponse};
+use super::super::api::methods::Method;
+use super::super::users::log_in;
+use super::super::{Server, create};
+use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, free_port, inventory, poll_until};
+use futures::stream;
+use std::collections::BTreeMap;
+use std::io::{BufWriter, Read, Write};
+use std::process::{Command, Stdio};
+
+/// `node1` has the store, and `node2` has none. Both users have a certificate, and are users of one
+/// sidecar.
+pub struct Rig {
+    pub port: Server,
+    _of_quiet: Guarded,
+    pub cluster: Cluster,
+}
+
+/// What `noisy` does.
+pub enum Load {
+    /// So many commands over ssh, each with these lines as input. Their output is not read.
+    Commands(usize, &'static str, fn(usize) -> Option<String>),
+    /// The same, and their output is read.
+    Flood(usize, &'static str, fn(usize) -> Option<String>),
+    /// So many connections to the sidecar, each with so many calls, whose answers are not read.
+    Calls(usize, usize, Method, fn() -> Vec<u8>),
+    /// So many connections with so many watches, whose first and last keys have this length.
+    Watches(usize, usize, usize),
+}
+
+impl Rig {
+    /// `variables` is a line of the inventory. The sidecar connects to `node`.
+    pub fn new(variables: &str, node: &str) -> Rig {
+        let nodes = [("node1", ALL_ROLES), ("node2", "acceptor")];
+        let cluster = Cluster::planned(vec!["node1", "node2"]);
+        let text = inventory(&nodes, &[free_port(), free_port()], Quorums::Majority);
+        cluster.found_by(&text.replacen("  vars:\n", &format!("  vars:\n    {variables}\n"), 1));
+        let write = |name: &str, text: &str| std::fs::write(cluster.path(name), text).unwrap();
+        let mut users = String::new();
+        for (user, rights) in [("noisy", "write:noisy/,backup"), ("quiet", "write:quiet/")] {
+            cluster.keys(&["issue", user, "--role", rights]).expect(0);
+            let config = cluster.ctl(&["ssh-config", "--person", user]).expect(0).out();
+            write(&format!("{user}.config"), &config);
+            users += &format!("{user}: {{rights: \"{rights}\", password_file: password}}\n");
+        }
+        write("users", &users);
+        write("password", "secret");
+        let all = std::fs::read_to_string(cluster.ssh_config()).unwrap();
+        let block = all.split("\nHost ").find(|it| it.starts_with(node)).unwrap();
+        write("node.config", &format!("Host {block}"));
+        cluster.ssh("node1", "paxos put quiet/key 0").expect(0);
+
+        let flag = |name: &str, file: &str| format!("--{name}={}", cluster.path(file).display());
+        let (config, users) = (flag("ssh-config", "node.config"), flag("etcd-users", "users"));
+        let port = Server::sidecar_with(&cluster, &[&config, &users, "--connections-max=64"]);
+        let mut own = Command::new(env!("CARGO_BIN_EXE_paxos"));
+        own.args(["sidecar", &flag("ssh-config", "quiet.config"), &flag("socket", "quiet.sock")]);
+        let _of_quiet = Guarded(own.arg(flag("api-socket", "quiet-http.sock")).spawn().unwrap());
+        poll_until("the sidecar listens", || cluster.path("quiet.sock").exists().then_some(()));
+        Rig { port, _of_quiet, cluster }
+    }
+
+    pub async fn connect(&self, user: &str) -> Client {
+        log_in(&self.port.grpc().await, user, "secret").await.unwrap()
+    }
+
+    /// The pools of a node or of the `sidecar`, and how often each was full.
+    pub fn pools(&self, process: &str) -> BTreeMap<String, u64> {
+        let mut page = String::new();
+        if process == "sidecar" {
+            let mut stream = std::net::TcpStream::connect(&self.port.address).unwrap();
+            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+            stream.read_to_string(&mut page).unwrap();
+        } else {
+            page = self.cluster.ssh(process, "paxos metrics").out();
+        }
+        let rows = page.lines().filter_map(|it| it.split_once("_pool_full_total{pool=\""));
+        let rows = rows.filter_map(|(_, rest)| rest.split_once("\"} "));
+        rows.map(|(pool, count)| (pool.to_owned(), count.parse().unwrap())).collect()
+    }
+
+    fn command(&self, words: &str, lines: fn(usize) -> Option<String>, output: Stdio) -> Guarded {
+        let mut ssh = self.cluster.ssh_with(&self.cluster.path("noisy.config"));
+        ssh.args(words.split(' ')).env("TERM", "xterm").stderr(Stdio::null());
+        let mut child = ssh.stdin(Stdio::piped()).stdout(output).spawn().unwrap();
+        // The child keeps its own end, so the input stays open after the last line.
+        let input = rustix::io::fcntl_dupfd_cloexec(child.stdin.as_mut().unwrap(), 0).unwrap();
+        let mut input = BufWriter::new(std::fs::File::from(input));
+        std::thread::spawn(move || {
+            (0..).map_while(lines).try_for_each(|it| writeln!(input, "{it}"))
+        });
+        Guarded(child)
+    }
+
+    /// Begins a load. It ends with the runtime, and when the processes are dropped.
+    pub async fn start(&self, load: &Load) -> Vec<Guarded> {
+        let (connections, calls, method, request) = match *load {
+            Load::Commands(count, words, lines) => {
+                return (0..count).map(|_| self.command(words, lines, Stdio::piped())).collect();
+            }
+            Load::Flood(count, words, lines) => {
+                return (0..count).map(|_| self.command(words, lines, Stdio::null())).collect();
+            }
+            Load::Calls(connections, calls, method, make) => (connections, calls, method, make()),
+            Load::Watches(connections, each, length) => {
+                let [key, range_end] = ["x", "y"].map(|it| format!("noisy/{it:-<length$}").into());
+                let watch = create(WatchCreate { key, range_end, ..Default::default() });
+                (connections, 1, Method::Watch, Format::Grpc.encode(&watch).repeat(each))
+            }
+        };
+        for _ in 0..connections {
+            for client in vec![self.connect("noisy").await; calls] {
+                let request = request.clone();
+                tokio::spawn(async move {
+                    let open = || client.open(method.grpc_path(), stream::iter([request.clone()]));
+                    let mut answers = open().await;
+                    while answers.is_err() {
+                        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+                        answers = open().await;
+                    }
+                    if let (Ok(answers), Method::Watch) = (&mut answers, method) {
+                        while let Ok(Some(_)) = answers.next::<WatchResponse>().await {}
+                    }
+                    std::future::pending::<()>().await;
+                });
+            }
+        }
+        Vec::new()
+    }
+}

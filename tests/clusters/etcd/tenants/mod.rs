@@ -1,0 +1,69 @@
+//! One tenant fills a pool, and another still locks, watches, writes, renews and releases.
+
+mod bystander;
+mod loads;
+mod pools;
+
+use super::api::client::Client;
+use super::api::messages::{GrantRequest, Lease, Renewed, WatchResponse};
+use super::api::methods::Method;
+use super::api::status::{Status, UNAVAILABLE};
+use super::limits::peak_mebibytes;
+use super::services::one_node;
+use super::{Stream, all_changes, block_on, certificates, put, soon};
+use crate::{beside_others, times_from_environment};
+use futures::{StreamExt, stream};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+#[test]
+fn a_stream_that_loses_its_place_may_be_resumed_and_a_holder_keeps_its_own() {
+    let _others = beside_others();
+    let cluster = one_node();
+    certificates::make(&cluster, "noisy quiet");
+    let users = "{noisy: {rights: write}, quiet: {rights: write}}";
+    std::fs::write(cluster.path("users"), users).unwrap();
+    let flags = ["--connections-max=6"];
+    let sidecar = certificates::sidecar(&cluster, "client-ca=ca.pem users=users", &flags);
+    block_on(async {
+        let watching = async |name| -> (Stream, Client) {
+            let client = certificates::connect(&cluster, &sidecar.address, name).await.unwrap();
+            (Stream::watch(&client, all_changes()).await, client)
+        };
+        let mut held: Vec<_> = stream::iter(["noisy"; 4]).then(|it| watching(it)).collect().await;
+        let (holder, grant) = (&held[3].1, GrantRequest { ttl: 600, id: 1 });
+        holder.call::<Renewed>(Method::Grant, &grant).await.unwrap();
+        let _renewals = Stream::open(holder, Method::KeepAlive, &Lease { id: 1 }).await;
+        held.push(watching("quiet").await);
+
+        let ended = soon(held.remove(2).0.answers.next::<WatchResponse>()).await.unwrap_err();
+        assert!(ended.code == UNAVAILABLE && ended != Status::NO_LEADER, "{ended:?}");
+        put(&held[0].1, "k", "v").await;
+        for (stream, _) in &mut held {
+            assert_eq!(stream.next::<WatchResponse>().await.events.len(), 1);
+        }
+    });
+}
+
+/// `PAXOS_ETCD_CONNECTIONS` sets their number.
+#[test]
+fn a_port_serves_many_watching_connections_by_default() {
+    let _others = beside_others();
+    let cluster = one_node();
+    certificates::make(&cluster, "app");
+    let sidecar = certificates::sidecar(&cluster, "client-ca=ca.pem", &[]);
+    let count = times_from_environment("PAXOS_ETCD_CONNECTIONS", 300);
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
+    block_on(async {
+        let watching = stream::iter(0..count).map(async |_| {
+            let client = certificates::connect(&cluster, &sidecar.address, "app").await.unwrap();
+            (Stream::watch(&client, all_changes()).await, client)
+        });
+        let mut all: Vec<_> = watching.buffered(16).collect().await;
+        put(&all[0].1, "k", "v").await;
+        for (stream, _) in &mut all {
+            assert_eq!(stream.next::<WatchResponse>().await.events.len(), 1);
+        }
+        println!("{count} connections: the sidecar took {} MiB", peak_mebibytes(&sidecar));
+    });
+}

@@ -10,7 +10,7 @@ use super::engine::ReadEngine;
 use super::history::lookback::Present;
 use super::history::{KeyChange, check_revision};
 use super::import::ImportStep;
-use super::import_steps;
+use super::import::steps;
 use super::leases::holders::{Insight, LeaseHolder};
 use super::leases::scope::Requester;
 use super::leases::{self, LeaseInfo, holders};
@@ -226,7 +226,7 @@ impl<S: ReadEngine> View<S> {
             }
             _ if cluster_version < IMPORT_STEPS_VERSION => Err(Refusal::Version(cluster_version)),
             ImportStep::Find(prefix) => {
-                let is_complete = import_steps::is_complete(self.rows(), prefix.as_deref());
+                let is_complete = steps::is_complete(self.rows(), prefix.as_deref());
                 Ok(Response::ImportFound { is_complete, revision: self.revision() })
             }
             ImportStep::Begin(_) | ImportStep::Adopt { .. } | ImportStep::Complete(_) => {

@@ -5,7 +5,6 @@
 //! contender holds the lock only once a read has shown its own key among the first.
 
 use super::range::{Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
-use super::request::Request;
 use super::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Txn, TxnResult};
 use bytes::Bytes;
 
@@ -162,25 +161,5 @@ impl Contender {
             [last] if self.holders == 1 => Standing::Waits(KeyRange::Key(last.key.clone())),
             _ => Standing::Waits(KeyRange::Prefix(self.prefix.clone())),
         }
-    }
-}
-
-impl Request {
-    /// Whether it ends a lease, or does nothing but delete a key that has the form of a contender's.
-    pub(crate) fn is_release(&self) -> bool {
-        let key = match self {
-            Request::RevokeLease(_) => return true,
-            Request::Delete { key, .. } => key,
-            Request::Txn { txn, .. } => {
-                match (&txn.compares[..], &txn.then[..], &txn.otherwise[..]) {
-                    ([] | [_], [Op::Delete { keys: KeyRange::Key(key), previous: false }], []) => {
-                        key
-                    }
-                    _ => return false,
-                }
-            }
-            _ => return false,
-        };
-        lock_of(key).is_some()
     }
 }

@@ -22,7 +22,6 @@ pub mod engine;
 pub mod events;
 pub mod history;
 pub mod import;
-mod import_steps;
 mod keys;
 pub mod leases;
 pub mod locks;

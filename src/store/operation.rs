@@ -4,8 +4,11 @@ use super::command::{
     LimitError, PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX, SessionId, VALUE_BYTES_MAX,
 };
 use super::leases::scope::Requester;
+use super::locks::lock_of;
 use super::parts::limit;
+use super::range::KeyRange;
 use super::request::{Facts, Request};
+use super::txn::Op;
 use bytes::Bytes;
 
 /// One request as the log carries it.
@@ -89,5 +92,25 @@ impl Command {
         )?;
         limit("request id", self.request_id.as_deref().map_or(0, str::len), SCOPED_ID_BYTES_MAX)?;
         self.operation.check_limits(value_bytes_max)
+    }
+}
+
+impl Request {
+    /// Whether it ends a lease, or only deletes a key that has the form of a contender's.
+    pub(crate) fn is_release(&self) -> bool {
+        let key = match self {
+            Request::RevokeLease(_) => return true,
+            Request::Delete { key, .. } => key,
+            Request::Txn { txn, .. } => {
+                match (&txn.compares[..], &txn.then[..], &txn.otherwise[..]) {
+                    ([] | [_], [Op::Delete { keys: KeyRange::Key(key), previous: false }], []) => {
+                        key
+                    }
+                    _ => return false,
+                }
+            }
+            _ => return false,
+        };
+        lock_of(key).is_some()
     }
 }

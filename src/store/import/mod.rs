@@ -1,6 +1,8 @@
 //! Keys from another store, which keep their revisions, versions and leases, and the steps around
 //! them.
 
+pub(super) mod steps;
+
 use super::parts::Part;
 use super::range::{Item, KeyRange, LeaseId};
 use bytes::Bytes;

@@ -1,13 +1,13 @@
 //! What the steps of an import do to the store.
 
-use super::digest::Digest;
-use super::engine::{Engine, ReadEngine, Space};
-use super::import::{ImportSize, ImportStep, NUMBER_MAX};
-use super::leases::{ATTACHED_MEMORY, LEASE_MEMORY};
-use super::outcome::{Outcome, Refusal};
-use super::range::{Item, KeyRange};
-use super::rows::{IMPORTED_KEY, KEY_VALUE_BYTES, decode_number};
-use super::writer::Writer;
+use super::{ImportSize, ImportStep, NUMBER_MAX};
+use crate::store::digest::Digest;
+use crate::store::engine::{Engine, ReadEngine, Space};
+use crate::store::leases::{ATTACHED_MEMORY, LEASE_MEMORY};
+use crate::store::outcome::{Outcome, Refusal};
+use crate::store::range::{Item, KeyRange};
+use crate::store::rows::{IMPORTED_KEY, KEY_VALUE_BYTES, decode_number};
+use crate::store::writer::Writer;
 use bytes::Bytes;
 use std::ops::Bound;
 
@@ -20,13 +20,13 @@ impl ImportSize {
             + u64::from(has_new_lease) * LEASE_MEMORY;
     }
 
-    pub(super) fn memory(self, row_overhead: u64) -> u64 {
+    pub(in crate::store) fn memory(self, row_overhead: u64) -> u64 {
         self.bytes.saturating_add(self.keys.saturating_mul(row_overhead))
     }
 }
 
 impl ImportStep {
-    pub(super) fn digest(&self, digest: &mut Digest) {
+    pub(in crate::store) fn digest(&self, digest: &mut Digest) {
         match self {
             ImportStep::Adopt { revision, leases } => {
                 digest.words([14, *revision]);
@@ -55,7 +55,7 @@ fn record_key(prefix: &[u8]) -> Bytes {
 }
 
 /// The answer to [`ImportStep::Find`].
-pub(super) fn is_complete(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> bool {
+pub(in crate::store) fn is_complete(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> bool {
     let start = record_key(prefix.unwrap_or_default());
     let fits = |key: &[u8]| if prefix.is_some() { key == start } else { key.starts_with(&start) };
     let mut records = rows.range(Space::Meta, Bound::Included(&start)).take_while(|it| fits(&it.0));
@@ -65,7 +65,7 @@ pub(super) fn is_complete(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> bool
 }
 
 impl<E: Engine> Writer<'_, E> {
-    pub(super) fn import_step(&mut self, step: &ImportStep) -> Outcome {
+    pub(in crate::store) fn import_step(&mut self, step: &ImportStep) -> Outcome {
         match step {
             ImportStep::Adopt { revision, leases } => {
                 if *revision >= NUMBER_MAX || leases.iter().any(|(id, _)| id.0 == 0) {
@@ -90,7 +90,7 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Drops the records of imports under this prefix. Else a rehearsal whose keys were deleted
     /// would count for the real move.
-    pub(super) fn drop_import_records(&mut self, prefix: &[u8]) {
+    pub(in crate::store) fn drop_import_records(&mut self, prefix: &[u8]) {
         let records = KeyRange::Prefix(record_key(prefix));
         self.drain(Space::Meta, &records, |writer, key, _| writer.delete(Space::Meta, key));
     }

@@ -18,6 +18,7 @@ use super::node::Backend;
 use super::{data, fail, finish, send};
 use crate::store::events::{Events, Position};
 use crate::store::request::{Effect, Response};
+use crate::tenants::Resource;
 use crate::tenants::holdings::Reservation;
 use crate::transport::client_threads::Mailbox;
 use crate::transport::server::session::{Output, Stdin};
@@ -33,7 +34,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// Requests of one channel whose answers are not sent yet. More are not read, and so held back at
@@ -111,6 +112,8 @@ struct Deferred {
 struct Turn {
     body: Bytes,
     is_repeated: bool,
+    /// For how long it has waited in this channel.
+    waited: Duration,
 }
 
 #[derive(Default)]
@@ -131,10 +134,10 @@ struct State {
     lists: VecDeque<Deferred>,
     others: Vec<Deferred>,
     /// Frames that wait for room or for a large one before them, and their memory.
-    waiting: VecDeque<Bytes>,
+    waiting: VecDeque<(Bytes, Instant)>,
     waiting_bytes: usize,
     /// Frames of reads whose answers were dropped, and how many of those run again now.
-    dropped: VecDeque<Bytes>,
+    dropped: VecDeque<(Bytes, Instant)>,
     repeats: usize,
     /// A large frame is being decoded.
     is_decoding: bool,
@@ -167,7 +170,8 @@ impl State {
         let bytes = WAITING_FRAME_BYTES + body.len();
         self.waiting_bytes += bytes;
         self.held.set(self.held.bytes() + bytes);
-        if is_dropped { &mut self.dropped } else { &mut self.waiting }.push_back(body);
+        if is_dropped { &mut self.dropped } else { &mut self.waiting }
+            .push_back((body, Instant::now()));
     }
 
     /// The next frame that waits, if there is room for it.
@@ -176,7 +180,7 @@ impl State {
             return None;
         }
         let is_repeated = !self.dropped.is_empty();
-        let body = match is_repeated {
+        let (body, since) = match is_repeated {
             true => self.dropped.pop_front_if(|_| self.repeats < REPEATS_MAX)?,
             false => self.waiting.pop_front()?,
         };
@@ -185,7 +189,7 @@ impl State {
         self.held.set(self.held.bytes() - bytes);
         // No frame may pass it before it has begun.
         self.is_decoding = true;
-        Some(Turn { body, is_repeated })
+        Some(Turn { body, is_repeated, waited: since.elapsed() })
     }
 }
 
@@ -249,7 +253,11 @@ impl<B: Backend> Calls<B> {
         let may_pass =
             || is_renewal(&body) && self.lock().in_flight() < IN_FLIGHT_MAX + RENEWALS_MAX;
         if (may_start && !is_large(&body)) || may_pass() {
-            return self.start_small(Turn { body, is_repeated: false }, has_more, now);
+            return self.start_small(
+                Turn { body, is_repeated: false, waited: Duration::ZERO },
+                has_more,
+                now,
+            );
         }
         self.lock().wait(body, false);
         self.attention.notify_one();
@@ -342,6 +350,12 @@ impl<B: Backend> Calls<B> {
         }
         if let Err(failure) = admitted {
             return self.end(ticket, Err(failure));
+        }
+        if turn.waited > timeout && !is_poll {
+            let message = "the request's time went by behind earlier ones of its connection";
+            let hint = "nothing was changed; send fewer at a time, and read their answers";
+            self.access.caller().activity().refused(Resource::Buffers);
+            return self.end(ticket, Err(Failure::new(Code::Busy, message, hint)));
         }
         // The driver must not keep the channel of a client that is gone.
         let calls = Arc::downgrade(self);

@@ -147,6 +147,12 @@ impl Pool {
     }
 }
 
+impl Place {
+    pub(crate) fn amount(&self) -> usize {
+        self.amount
+    }
+}
+
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         lock(&self.0.state).waiters.remove((self.1, 0), self.2);

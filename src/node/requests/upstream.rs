@@ -80,6 +80,9 @@ const LIST_IDLE_MAX: Duration = Duration::from_secs(600);
 /// Watches of one user that are passed on. Each is asked for twice a second.
 const POLLS_MAX: usize = 16 * 1024;
 
+/// One with longer keys counts several times, or their repetitions would fill the link.
+const POLL_BYTES: usize = 256;
+
 /// The places of these.
 struct Polls(Arc<Pool>);
 
@@ -100,7 +103,7 @@ struct Begun {
 /// What the upstream is asked, and where its answer goes.
 enum Wanted {
     Page { query: Query, linearizable: bool, reply: Reply<Found> },
-    Answer { question: Question, caller: Caller, reply: Reply<Answer>, _place: Option<Place> },
+    Answer { question: Question, caller: Caller, reply: Reply<Answer>, place: Option<Place> },
 }
 
 struct Waiting {
@@ -124,6 +127,15 @@ impl Waiting {
                 StoreCall::Ask { token, patience, question: question.clone() }
             }
         }
+    }
+
+    /// Whether it is to be sent, or sent again. A watch with long keys is repeated less often.
+    fn is_due(&self, now: Duration) -> bool {
+        let places = match &self.wanted {
+            Wanted::Answer { place: Some(place), .. } => place.amount() as u32,
+            _ => 1,
+        };
+        self.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY * places.isqrt())
     }
 
     /// Whether its time depends on how many keys it, or a read before it, looks at.
@@ -278,14 +290,14 @@ impl Upstream {
     pub(crate) fn ask(&mut self, token: u64, job: Job) {
         let Job { question, caller, deadline, reply } = job;
         let poll = matches!(question.request, Request::Watch(_))
-            .then(|| self.polls.0.take(caller.tenant(), 1));
+            .then(|| self.polls.0.take(caller.tenant(), 1 + question.request.bytes() / POLL_BYTES));
         if let Some(None) = poll {
             return reply(Err(RequestError::Busy(format!(
                 "this node keeps no store, and passes on {POLLS_MAX} watches already; watch at a \
                  learner: `paxos members` lists them"
             ))));
         }
-        let wanted = Wanted::Answer { question, caller, reply, _place: poll.flatten() };
+        let wanted = Wanted::Answer { question, caller, reply, place: poll.flatten() };
         self.wait_for(token, wanted, 0, deadline);
     }
 
@@ -346,8 +358,7 @@ impl Upstream {
         self.choose(node, network);
         let Some(upstream) = self.id else { return };
         for (token, waiting) in self.lookups.rows_mut() {
-            let stale = waiting.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY);
-            if stale {
+            if waiting.is_due(now) {
                 waiting.tried = Some(now);
                 waiting.asked.get_or_insert(now);
                 let call = waiting.call(self.base.wrapping_add(*token), now);

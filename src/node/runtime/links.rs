@@ -29,6 +29,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tracing::{info, warn};
 
+/// A question about a few keys of usual length is shorter.
+const SHORT_QUESTION_BYTES: usize = 1024;
+
 /// Hands what comes over the links to the node.
 pub struct Arrivals {
     inbox: Arc<Inbox>,
@@ -245,6 +248,12 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
             Lane::Snapshots
         }
         _ if bytes > BULK_BYTES && !planted!(ValuesDelayVotes) => Lane::Bulk,
+        // A client chooses their size and number, so they must not wait in front of votes.
+        PeerMessage::Call(StoreCall::Ask { question, .. })
+            if question.request.bytes() > SHORT_QUESTION_BYTES =>
+        {
+            Lane::Bulk
+        }
         // That to a renewal, or to its check, must not wait behind large answers.
         PeerMessage::Answer(StoreAnswer::Answered { answer: Answer::Passed { .. }, .. }) => {
             Lane::Consensus

@@ -28,6 +28,8 @@ pub enum Load {
     Flood(usize, &'static str, fn(usize) -> Option<String>),
     /// So many connections to the sidecar, each with so many calls, whose answers are not read.
     Calls(usize, usize, Method, fn() -> Vec<u8>),
+    /// So many connections, each of which asks for this range again as soon as an answer begins.
+    Unread(usize, fn() -> Vec<u8>),
     /// So many connections with so many watches, whose first and last keys have this length.
     Watches(usize, usize, usize),
 }
@@ -104,6 +106,21 @@ impl Rig {
             }
             Load::Flood(count, words, lines) => {
                 return (0..count).map(|_| self.command(words, lines, Stdio::null())).collect();
+            }
+            Load::Unread(connections, make) => {
+                for _ in 0..connections {
+                    let (client, mut unread) = (self.connect("noisy").await, Vec::new());
+                    tokio::spawn(async move {
+                        for _ in 0..100 {
+                            unread.push(
+                                client
+                                    .open(Method::Range.grpc_path(), stream::iter([make()]))
+                                    .await,
+                            );
+                        }
+                    });
+                }
+                return Vec::new();
             }
             Load::Calls(connections, calls, method, make) => (connections, calls, method, make()),
             Load::Watches(connections, each, length) => {

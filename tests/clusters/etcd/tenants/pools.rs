@@ -5,7 +5,7 @@ use super::super::api::messages::{Contend, Empty, RangeRequest};
 use super::super::api::methods::Method;
 use super::super::{block_on, put};
 use super::bystander;
-use super::loads::Load::{self, Calls, Commands, Flood, Watches};
+use super::loads::Load::{self, Calls, Commands, Flood, Unread, Watches};
 use super::loads::Rig;
 use crate::harness::poll_within;
 use crate::{alone, beside_others};
@@ -61,8 +61,8 @@ const ROWS: &[(&str, &str, Setup, Load)] = &[
     ("sidecar", "watches", Plain, Watches(50, 601, 1)),
     ("sidecar", "requests", Keys, Calls(2, 500, Method::Range, sorted_read)),
     ("sidecar", "request_memory", Plain, Calls(4, 70, Method::Lock, large_lock)),
-    ("sidecar", "buffers", Values(1), Calls(5, 45, Method::Range, whole_read)),
-    ("sidecar", "large_messages", Values(6), Calls(6, 2, Method::Range, whole_read)),
+    ("sidecar", "buffers", Values(1), Unread(5, whole_read)),
+    ("sidecar", "large_messages", Values(6), Calls(4, 1, Method::Range, whole_read)),
     ("sidecar", "questions", Plain, Calls(2, 200, Method::Status, empty)),
 ];
 

@@ -1,13 +1,17 @@
 #!/usr/bin/env python3
 """Runs three local nodes against their worst client.
 
-    scripts/worst-client.py flood      the dearest legal requests, as fast as they are taken
+    scripts/worst-client.py flood      the dearest legal requests, as fast as they are taken:
+                                       as a batch, at etcd's port and from the Python client.
+                                       --only reads or writes; --rate limits the writes
     scripts/worst-client.py delete     half of the keys are deleted at once, under 1,000 watches
     scripts/worst-client.py replay --old OLD_PAXOS_CTL
                                        a log of an earlier release with a transaction that stops it
 
 The leader must stay, eight locks of another user must be kept, and memory must stay within the
-bound of docs/limits.md. The programs are those in --programs, by default target/release.
+bound of docs/limits.md. In a flood, `paxos users` must put the worst client first. Beside writes
+with a rate, another user's p99 must stay within three times that of the idle cluster.
+The programs are those in --programs, by default target/release.
 """
 
 from __future__ import annotations
@@ -41,6 +45,23 @@ WATCHES = 1000
 WIDTH = 42
 # For any one command.
 PATIENCE = 600
+RATE = "{writes_per_second: 200, bytes_per_second: 1MiB}"
+# The worst client: with its certificate, and as a user of the sidecar.
+TENANTS = ("app", "via:operator/app")
+READS = ("many reads", "lists", "sorted reads")
+ROOT = Path(__file__).resolve().parent.parent
+PYTHON_WRITER = """
+import asyncio, contextlib, paxos.aio
+client = paxos.aio.Client("keys/people/app.ssh_config")
+async def write(key):
+    while True:
+        with contextlib.suppress(paxos.Error):
+            await client.put(key, "v")
+            print('"ok":true', flush=True)
+async def main():
+    await asyncio.gather(*(write(f"app/p/{number}") for number in range(16)))
+asyncio.run(main())
+"""
 
 Json = Any
 
@@ -107,6 +128,12 @@ class Cluster:
         for user in ("app", "db"):
             self.ctl("keys", "issue", user, "--role", f"write:{user}/", program=program)
 
+    def limit_rate(self) -> None:
+        limits = ", ".join(f'"{tenant}": {RATE}' for tenant in TENANTS)
+        inventory, added = Path("main.yaml"), f"  vars:\n    paxos_limits: {{{limits}}}\n"
+        inventory.write_text(inventory.read_text().replace("  vars:\n", added, 1))
+        self.ctl("deploy", "--yes")
+
     def paxos(self, user: str, *words: str) -> list[str]:
         config = "keys/ssh_config" if user == "operator" else f"keys/people/{user}.ssh_config"
         return [self.program, "-F", config, *words]
@@ -134,13 +161,16 @@ class Cluster:
         return max(int(row.split()[1]) << 10 for row in lines if row.startswith("VmHWM"))
 
     def sidecar(self) -> int:
-        """Starts one for `app`, and gives the port of etcd's API."""
+        """Starts one for both users, and gives the port of etcd's API."""
         with socket.socket() as free:
             free.bind(("127.0.0.1", 0))
             port: int = free.getsockname()[1]
         places = ["--socket", os.path.abspath("p.sock"), "--api-socket", os.path.abspath("h.sock")]
-        etcd = ["--etcd-listen", f"127.0.0.1:{port}", "--etcd-auth", "none"]
-        config = ["--ssh-config", "keys/people/app.ssh_config"]
+        etcd = ["--etcd-listen", f"127.0.0.1:{port}", "--etcd-users", os.path.abspath("users")]
+        users = {it: {"rights": f"write:{it}/", "password_file": "secret"} for it in ("app", "db")}
+        Path("users").write_text(json.dumps(users))
+        Path("secret").write_text("secret")
+        config = ["--ssh-config", "keys/ssh_config"]
         self.start([self.program, "sidecar", *config, *places, *etcd], quiet=True)
         until("the sidecar listens", lambda: is_open(port))
         return port
@@ -149,6 +179,17 @@ class Cluster:
         for child in self.children:
             child.kill()
         subprocess.run([self.controller, "destroy", "--confirm", "main"], capture_output=True)
+
+
+def post(port: int, path: str, body: str, login: str = "") -> http.client.HTTPResponse:
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
+    connection.request("POST", path, body, {"Authorization": login, "Connection": "close"})
+    return connection.getresponse()
+
+
+def log_in(port: int, user: str) -> str:
+    body = json.dumps({"name": user, "password": "secret"})
+    return str(json.load(post(port, "/v3/auth/authenticate", body))["token"])
 
 
 def is_open(port: int) -> bool:
@@ -171,10 +212,10 @@ def in_background(work: Callable[[], None]) -> threading.Thread:
 
 
 class Bystander:
-    """Another user, who holds locks and writes one key at a time."""
+    """Another user, who holds locks and writes one key at a time: in a batch, and at the port."""
 
-    def __init__(self, cluster: Cluster, ttl: str) -> None:
-        self.cluster = cluster
+    def __init__(self, cluster: Cluster, port: int, ttl: str) -> None:
+        self.cluster, self.port = cluster, port
         self.ballots = [cluster.status(node)["ballot"] for node in NODES]
         self.holders = []
         for number in range(LOCKS):
@@ -182,7 +223,7 @@ class Bystander:
             self.holders.append(cluster.start(cluster.paxos("db", *words, "--ttl", ttl)))
         for holder in self.holders:
             assert holder.stdout and holder.stdout.readline(), "a lock was not acquired"
-        self.seconds: list[float] = []
+        self.seconds: dict[str, list[float]] = {"in a batch": [], "at the port": []}
         self.failures: Counter[str] = Counter()
         self.has_ended = False
         self.writer = in_background(self.write)
@@ -190,29 +231,46 @@ class Bystander:
     def write(self) -> None:
         batch = self.cluster.start(self.cluster.paxos("db", "batch", "--window", "1"))
         assert batch.stdin and batch.stdout
+        login, put = log_in(self.port, "db"), json.dumps({"key": encoded("db/key")})
         while not self.has_ended:
             began = time.monotonic()
             batch.stdin.write(b"put db/key value\n")
             batch.stdin.flush()
             answer = json.loads(batch.stdout.readline())
-            self.seconds.append(time.monotonic() - began)
+            self.seconds["in a batch"].append(time.monotonic() - began)
             if not answer["ok"]:
                 self.failures[answer["error"]["code"]] += 1
+            began = time.monotonic()
+            answer = json.load(post(self.port, "/v3/kv/put", put, login))
+            self.seconds["at the port"].append(time.monotonic() - began)
+            if "error" in answer:
+                self.failures[answer["error"]] += 1
             time.sleep(0.01)
 
-    def judge(self) -> None:
+    def report(self, when: str) -> list[float]:
+        """Prints the times since the last report, and gives the p99 of each way."""
+        all_p99 = []
+        for way, seconds in self.seconds.items():
+            last, times = len(seconds) - 1, sorted(seconds)
+            seconds.clear()
+            median, p99, longest = (times[int(last * at)] * 1e3 for at in (0.5, 0.99, 1))
+            print(f"{len(times)} puts of another user {way}, {when}:", end=" ")
+            print(f"median {median:.1f} ms, p99 {p99:.1f} ms, longest {longest:.0f} ms")
+            all_p99.append(p99)
+        return all_p99
+
+    def judge(self) -> list[float]:
         self.has_ended = True
         self.writer.join(PATIENCE)
         kept = sum(holder.poll() is None for holder in self.holders)
         stayed = self.ballots == [self.cluster.status(node)["ballot"] for node in NODES]
-        memory, times = self.cluster.peak_memory(), sorted(self.seconds)
-        median, p99, longest = (times[int((len(times) - 1) * at)] * 1e3 for at in (0.5, 0.99, 1))
+        memory, p99 = self.cluster.peak_memory(), self.report("under load")
         print(f"leader stayed: {stayed}; locks kept: {kept} of {LOCKS}")
         print(f"peak memory of a node: {memory // MIB} MiB of {MEMORY_BOUND // MIB}")
-        print(f"{len(times)} puts of another user, failures {dict(self.failures)}:", end=" ")
-        print(f"median {median:.0f} ms, p99 {p99:.0f} ms, longest {longest:.0f} ms")
+        print("failed puts of that user:", dict(self.failures))
         if not stayed or kept < LOCKS or memory > MEMORY_BOUND:
             raise Failed("see above")
+        return p99
 
 
 def dear_lines(keys: int, draw: random.Random) -> dict[str, list[bytes]]:
@@ -247,24 +305,29 @@ def flood(cluster: Cluster, options: argparse.Namespace) -> None:
     cluster.fill(options.keys)
     port, answers = cluster.sidecar(), Counter[str]()
     lines = dear_lines(options.keys, random.Random(options.seed))
-    bystander = Bystander(cluster, "5s")
+    if options.rate:
+        cluster.limit_rate()
+    bystander, login = Bystander(cluster, port, "5s"), log_in(port, "app")
+    time.sleep(min(options.seconds, 20))
+    idle = bystander.report("idle")
     end = time.monotonic() + options.seconds
 
     def forever(some: list[bytes]) -> Iterator[bytes]:
         while time.monotonic() < end:
             yield from some
 
+    def is_wanted(name: str) -> bool:
+        return options.only in (None, "reads" if name in READS else "writes")
+
+    def count(name: str, client: subprocess.Popen[bytes]) -> None:
+        for answer in client.stdout or ():
+            answers[name] += b'"ok":true' in answer[:40] or b'"too_large"' in answer[:200]
+
     def send(name: str, node: str) -> None:
         words = ["--to", node, "batch", "--window", "16"]
         batch = cluster.start(cluster.paxos("app", *words), quiet=True)
         assert batch.stdin
-
-        def count() -> None:
-            assert batch.stdout
-            for answer in batch.stdout:
-                answers[name] += b'"ok":true' in answer[:40] or b'"too_large"' in answer[:200]
-
-        in_background(count)
+        in_background(lambda: count(name, batch))
         try:
             batch.stdin.writelines(forever(lines[name]))
         except BrokenPipeError:
@@ -272,33 +335,39 @@ def flood(cluster: Cluster, options: argparse.Namespace) -> None:
 
     def call(name: str, path: str, body: Json) -> None:
         for text in forever([json.dumps(body).encode()]):
-            connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
             try:
-                connection.request("POST", path, text)
-                answers[f"{name} ({connection.getresponse().status})"] += 1
+                with post(port, path, text.decode(), login) as response:
+                    answers[f"{name} ({response.status})"] += 1
             except OSError:
                 return
-            finally:
-                connection.close()
 
-    for name in lines:
+    for name in filter(is_wanted, lines):
         for node in NODES:
             threading.Thread(target=send, args=(name, node), daemon=True).start()
     for name, (path, body) in list(dear_calls().items()) * 8:
-        threading.Thread(target=call, args=(name, path, body), daemon=True).start()
+        if is_wanted(name):
+            threading.Thread(target=call, args=(name, path, body), daemon=True).start()
+    if is_wanted("puts from Python"):
+        writer = cluster.start([sys.executable, "-c", PYTHON_WRITER])
+        in_background(lambda: count("puts from Python", writer))
     time.sleep(options.seconds)
-    print("served to the worst client:", dict(sorted(answers.items())))
-    bystander.judge()
+    users = cluster.output(cluster.paxos("operator", "users", "--json", "--timeout", "30s"))
+    first = json.loads(users)["users"][0]["user"]
+    print(f"first in paxos users: {first}; served to it:", dict(sorted(answers.items())))
+    times = max(loaded / alone for loaded, alone in zip(bystander.judge(), idle))
+    print(f"p99 under load: {times:.1f} times that of the idle cluster")
+    if first not in TENANTS or (options.rate and options.only == "writes" and times > 3):
+        raise Failed("see above")
 
 
 def delete(cluster: Cluster, options: argparse.Namespace) -> None:
     cluster.deploy()
     cluster.fill(options.keys)
     half = options.keys // 2
-    watching = http.client.HTTPConnection("127.0.0.1", cluster.sidecar(), timeout=PATIENCE)
+    port = cluster.sidecar()
     watched = {"key": encoded("app/k/"), "range_end": encoded("app/k0")}
-    watching.request("POST", "/v3/watch", json.dumps({"create_request": watched}) * WATCHES)
-    events = watching.getresponse()
+    watches = json.dumps({"create_request": watched}) * WATCHES
+    events = post(port, "/v3/watch", watches, log_in(port, "app"))
 
     def read_events() -> None:
         try:
@@ -310,7 +379,7 @@ def delete(cluster: Cluster, options: argparse.Namespace) -> None:
     in_background(read_events)
     counts = (sum(cluster.status(n)["coordination"]["watchers"] for n in NODES) for _ in range(999))
     until("the watches are there", lambda: next(counts) >= WATCHES)
-    bystander = Bystander(cluster, "15s")
+    bystander = Bystander(cluster, port, "15s")
     txn = line({"then": [{"op": "delete", "key": key(0), "before": key(half)}]})
     began = time.monotonic()
     answer = cluster.output(cluster.paxos("app", "batch", "--timeout", "60s"), txn)
@@ -346,13 +415,15 @@ def replay(cluster: Cluster, options: argparse.Namespace) -> None:
 
 def main() -> int:
     runs = {"flood": flood, "delete": delete, "replay": replay}
-    built = Path(__file__).resolve().parent.parent / "target" / "release"
+    built = ROOT / "target" / "release"
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("run", choices=runs)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--seconds", type=int, default=300)
+    parser.add_argument("--only", choices=("reads", "writes"))
+    parser.add_argument("--rate", action="store_true", help=RATE)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--programs", type=Path, default=built)
     parser.add_argument("--old", type=os.path.abspath, help="paxos-ctl of an earlier release")
@@ -364,7 +435,7 @@ def main() -> int:
         os.chdir(work)
         os.environ.pop("SSH_AUTH_SOCK", None)
         os.environ.update(XDG_STATE_HOME=f"{work}/state", PAXOS_KEYS_DIR=f"{work}/keys")
-        os.environ["PAXOS_INVENTORY"] = f"{work}/main.yaml"
+        os.environ.update(PAXOS_INVENTORY=f"{work}/main.yaml", PYTHONPATH=str(ROOT / "python"))
         try:
             runs[options.run](cluster, options)
         except Failed as failure:

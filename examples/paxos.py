@@ -1190,6 +1190,9 @@ class Requests:
                 return answer
             except SessionExpired:
                 pass
+            except (ConditionFailed, NotFound):
+                goes_on = True  # The store has applied it, and so opened the session.
+                raise
             except Error as error:
                 # A later write would let the cluster forget the outcome that a repeat needs.
                 goes_on = number > 0 and not isinstance(error, UnknownOutcome)

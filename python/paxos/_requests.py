@@ -8,8 +8,8 @@ from typing import Sequence
 
 from ._channel import Channel
 from ._cluster import CALLS, RENEWALS, BaseClient
-from ._errors import (Busy, Closed, Denied, Error, LocalError, NoListener, NoQuorum, SessionExpired,
-                      SshError, UnknownOutcome)
+from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, NoListener,
+                      NoQuorum, NotFound, SessionExpired, SshError, UnknownOutcome)
 from ._link import BATCH_LINE_MAX, GRACE_SECONDS
 from ._session import Session, random_id
 from ._values import Fields, Text, enclosed, parse_answer
@@ -83,6 +83,9 @@ class Requests:
                 return answer
             except SessionExpired:
                 pass
+            except (ConditionFailed, NotFound):
+                goes_on = True  # The store has applied it, and so opened the session.
+                raise
             except Error as error:
                 # A later write would let the cluster forget the outcome that a repeat needs.
                 goes_on = number > 0 and not isinstance(error, UnknownOutcome)

@@ -37,6 +37,13 @@ def test_a_write_in_a_session_can_be_repeated(either, key, ids):
     assert ids[-1].endswith("-3-3")
 
 
+def test_writes_whose_condition_fails_share_one_session(client, key, ids):
+    for _ in range(WRITES_BEFORE_SESSION + 3):
+        with pytest.raises(paxos.ConditionFailed):
+            client.cas(key, 1, "v")
+    assert ids[-1].endswith("-2-2")
+
+
 def test_a_write_outlasts_a_session_that_the_cluster_has_dropped(client, key, ids):
     revision = open_session(client, key)
     client._session._name = "session-" + "7" * 32

@@ -302,11 +302,12 @@ impl Client {
                     numbered.end_session();
                     return answered;
                 }
-                Err(_) => return answered,
-                Ok(_) => {
+                // The store has applied these too, and so opened the session.
+                Ok(_) | Err(Code::ConditionFailed | Code::NotFound) => {
                     numbered.succeeded();
                     return answered;
                 }
+                Err(_) => return answered,
             }
         }
         asked.request_id = Some(random_id());

@@ -101,6 +101,14 @@ impl Connections {
         Ok(HttpPermit { connections: Arc::clone(self), number, lost })
     }
 
+    /// Resolves when a new connection waits for a place.
+    pub(crate) async fn crowded(&self) {
+        let crowded = self.crowded.notified();
+        if !self.state().is_crowded {
+            crowded.await;
+        }
+    }
+
     /// Waits until no connection has a place. For the listener's task only.
     pub async fn ended(&self) {
         while !self.state().open.is_empty() {
@@ -148,14 +156,6 @@ impl HttpPermit {
     /// Whether a new connection waits for a place.
     pub(crate) fn is_waited_for(&self) -> bool {
         self.connections.state().is_crowded
-    }
-
-    /// Resolves when one does.
-    pub(crate) async fn waited_for(&self) {
-        let crowded = self.connections.crowded.notified();
-        if !self.is_waited_for() {
-            crowded.await;
-        }
     }
 
     /// Resolves when a new connection has got the place; then this one is to be closed.

@@ -96,7 +96,7 @@ impl Shares {
     pub(crate) fn may_take(&self, tenant: &Tenant, amount: usize, size: usize) -> bool {
         let Some(left) = size.checked_sub(self.total + amount) else { return false };
         let [own, all] = [self.of(tenant), self.of_certificate(tenant)].map(|held| held + amount);
-        let part = (all + left) / 4 * 3;
+        let part = all + left - (all + left) / 4;
         match (own == all, own == amount) {
             (true, is_first) => is_first || own <= left,
             (false, true) => all <= part,

@@ -24,8 +24,9 @@ pub(super) fn reserve_bytes(connections_max: usize) -> usize {
     (ANSWERS.sidecar / connections_max).clamp(64 << 10, 512 << 10)
 }
 
-/// What the renewals and releases of a connection may hold whatever its other calls do.
-pub(super) const HOLDER_BYTES: usize = 1 << 20;
+/// What the renewals and releases of a connection may hold whatever its other calls do, in
+/// multiples of that.
+pub(super) const HOLDER_RESERVES: usize = 2;
 
 /// Of the answers of one stream: a few pages of events.
 pub(super) const STREAM_BYTES: usize = 1 << 20;

@@ -53,7 +53,8 @@ pub(super) struct Door {
     /// None where every client that can connect is let in.
     pub(super) guard: Option<Guard>,
     pub(super) waits: Waits,
-    /// The connections of users.
+    pub(super) connections: Arc<Connections>,
+    /// Those of them that users may keep while a new client waits.
     pub(super) of_users: Arc<Loans>,
 }
 
@@ -67,7 +68,8 @@ impl Door {
     ) -> Door {
         let waits = Waits::within(connections_max);
         let of_users = Loans::new(Resource::Connections, waits.connections_of_users());
-        Door { etcd, url, members, guard, waits, of_users }
+        let connections = Connections::new(waits.connections_max());
+        Door { etcd, url, members, guard, waits, connections, of_users }
     }
 }
 
@@ -81,9 +83,7 @@ pub(super) struct Connection {
     pub(super) of_strangers: Arc<Account>,
     place: HttpPermit,
     calls: Mutex<usize>,
-    /// It is beyond its user's share, so it is served only until a new client waits for a place.
-    pub(super) surplus: CancellationToken,
-    /// One does: its streams end, and its other calls are finished.
+    /// Closes it: its streams end, and its other calls are finished.
     pub(super) closing: CancellationToken,
     /// Closes it at once.
     pub(super) cut: CancellationToken,
@@ -116,12 +116,7 @@ impl Connection {
 
     /// Resolves when it must take no more calls.
     async fn must_close(&self) {
-        let in_the_way = async {
-            self.surplus.cancelled().await;
-            self.place.waited_for().await;
-            self.closing.cancel();
-        };
-        self.door.etcd.stop.run_until_cancelled(in_the_way).await;
+        self.door.etcd.stop.run_until_cancelled(self.closing.cancelled()).await;
     }
 }
 
@@ -165,7 +160,7 @@ impl Drop for InUse {
 
 /// Serves until the sidecar stops, and until the calls in progress are answered then.
 pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
-    let (connections, door) = (Connections::new(door.waits.connections_max()), Arc::new(door));
+    let (connections, door) = (Arc::clone(&door.connections), Arc::new(door));
     let (etcd, stop) = (&door.etcd, &door.etcd.stop);
     loop {
         let accepting = listener.accept();
@@ -188,7 +183,7 @@ pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
             of_strangers: etcd.strangers.part(STRANGERS.connection, STRANGER_BYTES),
             place,
             calls: Mutex::default(),
-            surplus: CancellationToken::new(),
+
             closing: CancellationToken::new(),
             cut: CancellationToken::new(),
         };

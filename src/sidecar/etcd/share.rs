@@ -1,8 +1,8 @@
 //! What one user holds on one connection. Most connections have one user; that of a proxy has many.
 
 use super::Etcd;
-use super::memory::{ANSWERS, Account, HOLDER_BYTES, REQUESTS, reserve_bytes};
-use super::server::Connection;
+use super::memory::{ANSWERS, Account, HOLDER_RESERVES, REQUESTS, reserve_bytes};
+use super::server::{Connection, Door};
 use crate::etcd::status::{Status, UNAVAILABLE};
 use crate::sidecar::waits::Waits;
 use crate::tenants::Resource;
@@ -28,25 +28,28 @@ pub(super) struct Share {
     pub(super) answers: Arc<Account>,
     /// The one place that all its waits and streams share.
     waiting: Mutex<Weak<Loan>>,
-    /// Its place among the connections of users.
-    place: Option<Loan>,
+    /// Cancelled once it has renewed a lease or contended for a lock.
+    protected: CancellationToken,
     _watched: DropGuard,
 }
 
 impl Share {
     pub(super) fn new(etcd: Arc<Etcd>, connection: &Connection) -> Share {
-        let Connection { door, surplus, cut, .. } = connection;
+        let Connection { door, closing, cut, .. } = connection;
         let reserve = reserve_bytes(door.waits.connections_max());
         let requests = etcd.requests.part(REQUESTS.connection, reserve);
         let answers = etcd.answers.part(ANSWERS.connection, reserve);
-        let place =
-            etcd.user.is_some().then(|| door.of_users.try_take(&etcd.tenant, surplus.clone()));
-        if let Some(None) = place {
-            Resource::Connections.count_full();
-            surplus.cancel();
+        let (watched, protected) = (CancellationToken::new(), CancellationToken::new());
+        if etcd.user.is_some() {
+            let keeping = keep_place(Arc::clone(door), Arc::clone(&etcd), protected.clone());
+            let closing = closing.clone();
+            tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
+                keeping.await;
+                closing.cancel();
+            }));
         }
         let (unread, all) = (Arc::clone(&answers), Arc::clone(&door.etcd.answers));
-        let (watched, tenant, cut) = (CancellationToken::new(), etcd.tenant.clone(), cut.clone());
+        let (tenant, cut) = (etcd.tenant.clone(), cut.clone());
         tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
             unread.stalled(reserve, STALL_MAX, || !all.has_room()).await;
             Activity::of(&tenant).displaced(Resource::Buffers);
@@ -54,11 +57,11 @@ impl Share {
         }));
         Share {
             etcd,
-            of_holders: requests.part(REQUESTS.connection, HOLDER_BYTES),
+            of_holders: requests.part(REQUESTS.connection, HOLDER_RESERVES * reserve),
             requests,
             answers,
             waiting: Mutex::default(),
-            place: place.flatten(),
+            protected,
             _watched: watched.drop_guard(),
         }
     }
@@ -89,6 +92,28 @@ impl Share {
 
     /// It renews a lease or contends for a lock, so its user's other connections give way first.
     pub(super) fn protect(&self, waiting: Option<&Loan>) {
-        self.place.iter().chain(waiting).for_each(Loan::protect);
+        self.protected.cancel();
+        waiting.into_iter().for_each(Loan::protect);
+    }
+}
+
+/// Keeps a place among the connections of users. One that is beyond its user's share is served too,
+/// until a new client has to wait: then this ends.
+async fn keep_place(door: Arc<Door>, user: Arc<Etcd>, protected: CancellationToken) {
+    let mut place = door.of_users.try_take(&user.tenant, CancellationToken::new());
+    loop {
+        match &place {
+            Some(place) => {
+                place.lost.run_until_cancelled(protected.cancelled()).await;
+                place.protect();
+                place.lost.cancelled().await;
+            }
+            None => Resource::Connections.count_full(),
+        }
+        door.connections.crowded().await;
+        place = door.of_users.take(&user.tenant, CancellationToken::new());
+        if place.is_none() {
+            return;
+        }
     }
 }

@@ -11,6 +11,7 @@ use super::Etcd;
 use super::bodies::{Input, Sink};
 use super::memory::WATCH_BYTES;
 use super::requests::{key_range, positive};
+use super::share::DISPLACED;
 use super::watcher::{POLL_WAIT, Polled, Watcher};
 use crate::etcd::frames::Format;
 use crate::etcd::messages::{Header, WatchCreate, WatchRequest, WatchResponse};
@@ -161,6 +162,7 @@ impl Stream<'_> {
             Ok(result) => result.revision,
             Err(failure) => match Status::from(failure) {
                 status if status.code == UNAVAILABLE => return Err(status),
+                status if status == Status::TOO_MANY_REQUESTS => return Err(DISPLACED),
                 status if status == Status::DENIED => return Ok(Err(DENIED.to_owned())),
                 status => return Ok(Err(status.message.into())),
             },
@@ -168,9 +170,7 @@ impl Stream<'_> {
         if !input.account().has_room() {
             return Ok(Err(self.etcd.refuse(Resource::RequestMemory).message.into()));
         }
-        let Some(place) = self.etcd.watches.take(&self.etcd.tenant, self.lost.clone()) else {
-            return Ok(Err(Status::TOO_MANY_REQUESTS.message.into()));
-        };
+
         let id = match plan.watch_id {
             _ if plan.start_revision < 0 => return Ok(Err(Status::COMPACTED.message.into())),
             _ if matches!(&keys, KeyRange::Between(start, end) if start >= end) => {
@@ -184,6 +184,9 @@ impl Stream<'_> {
             },
             id if self.watchers.contains_key(&id) => return Ok(Err(ID_IN_USE.to_owned())),
             id => id,
+        };
+        let Some(place) = self.etcd.watches.take(&self.etcd.tenant, self.lost.clone()) else {
+            return Ok(Err(Status::TOO_MANY_REQUESTS.message.into()));
         };
         let start = positive(plan.start_revision).unwrap_or(revision + 1);
         self.watchers.insert(id, Watcher::new(keys, start, plan, (place, charge)));

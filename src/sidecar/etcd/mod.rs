@@ -35,7 +35,6 @@ mod tls;
 mod token;
 mod users;
 mod watch;
-mod watcher;
 
 pub(super) use doors::open;
 pub use requests::translates;

@@ -69,6 +69,11 @@ errors! {
 impl Status {
     pub(crate) const SUCCESS: Status = Status::fixed(OK, "");
 
+    /// Ends a stream so that its client resumes it. etcd's Go client does that after codes 13 and
+    /// 14, but closes all its watches after the text `no leader`.
+    pub(crate) const NOT_SERVED: Status =
+        Status::fixed(UNAVAILABLE, "paxos: the cluster serves no requests at this moment");
+
     pub(crate) const fn fixed(code: u8, message: &'static str) -> Status {
         Status { code, message: Cow::Borrowed(message) }
     }

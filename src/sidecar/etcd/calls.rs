@@ -4,11 +4,12 @@ use super::bodies::{Answer, Input, Sink};
 use super::memory::{Account, CALL_BYTES, Charge};
 use super::server::{Connection, InUse};
 use super::share::{DISPLACED, Share};
-use super::{gate, watch};
+use super::{Etcd, LOOK_EVERY, TIMEOUT, gate, watch};
 use crate::api::http::framing;
 use crate::etcd::frames::{Format, Message};
 use crate::etcd::messages::{AuthStatusResponse, Done};
 use crate::etcd::methods::Method;
+use crate::etcd::status::UNAVAILABLE;
 use crate::etcd::status::{
     DEADLINE_EXCEEDED, INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, Status, UNIMPLEMENTED,
 };
@@ -21,6 +22,7 @@ use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
+use std::time::Instant;
 
 /// What is not served, by a part of its path in either format, and what to use instead.
 const ELSEWHERE: [(&str, &str); 3] = [
@@ -30,6 +32,10 @@ const ELSEWHERE: [(&str, &str); 3] = [
 ];
 
 const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded");
+
+/// Its client resumes, and so learns whether it is still let in.
+const USER_CHANGED: Status =
+    Status::fixed(UNAVAILABLE, "paxos: the entry of this user has changed");
 
 pub(super) async fn answer(
     connection: Arc<Connection>,
@@ -186,11 +192,9 @@ async fn admit(
     if !account(connection, &share, method).has_room() {
         return Err(etcd.refuse(Resource::RequestMemory));
     }
-    let is_early =
-        etcd.waits_for().is_some() && !matches!(method, Method::HealthCheck | Method::HealthWatch);
-    if is_early || (needs_leader && !*etcd.has_leader.borrow()) {
-        return Err(Status::NO_LEADER);
-    }
+    let waiting = account(connection, &share, method).charge(CALL_BYTES);
+    until_served(etcd, method, needs_leader).await?;
+    drop(waiting);
     let place = match method {
         Method::Watch | Method::Observe | Method::Lock | Method::Campaign => {
             Some(share.wait(waits).await?)
@@ -202,6 +206,26 @@ async fn admit(
         share.protect(place.as_deref());
     }
     Ok((share, place))
+}
+
+/// Refuses a call while the sidecar does not serve yet, or lacks a leader that the call asks for.
+/// A stream waits for a while, because its client would come again at once.
+async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
+    // etcd's Go client logs in before it resumes a stream, and gives the stream up if that fails.
+    let needs_keys =
+        !matches!(method, Method::HealthCheck | Method::HealthWatch | Method::Authenticate);
+    let mut since = None;
+    while needs_keys && etcd.waits_for().is_some() {
+        if needs_leader || !method.is_stream() {
+            return Err(Status::NO_LEADER);
+        } else if since.get_or_insert_with(Instant::now).elapsed() >= TIMEOUT
+            || etcd.stop.is_cancelled()
+        {
+            return Err(Status::NOT_SERVED);
+        }
+        tokio::time::sleep(LOOK_EVERY / 5).await;
+    }
+    if needs_leader && !*etcd.has_leader.borrow() { Err(Status::NO_LEADER) } else { Ok(()) }
 }
 
 /// Resolves when another tenant has got this place.
@@ -244,10 +268,12 @@ async fn stream(
         () = sink.closed() => return,
         _ = displaced.run_until_cancelled(losing) => DISPLACED,
         () = etcd.stop.cancelled() => Status::STOPPED,
-        () = etcd.revoked.cancelled() => Status::INVALID_TOKEN,
+        () = etcd.revoked.cancelled() => USER_CHANGED,
         _ = has_leader.wait_for(|has| !has), if needs_leader => Status::NO_LEADER,
     };
-    sink.end(status).await;
+    let is_unasked = status == Status::NO_LEADER && !needs_leader;
+    let is_passing = is_unasked || (status == Status::DENIED && etcd.is_cut_off());
+    sink.end(if is_passing { Status::NOT_SERVED } else { status }).await;
 }
 
 /// Reads the request, and encodes what `serve` makes of it.

@@ -270,6 +270,11 @@ impl Etcd {
         self.advertised_id.unwrap_or(MEMBER_ID)
     }
 
+    /// Whether no node lets the sidecar itself in. Then `denied` says nothing about a user.
+    fn is_cut_off(&self) -> bool {
+        self.metrics.connected.get() == 0
+    }
+
     /// Why it serves no calls yet.
     fn waits_for(&self) -> Option<&'static str> {
         if self.awaits_import.load(Ordering::Acquire) {

@@ -12,6 +12,7 @@ mod limits;
 mod moving;
 mod renewals;
 mod services;
+mod states;
 mod tenant_views;
 mod tenants;
 mod tls;

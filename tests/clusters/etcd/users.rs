@@ -129,7 +129,7 @@ fn a_login_holds_at_each_sidecar_until_its_entry_changes() {
         let mut of_bob = Stream::watch(&bob, own("app/b/k")).await;
         std::fs::write(cluster.path("alice.password"), "second").unwrap();
         let ended = soon(of_alice.answers.next::<WatchResponse>()).await;
-        assert_eq!(ended, Err(Status::INVALID_TOKEN));
+        assert_eq!(ended.unwrap_err().code, Status::NOT_SERVED.code);
         until("both know", async || write(&moved, "app/a/k", 0).await.is_err()).await;
         // The certificate of this connection may write that key.
         assert_eq!(write(&moved, "app/b/k", 0).await, Err(Status::INVALID_TOKEN));

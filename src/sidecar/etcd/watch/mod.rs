@@ -165,6 +165,7 @@ impl Stream<'_> {
             Err(failure) => match Status::from(failure) {
                 status if status.code == UNAVAILABLE => return Err(status),
                 status if status == Status::TOO_MANY_REQUESTS => return Err(DISPLACED),
+                status if status == Status::DENIED && self.etcd.is_cut_off() => return Err(status),
                 status if status == Status::DENIED => return Ok(Err(DENIED.to_owned())),
                 status => return Ok(Err(status.message.into())),
             },
@@ -260,7 +261,10 @@ impl Stream<'_> {
     }
 
     async fn failed(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
-        if failure.code != Code::Compacted {
+        if failure.code == Code::Denied {
+            // It had the right when it was created, so the sidecar's own certificate has changed.
+            return Err(Status::NOT_SERVED);
+        } else if failure.code != Code::Compacted {
             // The whole stream ends: some clients never look whether one watch was cancelled.
             return Err(failure.into());
         }

@@ -1,7 +1,8 @@
 //! TLS with the files that etcd and etcdctl take, for both ends of a connection.
 //!
 //! rustls verifies. Beyond it, as in Go: a certificate that is itself among the CAs is trusted, and
-//! one of those vouches for others only if it may sign, and while it is valid.
+//! one of those vouches for others only if it may sign, and while it is valid. A client's extended
+//! key usage may be "any".
 
 use super::x509::{Facts, revoked_serials};
 use std::collections::BTreeSet;
@@ -24,6 +25,7 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
 };
+use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
 use zeroize::Zeroizing;
 
 /// The largest file: a list with 300,000 revocations.
@@ -211,6 +213,42 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
     signatures!(verify_tls12_signature, verify_tls13_signature);
 }
 
+/// An extended key usage that is absent, or has clientAuth or anyExtendedKeyUsage.
+struct ForClients;
+
+impl ExtendedKeyUsageValidator for ForClients {
+    fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        /// The object identifiers 1.3.6.1.5.5.7.3.2 and 2.5.29.37.0.
+        const WANTED: [&[u8]; 2] = [&[0x2b, 6, 1, 5, 5, 7, 3, 2], &[0x55, 29, 37, 0]];
+        let purposes = purposes.collect::<Result<Vec<_>, _>>()?;
+        let fits = purposes.is_empty()
+            || WANTED.iter().any(|it| purposes.contains(&KeyPurposeId::new(it)));
+        if fits { Ok(()) } else { Err(webpki::Error::ExtensionValueInvalid) }
+    }
+}
+
+impl Verifier<dyn ClientCertVerifier> {
+    /// Whether a client's chain is valid at that time, and ends at a CA that `counts`.
+    fn leads_to(
+        &self,
+        counts: impl Fn(&Facts<'_>) -> bool,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        time: UnixTime,
+    ) -> bool {
+        let signers = self
+            .authorities
+            .iter()
+            .filter(|ca| Facts::of(ca).is_some_and(|it| it.may_sign && counts(&it)));
+        let roots: Vec<_> =
+            signers.filter_map(|ca| webpki::anchor_from_trusted_cert(ca).ok()).collect();
+        EndEntityCert::try_from(certificate).is_ok_and(|it| {
+            it.verify_for_usage(self.algorithms.all, &roots, chain, time, ForClients, None, None)
+                .is_ok()
+        })
+    }
+}
+
 impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         // With hints, Go would not show a certificate that is itself among the CAs.
@@ -229,7 +267,12 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
             }
         }
         if !self.is_listed(certificate, now)? {
-            return self.inner()?.verify_client_cert(certificate, chain, now);
+            let is_valid = |ca: &Facts<'_>| ca.validity.contains(&now.as_secs());
+            let verdict = self.inner()?.verify_client_cert(certificate, chain, now);
+            return verdict.or_else(|error| {
+                let is_signed = self.leads_to(is_valid, certificate, chain, now);
+                is_signed.then(ClientCertVerified::assertion).ok_or(error)
+            });
         }
         ParsedCertificate::try_from(certificate)?;
         Ok(ClientCertVerified::assertion())
@@ -255,7 +298,11 @@ pub(crate) fn fault(error: &Error) -> Option<String> {
         Expired | ExpiredContext { .. } => "has expired",
         NotValidYet | NotValidYetContext { .. } => "is not valid yet; check the clocks",
         Revoked => "is revoked",
-        UnknownIssuer | BadSignature => "is not signed by one of the CAs that are valid now",
+        UnknownIssuer => "is not signed by one of the CAs that are valid now",
+        BadSignature => {
+            "is not signed by one of the CAs that are valid now, or it or a CA has an RSA key \
+             below 2,048 bits"
+        }
         NotValidForName | NotValidForNameContext { .. } => {
             "does not have this host's name or address as a subjectAltName"
         }
@@ -264,16 +311,40 @@ pub(crate) fn fault(error: &Error) -> Option<String> {
         }
         BadEncoding => "is damaged",
         UnsupportedSignatureAlgorithmContext { .. } => "is signed with an old hash, such as SHA-1",
-        Other(other) => match other.0.downcast_ref() {
-            Some(webpki::Error::UnsupportedCertVersion) => {
-                "is of X.509 version 1; sign it again with -extfile and any extension"
-            }
-            Some(webpki::Error::CaUsedAsEndEntity) => {
-                "is that of a CA, and not among the CAs; sign it again with CA:FALSE"
-            }
-            _ => return Some(format!("cannot be verified: {other}")),
-        },
-        other => return Some(format!("cannot be verified: {other}")),
+        UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "has a kind of key, or a CA with one, that is not supported"
+        }
+        Other(other) => other.0.downcast_ref().map_or(MALFORMED, fault_of_chain),
+        _ => MALFORMED,
     };
     Some(text.to_owned())
+}
+
+const MALFORMED: &str = "or one of its CAs has a field that breaks RFC 5280; sign it again";
+
+fn fault_of_chain(error: &webpki::Error) -> &'static str {
+    use webpki::Error::*;
+    match error {
+        UnsupportedCertVersion => {
+            "is of X.509 version 1; sign it again with -extfile and any extension"
+        }
+        CaUsedAsEndEntity => "is that of a CA, and not among the CAs; sign it again with CA:FALSE",
+        UnsupportedCriticalExtension => {
+            "or an intermediate has a critical extension that is not checked here, such as a \
+             policy; add that intermediate to the file of CAs, or sign it again without"
+        }
+        NameConstraintViolation | UnsupportedNameType => {
+            "breaks the name constraints of a CA, or those are on directory names, mail addresses \
+             or URIs, which are not checked here; to trust it, add it to the file of CAs"
+        }
+        EndEntityUsedAsCa => "is signed by a certificate without CA:TRUE",
+        PathLenConstraintViolated => "has more intermediates than the pathlen of a CA allows",
+        MaximumPathDepthExceeded
+        | MaximumPathBuildCallsExceeded
+        | MaximumSignatureChecksExceeded
+        | MaximumNameConstraintComparisonsExceeded => {
+            "has too many intermediates or names; add its issuer to the file of CAs"
+        }
+        _ => MALFORMED,
+    }
 }

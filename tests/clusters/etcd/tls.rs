@@ -175,3 +175,30 @@ fn the_port_answers_the_health_check_of_grpc_and_shows_metrics() {
         assert_eq!(check("").await, Ok(2));
     });
 }
+
+#[test]
+fn chains_of_company_cas_get_in_as_the_manual_says() {
+    let _others = beside_others();
+    let cluster = one_node();
+    certificates::make(&cluster, "");
+    let chains = r#"below() { printf 'basicConstraints=CA:TRUE\n%b\n' "$2" >ext
+            sign $1-ca ca -extfile ext; sign $1 $1-ca -extfile v3; cp $1.pem $1.alone
+            cat $1-ca.pem >>$1.pem; }
+        below policy certificatePolicies=critical,2.5.29.32.0
+        below names 'nameConstraints=permitted;dirName:n\n[n]\nO=tests'
+        echo extendedKeyUsage=anyExtendedKeyUsage >ext; sign any ca -extfile ext
+        root other; sign foreign other -extfile ext; sign expired ca -extfile ext -days -1
+        echo extendedKeyUsage=serverAuth >ext; sign serves ca -extfile ext; cp ca.pem cas"#;
+    openssl(&cluster, chains);
+    let sidecar = certificates::sidecar(&cluster, "client-ca=cas", &[]);
+    block_on(async {
+        until("it gets in", async || gets_in(&cluster, &sidecar, "any").await).await;
+        for name in ["policy", "names", "foreign", "expired", "serves"] {
+            assert!(!gets_in(&cluster, &sidecar, name).await, "{name} gets in");
+        }
+        openssl(&cluster, "cat policy-ca.pem names.alone >>cas");
+        for name in ["policy", "names"] {
+            until(name, async || gets_in(&cluster, &sidecar, name).await).await;
+        }
+    });
+}

@@ -228,6 +228,16 @@ impl ExtendedKeyUsageValidator for ForClients {
 }
 
 impl Verifier<dyn ClientCertVerifier> {
+    /// Whether a chain that was let in at that time is not revoked, and still has its CA. What has
+    /// expired since then counts on.
+    pub(crate) fn still_trusts(&self, all: &[CertificateDer<'_>], since: UnixTime) -> bool {
+        let Some((certificate, chain)) = all.split_first() else { return false };
+        let is_revoked = |it: Facts<'_>| self.revoked.contains(it.serial);
+        !all.iter().filter_map(|one| Facts::of(one)).any(is_revoked)
+            && (self.is_listed(certificate, since).unwrap_or(true)
+                || self.leads_to(|_| true, certificate, chain, since))
+    }
+
     /// Whether a client's chain is valid at that time, and ends at a CA that `counts`.
     fn leads_to(
         &self,

@@ -57,6 +57,7 @@ pub struct Metrics {
     /// Requests that are not answered yet.
     pub requests_in_progress: Gauge,
     pub(super) awaits_import: Gauge,
+    etcd_reloads: Family<[(&'static str, &'static str); 1], Gauge>,
     requests: Family<RequestLabels, Counter>,
     seconds: Family<InterfaceLabels, Histogram>,
     registry: Registry,
@@ -85,6 +86,7 @@ impl Default for Metrics {
             certificate_expiry: Gauge::default(),
             requests_in_progress: Gauge::default(),
             awaits_import: Gauge::default(),
+            etcd_reloads: Family::default(),
             requests: Family::default(),
             seconds: Family::default(),
             registry: Registry::with_prefix("paxos_sidecar"),
@@ -95,6 +97,9 @@ impl Default for Metrics {
                 metrics.requests.get_or_create_owned(&RequestLabels { interface, code });
             }
             metrics.seconds.get_or_create_owned(&InterfaceLabels { interface });
+        }
+        for file in ["certificate", "client_ca", "client_crl", "users", "passwords"] {
+            metrics.etcd_reloads.get_or_create_owned(&[("file", file)]).set(1);
         }
         metrics.register();
         metrics
@@ -139,6 +144,11 @@ impl Metrics {
             self.requests_in_progress.clone(),
         );
         r.register("awaits_import", "1 while etcd's API waits", self.awaits_import.clone());
+        r.register(
+            "etcd_last_reload_successful",
+            "0 while this file of etcd's port cannot be used",
+            self.etcd_reloads.clone(),
+        );
         r.register("requests", "requests answered, by interface and code", self.requests.clone());
         r.register("request_seconds", "from request to answer", self.seconds.clone());
     }
@@ -150,6 +160,23 @@ impl Metrics {
         self.certificate_start.set(seconds(start));
         self.certificate_expiry.set(seconds(expiry));
         self.keys_last_reload_successful.set(1);
+    }
+
+    /// Follows the reloads of one kind of file at etcd's port: it sets the metric, and logs each
+    /// new fault with its `consequence`.
+    pub(super) fn reloads(
+        &self,
+        file: &'static str,
+        consequence: &'static str,
+    ) -> impl FnMut(Option<String>) + use<> {
+        let (gauge, mut logged) = (self.etcd_reloads.get_or_create_owned(&[("file", file)]), None);
+        move |fault| {
+            gauge.set(fault.is_none().into());
+            if let Some(reason) = fault.as_ref().filter(|_| logged != fault) {
+                tracing::warn!("{reason}; {consequence}");
+            }
+            logged = fault;
+        }
     }
 
     /// Counts an answer.

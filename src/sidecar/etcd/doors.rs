@@ -63,8 +63,8 @@ pub(in crate::sidecar) async fn open(
             Some(Proof::Token(kept.insert(Token::new(file)).clone()))
         }
         Login::Users(file) => {
-            let users = Arc::new(Users::open(file, Arc::clone(&etcd)).await?);
-            serving.spawn(Arc::clone(&users).follow());
+            let (users, following) = Users::open(file, Arc::clone(&etcd)).await?;
+            serving.spawn(following);
             Some(Proof::Users(users))
         }
     };
@@ -72,7 +72,7 @@ pub(in crate::sidecar) async fn open(
     let possible = super::tcp_port::connections_possible().max(settings.connections_max);
     let connections_max = settings.port_connections_max.unwrap_or(possible);
     if let Some(files) = tls {
-        let listener = TlsListener::start(listener, files).await?;
+        let listener = TlsListener::start(listener, super::tls_files::open(files, &etcd.metrics)?);
         let door = door(format!("https://{address}"), members, guard, connections_max);
         serving.spawn(serve(listener, door));
     } else {

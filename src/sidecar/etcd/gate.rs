@@ -14,6 +14,7 @@ use crate::etcd::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::etcd::status::Status;
 use crate::transport::server::source_of;
 use arc_swap::ArcSwapOption;
+use futures::future::BoxFuture;
 use hyper::HeaderMap;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
@@ -36,6 +37,11 @@ pub(super) struct Visitor {
 pub(super) trait Entrance: Listener {
     /// Whether a client may close its sending side, and still wait for its answer.
     const MAY_HALF_CLOSE: bool = true;
+
+    /// Resolves when the client's certificate would no longer be let in, except for its dates.
+    fn distrusted(&self, _stream: &Self::Stream) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
 
     fn visitor(_stream: &Self::Stream) -> Visitor {
         Visitor::default()

@@ -4,7 +4,8 @@
 //!
 //! * [`doors`] opens the socket and the [`tcp_port`], and [`gate`] decides who gets in there:
 //!   by its [`token`] or its [`users`], with [`delays`] for a source that guesses. [`tls`] finishes
-//!   handshakes, within the bounds of [`handshakes`]. [`import`] holds calls back during a move.
+//!   handshakes by the [`tls_files`], within the bounds of [`handshakes`]. [`import`]
+//!   holds calls back during a move.
 //! * [`server`] accepts connections, [`calls`] routes and guards each call, and [`bodies`] reads
 //!   and writes its messages. [`memory`] bounds what they hold. [`authority`] mends a header
 //!   that some clients get wrong. A [`share`] is what one user holds on one connection.
@@ -32,6 +33,7 @@ mod server;
 mod share;
 mod tcp_port;
 mod tls;
+mod tls_files;
 mod token;
 mod users;
 mod watch;
@@ -95,6 +97,8 @@ pub(super) struct Etcd {
     tenant: Tenant,
     /// Its entry in the list of users has changed.
     revoked: CancellationToken,
+    /// It is no longer in that list.
+    removed: CancellationToken,
     /// Its id in a list of several sidecars.
     advertised_id: Option<u64>,
     awaits_import: Arc<AtomicBool>,
@@ -121,6 +125,7 @@ impl Etcd {
             user: None,
             tenant: Tenant::default(),
             revoked: CancellationToken::new(),
+            removed: CancellationToken::new(),
             advertised_id: None,
             awaits_import: Arc::default(),
             cluster,
@@ -138,12 +143,13 @@ impl Etcd {
     }
 
     /// The API as this user sees it.
-    fn for_user(&self, delegation: &Delegation) -> Etcd {
+    fn for_user(&self, delegation: &Delegation, removed: CancellationToken) -> Etcd {
         let part = |of: &Arc<Account>| of.part(usize::MAX, memory::USER_RESERVE_BYTES);
         Etcd {
             user: Some(Arc::new(Delegate::new(delegation))),
             tenant: Tenant::named(delegation.user.as_str()),
             revoked: CancellationToken::new(),
+            removed,
             requests: part(&self.requests),
             answers: part(&self.answers),
             ..self.clone()

@@ -13,6 +13,7 @@ use crate::etcd::status::Status;
 use crate::sidecar::waits::Waits;
 use crate::tenants::Resource;
 use crate::tenants::loans::Loans;
+use futures::future::BoxFuture;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
 use hyper::service::service_fn;
@@ -187,14 +188,15 @@ pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
             closing: CancellationToken::new(),
             cut: CancellationToken::new(),
         };
-        tokio::spawn(attend(Peer::new(stream, L::HIDES_CLOSE), Arc::new(connection)));
+        let distrusted = listener.distrusted(&stream);
+        tokio::spawn(attend(Peer::new(stream, L::HIDES_CLOSE), Arc::new(connection), distrusted));
     }
     drop(listener);
     connections.ended().await;
 }
 
 /// Serves a connection until it ends, or has to make room for others.
-async fn attend(peer: Peer, connection: Arc<Connection>) {
+async fn attend(peer: Peer, connection: Arc<Connection>, distrusted: BoxFuture<'static, ()>) {
     let etcd = &connection.door.etcd;
     let serving = async {
         tokio::select! {
@@ -206,6 +208,7 @@ async fn attend(peer: Peer, connection: Arc<Connection>) {
     };
     tokio::select! {
         biased;
+        () = distrusted => {}
         () = serving => {}
         () = connection.place.lost() => {}
         () = connection.cut.cancelled() => {}

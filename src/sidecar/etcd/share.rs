@@ -42,9 +42,9 @@ impl Share {
         let (watched, protected) = (CancellationToken::new(), CancellationToken::new());
         if etcd.user.is_some() {
             let keeping = keep_place(Arc::clone(door), Arc::clone(&etcd), protected.clone());
-            let closing = closing.clone();
+            let (closing, removed) = (closing.clone(), etcd.removed.clone());
             tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
-                keeping.await;
+                removed.run_until_cancelled(keeping).await;
                 closing.cancel();
             }));
         }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A login is the user's name and a digest of its entry and its password. So it holds at each
-//! sidecar with that entry, outlasts restarts, and ends when the entry changes.
+//! sidecar with that entry, outlasts restarts, and ends when the entry changes. A password whose
+//! file cannot be read lets no client in.
 
 use super::Etcd;
 use super::gate::{digest, hex};
@@ -23,12 +24,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
-use tracing::{info, warn};
+use tracing::info;
 
 /// A changed password or right holds after this long at the latest.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// What the file says of a user.
+/// A password file that is bad is read once more after this long: it may have been half written.
+const SECOND_LOOK_AFTER: Duration = Duration::from_millis(200);
+
+/// The entries of the file by name: the rights, the password file, and the line.
+type Entries = BTreeMap<String, (Delegation, Option<PathBuf>, String)>;
+
+/// What the files say of a user.
 #[derive(PartialEq, Eq)]
 struct Listed {
     delegation: Delegation,
@@ -71,12 +78,14 @@ fn parse(Entry { key, node, .. }: &Entry) -> Result<(Delegation, Option<PathBuf>
     Ok((Delegation::new(key, rights)?, file.map(PathBuf::from)))
 }
 
-async fn read(file: &Path) -> Result<BTreeMap<String, Listed>, Failure> {
-    let unusable = |why: &dyn std::fmt::Display| {
-        let message = format!("cannot use the users in {}: {why}", file.display());
-        let hint = "write NAME: {rights: RIGHTS, password_file: FILE} for each user";
-        Failure::new(Code::BadSettings, one_line(&message), hint)
-    };
+fn unusable(file: &Path, why: &dyn std::fmt::Display) -> Failure {
+    let message = format!("cannot use the users in {}: {why}", file.display());
+    let hint = "write NAME: {rights: RIGHTS, password_file: FILE} for each user";
+    Failure::new(Code::BadSettings, one_line(&message), hint)
+}
+
+async fn read(file: &Path) -> Result<Entries, Failure> {
+    let unusable = |why: &dyn std::fmt::Display| unusable(file, why);
     let path = file.to_owned();
     let text = tokio::task::spawn_blocking(move || encoding::read_to_string(&path)).await;
     let text = text.map_err(|error| unusable(&error))?.map_err(|error| unusable(&error))?;
@@ -92,13 +101,8 @@ async fn read(file: &Path) -> Result<BTreeMap<String, Listed>, Failure> {
     for entry in &entries {
         let at = |why: &str| unusable(&format!("line {}: {why}", entry.line));
         let (delegation, password_file) = parse(entry).map_err(|why| at(&why))?;
-        let mut listed = Listed { delegation, login: None };
-        if let Some(path) = password_file {
-            let password = token::read_secret(&file.with_file_name("").join(path)).await;
-            // Without the path, which may be the password itself.
-            let password = password.map_err(|why| at(&format!("its password_file: {why}")))?;
-            listed.login = Some(login(&entry.key, Some(&listed.delegation), &password));
-        }
+        let password_file = password_file.map(|path| file.with_file_name("").join(path));
+        let listed = (delegation, password_file, entry.line.to_string());
         if users.insert(entry.key.clone(), listed).is_some() {
             return Err(at("this name is listed twice"));
         }
@@ -106,27 +110,59 @@ async fn read(file: &Path) -> Result<BTreeMap<String, Listed>, Failure> {
     Ok(users)
 }
 
+/// The users with their logins, and what is wrong with the first bad password file.
+async fn with_passwords(entries: &Entries) -> (BTreeMap<String, Listed>, Option<String>) {
+    let (mut users, mut fault) = (BTreeMap::new(), None);
+    for (name, (delegation, password_file, line)) in entries {
+        let mut listed = Listed { delegation: delegation.clone(), login: None };
+        if let Some(path) = password_file {
+            match token::read_secret(path).await {
+                Ok(password) => listed.login = Some(login(name, Some(delegation), &password)),
+                // Without the path, which may be the password itself.
+                Err(why) => {
+                    _ = fault.get_or_insert(format!("line {line}: its password_file: {why}"))
+                }
+            }
+        }
+        users.insert(name.clone(), listed);
+    }
+    (users, fault)
+}
+
 impl Users {
-    pub(super) async fn open(file: PathBuf, etcd: Arc<Etcd>) -> Result<Users, Failure> {
-        let users = Users { file, etcd, all: ArcSwap::default() };
-        users.take(read(&users.file).await?);
-        Ok(users)
+    /// The users, and the task that follows their files until the sidecar stops.
+    pub(super) async fn open(
+        file: PathBuf,
+        etcd: Arc<Etcd>,
+    ) -> Result<(Arc<Users>, impl Future<Output = ()>), Failure> {
+        let entries = read(&file).await?;
+        let (listed, fault) = with_passwords(&entries).await;
+        if let Some(why) = fault {
+            return Err(unusable(&file, &why));
+        }
+        let users = Arc::new(Users { file, etcd, all: ArcSwap::default() });
+        users.take(listed);
+        Ok((Arc::clone(&users), users.follow(entries)))
     }
 
-    /// Follows the files until the sidecar stops.
-    pub(super) async fn follow(self: Arc<Users>) {
-        let mut said = None;
-        while self.etcd.stop.run_until_cancelled(tokio::time::sleep(READ_EVERY)).await.is_some() {
-            let trouble = read(&self.file).await.map(|listed| self.take(listed)).err();
-            let trouble = trouble.map(|failure| failure.message);
-            if let Some(reason) = trouble.as_ref().filter(|_| said != trouble) {
-                warn!("{reason}; the old users stay in force");
+    async fn follow(self: Arc<Users>, mut entries: Entries) {
+        let Etcd { metrics, stop, .. } = &*self.etcd;
+        let mut of_users = metrics.reloads("users", "the old users stay in force");
+        let mut of_passwords = metrics.reloads("passwords", "that user has no password meanwhile");
+        while stop.run_until_cancelled(tokio::time::sleep(READ_EVERY)).await.is_some() {
+            of_users(read(&self.file).await.map(|new| entries = new).err().map(|it| it.message));
+            let (mut listed, mut fault) = with_passwords(&entries).await;
+            if fault.is_some() {
+                tokio::time::sleep(SECOND_LOOK_AFTER).await;
+                (listed, fault) = with_passwords(&entries).await;
             }
-            said = trouble;
+            self.take(listed);
+            of_passwords(fault.map(|why| one_line(&format!("{}, {why}", self.file.display()))));
         }
     }
 
-    /// Ends the calls of each user whose entry has changed or is gone.
+    /// Ends the calls of each user whose entry has changed, and the connections of one that is
+    /// gone.
     fn take(&self, listed: BTreeMap<String, Listed>) {
         let (before, mut all) = (self.all.load_full(), All::new());
         let is_kept = |name: &String| listed.get(name) == before.get(name).map(|(it, _)| it);
@@ -136,14 +172,20 @@ impl Users {
         let ended: Vec<_> = before.iter().filter(|(name, _)| !is_kept(name)).collect();
         for (name, listed) in listed {
             let kept = before.get(&name).filter(|(known, _)| *known == listed);
+            let removed = before.get(&name).map(|(_, it)| it.removed.clone()).unwrap_or_default();
             let etcd = kept
                 .map(|(_, etcd)| Arc::clone(etcd))
-                .unwrap_or_else(|| Arc::new(self.etcd.for_user(&listed.delegation)));
+                .unwrap_or_else(|| Arc::new(self.etcd.for_user(&listed.delegation, removed)));
             all.insert(name, (listed, etcd));
         }
         info!(file = %self.file.display(), users = all.len(), "loaded the users");
         self.all.store(Arc::new(all));
-        ended.iter().for_each(|(_, (_, etcd))| etcd.revoked.cancel());
+        for (name, (_, etcd)) in ended {
+            etcd.revoked.cancel();
+            if self.named(name).is_none() {
+                etcd.removed.cancel();
+            }
+        }
     }
 
     pub(super) fn named(&self, name: &str) -> Option<Arc<Etcd>> {

@@ -202,3 +202,31 @@ fn chains_of_company_cas_get_in_as_the_manual_says() {
         }
     });
 }
+
+#[test]
+fn a_revocation_or_the_end_of_a_ca_closes_only_its_connections() {
+    let _others = beside_others();
+    let cluster = one_node();
+    certificates::make(&cluster, "good lost");
+    let more = "root old; sign orphan old -extfile v3; cat ca.pem old.pem >cas
+        revoke -gencrl -out crl";
+    openssl(&cluster, more);
+    let sidecar = certificates::sidecar(&cluster, "client-ca=cas client-crl=crl", &[]);
+    block_on(async {
+        let open = async |name| connect(&cluster, &sidecar.address, name).await.unwrap();
+        let all = [open("lost").await, open("orphan").await, open("good").await];
+        let reads =
+            async |at: usize| all[at].call::<Done>(Method::Range, &all_keys()).await.is_ok();
+        until("it is served", async || reads(0).await).await;
+        // Each beside a fault in another file.
+        let changes = [
+            "rm server.key; revoke -revoke lost.pem; revoke -gencrl -out crl",
+            "echo half >crl; cp ca.pem cas",
+        ];
+        for (at, change) in changes.into_iter().enumerate() {
+            openssl(&cluster, change);
+            until(change, async || !reads(at).await).await;
+            assert!(reads(at + 1).await);
+        }
+    });
+}

@@ -138,8 +138,15 @@ fn a_login_holds_at_each_sidecar_until_its_entry_changes() {
         write(&bob, "app/b/k", 0).await.unwrap();
         assert_eq!(of_bob.next::<WatchResponse>().await.events.len(), 1);
 
-        std::fs::write(cluster.path("users"), "{}").unwrap();
+        // Neither file holds back a removal in the other.
+        std::fs::write(cluster.path("users"), "[").unwrap();
+        std::fs::remove_file(cluster.path("alice.password")).unwrap();
+        until("her password ends", async || write(&alice, "app/a/k", 0).await.is_err()).await;
+        std::fs::write(cluster.path("users"), USERS.replace("bob:", "carol:")).unwrap();
         assert!(soon(of_bob.answers.next::<WatchResponse>()).await.is_err());
+        until("it is closed", async || write(&bob, "app/b/k", 0).await != Err(Status::DENIED))
+            .await;
+        bob = named(0, "bob").await.unwrap();
         assert_eq!(write(&bob, "app/b/k", 0).await, Err(Status::DENIED));
         bob.token = Some(String::new());
         assert_eq!(write(&bob, "app/b/k", 0).await, Err(Status::INVALID_TOKEN));

@@ -1,0 +1,131 @@
+//! The files of the ports with TLS, which are read again while the sidecar serves. A bad one leaves
+//! its old content in force, and holds back no other.
+
+use crate::etcd::tls::{self, Pem, Verifier};
+use crate::sidecar::etcd_settings::TlsFiles;
+use crate::sidecar::metrics::Metrics;
+use crate::wire::error::{Code, Failure};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::server::NoServerSessionStorage;
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+
+/// A revocation holds after this long at the latest.
+const READ_EVERY: Duration = Duration::from_secs(1);
+
+/// What the files say.
+pub(super) struct Trust {
+    pub(super) config: Arc<ServerConfig>,
+    pub(super) clients: Option<Arc<Verifier<dyn ClientCertVerifier>>>,
+}
+
+/// The last good content of each file.
+struct Contents {
+    files: TlsFiles,
+    identity: (Pem, Pem),
+    authorities: Option<Pem>,
+    revocations: Option<Pem>,
+    /// How many CAs are valid: it changes when one expires.
+    signers: usize,
+}
+
+fn identity(files: &TlsFiles) -> Result<(Pem, Pem), String> {
+    Ok((Pem::read(&files.certificate)?, Pem::read(&files.key)?))
+}
+
+fn optional(file: Option<&Path>) -> Result<Option<Pem>, String> {
+    file.map(Pem::read).transpose()
+}
+
+/// Takes what was read, if it differs and passes the check. Says whether it did.
+fn replace<T: PartialEq, U>(
+    used: &mut T,
+    read: Result<T, String>,
+    check: impl Fn(&T) -> Result<U, String>,
+) -> Result<bool, String> {
+    let read = read?;
+    if read == *used {
+        return Ok(false);
+    }
+    check(&read)?;
+    *used = read;
+    Ok(true)
+}
+
+impl Contents {
+    fn read(files: TlsFiles) -> Result<Contents, String> {
+        let authorities = optional(files.client_ca.as_deref())?;
+        Ok(Contents {
+            signers: authorities.as_ref().map_or(0, |file| file.signers().len()),
+            identity: identity(&files)?,
+            revocations: optional(files.client_crl.as_deref())?,
+            authorities,
+            files,
+        })
+    }
+
+    /// The new trust if anything has changed, and the fault of each kind of file.
+    fn read_again(&mut self) -> (Option<Trust>, [Option<String>; 3]) {
+        let Contents { files, authorities, revocations, .. } = self;
+        let [cas, list] = [&files.client_ca, &files.client_crl].map(|it| optional(it.as_deref()));
+        let results = [
+            replace(&mut self.identity, identity(files), |(own, key)| tls::identity(own, key)),
+            replace(authorities, cas, |it| it.as_ref().map(Pem::certificates).transpose()),
+            replace(revocations, list, |it| it.as_ref().map(Pem::revocations).transpose()),
+        ];
+        let signers = authorities.as_ref().map_or(0, |file| file.signers().len());
+        let has_changed =
+            std::mem::replace(&mut self.signers, signers) != signers || results.contains(&Ok(true));
+        (has_changed.then(|| self.trust().ok()).flatten(), results.map(Result::err))
+    }
+
+    fn trust(&self) -> Result<Trust, String> {
+        let builder = ServerConfig::builder_with_provider(tls::provider());
+        let builder = builder.with_safe_default_protocol_versions().map_err(|it| it.to_string())?;
+        let clients =
+            self.authorities.as_ref().map(|it| tls::of_clients(it, self.revocations.as_ref()));
+        let clients = clients.transpose()?.map(Arc::new);
+        let builder = match clients.clone() {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config =
+            builder.with_cert_resolver(tls::identity(&self.identity.0, &self.identity.1)?);
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        // A resumed session would skip the dates of the client's certificate.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Trust { config: Arc::new(config), clients })
+    }
+}
+
+/// Reads the files, and follows them for as long as there is a receiver.
+pub(super) fn open(files: TlsFiles, metrics: &Metrics) -> Result<watch::Receiver<Trust>, Failure> {
+    let unusable = |why| {
+        let hint = "give --etcd-cert, --etcd-key and --etcd-client-ca the files that etcd has in \
+                    --cert-file, --key-file and --trusted-ca-file";
+        Failure::new(Code::BadSettings, format!("cannot serve TLS: {why}"), hint)
+    };
+    let mut contents = Contents::read(files).map_err(unusable)?;
+    let (sender, receiver) = watch::channel(contents.trust().map_err(unusable)?);
+    let mut reloads = ["certificate", "client_ca", "client_crl"]
+        .map(|file| metrics.reloads(file, "its old content stays in use"));
+    tokio::spawn(async move {
+        while tokio::time::timeout(READ_EVERY, sender.closed()).await.is_err() {
+            let reading = spawn_blocking(move || (contents.read_again(), contents));
+            let Ok(((trust, faults), read)) = reading.await else { return };
+            contents = read;
+            reloads.iter_mut().zip(faults).for_each(|(report, fault)| report(fault));
+            if let Some(trust) = trust {
+                sender.send_replace(trust);
+                let file = contents.files.certificate.display();
+                tracing::info!(%file, "reloaded the files for TLS");
+            }
+        }
+    });
+    Ok(receiver)
+}

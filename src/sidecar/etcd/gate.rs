@@ -12,7 +12,10 @@ use crate::api::http::Listener;
 use crate::api::socket::Socket;
 use crate::etcd::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::etcd::status::Status;
+use crate::tenants::Tenant;
+use crate::tenants::activity::Activity;
 use crate::transport::server::source_of;
+use crate::wire::show::escape::printable;
 use arc_swap::ArcSwapOption;
 use futures::future::BoxFuture;
 use hyper::HeaderMap;
@@ -31,6 +34,14 @@ pub(super) struct Visitor {
     pub(super) has_certificate: bool,
     /// Its last login that was right. Others at its address who guess do not slow that one.
     pub(super) login: ArcSwapOption<Vec<u8>>,
+}
+
+impl Visitor {
+    fn log_refusal(&self, tenant: &str, why: &str) {
+        let source = self.source.map(|it| format!(" from {it}")).unwrap_or_default();
+        Activity::of(&Tenant::named(tenant))
+            .refused_by("login", &format_args!("refused a client{source}: {why}"));
+    }
 }
 
 /// A listener that tells who has connected.
@@ -112,7 +123,10 @@ impl Guard {
                 let login = given.strip_prefix(b"Bearer ").unwrap_or(given);
                 self.user(at, login).await?.ok_or(Status::INVALID_TOKEN)
             }
-            (None, Proof::Users(users), Some(name)) => users.named(name).ok_or(Status::DENIED),
+            (None, Proof::Users(users), Some(name)) => users.named(name).ok_or_else(|| {
+                at.visitor.log_refusal(name, "the name in its certificate is not among the users");
+                Status::DENIED
+            }),
             (None, ..) => Err(Status::NO_USER),
         }
     }
@@ -127,6 +141,15 @@ pub(super) async fn authenticate(
         Proof::Token(_) => digest(&[password.as_bytes()]),
         Proof::Users(users) => users.login_for(&name, password.as_bytes()),
     };
-    guard.user(at, token.as_bytes()).await?.ok_or(Status::WRONG_PASSWORD)?;
+    if guard.user(at, token.as_bytes()).await?.is_none() {
+        // A client chooses names that are not listed, so those share one budget of lines.
+        let (tenant, why) = match &guard.proof {
+            Proof::Users(users) if users.named(&name).is_some() => (&*name, "has another password"),
+            Proof::Users(_) => ("", "is not among the users"),
+            Proof::Token(_) => ("", "gave a password that is not the token"),
+        };
+        at.visitor.log_refusal(tenant, &format!("\"{}\" {why}", printable(name.as_bytes())));
+        return Err(Status::WRONG_PASSWORD);
+    }
     Ok(AuthenticateResponse { header: at.door.etcd.header(), token })
 }

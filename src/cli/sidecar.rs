@@ -2,7 +2,7 @@
 
 use super::daemon::stop::LOG_LINES_MAX;
 use super::output;
-use crate::sidecar::settings::{AWAIT_IMPORT, SETTINGS, SidecarSettings, Values};
+use crate::sidecar::settings::{AWAIT_IMPORT, SETTINGS, SidecarSettings, TRUST_NETWORK, Values};
 use crate::telemetry::logging::{self, LogFormat};
 use crate::telemetry::{log_file, log_lines};
 use crate::wire::error::{Code, Failure};
@@ -31,6 +31,7 @@ pub fn grammar() -> Command {
         let flag = Arg::new(setting.flag).long(setting.flag).value_name(setting.value).help(help);
         match setting.flag {
             AWAIT_IMPORT => flag.num_args(0..=1).default_missing_value("true"),
+            TRUST_NETWORK | "etcd-listen" => flag.action(clap::ArgAction::Append),
             _ => flag,
         }
     };
@@ -74,8 +75,9 @@ fn settings(words: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     values.read_environment(std::env::vars_os().map(|(name, value)| (text(name), text(value))))?;
     for setting in SETTINGS {
-        if let Some(value) = given.get_one::<String>(setting.flag) {
-            values.set(&setting.key(), value.clone(), format!("--{}", setting.flag))?;
+        if let Some(all) = given.get_many::<String>(setting.flag) {
+            let value = all.cloned().collect::<Vec<_>>().join(",");
+            values.set(&setting.key(), value, format!("--{}", setting.flag))?;
         }
     }
     values.to_settings().map(Some)

@@ -9,11 +9,12 @@ pub(crate) const USER_BYTES_MAX: [usize; 2] = [64, 4096];
 /// Members in the list: more than any etcd has.
 pub(crate) const MEMBERS_MAX: usize = 64;
 
-/// The URL of a member as etcd lists it: `https://HOST:PORT`. None if the text is no such URL.
+/// The URL of a member as etcd lists it: `https://HOST:PORT`, or with `http`. None for any other
+/// text.
 pub(crate) fn member_url(text: &str) -> Option<String> {
     let uri: hyper::Uri = text.trim().parse().ok()?;
     let host = uri.authority().filter(|it| !it.as_str().contains(['@', ',']))?;
     let is_plain = uri.path() == "/" && uri.query().is_none() && host.port_u16().is_some();
-    (is_plain && uri.scheme_str() == Some("https"))
-        .then(|| format!("https://{}", host.as_str().to_ascii_lowercase()))
+    let scheme = uri.scheme_str().filter(|it| ["http", "https"].contains(it))?;
+    is_plain.then(|| format!("{scheme}://{}", host.as_str().to_ascii_lowercase()))
 }

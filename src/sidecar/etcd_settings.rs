@@ -1,11 +1,12 @@
 //! Where etcd's API is served, and who is let in.
 
-use super::settings::{AWAIT_IMPORT, Given, SidecarSettings, Values, address};
+use super::settings::{AWAIT_IMPORT, Given, SidecarSettings, TRUST_NETWORK, Values};
+use crate::api::http::preferences::truth;
 use crate::api::socket::Access;
 use crate::etcd::members::{MEMBERS_MAX, member_url};
+use crate::etcd::ports::{Listen, Networks};
 use crate::files::home_path;
 use crate::wire::error::{Code, Failure};
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// Each setting, and the one without which it has no meaning.
@@ -16,7 +17,7 @@ const NEEDS: [(&str, &str); 8] = [
     ("etcd-client-ca", "etcd-cert"),
     ("etcd-client-crl", "etcd-client-ca"),
     ("etcd-users", "etcd-listen"),
-    ("etcd-advertise", "etcd-cert"),
+    ("etcd-advertise", "etcd-listen"),
     ("etcd-members", "etcd-advertise"),
 ];
 
@@ -28,7 +29,11 @@ pub(crate) struct AwaitedImport {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Port {
-    pub(super) address: SocketAddr,
+    /// At least one.
+    pub(super) listens: Vec<Listen>,
+    networks: Option<Networks>,
+    /// Whether the name in a certificate logs its user in.
+    pub(super) trusts_names: bool,
     pub(super) tls: Option<TlsFiles>,
     pub(super) login: Login,
     /// The URL by which other hosts reach it.
@@ -54,6 +59,20 @@ pub(super) enum Login {
 }
 
 impl Port {
+    /// The only sources that this port serves. One on loopback beside a plain port for other hosts
+    /// serves its own host, unless the networks say which of its addresses.
+    pub(super) fn networks_of(&self, listen: Listen) -> Option<Networks> {
+        let is_further =
+            !listen.is_wide() && self.listens.iter().any(|it| it.is_wide() && !it.is_tls);
+        self.networks.clone().filter(|it| !listen.is_tls && (!is_further || it.has_loopback()))
+    }
+
+    /// The list of members at this port. Its clients must be able to follow it.
+    pub(super) fn members_at(&self, listen: Listen) -> Vec<String> {
+        let fits = self.advertised.as_ref().is_some_and(|it| it.starts_with(listen.scheme()));
+        if fits { self.members.clone() } else { Vec::new() }
+    }
+
     /// Its token file, if it has one.
     pub(super) fn token(&self) -> Option<PathBuf> {
         let Login::Token(file) = &self.login else { return None };
@@ -83,21 +102,46 @@ impl Values {
                 (self.file("etcd-client-ca"), self.file("etcd-client-crl"));
             TlsFiles { certificate, key, client_ca, client_crl }
         });
-        let address = self.optional("etcd-listen", address)?;
-        let is_wide = address.is_some_and(|it| !it.ip().is_loopback());
-        if is_wide && tls.is_none() {
-            let hint = "use a loopback address, as 127.0.0.1:2379, or TLS with --etcd-cert and \
-                        --etcd-key";
-            return Err(self.given("etcd-listen").wrong(hint));
-        }
-        let login = self.login(is_wide)?;
-        let advertised = self.optional("etcd-advertise", |given| url(given, &given.text))?;
+        let networks = self.optional(TRUST_NETWORK, |it| {
+            Networks::parse(&it.text).map_err(|hint| it.wrong(hint))
+        })?;
+        let listens = self.listens(tls.is_some())?;
+        let login = self.login(&listens)?;
+        let names = self.given("etcd-client-cert-auth");
+        let trusts_names =
+            truth(names.text.as_bytes()).ok_or_else(|| names.wrong("write true or false"))?;
+        let advertised = self.optional("etcd-advertise", |given| {
+            let url = url(given, &given.text)?;
+            let is_served = listens.iter().any(|it| url.starts_with(it.scheme()));
+            is_served.then_some(url).ok_or_else(|| {
+                given.wrong("give --etcd-cert for https, or a port without TLS for http")
+            })
+        })?;
         let members = self.members(advertised.as_ref())?;
         // Beside users, the sockets are closed to other accounts: they give all of the rights.
         let access = if matches!(login, Login::Users(_)) { Access::Owner } else { settings.access };
-        let etcd_port = address.map(|address| Port { address, tls, login, advertised, members });
+        let port = Port { listens, networks, trusts_names, tls, login, advertised, members };
+        let etcd_port = Some(port).filter(|port| !port.listens.is_empty());
         let (etcd_socket, etcd_import) = (self.file("etcd-socket"), self.import()?);
         Ok(SidecarSettings { access, etcd_socket, etcd_port, etcd_import, ..settings })
+    }
+
+    fn listens(&self, has_certificate: bool) -> Result<Vec<Listen>, Failure> {
+        let list =
+            |it: &Given| Listen::list(&it.text, has_certificate).map_err(|hint| it.wrong(hint));
+        let all = self.optional("etcd-listen", list)?.unwrap_or_default();
+        let (flag, hint) = if all.iter().any(|it| it.is_tls) != has_certificate {
+            ("etcd-listen", "give https:// together with --etcd-cert and --etcd-key")
+        } else if self.is_on(TRUST_NETWORK) && all.iter().all(|it| it.is_tls) {
+            (TRUST_NETWORK, "it guards only ports without TLS: leave it out, or listen on one")
+        } else if !self.is_on(TRUST_NETWORK) && all.iter().any(|it| it.is_wide() && !it.is_tls) {
+            let hint = "use a loopback address, as 127.0.0.1:2379, or TLS with --etcd-cert and \
+                        --etcd-key, or name the clients' network with --etcd-trust-network CIDR";
+            ("etcd-listen", hint)
+        } else {
+            return Ok(all);
+        };
+        Err(self.given(flag).wrong(hint))
     }
 
     fn import(&self) -> Result<Option<AwaitedImport>, Failure> {
@@ -116,7 +160,8 @@ impl Values {
         self.is_on(flag).then(|| home_path::resolved(&self.given(flag).text))
     }
 
-    fn login(&self, is_wide: bool) -> Result<Login, Failure> {
+    fn login(&self, listens: &[Listen]) -> Result<Login, Failure> {
+        let is_wide = listens.iter().any(|it| it.is_tls && it.is_wide());
         let (auth, has_ca) = (self.given("etcd-auth"), self.is_on("etcd-client-ca"));
         match (auth.text.as_str(), self.file("etcd-users"), self.file("token-file")) {
             ("token", Some(users), _) => Ok(Login::Users(users)),
@@ -127,8 +172,8 @@ impl Values {
                  could use the sidecar's credentials",
                 "give --etcd-client-ca, --etcd-users or --token-file, and no --etcd-auth none",
             )),
-            ("token", ..) if self.is_on("etcd-listen") && !has_ca => Err(refused(
-                "etcd_listen is set, and token_file is not: every process on this machine could \
+            ("token", ..) if listens.iter().any(|it| !(it.is_tls && has_ca)) => Err(refused(
+                "etcd_listen is set, and token_file is not: every process that reaches it could \
                  use the sidecar's credentials",
                 "give --token-file FILE, use --etcd-socket, or say --etcd-auth none",
             )),

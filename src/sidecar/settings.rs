@@ -27,6 +27,9 @@ const OFF: &str = "off";
 /// The one flag whose value may be left out, and is then `true`.
 pub(crate) const AWAIT_IMPORT: &str = "etcd-await-import";
 
+/// It may be given several times, like `etcd-listen`.
+pub(crate) const TRUST_NETWORK: &str = "etcd-trust-network";
+
 /// One setting.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -65,7 +68,13 @@ pub const SETTINGS: &[Setting] = &[
         "etcd-listen",
         "ADDRESS",
         OFF,
-        "an address for etcd's API: on loopback, or any with etcd_cert",
+        "addresses or URLs for etcd's API: on loopback, or any with TLS or etcd_trust_network",
+    ),
+    setting(
+        TRUST_NETWORK,
+        "CIDR",
+        OFF,
+        "the only networks that ports without TLS serve; all traffic there is unencrypted",
     ),
     setting(
         "etcd-auth",
@@ -76,6 +85,12 @@ pub const SETTINGS: &[Setting] = &[
     setting("etcd-cert", "FILE", OFF, "a certificate, with which etcd_listen speaks TLS"),
     setting("etcd-key", "FILE", OFF, "the key of that certificate"),
     setting("etcd-client-ca", "FILE", OFF, "each client needs a certificate of one of these CAs"),
+    setting(
+        "etcd-client-cert-auth",
+        "BOOL",
+        "true",
+        "whether the name in a client's certificate logs that user in, without its password",
+    ),
     setting("etcd-client-crl", "FILE", OFF, "the client certificates that are revoked"),
     setting("etcd-users", "FILE", OFF, "the users of etcd_listen, with rights and password files"),
     setting("etcd-advertise", "URL", OFF, "the URL of etcd_listen in the list of members"),
@@ -295,7 +310,7 @@ impl Given {
     }
 }
 
-pub(super) fn address(given: &Given) -> Result<SocketAddr, Failure> {
+fn address(given: &Given) -> Result<SocketAddr, Failure> {
     given.text.parse().map_err(|_| given.wrong("write an address and a port, as 127.0.0.1:7023"))
 }
 

@@ -78,7 +78,7 @@ pub(super) async fn answer(
         return Answer::stream(format, queued).await;
     }
     let serving = async {
-        let serving = serve_one(&call.0, &share, method, format, &mut input);
+        let serving = serve_one(&call.0, &share, method, &head.headers, format, &mut input);
         // Other calls end soon by themselves, and a write must not be reported as refused.
         if !matches!(method, Method::Lock | Method::Campaign) {
             return serving.await;
@@ -300,6 +300,7 @@ async fn serve_one(
     connection: &Connection,
     share: &Share,
     method: Method,
+    headers: &HeaderMap,
     format: Format,
     input: &mut Input,
 ) -> Result<Vec<u8>, Status> {
@@ -329,7 +330,7 @@ async fn serve_one(
         Method::MoveLeader => reply(call, |it| async { etcd.move_leader(it, door) }),
         Method::Authenticate => reply(call, |it| gate::authenticate(connection, it)),
         Method::HealthCheck => reply(call, |it| etcd.health(it)),
-        Method::MemberList => return Ok(format.encode(&etcd.members(door))),
+        Method::MemberList => return Ok(format.encode(&etcd.members(connection, headers))),
         Method::Defragment => return Ok(format.encode(&Done::default())),
         Method::AuthStatus => {
             let status =

@@ -14,7 +14,7 @@ use crate::sidecar::{bind, token};
 use crate::wire::error::Failure;
 use std::sync::Arc;
 use tokio::task::JoinSet;
-use tracing::info;
+use tracing::{info, warn};
 
 /// Adds the tasks that serve them. Returns the token of the port, if it has one.
 pub(in crate::sidecar) async fn open(
@@ -27,13 +27,15 @@ pub(in crate::sidecar) async fn open(
     let awaits_import = import.is_some();
     etcd.awaits_import = Arc::new(awaits_import.into());
     let etcd = Arc::new(etcd);
-    let mut listener = None;
-    if let Some(port) = &port {
-        listener = Some(TcpPort::open(port.address, awaits_import).await?);
+    let mut listeners = Vec::new();
+    for listen in port.iter().flat_map(|port| &port.listens) {
+        listeners.push((*listen, TcpPort::open(listen.address, awaits_import).await?));
     }
     if let Some(import) = import {
         etcd.metrics.awaits_import.set(1);
-        serving.spawn(Arc::clone(&etcd).await_import(import, listener.clone()));
+        // One that etcd still has, if there is one.
+        let listener = listeners.iter().map(|(_, it)| it).min_by_key(|it| it.is_taken()).cloned();
+        serving.spawn(Arc::clone(&etcd).await_import(import, listener));
     }
     let door = |url: String, members, guard, connections_max: usize| {
         info!(
@@ -52,32 +54,46 @@ pub(in crate::sidecar) async fn open(
         serving.spawn(serve(socket, door));
     }
     serving.spawn(Arc::clone(&etcd).follow_quorum());
-    let Some((Port { tls, login, members, .. }, listener)) = port.zip(listener) else {
-        return Ok(None);
-    };
-    let mut kept = None;
-    let proof = match login {
+    let Some(port) = port else { return Ok(None) };
+    let proof = proof(&port, &etcd, serving).await?;
+    let token = if let Some(Proof::Token(token)) = &proof { Some(token.clone()) } else { None };
+    let guard = proof.map(|proof| Arc::new(Guard::new(proof, port.trusts_names)));
+    let trust =
+        port.tls.clone().map(|files| super::tls_files::open(files, &etcd.metrics)).transpose()?;
+    let possible =
+        super::tcp_port::connections_possible(listeners.len()).max(settings.connections_max);
+    let connections_max = settings.port_connections_max.unwrap_or(possible);
+    for (listen, mut listener) in listeners {
+        let url = format!("{}{}", listen.scheme(), listener.address);
+        listener.networks = port.networks_of(listen);
+        if listener.networks.is_some() {
+            let needs_password = guard.is_some();
+            warn!(url, needs_password, "this port is unencrypted, and trusts etcd_trust_network");
+        }
+        let door = door(url, port.members_at(listen), guard.clone(), connections_max);
+        match trust.clone().filter(|_| listen.is_tls) {
+            Some(trust) => serving.spawn(serve(TlsListener::start(listener, trust), door)),
+            None => serving.spawn(serve(listener, door)),
+        };
+    }
+    Ok(token)
+}
+
+async fn proof(
+    port: &Port,
+    etcd: &Arc<Etcd>,
+    serving: &mut JoinSet<()>,
+) -> Result<Option<Proof>, Failure> {
+    Ok(match port.login.clone() {
         Login::None => None,
         Login::Token(file) => {
             token::read(&file).await?;
-            Some(Proof::Token(kept.insert(Token::new(file)).clone()))
+            Some(Proof::Token(Token::new(file)))
         }
         Login::Users(file) => {
-            let (users, following) = Users::open(file, Arc::clone(&etcd)).await?;
+            let (users, following) = Users::open(file, Arc::clone(etcd)).await?;
             serving.spawn(following);
             Some(Proof::Users(users))
         }
-    };
-    let (address, guard) = (listener.address, proof.map(Guard::new));
-    let possible = super::tcp_port::connections_possible().max(settings.connections_max);
-    let connections_max = settings.port_connections_max.unwrap_or(possible);
-    if let Some(files) = tls {
-        let listener = TlsListener::start(listener, super::tls_files::open(files, &etcd.metrics)?);
-        let door = door(format!("https://{address}"), members, guard, connections_max);
-        serving.spawn(serve(listener, door));
-    } else {
-        let door = door(format!("http://{address}"), members, guard, connections_max);
-        serving.spawn(serve(listener, door));
-    }
-    Ok(kept)
+    })
 }

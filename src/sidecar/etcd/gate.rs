@@ -29,6 +29,8 @@ use tokio::net::TcpStream;
 #[derive(Default)]
 pub(super) struct Visitor {
     pub(super) source: Option<IpAddr>,
+    /// The host, as in a URL, and the port that it has connected to.
+    pub(super) reached: Option<(String, u16)>,
     /// The common name of its certificate.
     pub(super) name: Option<String>,
     pub(super) has_certificate: bool,
@@ -64,7 +66,12 @@ impl Entrance for Socket {}
 impl Entrance for TcpPort {
     fn visitor(stream: &TcpStream) -> Visitor {
         let source = stream.peer_addr().ok().map(|address| source_of(address.ip()));
-        Visitor { source, ..Visitor::default() }
+        let host = |address: IpAddr| match address.to_canonical() {
+            IpAddr::V6(address) => format!("[{address}]"),
+            address => address.to_string(),
+        };
+        let reached = stream.local_addr().ok().map(|it| (host(it.ip()), it.port()));
+        Visitor { source, reached, ..Visitor::default() }
     }
 }
 
@@ -77,6 +84,8 @@ pub(super) enum Proof {
 /// Guards a port.
 pub(super) struct Guard {
     proof: Proof,
+    /// Whether the name in a certificate logs its user in.
+    trusts_names: bool,
     delays: Delays,
 }
 
@@ -90,8 +99,8 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 }
 
 impl Guard {
-    pub(super) fn new(proof: Proof) -> Guard {
-        Guard { proof, delays: Delays::default() }
+    pub(super) fn new(proof: Proof, trusts_names: bool) -> Guard {
+        Guard { proof, trusts_names, delays: Delays::default() }
     }
 
     /// The API as the user of this login sees it; none if the login is wrong.
@@ -123,10 +132,13 @@ impl Guard {
                 let login = given.strip_prefix(b"Bearer ").unwrap_or(given);
                 self.user(at, login).await?.ok_or(Status::INVALID_TOKEN)
             }
-            (None, Proof::Users(users), Some(name)) => users.named(name).ok_or_else(|| {
-                at.visitor.log_refusal(name, "the name in its certificate is not among the users");
-                Status::DENIED
-            }),
+            (None, Proof::Users(users), Some(name)) if self.trusts_names => {
+                users.named(name).ok_or_else(|| {
+                    at.visitor
+                        .log_refusal(name, "the name in its certificate is not among the users");
+                    Status::DENIED
+                })
+            }
             (None, ..) => Err(Status::NO_USER),
         }
     }

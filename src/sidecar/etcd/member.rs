@@ -1,8 +1,9 @@
 //! The sidecar as a member of an etcd: the services Cluster and Maintenance.
 
 use super::requests::{key_value, positive};
-use super::server::Door;
+use super::server::{Connection, Door};
 use super::{Etcd, RAFT_TERM, TIMEOUT};
+use crate::etcd::members::member_url;
 use crate::etcd::messages::{
     Alarm, AlarmRequest, AlarmResponse, AtRevision, Done, Empty, HashResponse, Member,
     MemberListResponse, MoveLeaderRequest, StatusResponse,
@@ -12,8 +13,10 @@ use crate::recipes::watch::Pages;
 use crate::store::range::KeyRange;
 use crate::wire::show::probe::Probe;
 use crate::wire::words::request::Verb;
+use hyper::header::{HOST, HeaderMap};
 use prost::Message;
 use sha2::{Digest, Sha256};
+use std::net::SocketAddr;
 
 /// The etcd whose answers these are. Kubernetes turns features off for other numbers.
 pub(super) const VERSION: &str = "3.5.30";
@@ -30,6 +33,21 @@ pub(super) fn id_of(url: &str) -> u64 {
     digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)) >> 1 | 1
 }
 
+/// The URL by which a client has reached a port that listens on all addresses and advertises none.
+fn reached_url(
+    Connection { door, visitor, .. }: &Connection,
+    headers: &HeaderMap,
+) -> Option<String> {
+    let (scheme, address) = door.url.split_once("://").filter(|_| door.members.is_empty())?;
+    address.parse::<SocketAddr>().ok().filter(|it| it.ip().is_unspecified())?;
+    // HTTP/1.1 names it also behind a translation of addresses.
+    let named = headers.get(HOST).and_then(|it| it.to_str().ok());
+    let (host, port) = visitor.reached.as_ref()?;
+    named
+        .and_then(|it| member_url(&format!("{scheme}://{it}")))
+        .or_else(|| Some(format!("{scheme}://{host}:{port}")))
+}
+
 impl Etcd {
     /// The ids and URLs of the members at this door. The first counts as the leader.
     fn members_at<'a>(&self, door: &'a Door) -> Vec<(u64, &'a str)> {
@@ -39,9 +57,11 @@ impl Etcd {
         }
     }
 
-    pub(super) fn members(&self, door: &Door) -> MemberListResponse {
+    pub(super) fn members(&self, at: &Connection, headers: &HeaderMap) -> MemberListResponse {
+        let (door, reached) = (&*at.door, reached_url(at, headers));
         let member = |(id, url): (u64, &str)| {
-            let host = url.strip_prefix("https://").filter(|_| !door.members.is_empty());
+            let host = url.split_once("://").map(|it| it.1).filter(|_| !door.members.is_empty());
+            let url = reached.as_deref().unwrap_or(url);
             Member { id, name: host.unwrap_or("paxos").to_owned(), client_urls: vec![url.into()] }
         };
         let members = self.members_at(door).into_iter().map(member).collect();

@@ -52,7 +52,7 @@ pub(super) struct Door {
     /// The URLs of the list of members; empty where it names only itself.
     pub(super) members: Vec<String>,
     /// None where every client that can connect is let in.
-    pub(super) guard: Option<Guard>,
+    pub(super) guard: Option<Arc<Guard>>,
     pub(super) waits: Waits,
     pub(super) connections: Arc<Connections>,
     /// Those of them that users may keep while a new client waits.
@@ -64,7 +64,7 @@ impl Door {
         etcd: Arc<Etcd>,
         url: String,
         members: Vec<String>,
-        guard: Option<Guard>,
+        guard: Option<Arc<Guard>>,
         connections_max: usize,
     ) -> Door {
         let waits = Waits::within(connections_max);

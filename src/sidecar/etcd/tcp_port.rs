@@ -1,7 +1,9 @@
 //! The TCP port of etcd's API, which an etcd may still have when the sidecar starts.
 
 use crate::api::http::Listener;
+use crate::etcd::ports::Networks;
 use crate::sidecar::{cannot_listen, try_listen};
+use crate::telemetry::throttle::throttled;
 use crate::wire::error::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{self, ErrorKind::AddrInUse};
@@ -26,18 +28,24 @@ const FILES_KEPT: u64 = 768;
 const CONNECTION_BYTES: u64 = 256 << 10;
 
 /// Raises the limit on open files as far as the system allows, and says how many connections they
-/// and the memory are enough for.
-pub(super) fn connections_possible() -> usize {
+/// and the memory are enough for at each of so many ports.
+pub(super) fn connections_possible(ports: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
     let _else_it_stays = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     let by_files = getrlimit(Resource::Nofile).current.map(|it| it.saturating_sub(FILES_KEPT));
     let by_memory = crate::config::memory::of_process().map(|it| it / CONNECTION_BYTES);
-    by_files.into_iter().chain(by_memory).fold(CONNECTIONS_MAX, u64::min) as usize
+    by_files
+        .into_iter()
+        .chain(by_memory)
+        .map(|all| all / ports as u64)
+        .fold(CONNECTIONS_MAX, u64::min) as usize
 }
 
 #[derive(Clone)]
 pub(super) struct TcpPort {
     pub(super) address: SocketAddr,
+    /// The only sources that it serves; none for all.
+    pub(super) networks: Option<Networks>,
     listener: Arc<OnceCell<TcpListener>>,
 }
 
@@ -47,11 +55,11 @@ impl TcpPort {
         match try_listen(address).await {
             Ok(listener) => {
                 let address = listener.local_addr().unwrap_or(address);
-                Ok(TcpPort { address, listener: Arc::new(listener.into()) })
+                Ok(TcpPort { address, networks: None, listener: Arc::new(listener.into()) })
             }
             Err(error) if may_wait && error.kind() == AddrInUse => {
                 warn!(%address, "another process has the port of etcd's API; waiting for it");
-                Ok(TcpPort { address, listener: Arc::default() })
+                Ok(TcpPort { address, networks: None, listener: Arc::default() })
             }
             Err(error) => Err(cannot_listen(address, &error)),
         }
@@ -77,6 +85,14 @@ impl Listener for TcpPort {
     const HIDES_CLOSE: bool = TcpListener::HIDES_CLOSE;
 
     async fn accept(&self) -> io::Result<TcpStream> {
-        Listener::accept(self.listener.get_or_try_init(|| self.take()).await?).await
+        let listener = self.listener.get_or_try_init(|| self.take()).await?;
+        loop {
+            let stream = Listener::accept(listener).await?;
+            let Ok(client) = stream.peer_addr() else { continue };
+            if self.networks.as_ref().is_none_or(|it| it.contains(client.ip())) {
+                return Ok(stream);
+            }
+            throttled!(warn, %client, "refused a client: it is not within etcd_trust_network");
+        }
     }
 }

@@ -119,6 +119,11 @@ impl Entrance for TlsListener {
         let (socket, session) = stream.get_ref();
         let certificate = session.peer_certificates().and_then(<[_]>::first);
         let name = certificate.and_then(|it| Facts::of(it)?.common_name).map(str::to_owned);
-        Visitor { name, has_certificate: certificate.is_some(), ..TcpPort::visitor(socket) }
+        let mut plain = TcpPort::visitor(socket);
+        // The server's certificate may have only this name, and no address.
+        if let Some(((host, _), asked)) = plain.reached.as_mut().zip(session.server_name()) {
+            *host = asked.to_owned();
+        }
+        Visitor { name, has_certificate: certificate.is_some(), ..plain }
     }
 }

@@ -10,6 +10,7 @@ mod import;
 mod known_faults;
 mod limits;
 mod moving;
+mod ports;
 mod renewals;
 mod services;
 mod states;

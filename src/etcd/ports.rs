@@ -1,0 +1,133 @@
+//! The addresses at which etcd's API is served, and the networks that may use it without TLS.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
+
+/// Ports of one sidecar. Each has its own limit of connections.
+const PORTS_MAX: usize = 8;
+
+/// Each new connection is compared with all of them.
+const NETWORKS_MAX: usize = 256;
+
+/// One port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Listen {
+    pub(crate) address: SocketAddr,
+    pub(crate) is_tls: bool,
+}
+
+impl Listen {
+    /// Addresses or URLs, with commas. A bare address has TLS if there is a certificate. Fails with
+    /// what to write.
+    pub(crate) fn list(text: &str, has_certificate: bool) -> Result<Vec<Listen>, String> {
+        let one = |text: &str| {
+            let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
+            let (is_tls, address) = match text.split_once("://") {
+                Some((scheme @ ("http" | "https"), address)) => (scheme == "https", address),
+                _ => (has_certificate, text.as_str()),
+            };
+            let local = address.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
+            Some(Listen { address: local.as_deref().unwrap_or(address).parse().ok()?, is_tls })
+        };
+        let all = text.split(',').map(one).collect::<Option<Vec<Listen>>>().ok_or(
+            "write an address and a port, as 127.0.0.1:2379, or URLs with commas, as \
+             https://10.0.0.1:2379,http://127.0.0.1:2379",
+        )?;
+        let repeats = |at: usize| all[..at].iter().any(|earlier| earlier.overlaps(all[at]));
+        if all.len() > PORTS_MAX || (1..all.len()).any(repeats) {
+            return Err(format!("list at most {PORTS_MAX} ports, none of which includes another"));
+        }
+        Ok(all)
+    }
+
+    /// A sidecar would wait for ever for a port that it has itself.
+    fn overlaps(self, other: Listen) -> bool {
+        let includes = |one: IpAddr, other: IpAddr| {
+            one == other || (one.is_unspecified() && (one.is_ipv6() || other.is_ipv4()))
+        };
+        let (one, other) = (self.address, other.address);
+        one.port() != 0
+            && one.port() == other.port()
+            && (includes(one.ip(), other.ip()) || includes(other.ip(), one.ip()))
+    }
+
+    /// Whether other hosts can reach it.
+    pub(crate) fn is_wide(self) -> bool {
+        !self.address.ip().to_canonical().is_loopback()
+    }
+
+    pub(crate) fn scheme(self) -> &'static str {
+        if self.is_tls { "https://" } else { "http://" }
+    }
+}
+
+impl fmt::Display for Listen {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.scheme(), self.address)
+    }
+}
+
+/// Ranges of addresses that are not all of IPv4, nor all of the IPv6 internet. An IPv4 address
+/// counts as its mapped form, so both ways to write it, or to arrive with it, are one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Networks(Vec<RangeInclusive<u128>>);
+
+fn number(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
+        IpAddr::V6(address) => address.to_bits(),
+    }
+}
+
+fn network(text: &str) -> Result<RangeInclusive<u128>, String> {
+    let parse = || {
+        let (address, length) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
+        let address: IpAddr = address.parse().ok()?;
+        let bits = if address.is_ipv4() { Ipv4Addr::BITS } else { Ipv6Addr::BITS };
+        Some((number(address), bits.checked_sub(length.map_or(Ok(bits), str::parse).ok()?)?))
+    };
+    let (first, host_bits) =
+        parse().ok_or("write networks with commas, as 10.0.0.0/24,fd00::/64")?;
+    let hosts = u128::MAX.unbounded_shr(u128::BITS - host_bits);
+    if first & hosts != 0 {
+        let start = Ipv6Addr::from_bits(first & !hosts).to_canonical();
+        return Err(format!(
+            "the network of {text} begins at {start}: write that, or a host alone"
+        ));
+    }
+    Ok(first..=first | hosts)
+}
+
+impl Networks {
+    /// CIDRs or single addresses, with commas. Fails with what to write.
+    pub(crate) fn parse(text: &str) -> Result<Networks, String> {
+        let ranges = text.split(',').map(|it| network(it.trim()));
+        let mut ranges = ranges.collect::<Result<Vec<_>, _>>()?;
+        ranges.sort_by_key(|range| *range.start());
+        let networks = Networks(ranges);
+        if networks.0.len() > NETWORKS_MAX {
+            return Err(format!("list at most {NETWORKS_MAX} networks"));
+        } else if networks.covers(&network("0.0.0.0/0")?) || networks.covers(&network("2000::/3")?)
+        {
+            return Err("that is all addresses: name the clients' networks, or use TLS".to_owned());
+        }
+        Ok(networks)
+    }
+
+    fn covers(&self, whole: &RangeInclusive<u128>) -> bool {
+        let past = |next: u128, range: &RangeInclusive<u128>| {
+            if range.contains(&next) { range.end().saturating_add(1) } else { next }
+        };
+        self.0.iter().fold(*whole.start(), past) > *whole.end()
+    }
+
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|range| range.contains(&number(address)))
+    }
+
+    /// Whether one of them lies within this host.
+    pub(crate) fn has_loopback(&self) -> bool {
+        self.0.iter().any(|range| Ipv6Addr::from_bits(*range.start()).to_canonical().is_loopback())
+    }
+}

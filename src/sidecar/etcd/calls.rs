@@ -66,7 +66,10 @@ pub(super) async fn answer(
     let needs_leader = needs_leader(&head.headers);
     let (share, place) = match admit(&call.0, method, &head.headers, needs_leader).await {
         Ok(admitted) => admitted,
-        Err(status) => return Answer::error(format, &status, method.is_stream()),
+        Err(status) => {
+            door.etcd.series.count_call(method, &status);
+            return Answer::error(format, &status, method.is_stream());
+        }
     };
     let Some(call) = call.admitted() else { return refuse(Status::STOPPED) };
     let charge = account(&call.0, &share, method).charge(CALL_BYTES);
@@ -95,6 +98,7 @@ pub(super) async fn answer(
         Some(limit) => tokio::time::timeout(limit, serving).await.unwrap_or(Err(LATE)),
         None => serving.await,
     };
+    share.etcd.series.count_call(method, served.as_ref().err().unwrap_or(&Status::SUCCESS));
     match served {
         Ok(bytes) => Answer::one(format, &share.answers, bytes),
         Err(status) => refuse(status),
@@ -273,7 +277,9 @@ async fn stream(
     };
     let is_unasked = status == Status::NO_LEADER && !needs_leader;
     let is_passing = is_unasked || (status == Status::DENIED && etcd.is_cut_off());
-    sink.end(if is_passing { Status::NOT_SERVED } else { status }).await;
+    let status = if is_passing { Status::NOT_SERVED } else { status };
+    etcd.series.count_call(method, &status);
+    sink.end(status).await;
 }
 
 /// Reads the request, and encodes what `serve` makes of it.

@@ -32,6 +32,13 @@ impl Etcd {
         Ok(())
     }
 
+    /// The same by what is known already.
+    fn serves(&self) -> bool {
+        *self.has_leader.borrow()
+            && self.cluster.state().trouble.is_none()
+            && self.waits_for().is_none()
+    }
+
     /// The page at this path, if there is one. It needs no token.
     pub(super) async fn page(&self, target: &Uri) -> Option<Response<Answer>> {
         // As in etcd, `serializable=true` asks only whether the member answers.
@@ -58,7 +65,9 @@ impl Etcd {
                 (is_well, json!({"health": health, "reason": reason}).to_string())
             }
             "/metrics" => {
-                let mut page = Answer::page(StatusCode::OK, to_prometheus(&self.metrics.render()));
+                let of_etcd = Box::pin(self.series.render(&self.cluster, self.serves())).await;
+                let mut page =
+                    Answer::page(StatusCode::OK, to_prometheus(&self.metrics.render()) + &of_etcd);
                 page.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(METRICS));
                 return Some(page);
             }
@@ -82,8 +91,7 @@ impl Etcd {
         let request: HealthRequest = input.next().await?.unwrap_or_default();
         let mut sent = None;
         loop {
-            let is_ready = *self.has_leader.borrow() && self.cluster.state().trouble.is_none();
-            let status = match is_ready && self.waits_for().is_none() {
+            let status = match self.serves() {
                 _ if !request.service.is_empty() => SERVICE_UNKNOWN,
                 true => SERVING,
                 false => NOT_SERVING,

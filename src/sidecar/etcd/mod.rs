@@ -12,6 +12,7 @@
 //! * [`requests`] translates requests about keys, and [`kv`] runs them; [`pages`] completes answers
 //!   that are larger than a frame.
 //! * [`watch`], [`leases`], [`locks`], [`member`] and [`health`] are the other services.
+//!   [`series`] has the metrics with etcd's names.
 
 mod authority;
 mod bodies;
@@ -29,6 +30,7 @@ mod member;
 mod memory;
 mod pages;
 mod requests;
+mod series;
 mod server;
 mod share;
 mod tcp_port;
@@ -105,6 +107,7 @@ pub(super) struct Etcd {
     cluster: Arc<Cluster>,
     room: Arc<Room>,
     metrics: Arc<Metrics>,
+    series: Arc<series::Series>,
     stop: CancellationToken,
     has_leader: tokio::sync::watch::Sender<bool>,
     /// Answers that took a quorum.
@@ -133,6 +136,7 @@ impl Etcd {
             metrics,
             stop,
             has_leader: tokio::sync::watch::Sender::new(true),
+            series: Arc::default(),
             served: Arc::default(),
             requests: Account::new(memory::REQUESTS.sidecar),
             strangers: Account::new(memory::STRANGERS.sidecar),
@@ -207,13 +211,15 @@ impl Etcd {
                 self.has_leader.send_if_modified(|had| std::mem::replace(had, has_leader) != *had);
             }
         };
-        self.stop.run_until_cancelled(futures::future::join(trying, counting)).await;
+        let series = Box::pin(self.series.follow(&self.cluster));
+        self.stop.run_until_cancelled(futures::future::join3(trying, counting, series)).await;
     }
 
     /// Makes one request, after it has waited for a place among those in progress.
     async fn ask(&self, request: Request) -> Result<Response, Failure> {
         let (started, effect) = (Instant::now(), request.facts().effect);
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
+        let writes = matches!(effect, Effect::Write { .. });
         let asking = async {
             let _place = self.room.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
             self.begin().await?;
@@ -232,6 +238,10 @@ impl Etcd {
         {
             *code = Code::Busy;
             self.refuse(Resource::Requests);
+        }
+        if writes && let Err(Failure { code: Code::NoQuorum | Code::UnknownOutcome, .. }) = &answer
+        {
+            self.series.count_failed_write();
         }
         if needs_quorum && answer.is_ok() {
             self.served.fetch_add(1, Ordering::Relaxed);

@@ -170,9 +170,21 @@ fn the_port_answers_the_health_check_of_grpc_and_shows_metrics() {
         let mut changes = Stream::open(&client, Method::HealthWatch, &Empty {}).await;
         while changes.next::<HealthResponse>().await.status != 1 {}
 
-        let (status, page) = gateway.open("/metrics", "").await;
-        let page = http_body_util::BodyExt::collect(page.0).await.unwrap().to_bytes();
-        assert!(status == 200 && str::from_utf8(&page).unwrap().contains("paxos_sidecar_requests"));
+        let shows = async |text: &str| {
+            let (status, page) = sidecar.gateway().await.open("/metrics", "").await;
+            let page = http_body_util::BodyExt::collect(page.0).await.unwrap().to_bytes();
+            status == 200 && str::from_utf8(&page).unwrap().contains(text)
+        };
+        let limit = cluster.status("node1").unwrap()["store"]["bytes_max"].take();
+        for line in [
+            "paxos_sidecar_requests",
+            "\netcd_server_has_leader 1\n",
+            "\netcd_server_leader_changes_seen_total 1\n",
+            &format!("\netcd_server_quota_backend_bytes {limit}\n"),
+            r#""OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1"#,
+        ] {
+            until(line, async || shows(line).await).await;
+        }
         for ttl in ["30.0", "3e1", "\"30.0\""] {
             let (_, lease) = gateway.post("/v3/lease/grant", format!("{{\"TTL\": {ttl}}}")).await;
             assert!(lease["ID"].is_string(), "{lease}");
@@ -182,6 +194,7 @@ fn the_port_answers_the_health_check_of_grpc_and_shows_metrics() {
         cluster.ctl(&["stop", "node1", "--yes"]).expect(0);
         assert_eq!(changes.next::<HealthResponse>().await.status, 2);
         assert_eq!(check("").await, Ok(2));
+        assert!(shows("\netcd_server_has_leader 0\n").await);
     });
 }
 

@@ -1,0 +1,154 @@
+//! The series that etcd's usual alert rules read, under etcd's names. One without a true meaning
+//! here is left out, and so is one whose value is not known at the moment.
+
+use crate::etcd::methods::Method;
+use crate::etcd::status::Status;
+use crate::sidecar::cluster::{Cluster, ask_line};
+use serde_json::Value;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, OnceCell};
+
+/// How often a node is asked, from the first scrape on, and how long it may take.
+const ASK_EVERY: Duration = Duration::from_secs(2);
+
+/// gRPC's codes, in the order of their numbers.
+const CODES: [&str; 17] = [
+    "OK",
+    "Canceled",
+    "Unknown",
+    "InvalidArgument",
+    "DeadlineExceeded",
+    "NotFound",
+    "AlreadyExists",
+    "PermissionDenied",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Aborted",
+    "OutOfRange",
+    "Unimplemented",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+    "Unauthenticated",
+];
+
+#[derive(Default)]
+pub(super) struct Series {
+    /// By method and code.
+    handled: [[AtomicU64; CODES.len()]; Method::ALL.len()],
+    failed_writes: AtomicU64,
+    seen: Mutex<Seen>,
+    first_look: OnceCell<()>,
+    scraped: Notify,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// The last leader with its ballot, and how many there were.
+    leadership: Option<[Value; 2]>,
+    leaders: u64,
+    /// The bytes of the store, and their limit.
+    store: Option<(u64, u64)>,
+}
+
+fn store_in(status: &Value) -> Option<(u64, u64)> {
+    status["store"]["bytes"].as_u64().zip(status["store"]["bytes_max"].as_u64())
+}
+
+fn family(name: &str, help: &str) -> String {
+    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
+}
+
+impl Series {
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn count_call(&self, method: Method, status: &Status) {
+        if let Some(count) = self.handled[method as usize].get(usize::from(status.code)) {
+            count.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// A write found no quorum, or got no outcome.
+    pub(super) fn count_failed_write(&self) {
+        self.failed_writes.fetch_add(1, Relaxed);
+    }
+
+    /// Keeps them current, once they are read at all.
+    pub(super) async fn follow(&self, cluster: &Cluster) {
+        self.scraped.notified().await;
+        loop {
+            tokio::time::sleep(ASK_EVERY).await;
+            self.look(cluster).await;
+        }
+    }
+
+    async fn look(&self, cluster: &Cluster) {
+        let status = ask(cluster, "paxos status --json").await;
+        let mut store = store_in(&status);
+        if store.is_none() && !status.is_null() {
+            // This node keeps none, but it can ask its peers.
+            let view = ask(cluster, "paxos top --json").await;
+            store = view["peers"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|it| store_in(&it["status"]))
+                .min_by_key(|(_, limit)| *limit);
+        }
+        let (mut seen, leadership) =
+            (self.seen(), Some(["leader", "ballot"].map(|it| status[it].clone())));
+        seen.store = store;
+        if status["leader"].is_string() && seen.leadership != leadership {
+            (seen.leadership, seen.leaders) = (leadership, seen.leaders + 1);
+        }
+    }
+
+    /// In the text format of Prometheus.
+    pub(super) async fn render(&self, cluster: &Cluster, serves: bool) -> String {
+        self.first_look.get_or_init(|| self.look(cluster)).await;
+        self.scraped.notify_one();
+        let Seen { leaders, store, .. } = *self.seen();
+        let ((bytes, limit), failed) = (store.unzip(), self.failed_writes.load(Relaxed));
+        let mut page = String::new();
+        for (name, help, value) in [
+            ("etcd_server_has_leader", "1 while a quorum serves this sidecar", Some(serves.into())),
+            ("etcd_server_leader_changes_seen_total", "leaders that it has seen", Some(leaders)),
+            ("etcd_server_proposals_failed_total", "writes without an outcome", Some(failed)),
+            ("etcd_mvcc_db_total_size_in_bytes", "memory that the store takes", bytes),
+            ("etcd_server_quota_backend_bytes", "memory that the store may take", limit),
+        ] {
+            page.extend(value.map(|value| format!("{}{name} {value}\n", family(name, help))));
+        }
+        page + &family("grpc_server_handled_total", "calls that have ended") + &self.calls()
+    }
+
+    fn calls(&self) -> String {
+        let mut lines = String::new();
+        for (method, counts) in Method::ALL.iter().zip(&self.handled) {
+            let (service, name) = method.grpc_path()[1..].split_once('/').unwrap_or_default();
+            let kind = match method {
+                Method::Watch | Method::KeepAlive => "bidi_stream",
+                _ if method.is_stream() => "server_stream",
+                _ => "unary",
+            };
+            let labels =
+                format!("grpc_method={name:?},grpc_service={service:?},grpc_type={kind:?}");
+            for (code, count) in CODES.iter().zip(counts.iter().map(|it| it.load(Relaxed))) {
+                lines +=
+                    &format!("grpc_server_handled_total{{grpc_code={code:?},{labels}}} {count}\n");
+            }
+        }
+        lines
+    }
+}
+
+/// Null without an answer.
+async fn ask(cluster: &Cluster, line: &str) -> Value {
+    let told = ask_line(&cluster.client(), line.as_bytes(), ASK_EVERY).await;
+    told.map(|told| told.json).unwrap_or_default()
+}

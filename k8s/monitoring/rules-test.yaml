@@ -363,3 +363,47 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="PaxosBackupOld",alertstate="firing",cluster="c",severity="warning"}', value: 1}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 26h5m, exp_samples: []}
+
+  - name: PaxosSidecarDown fires for sidecars in any job, and for no other target
+    interval: 15s
+    input_series:
+      - {series: 'up{job="paxos-sidecar",instance="a"}', values: '1x4 0x60'}
+      - {series: 'up{job="etcd",instance="b"}', values: '1x4 0x60'}
+      - {series: 'paxos_sidecar_connected{job="etcd",instance="b"}', values: '1x4 stale'}
+      - {series: 'up{job="etcd",instance="c"}', values: '1x4 0x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 3m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosSidecarDown",alertstate="firing",instance="a",job="paxos-sidecar",severity="critical"}', value: 1}
+          - {labels: 'ALERTS{alertname="PaxosSidecarDown",alertstate="firing",instance="b",job="etcd",severity="critical"}', value: 1}
+
+  - name: PaxosSidecarNotServing fires without a quorum or an import, and not for an election
+    interval: 15s
+    input_series:
+      - {series: 'paxos_sidecar_cluster_serves{instance="a"}', values: '1x4 0x60'}
+      - {series: 'paxos_sidecar_cluster_serves{instance="b"}', values: '1x60'}
+      - {series: 'paxos_sidecar_awaits_import{instance="b"}', values: '0x4 1x60'}
+      - {series: 'paxos_sidecar_cluster_serves{instance="c"}', values: '1x10 0 0 1x40'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 2m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosSidecarNotServing",alertstate="firing",instance="a",severity="critical"}', value: 1}
+          - {labels: 'ALERTS{alertname="PaxosSidecarNotServing",alertstate="firing",instance="b",severity="critical"}', value: 1}
+
+  - name: PaxosSidecarReloadFailed fires for credentials and for each file of the port
+    interval: 15s
+    input_series:
+      - {series: 'paxos_sidecar_keys_last_reload_successful{instance="a"}', values: '1x4 0x60'}
+      - {series: 'paxos_sidecar_etcd_last_reload_successful{instance="b",file="users"}', values: '1x4 0x60'}
+      - {series: 'paxos_sidecar_etcd_last_reload_successful{instance="c",file="users"}', values: '1x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 7m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosSidecarReloadFailed",alertstate="firing",instance="a",severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="PaxosSidecarReloadFailed",alertstate="firing",file="users",instance="b",severity="warning"}', value: 1}

@@ -213,3 +213,28 @@ groups:
           summary: Paxos node {{ $labels.node }} refused its new settings
           description: The settings file of {{ $labels.node }} in {{ $labels.cluster }} has a mistake, so the node still uses the settings from before.
           runbook_url: docs/runbooks.md#paxossettingsrefused
+      # In a job of another name, such as the one that scraped etcd, a sidecar is known by its metrics.
+      - alert: PaxosSidecarDown
+        expr: up{job=~".*paxos.*sidecar.*"} == 0 or up == 0 and max_over_time(paxos_sidecar_connected[1d])
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: The Paxos sidecar {{ $labels.instance }} is down
+          description: "{{ $labels.instance }} does not answer Prometheus. Clients that know no other sidecar fail."
+          runbook_url: docs/runbooks.md#paxossidecardown
+      - alert: PaxosSidecarNotServing
+        expr: paxos_sidecar_cluster_serves == 0 or paxos_sidecar_awaits_import == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The Paxos sidecar {{ $labels.instance }} does not serve
+          description: "{{ $labels.instance }} runs, but reaches no node with a quorum, or waits for an import from etcd."
+          runbook_url: docs/runbooks.md#paxossidecarnotserving
+      - alert: PaxosSidecarReloadFailed
+        expr: paxos_sidecar_keys_last_reload_successful == 0 or paxos_sidecar_etcd_last_reload_successful == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The Paxos sidecar {{ $labels.instance }} cannot use a changed file
+          description: '{{ $labels.instance }} could not reload: {{ or $labels.file "credentials" }}. A renewal or a revocation may not be in force.'
+          runbook_url: docs/runbooks.md#paxossidecarreloadfailed

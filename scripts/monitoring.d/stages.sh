@@ -3,7 +3,7 @@
 # In this order: the cluster does not recover from the last three.
 readonly FAULTS="members settings certificate sidecar_certificate leaders slow_disks stalled_disk
     slow_node large_packets short_history slow_watcher full_store full_disk single_store
-    damaged_memory old_backup old_log damaged_log"
+    sidecar damaged_memory old_backup old_log damaged_log"
 
 # Nothing outside of the node's own disk hangs.
 freeze() { fsfreeze -f "$place/disks/$1"; }
@@ -66,6 +66,7 @@ fault_members() {
     fires PaxosQuorumAtRisk
     ctl kill node2 >&2
     fires PaxosNoLeader
+    fires PaxosSidecarNotServing
     fires PaxosRequestsFailing
     recovers
 }
@@ -109,6 +110,20 @@ fault_sidecar_certificate() {
     issue_for 1m
     fires PaxosSidecarRenewalMissed
     issue_for 1d
+    query quiet
+}
+
+fault_sidecar() {
+    say "a sidecar's certificate is damaged, and then the sidecar stops"
+    local file
+    file=$(awk '$1 == "CertificateFile" { gsub(/"/, ""); print $2; exit }' "$place/ssh_config")
+    cp "$file" "$place/certificate"
+    echo damaged >"$file"
+    fires PaxosSidecarReloadFailed
+    cp "$place/certificate" "$file"
+    kill "$sidecar"
+    fires PaxosSidecarDown
+    start_sidecar
     query quiet
 }
 

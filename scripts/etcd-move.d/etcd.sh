@@ -4,10 +4,7 @@
 readonly PUBLIC=2379 PRIVATE=2479
 
 # as USER PORT ARGUMENT…: etcdctl with that user's certificate.
-as() {
-    etcdctl --endpoints "$(urls "$2")" --cacert pki/etcd/ca.crt --cert "pki/$1.crt" \
-        --key "pki/$1.key" "${@:3}"
-}
+as() { with_certificate "$1" etcdctl --endpoints "$(urls "$2")" "${@:3}"; }
 
 # for_member NUMBER COMMAND…: adds the flags that etcd and etcdutl share.
 for_member() {
@@ -16,22 +13,27 @@ for_member() {
         --initial-cluster "e1=http://$NET.1:2380,e2=http://$NET.2:2380,e3=http://$NET.3:2380"
 }
 
-# start_etcd PORT. It always advertises the public port, or Patroni could follow it to the other.
-start_etcd() {
-    local n
+# launch_etcd PORT. It always advertises the public port, or Patroni could follow it to the other.
+launch_etcd() {
+    local n flags=()
+    if has_tls; then
+        flags=(--cert-file pki/etcd/server.crt --key-file pki/etcd/server.key
+            --trusted-ca-file pki/etcd/ca.crt --client-cert-auth)
+    fi
     members=()
     for n in 1 2 3; do
         for_member $n etcd --listen-peer-urls "http://$NET.$n:2380" \
-            --listen-client-urls "https://$NET.$n:$1" \
-            --advertise-client-urls "https://$NET.$n:$PUBLIC" --client-cert-auth \
-            --cert-file pki/etcd/server.crt --key-file pki/etcd/server.key \
-            --trusted-ca-file pki/etcd/ca.crt 2>>etcd$n.log &
+            --listen-client-urls "$SCHEME://$NET.$n:$1" --quota-backend-bytes "${QUOTA:-0}" \
+            --advertise-client-urls "$SCHEME://$NET.$n:$PUBLIC" "${flags[@]}" 2>>etcd$n.log &
         members+=($!)
     done
+}
+
+start_etcd() {
+    launch_etcd "$1"
     await 60 "etcd serves on port $1" as root "$1" endpoint health
 }
 
-# With SIGKILL, so that the time without writes does not include etcd's shutdown.
 stop_etcd() {
     kill -KILL "${members[@]}"
     wait "${members[@]}" || true
@@ -50,12 +52,14 @@ add_user() {
 
 # Makes the users on the private port, and then serves the public one.
 install_etcd() {
+    has_tls || { start_etcd $PUBLIC; return; }
     start_etcd $PRIVATE
     add_user root --no-password
     add_user app --no-password /app/
     add_user kube-apiserver-etcd-client --no-password
     # etcd lets no other role compact, or ask for its status.
     as root $PRIVATE user grant-role kube-apiserver-etcd-client root
+    add_user go --new-user-password=secret /go/
     add_user patroni --new-user-password=secret /service/
     add_user vault --new-user-password=secret /vault/
     as root $PRIVATE auth enable

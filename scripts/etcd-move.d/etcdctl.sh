@@ -17,7 +17,7 @@ check_members_and_rights() {
     [ "$(cut -d , -f 1 members | sort | paste -sd ,)" = "$(urls "$PUBLIC")" ] ||
         fail "the list of members is wrong"
     [ "$(grep -c ', true,' members)" = 1 ] || fail "there is not exactly one leader"
-    says 'permission denied' app get --prefix /vault/
+    if has_tls; then says 'permission denied' app get --prefix /vault/; fi
 }
 
 start_watch() {

@@ -12,31 +12,48 @@ make_hosts() {
     ip link add name servers up address 02:00:00:00:00:01 type bridge
     for n in 1 2 3; do ip address add $NET.$n/24 dev servers; done
     n=11
-    for host in kubernetes patroni vault etcdctl; do
-        ip netns add $host
-        ip link add name $host up master servers type veth peer name eth0 netns $host
-        ip -n $host address add $NET.$((n++))/24 dev eth0
-        ip -n $host link set eth0 up
-        ip -n $host link set lo up
+    for host in $HOSTS; do
+        ip netns add "$host"
+        ip link add name "$host" up master servers type veth peer name eth0 netns "$host"
+        ip -n "$host" address add $NET.$((n++))/24 dev eth0
+        ip -n "$host" link set eth0 up
+        ip -n "$host" link set lo up
     done
 }
 
-# on HOST FUNCTION ARGUMENT…
-on() { nsenter --net="/run/netns/$1" "$SELF" --call "${@:2}"; }
+has_host() { [[ " $HOSTS " == *" $1 "* ]]; }
+has_tls() { [ "$SCHEME" = https ]; }
+
+# on HOST FUNCTION ARGUMENT…: does nothing if this run lacks the host.
+on() { ! has_host "$1" || nsenter --net="/run/netns/$1" "$SELF" --call "${@:2}"; }
 
 # urls PORT
-urls() { echo "https://$NET.1:$1,https://$NET.2:$1,https://$NET.3:$1"; }
+urls() { echo "$SCHEME://$NET.1:$1,$SCHEME://$NET.2:$1,$SCHEME://$NET.3:$1"; }
 
-# issue NAME SUBJECT: a client certificate from the CA that kubeadm has made for etcd.
+# with_certificate USER COMMAND…
+with_certificate() {
+    local flags=()
+    if has_tls; then flags=(--cacert pki/etcd/ca.crt --cert "pki/$1.crt" --key "pki/$1.key"); fi
+    "${@:2}" "${flags[@]}"
+}
+
+# issue NAME SUBJECT [EXTENSION]: a certificate from etcd's CA, by default for a client.
 issue() {
     openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "$2" -keyout "pki/$1.key" |
         openssl x509 -req -CA pki/etcd/ca.crt -CAkey pki/etcd/ca.key -out "pki/$1.crt" \
-            -extfile <(echo extendedKeyUsage=clientAuth)
+            -extfile <(echo "${3:-extendedKeyUsage=clientAuth}")
 }
 
 make_certificates() {
-    kubeadm_config "local: {serverCertSANs: [$NET.1, $NET.2, $NET.3]}" >stacked.yaml
-    kubeadm init phase certs all --config stacked.yaml
+    if has_host kubernetes; then
+        kubeadm_config "local: {serverCertSANs: [$NET.1, $NET.2, $NET.3]}" >stacked.yaml
+        kubeadm init phase certs all --config stacked.yaml
+    else
+        mkdir -p pki/etcd
+        openssl req -x509 -nodes -subj /CN=ca -keyout pki/etcd/ca.key -out pki/etcd/ca.crt
+        issue etcd/server /CN=server "subjectAltName=IP:$NET.1,IP:$NET.2,IP:$NET.3"
+        issue apiserver-etcd-client /CN=kube-apiserver-etcd-client
+    fi
     issue root /CN=root
     issue app /CN=app
     issue vault /CN=vault

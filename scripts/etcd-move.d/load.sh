@@ -5,8 +5,7 @@
 #     list_CLIENT           prints the numbers that it finds
 #     is_empty_CLIENT       succeeds if an answer says that the first write does not exist
 
-readonly CLIENTS=(etcdctl kubernetes patroni postgres vault)
-
+clients() { echo "${HOSTS/patroni/patroni postgres}"; }
 host_of() { echo "${1/postgres/patroni}"; }
 
 # http URL FLAG…, and `has_status PATTERN COMMAND…` for a command that calls `http`.
@@ -36,8 +35,8 @@ start_load() {
 
 start_clients() {
     local client
-    for client in kubernetes patroni vault; do on $client "install_$client"; done
-    for client in "${CLIENTS[@]}"; do on "$(host_of "$client")" start_load "$client"; done
+    for client in go kubernetes patroni vault; do on $client "install_$client"; done
+    for client in $(clients); do on "$(host_of "$client")" start_load "$client"; done
     await_writes
 }
 
@@ -45,7 +44,7 @@ has_written_since() { awk -v since="$2" '$1 > since { n++ } END { exit n < 10 }'
 
 await_writes() {
     local client now=${EPOCHREALTIME/,/.}
-    for client in "${CLIENTS[@]}"; do
+    for client in $(clients); do
         await 240 "$client writes again" has_written_since "$client" "$now"
     done
 }
@@ -85,9 +84,10 @@ stage() {
     lasting_keys >store.expected
     "${@:2}"
     await_writes
+    on go check_go
     finds_all store lasting_keys || fail "keys are missing: $(head store.missing)"
-    for client in "${CLIENTS[@]}"; do on "$(host_of "$client")" check_writes "$client"; done
+    for client in $(clients); do on "$(host_of "$client")" check_writes "$client"; done
     on patroni check_patroni
     on vault check_vault
-    for client in "${CLIENTS[@]}"; do report "$client" "$began"; done
+    for client in $(clients); do report "$client" "$began"; done
 }

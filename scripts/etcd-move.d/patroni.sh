@@ -3,8 +3,11 @@
 # configuration that Patroni keeps in etcd; `postgres` inserts rows at the primary.
 
 install_patroni() {
-    local etcd="hosts: '$NET.1:$PUBLIC,$NET.2:$PUBLIC,$NET.3:$PUBLIC', protocol: https,
-        cacert: $PWD/pki/etcd/ca.crt, cert: $PWD/pki/patroni.crt, key: $PWD/pki/patroni.key"
+    local etcd="hosts: '$NET.1:$PUBLIC,$NET.2:$PUBLIC,$NET.3:$PUBLIC', protocol: $SCHEME"
+    if has_tls; then
+        etcd+=", cacert: $PWD/pki/etcd/ca.crt,
+            cert: $PWD/pki/patroni.crt, key: $PWD/pki/patroni.key"
+    fi
     install -d -o nobody -m 700 postgres
     start_patroni 1 "$etcd"
     await 120 "the first server is the primary" is_primary 1
@@ -28,6 +31,14 @@ write_postgres() { primary "insert into written values ($1)"; }
 list_postgres() { primary 'select n from written'; }
 # PostgreSQL does not read etcd.
 is_empty_postgres() { false; }
+
+# tell_patroni COMMAND. It changes the same key as the load, so it may lose a race.
+tell_patroni() { await 90 "Patroni takes $1" timeout 60 patronictl -c patroni1.yaml "$1" --wait; }
+
+check_no_demotion() {
+    ! grep -i demot patroni?.log || fail "Patroni demoted its primary"
+    is_primary 1 || fail "Patroni changed its primary"
+}
 
 switch_patroni_over() {
     local from=1 to=2

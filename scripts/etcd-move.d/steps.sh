@@ -6,7 +6,11 @@ deploy() { timeout 180 paxos-ctl deploy --yes >>deploy.log 2>&1 || fail "$(tail 
 inventory_of_nodes() {
     local n
     echo "all:
-  vars: {paxos_cluster: move, ansible_connection: local, paxos_address: 127.0.0.1}
+  vars:
+    paxos_cluster: move
+    ansible_connection: local
+    paxos_address: 127.0.0.1
+    paxos_settings: {${QUOTA:+store_bytes_max: $((QUOTA >> 20))MiB}}
   hosts:"
     for n in 1 2 3; do echo "    n$n: {paxos_id: $n, paxos_port: 700$n}"; done
 }
@@ -14,7 +18,7 @@ inventory_of_nodes() {
 # The users that the dry run has listed, with passwords for those that have one in etcd.
 users_of_sidecars() {
     sed -n 's/^".*}$/      &/p' dry-run |
-        sed -E "/^ *\"(patroni|vault)\"/s|\}$|, password_file: $PWD/password}|"
+        sed -E "/^ *\"(go|patroni|vault)\"/s|\}$|, password_file: $PWD/password}|"
 }
 
 # inventory_with_sidecars PORT AWAIT_IMPORT
@@ -25,39 +29,44 @@ inventory_with_sidecars() {
   vars:
     paxos_sidecar_rights: write,compact
     paxos_sidecar_etcd_await_import: $2
-    paxos_sidecar_etcd_port: $1
-    paxos_sidecar_etcd_cert: $PWD/pki/etcd/server.crt
+    paxos_sidecar_etcd_port: $1"
+    has_tls || echo "    paxos_sidecar_etcd_trust_network: $NET.0/24
+    paxos_sidecar_etcd_auth: none"
+    ! has_tls || echo "    paxos_sidecar_etcd_cert: $PWD/pki/etcd/server.crt
     paxos_sidecar_etcd_key: $PWD/pki/etcd/server.key
     paxos_sidecar_etcd_client_ca: $PWD/pki/etcd/ca.crt
     paxos_sidecar_users:
-$(users_of_sidecars)
-  hosts:"
+$(users_of_sidecars)"
+    echo "  hosts:"
     for n in 1 2 3; do
         echo "    s$n:
       paxos_sidecar_etcd_address: $NET.$n
-      paxos_sidecar_etcd_advertise: https://$NET.$n:$PUBLIC"
+      paxos_sidecar_etcd_advertise: $SCHEME://$NET.$n:$PUBLIC"
     done
 }
 
 # import PORT FLAG…
 import() {
-    timeout 180 paxos import --from-etcd "https://$NET.1:$1" --cacert pki/etcd/ca.crt \
-        --cert pki/root.crt --key pki/root.key "${@:2}"
+    with_certificate root timeout 180 paxos import --from-etcd "$SCHEME://$NET.1:$1" "${@:2}"
 }
 
 prepare_the_move() {
+    local flags=()
     inventory_of_nodes >inventory.yaml
     deploy
-    cat pki/{apiserver-etcd-client,app,patroni,vault}.crt >clients.pem
-    import "$PUBLIC" --dry-run --client-certs clients.pem | tee dry-run
+    if has_tls; then
+        cat pki/{apiserver-etcd-client,app,patroni,vault}.crt >clients.pem
+        flags=(--client-certs clients.pem)
+    fi
+    import "$PUBLIC" --dry-run "${flags[@]}" | tee dry-run
     inventory_with_sidecars "$PUBLIC" true >inventory.yaml
     deploy
 }
 
 move() {
+    on patroni tell_patroni pause
     stop_etcd
-    start_etcd "$PRIVATE"
-    await 30 "a sidecar has the port" says 'no leader' on etcdctl write_etcdctl early
+    launch_etcd "$PRIVATE"
     import "$PRIVATE" | sed -n 1p
 }
 
@@ -65,6 +74,12 @@ finish_the_move() {
     stop_etcd
     inventory_with_sidecars "$PUBLIC" false >inventory.yaml
     deploy
+    on patroni tell_patroni resume
+}
+
+back_up_and_renew() {
+    timeout 180 paxos-ctl backup move.snapshot
+    timeout 180 paxos-ctl keys renew
 }
 
 kill_sidecar() { kill -KILL "$(<"state/paxos/move/sidecar@$1/sidecar.pid")"; }

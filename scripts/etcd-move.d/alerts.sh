@@ -1,0 +1,80 @@
+# shellcheck shell=bash
+# One Prometheus scrapes the public port through a move. It has rules on etcd's series, and ours.
+
+start_prometheus() {
+    cat >etcd-rules.yaml <<END
+groups:
+  - name: etcd
+    rules:
+      - {alert: Leaderless, for: 2s, expr: etcd_server_has_leader == 0}
+      - alert: Full
+        for: 2s
+        expr: etcd_mvcc_db_total_size_in_bytes > 0.95 * etcd_server_quota_backend_bytes
+END
+    sed 's/ for: .*/ for: 2s/' "$ROOT/k8s/monitoring/rules.yaml" >our-rules.yaml
+    cat >prometheus.yaml <<END
+global: {scrape_interval: 2s, evaluation_interval: 2s}
+rule_files: [etcd-rules.yaml, our-rules.yaml]
+scrape_configs:
+  - job_name: etcd
+    static_configs: [{targets: ['$NET.1:$PUBLIC', '$NET.2:$PUBLIC', '$NET.3:$PUBLIC']}]
+END
+    prometheus --config.file prometheus.yaml --storage.tsdb.path prometheus \
+        --web.listen-address 127.0.0.1:9090 &>prometheus.log &
+}
+
+has_result() { http 127.0.0.1:9090/api/v1/query -G --data-urlencode "query=$1" | grep '"value"'; }
+
+fires() {
+    await 90 "$1 fires" on prometheus has_result "ALERTS{alertname='$1', alertstate='firing'}"
+    echo "$1 fires"
+}
+
+await_quiet() {
+    await 90 "all is well, and no alert fires" \
+        on prometheus has_result 'sum(etcd_server_has_leader) == 3 unless count(ALERTS)'
+}
+
+# lose_the_quorum ALERTS PID…
+lose_the_quorum() {
+    local alert
+    await_quiet
+    kill -STOP "${@:2}"
+    for alert in $1; do fires "$alert"; done
+    kill -CONT "${@:2}"
+}
+
+put_much() { printf '%*s' $((QUOTA / 40)) v | app put "/much/$RANDOM"; }
+
+fill_the_store() {
+    await_quiet
+    await 120 "the store is full" says 'database space exceeded' put_much
+    fires Full
+    {
+        app compact --physical "$(app del --prefix /much/ -w json | jq .header.revision)"
+        app defrag --command-timeout 30s
+        app alarm disarm
+    } >/dev/null
+    await_quiet
+}
+
+try_alerts() {
+    readonly QUOTA=$((8 << 20))
+    set_up "$1"
+    on prometheus start_prometheus
+    write_etcdctl 0 >/dev/null
+    # shellcheck disable=SC2154 # launch_etcd sets it
+    lose_the_quorum Leaderless "${members[@]:1}"
+    fill_the_store
+
+    say "the move"
+    prepare_the_move
+    move
+    finish_the_move
+    lose_the_quorum "Leaderless PaxosSidecarNotServing" \
+        "$(<state/paxos/move/n2/paxos.pid)" "$(<state/paxos/move/n3/paxos.pid)"
+    fill_the_store
+    kill_sidecar s1
+    fires PaxosSidecarDown
+    say "passed: the same faults fire the same alerts"
+}

@@ -74,7 +74,7 @@ try_alerts() {
     lose_the_quorum "Leaderless PaxosSidecarNotServing" \
         "$(<state/paxos/move/n2/paxos.pid)" "$(<state/paxos/move/n3/paxos.pid)"
     fill_the_store
-    kill_sidecar s1
+    kill_sidecar e1
     fires PaxosSidecarDown
     say "passed: the same faults fire the same alerts"
 }

@@ -17,8 +17,8 @@ for_member() {
 launch_etcd() {
     local n flags=()
     if has_tls; then
-        flags=(--cert-file pki/etcd/server.crt --key-file pki/etcd/server.key
-            --trusted-ca-file pki/etcd/ca.crt --client-cert-auth)
+        flags=(--cert-file "$PWD/pki/etcd/server.crt" --key-file "$PWD/pki/etcd/server.key"
+            --trusted-ca-file "$PWD/pki/etcd/ca.crt" --client-cert-auth)
     fi
     members=()
     for n in 1 2 3; do

@@ -15,34 +15,16 @@ inventory_of_nodes() {
     for n in 1 2 3; do echo "    n$n: {paxos_id: $n, paxos_port: 700$n}"; done
 }
 
-# The users that the dry run has listed, with passwords for those that have one in etcd.
-users_of_sidecars() {
-    sed -n 's/^".*}$/      &/p' dry-run |
-        sed -E "/^ *\"(go|patroni|vault)\"/s|\}$|, password_file: $PWD/password}|"
-}
-
-# inventory_with_sidecars PORT AWAIT_IMPORT
+# inventory_with_sidecars PORT AWAIT_IMPORT: with the group that the dry run has printed, completed
+# by passwords and the network of the clients. All its hosts are this machine.
 inventory_with_sidecars() {
-    local n
     inventory_of_nodes
-    echo "paxos_sidecars:
-  vars:
-    paxos_sidecar_rights: write,compact
-    paxos_sidecar_etcd_await_import: $2
-    paxos_sidecar_etcd_port: $1"
-    has_tls || echo "    paxos_sidecar_etcd_trust_network: $NET.0/24
-    paxos_sidecar_etcd_auth: none"
-    ! has_tls || echo "    paxos_sidecar_etcd_cert: $PWD/pki/etcd/server.crt
-    paxos_sidecar_etcd_key: $PWD/pki/etcd/server.key
-    paxos_sidecar_etcd_client_ca: $PWD/pki/etcd/ca.crt
-    paxos_sidecar_users:
-$(users_of_sidecars)"
-    echo "  hosts:"
-    for n in 1 2 3; do
-        echo "    s$n:
-      paxos_sidecar_etcd_address: $NET.$n
-      paxos_sidecar_etcd_advertise: $SCHEME://$NET.$n:$PUBLIC"
-    done
+    sed -n '/^paxos_sidecars:/,$p' dry-run | sed -E "
+        /^ *\"(go|patroni|vault)\"/s|\}$|, password_file: $PWD/password}|
+        s|(_trust_network: \[)|\1$NET.0/24, |
+        /ansible_host:/d
+        /_listen:/s/:$PUBLIC/:$1/g
+        s/(_await_import:) true/\1 $2/"
 }
 
 # import PORT FLAG…
@@ -87,14 +69,14 @@ kill_sidecar() { kill -KILL "$(<"state/paxos/move/sidecar@$1/sidecar.pid")"; }
 kill_a_sidecar_and_the_leader() {
     local leader
     leader=$(paxos status -o json | jq -r .leader)
-    kill_sidecar s1
+    kill_sidecar e1
     kill -KILL "$(<"state/paxos/move/$leader/paxos.pid")"
 }
 
 # So every stream has to move, whichever sidecar it began at.
 kill_the_other_sidecars() {
     local sidecar
-    for sidecar in s2 s3; do
+    for sidecar in e2 e3; do
         deploy
         kill_sidecar $sidecar
         await_writes

@@ -319,3 +319,12 @@ fn holds(condition: &Condition, current: Option<(Revisions, &[u8])>) -> bool {
         }
     }
 }
+
+/// Whether the condition of a deletion, or the compares of a transaction, hold now.
+pub(super) fn would_succeed(rows: &impl ReadEngine, request: &Request) -> bool {
+    if let Request::Delete { key, condition } = request {
+        return rows.peek(Space::Keys, key, |row| holds(condition, Some(split_key_value(row))))
+            == Some(true);
+    }
+    matches!(request, Request::Txn { txn, .. } if txn.judge(rows, &Meter::endless()).succeeded)
+}

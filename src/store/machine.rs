@@ -362,6 +362,10 @@ impl<E: Engine> Store<E> {
         sessions::was_used(&self.engine, scoped_id)
     }
 
+    pub(crate) fn would_succeed(&self, request: &Request) -> bool {
+        super::keys::would_succeed(&self.engine, request)
+    }
+
     /// Whether the key exists and ends with a lease.
     pub(crate) fn has_lease(&self, key: &[u8]) -> bool {
         self.engine.peek(Space::Keys, key, |row| split_key_value(row).0.lease.is_some())

@@ -1,14 +1,14 @@
 //! What one slot of the log asks of the store, and the session under which it is executed once.
 
 use super::command::{
-    LimitError, PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX, SessionId, VALUE_BYTES_MAX,
+    Condition, LimitError, PRINCIPAL_BYTES_MAX, SCOPED_ID_BYTES_MAX, SessionId, VALUE_BYTES_MAX,
 };
 use super::leases::scope::Requester;
 use super::locks::lock_of;
 use super::parts::limit;
 use super::range::KeyRange;
 use super::request::{Facts, Request};
-use super::txn::Op;
+use super::txn::{Compare, Op, Target};
 use bytes::Bytes;
 
 /// One request as the log carries it.
@@ -96,21 +96,25 @@ impl Command {
 }
 
 impl Request {
-    /// Whether it ends a lease, or only deletes a key that has the form of a contender's.
+    /// Whether it ends a lease, or only deletes a key that has the form of a contender's. It may
+    /// compare a number of one key.
     pub(crate) fn is_release(&self) -> bool {
-        let key = match self {
-            Request::RevokeLease(_) => return true,
-            Request::Delete { key, .. } => key,
-            Request::Txn { txn, .. } => {
-                match (&txn.compares[..], &txn.then[..], &txn.otherwise[..]) {
-                    ([] | [_], [Op::Delete { keys: KeyRange::Key(key), previous: false }], []) => {
-                        key
-                    }
-                    _ => return false,
-                }
+        match self {
+            Request::RevokeLease(_) => true,
+            Request::Delete { key, condition } => {
+                lock_of(key).is_some() && !matches!(condition, Condition::Value(_))
             }
-            _ => return false,
-        };
-        lock_of(key).is_some()
+            Request::Txn { txn, .. } => {
+                let [Op::Delete { keys, previous: false }] = &txn.then[..] else { return false };
+                let is_cheap = |it: &Compare| {
+                    matches!(it.keys, KeyRange::Key(_)) && !matches!(it.target, Target::Value(_))
+                };
+                matches!(keys, KeyRange::Key(key) if lock_of(key).is_some())
+                    && txn.otherwise.is_empty()
+                    && txn.compares.len() <= 1
+                    && txn.compares.iter().all(is_cheap)
+            }
+            _ => false,
+        }
     }
 }

@@ -228,7 +228,7 @@ impl<'a, E: Engine> Writer<'a, E> {
     }
 }
 
-impl<E: Engine> Keys for Writer<'_, E> {
+impl<R: ReadEngine> Keys for R {
     fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
         self.peek(Space::Keys, key, look)
     }

@@ -6,6 +6,7 @@ use crate::config::tenants::Rate;
 use crate::disk::engine::MemoryEngine;
 use crate::node::requests::questions::Ticket;
 use crate::node::requests::waiting::{WRITES_WAITING_MAX, overloaded};
+use crate::node::state::caller::Caller;
 use crate::node::state::event::{RequestError, Write};
 use crate::store::Store;
 use crate::store::cost::COMPARED_ROWS_MAX;
@@ -21,6 +22,9 @@ use std::time::Duration;
 /// A write leaves with one part in so many of its time, or not at all: it should get its outcome.
 const LEFT_PART: u32 = 4;
 
+/// How far a tenant's second account may be ahead: enough to repeat all writes of a usual timeout.
+const SPARE_AHEAD: Duration = Duration::from_secs(10);
+
 type OwnStore<'a> = Option<&'a Store<MemoryEngine>>;
 
 struct Held {
@@ -32,6 +36,8 @@ struct Held {
 #[derive(Default)]
 pub(crate) struct Gate {
     rates: Rates,
+    /// A second account, for repetitions and for releases that no store here can confirm.
+    spare: Rates,
     held: BTreeMap<Ticket, Held>,
     turns: Turns<Ticket>,
     counts: Shares,
@@ -41,6 +47,7 @@ pub(crate) struct Gate {
 impl Gate {
     pub(crate) fn set_rates(&mut self, rates: &BTreeMap<String, Rate>) {
         self.rates.set(rates);
+        self.spare.set(rates);
     }
 
     pub(crate) fn pending(&self) -> usize {
@@ -59,11 +66,22 @@ impl Gate {
         if !self.rates.limit(tenant) {
             return self.turns.first_of(write.caller.lane()).is_none();
         }
-        if self.is_release(request, write.caller.connection(), store) {
+        let is_release = self.is_release(request, &write.caller, store);
+        if is_release && store.is_some() {
             return true;
         }
-        let passes = (self.counts.of_certificate(tenant) == 0 && self.rates.allow(tenant, now))
-            || store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
+        let is_repetition =
+            store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
+        if (is_release || is_repetition) && self.spare.allow(tenant, now + SPARE_AHEAD) {
+            self.spare.charge(tenant, request, 0, now);
+            return true;
+        }
+        let ahead = if self.rates.limit_certificate(tenant) {
+            self.counts.of_certificate(tenant)
+        } else {
+            self.counts.of(tenant)
+        };
+        let passes = ahead == 0 && self.rates.allow(tenant, now);
         if passes {
             self.charge(write, store, now);
         }
@@ -71,13 +89,17 @@ impl Gate {
     }
 
     /// `jobs/1` has the form of a contender's key too, and its deletion must not pass its put.
-    fn is_release(&self, request: &Request, connection: u64, store: OwnStore<'_>) -> bool {
-        let mut is_release = request.is_release();
+    fn is_release(&self, request: &Request, caller: &Caller, store: OwnStore<'_>) -> bool {
+        if let (Request::RevokeLease(id), Some(store)) = (request, store) {
+            return store.may_renew(*id, caller.requester()) == Some(true);
+        }
+        let (mut is_release, connection) = (request.is_release(), caller.connection());
         request.parts(&mut |part| {
             if let (Part::Writes(KeyRange::Key(key)), true) = (part, is_release) {
                 let earlier = self.held.range((connection, 0)..=(connection, u64::MAX));
                 let mut earlier = earlier.filter_map(|(_, held)| held.write.operation.facts());
-                is_release = store.is_none_or(|store| store.has_lease(key))
+                is_release = store
+                    .is_none_or(|store| store.has_lease(key) && store.would_succeed(request))
                     && earlier.all(|it| **it.key != *key);
             }
         });

@@ -58,6 +58,11 @@ impl Rates {
         self.accounts(tenant).next().is_some()
     }
 
+    /// Whether it shares a rate with the other users of its certificate.
+    pub(super) fn limit_certificate(&self, tenant: &Tenant) -> bool {
+        self.0.contains_key(certificate_of(tenant).as_ref().unwrap_or(tenant))
+    }
+
     pub(super) fn allow(&self, tenant: &Tenant, now: Duration) -> bool {
         self.accounts(tenant).all(|account| account.paid <= now + BURST)
     }

@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 /// window, so that one slow request does not stop the rest.
 pub(crate) const WRITES_MAX: usize = 4096;
 
+/// Releases that may wait beside them, for a rate may hold back all other writes of a user.
+const RELEASES_MAX: usize = 256;
+
 /// Reads that may wait; each takes a few hundred bytes.
 pub(crate) const READS_MAX: usize = 16 * 1024;
 
@@ -67,6 +70,7 @@ pub(crate) struct Places {
 /// The pools of a node.
 pub(crate) struct Pools {
     writes: Arc<Pool>,
+    releases: Arc<Pool>,
     reads: Arc<Pool>,
     polls: Arc<Pool>,
     renewals: Arc<Pool>,
@@ -79,6 +83,7 @@ impl Default for Pools {
     fn default() -> Pools {
         Pools {
             writes: Pool::new(Resource::Writes, WRITES_MAX),
+            releases: Pool::new(Resource::Writes, RELEASES_MAX),
             reads: Pool::new(Resource::Reads, READS_MAX),
             polls: Pool::new(Resource::Watches, WATCHES_MAX),
             renewals: Pool::new(Resource::Renewals, RENEWALS_MAX),
@@ -93,6 +98,11 @@ impl Pools {
     pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Places, RequestError> {
         let (effect, bytes) = (request.facts().effect, request.bytes());
         caller.activity().requested(bytes);
+        if request.is_release()
+            && let Some(place) = self.releases.try_take(caller.tenant(), 1)
+        {
+            return Ok(Places { _count: Some(place), ..Places::default() });
+        }
         let (pool, what) = match effect {
             Effect::Write { .. } => (&self.writes, "writes"),
             Effect::Read(_) | Effect::Stream(_) | Effect::Query(_) => (&self.reads, "reads"),
@@ -163,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_renews_although_its_user_has_filled_every_pool() {
+    fn a_connection_renews_and_releases_although_its_user_has_filled_every_pool() {
         let pools = Pools::default();
         let [flood, holder] = [(); 2].map(|()| Caller::new("app", None));
         let renewal = Request::RenewLease(LeaseId(1));
@@ -175,5 +185,6 @@ mod tests {
             [RENEWALS_MAX + OWN_RENEWALS_MAX, WRITES_MAX, READS_MAX]
         );
         assert!((0..100).all(|_| pools.take(&holder, &renewal).is_ok()));
+        assert!(pools.take(&flood, &Request::RevokeLease(LeaseId(1))).is_ok());
     }
 }

@@ -193,3 +193,22 @@ fn the_rate_of_a_certificate_covers_its_users_and_their_work() {
     assert!(matches!(node.write(&other, put("k", 1), None), Err(RequestError::Busy(_))));
     node.write(&one, dear, Some("id")).expect("a repetition").unwrap();
 }
+
+#[test]
+fn false_releases_and_endless_repetitions_do_not_escape_a_rate() {
+    let (mut node, [[noisy, _], _]) = (Node::limited_to(64 << 20), pairs());
+    let key = format!("lock/{:x}", node.lock(&noisy).unwrap().0).into();
+    node.set("limits: {noisy: {writes_per_second: 10}}");
+    let failing = Request::Delete { key, condition: Condition::Revision(1 << 40) };
+    for request in [failing, Request::RevokeLease(LeaseId(77))] {
+        let all: Vec<_> =
+            (0..50).map(|_| node.hand_in(&noisy, request.clone(), None, SECOND)).collect();
+        node.served(&all[..49]);
+        node.pass(SECOND);
+        assert!(matches!(all[49].take(), Err(RequestError::Busy(_))));
+    }
+    assert_eq!(node.flood(&noisy, 1, |_| "same".to_owned()), 1);
+    let repeated = node.flood(&noisy, 320, |_| "same".to_owned());
+    assert!((100..200).contains(&repeated), "{repeated}");
+    assert_eq!(node.flood(&noisy, 1, |_| "new".to_owned()), 1, "they leave no debt");
+}

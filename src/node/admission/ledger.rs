@@ -110,6 +110,11 @@ impl Ledger {
         self.locks.set(row, Entry { tenant, amount: bytes as usize, noted });
     }
 
+    /// What is noted for the key of a contender.
+    pub(crate) fn lock_bytes(&self, key: &[u8]) -> Option<u64> {
+        self.locks.entries.get(&LockRow::Key(key.to_vec())).map(|it| it.amount as u64)
+    }
+
     /// Forgets some of what the store no longer has.
     pub(crate) fn sweep(&mut self, store: &Store<MemoryEngine>) {
         let age = |entry: &Entry| store.time().0.saturating_sub(entry.noted);

@@ -357,10 +357,10 @@ impl Admission {
         let store = node.applied.store();
         match growth(request, client, store) {
             0 => Ok(0),
-            growth if self.lock_fits(request, client, growth + 2 * under_way, tightest) => {
+            growth if self.lock_fits(request, client, growth + 2 * under_way, tightest, store) => {
                 Ok(growth)
             }
-            growth if growth > free && self.lock_fits(request, client, growth, tightest) => {
+            growth if growth > free && self.lock_fits(request, client, growth, tightest, store) => {
                 let why = "the store is full, and other locks are under way; nothing was \
                            written: try again shortly";
                 Err(RequestError::Busy(why.to_owned()))

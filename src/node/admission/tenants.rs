@@ -89,28 +89,37 @@ impl Admission {
             }
         }
         if budget.is_some_and(|(it, limit)| it.counted() > limit) && is_for_lock(request) {
-            let is_new = |key: &&[u8]| {
-                store.size_and_origin(key).is_some_and(|(_, created)| created == store.revision())
+            let bytes = growth(request, client, None);
+            // A larger value may have been admitted while the key was still new.
+            let takes_room = |key: &&[u8]| {
+                store.size_and_origin(key).is_some_and(|(_, created)| {
+                    match self.ledger.lock_bytes(key) {
+                        Some(noted) => noted < bytes,
+                        None => created == store.revision(),
+                    }
+                })
             };
-            let row = match (outcome, contender(request).filter(is_new)) {
+            let row = match (outcome, contender(request).filter(takes_room)) {
                 (Outcome::Granted(id), _) => LockRow::Lease(id),
                 (_, Some(key)) => LockRow::Key(key.to_vec()),
                 _ => return,
             };
-            self.ledger.note_lock(client.tenant(), row, growth(request, client, None), now);
+            self.ledger.note_lock(client.tenant(), row, bytes, now);
         }
     }
 
-    /// Whether the request may take so many bytes of the reserve for locks.
+    /// Whether the request may take so many bytes of the reserve for locks. No key grows into it.
     pub(super) fn lock_fits(
         &self,
         request: &Request,
         client: &Requester,
         bytes: u64,
         tightest: Tightest,
+        store: Option<&Store<MemoryEngine>>,
     ) -> bool {
         let (stake, free) = self.ledger.locks(&client.tenant(), tightest.bytes_max / LOCKS_PART);
         is_for_lock(request)
+            && contender(request).and_then(|key| store?.size_and_origin(key)).is_none()
             && stake.is_below(1, free.saturating_sub(bytes))
             && tightest.bytes + bytes <= tightest.bytes_max + tightest.bytes_max / EXCESS_PART
     }

@@ -212,3 +212,14 @@ fn false_releases_and_endless_repetitions_do_not_escape_a_rate() {
     assert!((100..200).contains(&repeated), "{repeated}");
     assert_eq!(node.flood(&noisy, 1, |_| "new".to_owned()), 1, "they leave no debt");
 }
+
+#[test]
+fn the_key_of_a_contender_does_not_grow_into_the_reserve() {
+    let (mut node, user) = (Node::limited_to(2 << 20), admin());
+    let id = node.lock(&user).unwrap();
+    node.fill_up(&user);
+    let (key, value) = (format!("lock/{:x}", id.0).into(), vec![0; 3_000].into());
+    let larger =
+        Request::Put { key, value, condition: Condition::Always, lease: Attach::Lease(id) };
+    assert!(matches!(node.write(&user, larger, None), Err(RequestError::NoSpace(_))));
+}

@@ -297,7 +297,10 @@ impl Admission {
             || store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
         let growth =
             match self.check_data(request, caller.requester(), waiting.growth(), node, outlook) {
-                Err(_) if is_repetition() => return Ok(0),
+                Err(_) if is_repetition() => {
+                    self.quotas.promise(request, write.deadline);
+                    return Ok(0);
+                }
                 checked => checked.inspect_err(|_| caller.activity().refused(Resource::Store))?,
             };
         let Some(store) = store else { return Ok(growth) };
@@ -321,8 +324,10 @@ impl Admission {
                 }
             }
         }
-        if self.quotas.cover(request) && !is_repetition() {
-            self.quotas.admit(request, caller, write.deadline, store)?;
+        match self.quotas.cover(request) {
+            true if is_repetition() => self.quotas.promise(request, write.deadline),
+            true => self.quotas.admit(request, caller, write.deadline, store)?,
+            false => {}
         }
         Ok(growth)
     }

@@ -15,13 +15,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Keys with a promise: many times the writes that may wait at a node.
+/// Promises that are compared with their keys when a quota is tight. Others count whole.
+const COMPARED_MAX: usize = 256;
+
+/// Keys with a promise under one quota: many times the writes that may wait at a node.
 const PROMISES_MAX: usize = 128 * 1024;
 
 /// Room for the admitted writes of one key.
 #[derive(Default)]
 struct Promise {
-    /// The most that one of them adds.
+    /// The largest size that one of them gives it. What it has now may be deleted before.
     bytes: u64,
     writes: usize,
     until: Duration,
@@ -30,6 +33,24 @@ struct Promise {
 struct Quota {
     bytes_max: u64,
     promised: u64,
+    /// How many keys have a promise.
+    keys: usize,
+}
+
+impl Quota {
+    fn add(&mut self, promise: &Promise) {
+        self.promised += promise.bytes;
+        self.keys += 1;
+    }
+
+    fn remove(&mut self, promise: &Promise) {
+        self.promised -= promise.bytes;
+        self.keys -= 1;
+    }
+}
+
+fn stored(store: &Store<MemoryEngine>, key: &[u8]) -> u64 {
+    store.size_and_origin(key).map_or(0, |(size, _)| size)
 }
 
 #[derive(Default)]
@@ -43,9 +64,10 @@ pub(crate) struct Quotas {
 impl Quotas {
     pub(crate) fn set(&mut self, quotas: &BTreeMap<String, u64>) {
         self.prefixes = Arc::new(Prefixes::new(quotas.keys().map(String::as_bytes)));
-        self.quotas = quotas.values().map(|&bytes_max| Quota { bytes_max, promised: 0 }).collect();
+        self.quotas =
+            quotas.values().map(|&bytes_max| Quota { bytes_max, promised: 0, keys: 0 }).collect();
         for (key, promise) in &self.promises {
-            self.prefixes.covering(key).for_each(|at| self.quotas[at].promised += promise.bytes);
+            self.prefixes.covering(key).for_each(|at| self.quotas[at].add(promise));
         }
     }
 
@@ -80,29 +102,43 @@ impl Quotas {
         deadline: Duration,
         store: &Store<MemoryEngine>,
     ) -> Result<(), RequestError> {
-        let mut growths = self.sizes(request);
         // For each quota, what the request adds, and how much of that is not promised yet.
         let mut added: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
-        for (key, bytes) in &mut growths {
-            *bytes = bytes.saturating_sub(store.size_and_origin(key).map_or(0, |(size, _)| size));
-            let promised = self.promises.get(*key).map_or(0, |promise| promise.bytes);
-            for at in self.prefixes.covering(key).filter(|_| *bytes > 0) {
+        for (key, size) in self.sizes(request) {
+            let has = stored(store, key);
+            let counted = self.promises.get(key).map_or(has, |promise| promise.bytes.max(has));
+            for at in self.prefixes.covering(key).filter(|_| size > has) {
                 let (all, new) = added.entry(at).or_default();
-                (*all, *new) = (*all + *bytes, *new + bytes.saturating_sub(promised));
+                (*all, *new) = (*all + size - has, *new + size.saturating_sub(counted));
             }
         }
         let judged = added.iter().try_for_each(|(at, bytes)| self.judge(*at, *bytes, store));
         judged.inspect_err(|_| caller.activity().refused(Resource::Quota))?;
-        added.into_iter().for_each(|(at, (_, new))| self.quotas[at].promised += new);
-        for (key, bytes) in growths.into_iter().filter(|(_, bytes)| *bytes > 0) {
+        self.promise(request, deadline);
+        Ok(())
+    }
+
+    /// Every write that goes on needs this, for [`Quotas::settle`] cannot tell them apart.
+    pub(crate) fn promise(&mut self, request: &Request, deadline: Duration) {
+        for (key, size) in self.sizes(request) {
             let it = self.promises.entry(key.to_vec()).or_default();
+            if it.writes > 0 {
+                self.prefixes.covering(key).for_each(|at| self.quotas[at].remove(it));
+            }
             *it = Promise {
-                bytes: it.bytes.max(bytes),
+                bytes: it.bytes.max(size),
                 writes: it.writes + 1,
                 until: it.until.max(deadline),
             };
+            self.prefixes.covering(key).for_each(|at| self.quotas[at].add(it));
         }
-        Ok(())
+    }
+
+    /// Bytes under a prefix that are both promised and stored.
+    fn counted_twice(&self, prefix: &[u8], store: &Store<MemoryEngine>) -> u64 {
+        let under =
+            self.promises.range(prefix.to_vec()..).take_while(|it| it.0.starts_with(prefix));
+        under.take(COMPARED_MAX).map(|(key, it)| it.bytes.min(stored(store, key))).sum()
     }
 
     /// Does not tell the total: the client may have no right to all keys of the prefix.
@@ -112,7 +148,11 @@ impl Quotas {
         (all, new): (u64, u64),
         store: &Store<MemoryEngine>,
     ) -> Result<(), RequestError> {
-        let (Quota { bytes_max, promised }, prefix) = (&self.quotas[at], self.prefixes.get(at));
+        let (Quota { bytes_max, promised, keys }, prefix) =
+            (&self.quotas[at], self.prefixes.get(at));
+        let fits = |bytes: u64| {
+            bytes <= *bytes_max || bytes - self.counted_twice(prefix, store) <= *bytes_max
+        };
         let why = match store.totals().bytes(prefix) {
             Some(used) if used + all > *bytes_max => {
                 let what = format!(
@@ -123,9 +163,7 @@ impl Quotas {
                             prefix, or have its quota raised (paxos_quotas)";
                 return Err(RequestError::no_space(&what, hint));
             }
-            Some(used)
-                if used + promised + new <= *bytes_max && self.promises.len() < PROMISES_MAX =>
-            {
+            Some(used) if *keys < PROMISES_MAX && fits(used + promised + new) => {
                 return Ok(());
             }
             Some(_) => "writes under way may use up",
@@ -141,8 +179,8 @@ impl Quotas {
         !self.promises.is_empty()
     }
 
-    /// The totals of the store include the request now.
-    pub(crate) fn applied(&mut self, request: &Request) {
+    /// The totals of the store include the request now, or it was refused.
+    pub(crate) fn settle(&mut self, request: &Request) {
         if !self.has_promises() {
             return;
         }
@@ -150,9 +188,7 @@ impl Quotas {
             let Some(promise) = self.promises.get_mut(key) else { continue };
             promise.writes -= 1;
             if promise.writes == 0 {
-                self.prefixes
-                    .covering(key)
-                    .for_each(|at| self.quotas[at].promised -= promise.bytes);
+                self.prefixes.covering(key).for_each(|at| self.quotas[at].remove(promise));
                 self.promises.remove(key);
             }
         }
@@ -160,7 +196,7 @@ impl Quotas {
 
     pub(crate) fn expire(&mut self, now: Duration) {
         for (key, promise) in self.promises.extract_if(.., |_, promise| promise.until <= now) {
-            self.prefixes.covering(&key).for_each(|at| self.quotas[at].promised -= promise.bytes);
+            self.prefixes.covering(&key).for_each(|at| self.quotas[at].remove(&promise));
         }
     }
 }

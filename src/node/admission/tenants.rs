@@ -73,7 +73,7 @@ impl Admission {
         store: &Store<MemoryEngine>,
     ) {
         let Some(request) = command.operation.request() else { return };
-        self.quotas.applied(request);
+        self.quotas.settle(request);
         let (Some(client), now) = (&command.requester, store.time().0) else { return };
         let budget = self.pressed_limit.map(|limit| (IdBudget::new(store, limit), limit));
         if let Some(id) = &command.request_id {
@@ -149,6 +149,7 @@ impl Admission {
             return Ok(());
         };
         if request_id.as_ref().is_some_and(|id| store.was_used(id)) {
+            self.quotas.promise(&job.question.request, job.deadline);
             return Ok(());
         }
         let (request, caller) = (&job.question.request, &job.caller);

@@ -100,7 +100,15 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             match self.admission.check(&write, waiting, &self.node, outlook) {
                 Ok(growth) => {
                     let demand = Demand::of(&write.operation, growth, &self.node);
+                    let (quotas, before) = (&mut self.admission.quotas, waiting.writes.len());
+                    let promised =
+                        write.operation.request().filter(|_| quotas.has_promises()).cloned();
                     self.handout.write(write, demand, now, &mut self.node);
+                    if let Some(refused) = promised
+                        && self.handout.requests.writes.len() == before
+                    {
+                        quotas.settle(&refused);
+                    }
                 }
                 Err(error) => (write.reply)(Err(error)),
             }

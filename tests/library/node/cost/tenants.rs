@@ -223,3 +223,21 @@ fn the_key_of_a_contender_does_not_grow_into_the_reserve() {
         Request::Put { key, value, condition: Condition::Always, lease: Attach::Lease(id) };
     assert!(matches!(node.write(&user, larger, None), Err(RequestError::NoSpace(_))));
 }
+
+#[test]
+fn a_key_that_is_deleted_and_written_again_keeps_its_room_in_a_quota() {
+    let (mut node, user) = (Node::limited_to(64 << 20), admin());
+    node.fill("b/", 20_000, b"", Attach::None);
+    node.set("quotas: {a/: 100}");
+    node.pass(SECOND);
+    node.ask(&user, put("a/k", 60)).unwrap();
+    let both = [put("a/k", 60), put("a/s", 1)].map(|it| node.begin(&user, it));
+    assert_eq!(node.served(&both), 2, "a replacement does not count twice");
+    // The dear write fills the window, so the put waits.
+    let [deleted, _dear, again] =
+        [delete("a/k"), comparing(&[all_exist("b/")], "k"), put("a/k", 60)]
+            .map(|it| node.begin(&user, it));
+    node.pass_until(|_| deleted.is_answered());
+    let other = node.begin(&user, put("a/l", 60));
+    assert_eq!(node.served(&[again, other]), 1);
+}

@@ -16,6 +16,7 @@ use super::outcome::code::OutcomeCode;
 use super::prefixes::{self, PrefixTotals, Prefixes};
 use super::range::LeaseId;
 use super::request::Request;
+use super::rows::SessionCounts;
 use super::rows::{
     BUNDLE_KEY, HISTORY_LIMIT_KEY, IDS_TIMED_KEY, KEY_VALUE_BYTES, LEADERSHIP_KEY, META_KEY, Meta,
     Session, decode_bundle, decode_leadership, decode_number, decode_outcome, decode_pair,
@@ -75,6 +76,7 @@ pub struct Store<E> {
     work: u64,
     /// Not replicated either.
     totals: PrefixTotals,
+    sessions: SessionCounts,
 }
 
 impl<E: Engine> Store<E> {
@@ -90,6 +92,7 @@ impl<E: Engine> Store<E> {
             engine.applied(),
             "the engine and its data are at different slots"
         );
+        let sessions = SessionCounts::of(&engine);
         let order = Order::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
         let (leases, history) = (LeaseTotals::of(&engine), History::after(meta.revision));
         let (early_bundles, changed_keys) = Default::default();
@@ -105,6 +108,7 @@ impl<E: Engine> Store<E> {
             history_limit,
             work: 0,
             totals: PrefixTotals::default(),
+            sessions,
         }
     }
 
@@ -162,8 +166,9 @@ impl<E: Engine> Store<E> {
     pub(crate) fn continue_at_revision(self, revision: u64) -> Store<E> {
         let Store { mut engine, mut meta, leases, mut early_bundles, mut changed_keys, .. } = self;
         meta.revision = meta.revision.max(revision);
+        let (sums, sessions) = ((meta, leases, 0), &mut SessionCounts::default());
         let mut writer =
-            Writer::new(&mut engine, (meta, leases, 0), &mut early_bundles, &mut changed_keys);
+            Writer::new(&mut engine, sums, &mut early_bundles, &mut changed_keys, sessions);
         if meta.cluster_version >= HISTORY_VERSION {
             writer.restart_leases();
         }
@@ -231,7 +236,7 @@ impl<E: Engine> Store<E> {
     /// Whether this id asks for a session that its client will not get.
     pub(crate) fn denies_session(&self, id: &str) -> bool {
         ClientSequence::of(id, self.meta.cluster_version).is_some_and(|it| it.sequence == 0)
-            && !sessions::has_room_for_session(&self.engine, &self.meta, id)
+            && !sessions::has_room_for_session(&self.sessions, &self.meta, id)
     }
 
     /// The bytes of a key and its value, and the revision that created it.
@@ -383,6 +388,7 @@ impl<E: Engine> Store<E> {
             early_bundles: self.early_bundles.clone(),
             changed_keys: Vec::new(),
             totals: self.totals.clone(),
+            sessions: self.sessions.clone(),
             ..*self
         }
     }
@@ -468,8 +474,13 @@ impl<E: Engine> Store<E> {
             self.history.compact(first, self.meta.revision);
         }
         let sums = (self.meta, self.leases, self.history.oldest());
-        let mut writer =
-            Writer::new(&mut self.engine, sums, &mut self.early_bundles, &mut self.changed_keys);
+        let mut writer = Writer::new(
+            &mut self.engine,
+            sums,
+            &mut self.early_bundles,
+            &mut self.changed_keys,
+            &mut self.sessions,
+        );
         writer.requester = command.and_then(|command| command.requester.as_ref());
         let before = self.order.latest();
         let counts = self.order.judge(mark, upkeep) == Verdict::Counts;

@@ -5,6 +5,7 @@
 //! and the store cannot go on.
 
 use super::command::SessionId;
+use super::engine::ReadEngine;
 use super::engine::Space;
 use super::leases;
 use super::outcome::code::OutcomeCode;
@@ -14,6 +15,8 @@ use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::proposer::mark::Leadership;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// The layout of all rows together, kept in the meta row. A program that finds another one must
@@ -368,5 +371,33 @@ impl NamedRequest {
         let mut row = Row(row);
         let outcome = row.outcome();
         NamedRequest { operation: row.u64(), outcome }
+    }
+}
+
+/// How many sessions each principal has. It follows from the rows, and is not stored.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SessionCounts(BTreeMap<Vec<u8>, u64>);
+
+impl SessionCounts {
+    pub(super) fn of(rows: &impl ReadEngine) -> SessionCounts {
+        let mut counts = SessionCounts::default();
+        for (_, row) in rows.range(Space::Sessions, Bound::Unbounded) {
+            counts.add(Session::decode(&row).1);
+        }
+        counts
+    }
+
+    pub(super) fn add(&mut self, principal: &[u8]) {
+        *self.0.entry(principal.to_vec()).or_default() += 1;
+    }
+
+    pub(super) fn remove(&mut self, principal: &[u8]) {
+        if let Some((principal, count @ 2..)) = self.0.remove_entry(principal) {
+            self.0.insert(principal, count - 1);
+        }
+    }
+
+    pub(super) fn held_by(&self, principal: &str) -> u64 {
+        self.0.get(principal.as_bytes()).copied().unwrap_or(0)
     }
 }

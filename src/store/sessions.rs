@@ -32,11 +32,11 @@ use super::operation::{Command, Operation};
 use super::outcome::Outcome;
 use super::outcome::Refusal;
 use super::outcome::code::OutcomeCode;
-use super::rows::Meta;
 use super::rows::{
     IDS_TIMED_KEY, NamedRequest, Session, decode_number, decode_outcome, decode_pair,
     decode_request_time, encode_outcome, nonce_key, number_key, pair, request_key, session_key,
 };
+use super::rows::{Meta, SessionCounts};
 use super::tenant::Stake;
 use super::versions::HISTORY_VERSION;
 use super::versions::TENANTS_VERSION;
@@ -146,14 +146,9 @@ pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
 }
 
 /// Whether the client of this id gets another session. Its write is executed in any case.
-pub(super) fn has_room_for_session(rows: &impl ReadEngine, meta: &Meta, scoped_id: &str) -> bool {
-    let (client, mut held) = (client_of(scoped_id), 0);
-    if meta.cluster_version >= TENANTS_VERSION && is_short_of_sessions(meta) {
-        rows.scan(Space::Sessions, Bound::Unbounded, |_, row| {
-            held += u64::from(Session::of(client, row).is_some());
-            true
-        });
-    }
+pub(super) fn has_room_for_session(counts: &SessionCounts, meta: &Meta, scoped_id: &str) -> bool {
+    let is_shared = meta.cluster_version >= TENANTS_VERSION;
+    let held = if is_shared { counts.held_by(client_of(scoped_id)) } else { 0 };
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
     Stake::alone(held).is_below(Stake::USUAL_TIMES, free)
 }
@@ -210,6 +205,7 @@ impl<E: Engine> Writer<'_, E> {
         self.put(Space::Nonces, &nonce_key(nonce, principal), &session_key(id));
         self.put(Space::Expiries, &pair(expires.0, id.0), &[]);
         self.meta.sessions += 1;
+        self.sessions.add(principal.as_bytes());
         Outcome::SessionOpened(id)
     }
 
@@ -282,7 +278,7 @@ impl<E: Engine> Writer<'_, E> {
         let client = client_of(request_id);
         if sequence == 0 {
             return self.once_by_request_id(slot, request_id, &command.operation, |writer| {
-                if has_room_for_session(writer, &writer.meta, request_id) {
+                if has_room_for_session(writer.sessions, &writer.meta, request_id) {
                     writer.open_session(slot, client, nonce);
                 }
                 execute(writer)
@@ -458,6 +454,7 @@ impl<E: Engine> Writer<'_, E> {
         self.delete(Space::Nonces, &nonce_key(session.nonce, principal));
         self.delete(Space::Expiries, &pair(session.expires.0, id.0));
         self.meta.sessions -= 1;
+        self.sessions.remove(principal);
     }
 
     fn end_longest_idle(&mut self) {

@@ -10,6 +10,7 @@ use super::engine::{Batch, Change, Engine, ReadEngine, Row, Space};
 use super::leases::scope::Requester;
 use super::leases::{LeaseTotals, TOTALS_KEY};
 use super::range::{KeyRange, LeaseId, is_before};
+use super::rows::SessionCounts;
 use super::rows::{META_KEY, Meta};
 use super::txn::compares::Keys;
 use crate::paxos::ballot::Slot;
@@ -48,6 +49,7 @@ pub(super) struct Writer<'a, E> {
     edits: HistoryEdits,
     /// Trust bundles that are in no row yet.
     pub early_bundles: &'a mut EarlyBundles,
+    pub sessions: &'a mut SessionCounts,
 }
 
 /// What a slot does to the history beside adding its changes of keys.
@@ -66,6 +68,7 @@ impl<'a, E: Engine> Writer<'a, E> {
         (meta, leases, oldest): (Meta, LeaseTotals, u64),
         early_bundles: &'a mut EarlyBundles,
         changed_keys: &'a mut Vec<ChangedKey>,
+        sessions: &'a mut SessionCounts,
     ) -> Writer<'a, E> {
         Writer {
             engine,
@@ -87,6 +90,7 @@ impl<'a, E: Engine> Writer<'a, E> {
             oldest,
             edits: HistoryEdits::default(),
             early_bundles,
+            sessions,
         }
     }
 

@@ -10,6 +10,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -45,6 +46,8 @@ pub(crate) struct Client {
     base: String,
     /// What `Authenticate` gave.
     pub(crate) token: Option<String>,
+    /// None for a Unix socket.
+    pub(crate) peer: Option<SocketAddr>,
 }
 
 /// The answers of a call.
@@ -53,7 +56,7 @@ pub(crate) struct Answers {
     splitter: Splitter,
 }
 
-fn connector(files: &TlsFiles) -> Result<TlsConnector, String> {
+fn connector(files: &TlsFiles, protocol: &[u8]) -> Result<TlsConnector, String> {
     let path = files.authorities.as_ref().ok_or("TLS needs the CA of etcd, in --cacert")?;
     let verifier = Arc::new(tls::of_servers(&Pem::read(path)?)?);
     let builder = ClientConfig::builder_with_provider(tls::provider());
@@ -67,7 +70,7 @@ fn connector(files: &TlsFiles) -> Result<TlsConnector, String> {
             builder.with_client_cert_resolver(identity)
         }
     };
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.alpn_protocols = vec![protocol.to_vec()];
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
@@ -81,53 +84,66 @@ fn broken(error: &hyper::Error) -> Status {
     Status::new(UNAVAILABLE, causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
 }
 
+trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Duplex for S {}
+
+struct Dialled {
+    stream: Box<dyn Duplex>,
+    base: String,
+    peer: Option<SocketAddr>,
+}
+
+async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Dialled, Status> {
+    if let Some(path) = endpoint.strip_prefix("unix://") {
+        let stream = UnixStream::connect(path).await.map_err(unreached)?;
+        return Ok(Dialled {
+            stream: Box::new(stream),
+            base: "http://localhost".to_owned(),
+            peer: None,
+        });
+    }
+    const FORMS: &str = "write it as HOST:PORT, http://HOST:PORT, https://HOST:PORT or \
+                         unix://PATH, and name only one";
+    let unusable = |why| Status::new(INVALID_ARGUMENT, why);
+    let uri: hyper::Uri = endpoint.parse().map_err(|_| unreached(FORMS))?;
+    let connector = match uri.scheme_str() {
+        None | Some("http") if *files == TlsFiles::default() => None,
+        None | Some("https") => Some(connector(files, protocol).map_err(unusable)?),
+        Some("http") => return Err(unreached("certificates are given, but it is not https")),
+        Some(_) => return Err(unreached(FORMS)),
+    };
+    let authority = uri.authority().filter(|it| !it.as_str().contains([',', '@']));
+    let authority = authority.ok_or_else(|| unreached(FORMS))?;
+    let host = authority.host().trim_matches(['[', ']']);
+    let addresses = crate::names::look_up(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await;
+    let stream = TcpStream::connect(&addresses.map_err(unreached)?[..]).await;
+    let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
+    let stream = stream.map_err(unreached)?;
+    let peer = stream.peer_addr().ok();
+    let Some(connector) = connector else {
+        return Ok(Dialled { stream: Box::new(stream), base: format!("http://{authority}"), peer });
+    };
+    let name = ServerName::try_from(host.to_owned()).map_err(unreached)?;
+    let stream = connector.connect(name, stream).await.map_err(|error| {
+        let fault = tls::fault_in(&error).map(|fault| format!("its certificate {fault}"));
+        fault.map_or_else(|| unreached(format!("TLS: {error}")), unusable)
+    })?;
+    Ok(Dialled { stream: Box::new(stream), base: format!("https://{authority}"), peer })
+}
+
 impl Client {
     /// To `HOST:PORT`, `http://…`, `https://…` or `unix://PATH`. Without a scheme, files mean TLS.
     ///
     /// Fails with `INVALID_ARGUMENT` if a file or a certificate is at fault.
     pub(crate) async fn connect(endpoint: &str, files: &TlsFiles) -> Result<Client, Status> {
-        if let Some(path) = endpoint.strip_prefix("unix://") {
-            let stream = UnixStream::connect(path).await.map_err(unreached)?;
-            return Client::over(stream, "http://localhost".to_owned()).await;
-        }
-        const FORMS: &str = "write it as HOST:PORT, http://HOST:PORT, https://HOST:PORT or \
-                             unix://PATH, and name only one";
-        let unusable = |why| Status::new(INVALID_ARGUMENT, why);
-        let uri: hyper::Uri = endpoint.parse().map_err(|_| unreached(FORMS))?;
-        let connector = match uri.scheme_str() {
-            None | Some("http") if *files == TlsFiles::default() => None,
-            None | Some("https") => Some(connector(files).map_err(unusable)?),
-            Some("http") => return Err(unreached("certificates are given, but it is not https")),
-            Some(_) => return Err(unreached(FORMS)),
-        };
-        let authority = uri.authority().filter(|it| !it.as_str().contains([',', '@']));
-        let authority = authority.ok_or_else(|| unreached(FORMS))?;
-        let host = authority.host().trim_matches(['[', ']']);
-        let addresses = crate::names::look_up(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await;
-        let stream = TcpStream::connect(&addresses.map_err(unreached)?[..]).await;
-        let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-        let stream = stream.map_err(unreached)?;
-        let Some(connector) = connector else {
-            return Client::over(stream, format!("http://{authority}")).await;
-        };
-        let name = ServerName::try_from(host.to_owned()).map_err(unreached)?;
-        let stream = connector.connect(name, stream).await.map_err(|error| {
-            let fault = tls::fault_in(&error).map(|fault| format!("its certificate {fault}"));
-            fault.map_or_else(|| unreached(format!("TLS: {error}")), unusable)
-        })?;
-        Client::over(stream, format!("https://{authority}")).await
-    }
-
-    async fn over(
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        base: String,
-    ) -> Result<Client, Status> {
+        let Dialled { stream, base, peer } = dial(endpoint, files, b"h2").await?;
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.initial_connection_window_size(CONNECTION_WINDOW);
         let shaken = builder.handshake(TokioIo::new(stream)).await;
         let (sender, connection) = shaken.map_err(|error| broken(&error))?;
         tokio::spawn(connection);
-        Ok(Client { sender, base, token: None })
+        Ok(Client { sender, base, token: None, peer })
     }
 
     /// Begins a call with these encoded messages.

@@ -41,6 +41,7 @@ impl Floor {
         let revision = match response {
             Response::Written { revision }
             | Response::Counted { revision, .. }
+            | Response::ImportSources { revision, .. }
             | Response::ImportFound { revision, .. }
             | Response::Deleted { revision, .. } => *revision,
             Response::Value(stored) => stored.mod_revision,

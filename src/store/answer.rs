@@ -22,7 +22,7 @@ use super::request::{At, Page, Part, Record, Request, Response, Scan};
 use super::sessions;
 use super::txn::compares::Path;
 use super::txn::{Op, OpResult, Txn, TxnResult};
-use super::versions::{BUDGET_VERSION, HISTORY_VERSION, IMPORT_STEPS_VERSION};
+use super::versions::{BUDGET_VERSION, HISTORY_VERSION};
 use super::view::{KeyValue, View};
 
 /// Bytes of the keys and values in one answer. With one more value it still fits into a frame.
@@ -224,14 +224,19 @@ impl<S: ReadEngine> View<S> {
                     (size.memory(present.row_overhead), present.free_bytes);
                 Ok(Response::ImportRoom { needed_bytes, free_bytes, cluster_version })
             }
-            _ if cluster_version < IMPORT_STEPS_VERSION => Err(Refusal::Version(cluster_version)),
+            _ if cluster_version < step.cluster_version() => Err(Refusal::Version(cluster_version)),
             ImportStep::Find(prefix) => {
-                let is_complete = steps::is_complete(self.rows(), prefix.as_deref());
+                let is_complete = !steps::sources(self.rows(), prefix.as_deref()).is_empty();
                 Ok(Response::ImportFound { is_complete, revision: self.revision() })
             }
-            ImportStep::Begin(_) | ImportStep::Adopt { .. } | ImportStep::Complete(_) => {
-                Ok(Response::Missing)
+            ImportStep::FindSources(prefix) => {
+                let sources = steps::sources(self.rows(), prefix.as_deref());
+                Ok(Response::ImportSources { sources, revision: self.revision() })
             }
+            ImportStep::Begin(_)
+            | ImportStep::CompleteFrom { .. }
+            | ImportStep::Adopt { .. }
+            | ImportStep::Complete(_) => Ok(Response::Missing),
         }
     }
 

@@ -19,7 +19,7 @@ use super::outcome::TxnOutcome;
 use super::parts::{PART_BYTES, limit, put_parts, read_parts, txn_parts};
 use super::range::{Detail, Item, KeyRange, KeyValue, LeaseId};
 use super::txn::{Attach, Op, OpResult, Txn, TxnResult};
-use super::versions::{HISTORY_VERSION, IMPORT_STEPS_VERSION};
+use super::versions::HISTORY_VERSION;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -185,6 +185,13 @@ pub enum Response {
         /// The store's.
         cluster_version: u16,
     },
+    /// The imports that are complete.
+    ImportSources {
+        /// Where the source of each was serving; empty if that is not recorded.
+        sources: Vec<Bytes>,
+        /// The store's.
+        revision: u64,
+    },
     /// Whether an import is complete.
     ImportFound {
         /// It is.
@@ -220,6 +227,7 @@ impl Response {
             Response::Events(page) => page.events.iter().map(super::events::Event::bytes).sum(),
             Response::Changes(page) => page.changes.iter().map(Change::bytes).sum(),
             Response::LeaseCounts(counts) => counts.iter().map(filter::bytes_of).sum(),
+            Response::ImportSources { sources, .. } => sources.iter().map(Bytes::len).sum(),
             Response::Usage(usage) => usage.bytes(),
             Response::Lease(lease) => lease.keys.iter().map(|key| PART_BYTES + key.len()).sum(),
             Response::Leases { leases, .. } => {
@@ -336,7 +344,7 @@ impl Request {
             Request::Import(_) => (Kind::Import, NEW, &NO_KEY, written),
             Request::ImportStep(step) => {
                 let effect = if step.writes() { written } else { Effect::Query(fresh) };
-                (Kind::Import, IMPORT_STEPS_VERSION, &NO_KEY, effect)
+                (Kind::Import, step.cluster_version(), &NO_KEY, effect)
             }
         };
         Facts { kind, cluster_version, key, effect }

@@ -33,5 +33,8 @@ pub(crate) const SPARSE_SEGMENTS_VERSION: u16 = 5;
 /// A lease records the user of a sidecar that was granted it.
 pub(crate) const TENANTS_VERSION: u16 = 6;
 
+/// The record of an import says where its source was serving.
+pub(crate) const IMPORT_SOURCES_VERSION: u16 = 6;
+
 /// The highest of them.
 pub(crate) const NEWEST: u16 = 6;

@@ -31,7 +31,7 @@ pub(crate) use crate::store::sessions::ClientSequence;
 pub(crate) use crate::store::txn::TXN_OPERATIONS_MAX;
 pub use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
 use crate::store::txn::{TXN_DEPTH_MAX, TxnError};
-pub(crate) use crate::store::versions::IMPORT_STEPS_VERSION;
+pub(crate) use crate::store::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION};
 
 /// A request, and the id under which a write can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -197,6 +197,8 @@ mirrors! {
         Adopt { revision: u64, #[serde(with = "via")] leases: Vec<(LeaseId, u64)> },
         Complete(Bytes),
         Find(Option<Bytes>),
+        CompleteFrom { prefix: Bytes, source: Bytes },
+        FindSources(Option<Bytes>),
     }
 
     pub(super) enum ResponseMirror for Response = "Response" {
@@ -214,6 +216,7 @@ mirrors! {
         Usage(#[serde(with = "via")] Box<Usage>),
         LeaseCounts(Vec<LeaseCount>),
         ImportRoom { needed_bytes: u64, free_bytes: u64, cluster_version: u16 },
+        ImportSources { sources: Vec<Bytes>, revision: u64 },
         ImportFound { is_complete: bool, revision: u64 },
     }
 

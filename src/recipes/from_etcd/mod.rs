@@ -9,13 +9,14 @@
 mod add;
 mod first;
 mod parts;
+mod reach;
 mod source;
 mod users;
 
 use super::{Ask, txn};
 use crate::wire::client_request::{
-    ClientRequest, Detail, IMPORT_STEPS_VERSION, ImportSize, ImportStep, Imported, KeyRange,
-    LeaseId, Op, OpResult, RangeRead, Request, Response, Txn,
+    ClientRequest, Detail, IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION, ImportSize, ImportStep,
+    Imported, KeyRange, LeaseId, Op, OpResult, RangeRead, Request, Response, Txn,
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
@@ -81,8 +82,8 @@ async fn check_empty(cluster: &impl Ask, plan: &EtcdSource) -> Result<(), Failur
         let hint = "if an interrupted import left them, and no client uses them";
         ("prefix", &plan.prefix[..], format!("{hint}, {}", delete_command(plan)))
     } else {
-        let hint = "check that this is the right cluster. Delete what an interrupted import \
-                    left; for a second application, name its prefix and --add";
+        let hint = "check that this is the right cluster. Delete what a rehearsal or an \
+                    interrupted import left; for a second application, name its prefix and --add";
         ("store", &[][..], hint.to_owned())
     };
     match count_keys(cluster, KeyRange::prefix(prefix)).await? {
@@ -94,12 +95,12 @@ async fn check_empty(cluster: &impl Ask, plan: &EtcdSource) -> Result<(), Failur
     }
 }
 
-/// Checks the right to import, and the room. Returns whether the cluster records imports.
+/// Checks the right to import, and the room. Returns the cluster's version, if it records imports.
 async fn check_cluster(
     cluster: &impl Ask,
     plan: &EtcdSource,
     size: ImportSize,
-) -> Result<bool, Failure> {
+) -> Result<Option<u16>, Failure> {
     match cluster.ask(Request::ImportStep(ImportStep::Check(size)), cluster.timeout()).await {
         Ok(Response::ImportRoom { needed_bytes, free_bytes, .. }) if needed_bytes > free_bytes => {
             let message = format!(
@@ -109,17 +110,19 @@ async fn check_cluster(
             let hint = "raise store_bytes_max, or import only a prefix";
             Err(Failure::new(Code::NoSpace, message, hint))
         }
-        Ok(Response::ImportRoom { cluster_version: IMPORT_STEPS_VERSION.., .. }) => Ok(true),
+        Ok(Response::ImportRoom { cluster_version: it @ IMPORT_STEPS_VERSION.., .. }) => {
+            Ok(Some(it))
+        }
         Ok(Response::ImportRoom { .. }) if plan.adds => Err(Failure::new(
             Code::ConditionFailed,
             format!("nothing was written: --add needs cluster version {IMPORT_STEPS_VERSION}"),
             ctl_hint!("raise the version: {}", "upgrade INVENTORY --raise"),
         )),
-        Ok(Response::ImportRoom { .. }) => Ok(false),
+        Ok(Response::ImportRoom { .. }) => Ok(None),
         Ok(_) => Err(mismatch()),
         Err(failure) if failure.code == Code::ConditionFailed && !plan.adds => {
             cluster.warn("this node is too old to check rights and room beforehand").await;
-            Ok(false)
+            Ok(None)
         }
         Err(failure) => Err(failure),
     }
@@ -139,12 +142,36 @@ fn incomplete(Failure { code, message, hint, .. }: Failure, advice: String) -> F
     Failure::new(code, format!("the import is incomplete: {message} ({hint})"), advice)
 }
 
+/// Tells waiting sidecars that the import is complete.
+async fn record(cluster: &impl Ask, source: &Source<'_>, version: u16) -> Result<(), Failure> {
+    let (prefix, (words, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
+    let (step, sidecars) = match version {
+        IMPORT_SOURCES_VERSION.. => {
+            (ImportStep::CompleteFrom { prefix, source: words.into() }, "take this for a rehearsal")
+        }
+        _ => (ImportStep::Complete(prefix), "would serve this copy"),
+    };
+    let hint = "all keys are there, but sidecars may go on waiting: start them without \
+                --etcd-await-import";
+    let written = write(cluster, Request::ImportStep(step)).await;
+    written.map_err(|failure| incomplete(failure, hint.to_owned()))?;
+    if is_in_use {
+        let warning = format!(
+            "etcd still serves at its advertised address, and sidecars that wait there \
+             {sidecars}. Before another import, {}",
+            delete_command(source.plan)
+        );
+        cluster.warn(&warning).await;
+    }
+    Ok(())
+}
+
 pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
     check_empty(cluster, plan).await?;
     let mut source = Source::open(plan).await?;
     let Survey { revision: at, size, leases } = survey(&source).await?;
-    let is_recorded = check_cluster(cluster, plan, size).await?;
-    if !is_recorded {
+    let version = check_cluster(cluster, plan, size).await?;
+    if version.is_none() {
         cluster.warn(NOT_RECORDED).await;
     }
     if plan.adds {
@@ -162,11 +189,8 @@ pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answ
         true => Box::pin(add::copy(cluster, &mut source, at)).await?,
         false => Box::pin(first::copy(cluster, &mut source, at)).await?,
     };
-    if is_recorded {
-        let hint = "all keys are there, but sidecars may go on waiting: start them without \
-                    --etcd-await-import";
-        let complete = Request::ImportStep(ImportStep::Complete(plan.prefix.clone()));
-        write(cluster, complete).await.map_err(|failure| incomplete(failure, hint.to_owned()))?;
+    if let Some(version) = version {
+        record(cluster, &source, version).await?;
     }
     let leases = source.lease_count();
     let mut line = format!(

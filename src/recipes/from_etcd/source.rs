@@ -80,10 +80,17 @@ fn unconnected(plan: &EtcdSource, status: &Status) -> Failure {
     Failure::new(Code::BadSettings, failure.message, hint)
 }
 
+pub(super) fn files(plan: &EtcdSource) -> TlsFiles {
+    TlsFiles { authorities: plan.authorities.clone(), identity: plan.identity.clone() }
+}
+
 impl Source<'_> {
+    pub(super) async fn client(&self) -> Client {
+        self.client.lock().await.clone()
+    }
+
     pub(super) async fn open(plan: &EtcdSource) -> Result<Source<'_>, Failure> {
-        let files =
-            TlsFiles { authorities: plan.authorities.clone(), identity: plan.identity.clone() };
+        let files = files(plan);
         let client = timeout(CONNECT_MAX, Client::connect(&plan.endpoint, &files)).await;
         let late = |_| Err(Status::new(UNAVAILABLE, format!("no answer in {CONNECT_MAX:?}")));
         let client = client.unwrap_or_else(late).map_err(|status| unconnected(plan, &status))?;
@@ -114,7 +121,7 @@ impl Source<'_> {
     }
 
     async fn once<A: Message>(&self, path: &str, request: &impl Message) -> Result<A, Status> {
-        let client = self.client.lock().await.clone();
+        let client = self.client().await;
         timeout(CALL_MAX, client.call_at(path, request)).await.unwrap_or(Err(Status::TIMED_OUT))
     }
 

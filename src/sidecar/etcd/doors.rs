@@ -33,9 +33,8 @@ pub(in crate::sidecar) async fn open(
     }
     if let Some(import) = import {
         etcd.metrics.awaits_import.set(1);
-        // One that etcd still has, if there is one.
-        let listener = listeners.iter().map(|(_, it)| it).min_by_key(|it| it.is_taken()).cloned();
-        serving.spawn(Arc::clone(&etcd).await_import(import, listener));
+        let ports = listeners.iter().map(|(_, it)| it.clone()).collect();
+        serving.spawn(Arc::clone(&etcd).await_import(import, ports));
     }
     let door = |url: String, members, guard, connections_max: usize| {
         info!(

@@ -3,11 +3,13 @@
 //! A client that saw the empty store would act on it: Patroni would bootstrap a new database.
 
 use super::tcp_port::TcpPort;
-use super::{Etcd, TIMEOUT};
+use super::{Etcd, TIMEOUT, member};
+use crate::etcd::serving;
 use crate::sidecar::etcd_settings::AwaitedImport;
 use crate::sidecar::keys;
 use crate::wire::client_request::{ImportStep, Request, Response};
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
+use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,31 +18,66 @@ use tracing::{info, warn};
 /// It adds to the time without writes.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
+const REHEARSAL: &str = "the import in the store was complete while etcd had this port, so it is \
+                         a rehearsal: delete its prefix, and import again once etcd has moved";
+
 impl Etcd {
+    /// Where etcd was serving at the end of each complete import.
+    async fn sources(&self, prefix: Option<Bytes>) -> Result<Vec<Bytes>, Failure> {
+        let ask = |step| async move {
+            keys::ask(&self.cluster, &mut Request::ImportStep(step).into(), TIMEOUT).await
+        };
+        let found = ask(ImportStep::Find(prefix.clone())).await?;
+        if !matches!(found, Response::ImportFound { is_complete: true, .. }) {
+            return Ok(Vec::new());
+        }
+        match ask(ImportStep::FindSources(prefix)).await {
+            Ok(Response::ImportSources { sources, .. }) => Ok(sources),
+            // The cluster is too old to record them.
+            Err(Failure { code: Code::ConditionFailed, .. }) => Ok(vec![Bytes::new()]),
+            other => other.map(|_| Vec::new()),
+        }
+    }
+
+    fn replaces(&self, source: &[u8], ports: &[TcpPort]) -> bool {
+        String::from_utf8_lossy(source).split(' ').any(|word| {
+            self.advertised_id == Some(member::id_of(word))
+                || ports.iter().any(|port| serving::is_replaced_by(word, port.address))
+        })
+    }
+
     /// Asks until the import is complete, or the sidecar stops. The answer raises the sidecar's
     /// revision, so not even a stale read shows the store as it was before.
     pub(super) async fn await_import(
         self: Arc<Etcd>,
         AwaitedImport { prefix }: AwaitedImport,
-        port: Option<TcpPort>,
+        ports: Vec<TcpPort>,
     ) {
         info!(prefix, "etcd's API answers \"no leader\" until an import from etcd is complete");
-        let find = Request::ImportStep(ImportStep::Find(prefix.map(Into::into)));
+        let prefix = prefix.map(Bytes::from);
         let asking = async {
-            // While etcd has the port it takes writes, so an import can only be a rehearsal.
-            while port.as_ref().is_some_and(|port| !port.is_taken()) {
-                tokio::time::sleep(ASK_EVERY).await;
-            }
-            let mut said = None;
+            let (mut said, mut has_warned) = (None, false);
             loop {
-                match keys::ask(&self.cluster, &mut find.clone().into(), TIMEOUT).await {
-                    Ok(Response::ImportFound { is_complete: true, .. }) => break,
+                // While etcd has a port it takes writes, whatever the store says.
+                let has_ports = ports.iter().all(TcpPort::is_taken);
+                match self.sources(prefix.clone()).await {
+                    Ok(all) => {
+                        let is_real = all.iter().any(|source| !self.replaces(source, &ports));
+                        if is_real && has_ports {
+                            break;
+                        }
+                        let is_rehearsal = !is_real && !all.is_empty();
+                        if is_rehearsal && !has_warned {
+                            warn!("{REHEARSAL}");
+                        }
+                        has_warned = is_rehearsal;
+                    }
                     Err(Failure { code, message, hint, .. })
                         if said.replace(code) != Some(code) =>
                     {
                         warn!("cannot tell whether the import is complete: {message}; {hint}");
                     }
-                    _ => {}
+                    Err(_) => {}
                 }
                 tokio::time::sleep(ASK_EVERY).await;
             }

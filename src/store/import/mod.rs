@@ -5,6 +5,7 @@ pub(super) mod steps;
 
 use super::parts::Part;
 use super::range::{Item, KeyRange, LeaseId};
+use super::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -63,6 +64,15 @@ pub enum ImportStep {
     Complete(Bytes),
     /// Tell whether that is recorded for this prefix, or for any.
     Find(Option<Bytes>),
+    /// Like `Complete`, and record where the other store is serving.
+    CompleteFrom {
+        /// As in `Complete`.
+        prefix: Bytes,
+        /// Its addresses, no longer than a key. The store does not read them.
+        source: Bytes,
+    },
+    /// Tell the source of each record that `Find` finds.
+    FindSources(Option<Bytes>),
 }
 
 /// The totals of an import.
@@ -75,7 +85,20 @@ pub struct ImportSize {
 
 impl ImportStep {
     pub(super) fn writes(&self) -> bool {
-        matches!(self, ImportStep::Begin(_) | ImportStep::Adopt { .. } | ImportStep::Complete(_))
+        matches!(
+            self,
+            ImportStep::Begin(_)
+                | ImportStep::Adopt { .. }
+                | ImportStep::Complete(_)
+                | ImportStep::CompleteFrom { .. }
+        )
+    }
+
+    pub(super) fn cluster_version(&self) -> u16 {
+        match self {
+            ImportStep::CompleteFrom { .. } | ImportStep::FindSources(_) => IMPORT_SOURCES_VERSION,
+            _ => IMPORT_STEPS_VERSION,
+        }
     }
 
     pub(super) fn parts<'a>(&'a self, visit: &mut impl FnMut(Part<'a>)) {
@@ -89,7 +112,14 @@ impl ImportStep {
                 visit(Part::Imports);
                 visit(Part::Reads(KeyRange::Prefix(prefix)));
             }
-            ImportStep::Find(prefix) => prefix.iter().for_each(|it| visit(Part::After(it))),
+            ImportStep::CompleteFrom { prefix, source } => {
+                visit(Part::Imports);
+                visit(Part::Reads(KeyRange::Prefix(prefix)));
+                visit(Part::After(source));
+            }
+            ImportStep::Find(prefix) | ImportStep::FindSources(prefix) => {
+                prefix.iter().for_each(|it| visit(Part::After(it)))
+            }
         }
     }
 }

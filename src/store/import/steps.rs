@@ -36,11 +36,16 @@ impl ImportStep {
                 digest.word(15);
                 digest.bytes(prefix);
             }
+            ImportStep::CompleteFrom { prefix, source } => {
+                digest.word(17);
+                digest.bytes(prefix);
+                digest.bytes(source);
+            }
             ImportStep::Begin(prefix) => {
                 digest.word(16);
                 digest.bytes(prefix);
             }
-            ImportStep::Check(_) | ImportStep::Find(_) => {}
+            ImportStep::Check(_) | ImportStep::Find(_) | ImportStep::FindSources(_) => {}
         }
     }
 }
@@ -49,19 +54,23 @@ fn keys_under(rows: &impl ReadEngine, prefix: &[u8]) -> u64 {
     rows.count_between(Space::Keys, prefix, KeyRange::Prefix(prefix).end().as_deref())
 }
 
-/// Its row holds the number of keys that were imported.
+/// Its row holds the number of keys that were imported, and then the source.
 fn record_key(prefix: &[u8]) -> Bytes {
     [&IMPORTED_KEY[..], prefix].concat().into()
 }
 
-/// The answer to [`ImportStep::Find`].
-pub(in crate::store) fn is_complete(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> bool {
+/// Sources in one answer: a megabyte at most.
+const SOURCES_MAX: usize = 256;
+
+/// The source of each complete import of this prefix, or of any; empty where none is recorded.
+pub(in crate::store) fn sources(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> Vec<Bytes> {
     let start = record_key(prefix.unwrap_or_default());
     let fits = |key: &[u8]| if prefix.is_some() { key == start } else { key.starts_with(&start) };
-    let mut records = rows.range(Space::Meta, Bound::Included(&start)).take_while(|it| fits(&it.0));
-    records.any(|(key, row)| {
-        decode_number(&row) == 0 || keys_under(rows, &key[IMPORTED_KEY.len()..]) > 0
-    })
+    let records = rows.range(Space::Meta, Bound::Included(&start)).take_while(|it| fits(&it.0));
+    let complete = records.filter(|(key, row)| {
+        decode_number(row) == 0 || keys_under(rows, &key[IMPORTED_KEY.len()..]) > 0
+    });
+    complete.take(SOURCES_MAX).map(|(_, row)| row.slice(size_of::<u64>()..)).collect()
 }
 
 impl<E: Engine> Writer<'_, E> {
@@ -79,13 +88,19 @@ impl<E: Engine> Writer<'_, E> {
                 }
                 self.meta.revision = self.meta.revision.max(revision + 1);
             }
-            ImportStep::Complete(prefix) => {
-                self.put(Space::Meta, &record_key(prefix), &keys_under(self, prefix).to_be_bytes());
-            }
+            ImportStep::Complete(prefix) => self.record_import(prefix, b""),
+            ImportStep::CompleteFrom { prefix, source } => self.record_import(prefix, source),
             ImportStep::Begin(prefix) => self.drop_import_records(prefix),
-            ImportStep::Check(_) | ImportStep::Find(_) => unreachable!("the decoder refuses reads"),
+            ImportStep::Check(_) | ImportStep::Find(_) | ImportStep::FindSources(_) => {
+                unreachable!("the decoder refuses reads")
+            }
         }
         Outcome::Written { revision: self.meta.revision }
+    }
+
+    fn record_import(&mut self, prefix: &[u8], source: &[u8]) {
+        let row = [&keys_under(self, prefix).to_be_bytes(), source].concat();
+        self.put(Space::Meta, &record_key(prefix), &row);
     }
 
     /// Drops the records of imports under this prefix. Else a rehearsal whose keys were deleted

@@ -230,3 +230,34 @@ fn the_contenders_of_an_added_lock_keep_their_order() {
         assert!(first < second && second < third, "{keys:?}");
     });
 }
+
+#[test]
+fn a_forgotten_rehearsal_is_never_served_and_the_real_import_always() {
+    let _others = beside_others();
+    block_on(async {
+        let mut it = Move::new().await;
+        it.import("first/").expect(0);
+        let address = it.source.address.clone();
+        it.source = Server::sidecar(&it.old);
+        let start = || {
+            Server::sidecar_at(
+                &it.cluster,
+                address.clone(),
+                &["--etcd-await-import", "--etcd-auth=none"],
+            )
+        };
+        // It has never seen etcd at its port, as after a restart.
+        let first = start();
+        let beside = it.waiting("--etcd-await-import");
+        until("one at another port serves", async || read(&beside).await.is_ok()).await;
+        assert_eq!(first.gateway().await.post("/health", "").await.0, 503);
+
+        it.sh("paxos delete --prefix first/").expect(0);
+        it.import("first/").expect(0);
+        until("it serves", async || read(&first).await.is_ok()).await;
+        let next = start();
+        drop(first);
+        until("it has the port", async || TcpStream::connect(&address).await.is_ok()).await;
+        until("the next one serves", async || read(&next).await.is_ok()).await;
+    });
+}

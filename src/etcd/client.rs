@@ -25,6 +25,8 @@ const CONNECTION_WINDOW: u32 = 32 << 20;
 /// The longest answer: a page of several hundred of the largest values.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
+pub(crate) const PORT_CLOSED: Status = Status::fixed(UNAVAILABLE, "Connection refused");
+
 const DEFAULT_PORT: u16 = 2379;
 
 type Body = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
@@ -119,7 +121,10 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
     let addresses = crate::names::look_up(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await;
     let stream = TcpStream::connect(&addresses.map_err(unreached)?[..]).await;
     let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-    let stream = stream.map_err(unreached)?;
+    let stream = stream.map_err(|error| match error.kind() {
+        std::io::ErrorKind::ConnectionRefused => PORT_CLOSED,
+        _ => unreached(error),
+    })?;
     let peer = stream.peer_addr().ok();
     let Some(connector) = connector else {
         return Ok(Dialled { stream: Box::new(stream), base: format!("http://{authority}"), peer });

@@ -168,7 +168,7 @@ async fn record(cluster: &impl Ask, source: &Source<'_>, version: u16) -> Result
 
 pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
     check_empty(cluster, plan).await?;
-    let mut source = Source::open(plan).await?;
+    let mut source = Source::open(cluster, plan).await?;
     let Survey { revision: at, size, leases } = survey(&source).await?;
     let version = check_cluster(cluster, plan, size).await?;
     if version.is_none() {

@@ -1,6 +1,6 @@
 //! Reads an etcd page by page, and logs in again when its login ends. It never writes there.
 
-use crate::etcd::client::{Client, TlsFiles};
+use crate::etcd::client::{Client, PORT_CLOSED, TlsFiles};
 use crate::etcd::frames::Message;
 use crate::etcd::messages::{
     AuthenticateRequest, AuthenticateResponse, Empty, KeyValue, LeasesResponse, RangeRequest,
@@ -11,6 +11,7 @@ use crate::etcd::status::{
     INVALID_ARGUMENT, PERMISSION_DENIED, Status, UNAUTHENTICATED, UNAVAILABLE,
 };
 use crate::files::encoding;
+use crate::recipes::Ask;
 use crate::wire::client_request::{Item, KeyRange, LeaseId};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
@@ -19,11 +20,17 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The time for each page: a large one takes etcd seconds.
 const CALL_MAX: Duration = Duration::from_secs(60);
 const CONNECT_MAX: Duration = Duration::from_secs(10);
+
+/// Twice the time that etcd may take to stop.
+const RESTART_MAX: Duration = Duration::from_secs(30);
+
+/// It adds to the time without writes.
+const CONNECT_EVERY: Duration = Duration::from_millis(100);
 
 /// New logins for one call. A token that ends with a whole second may be over when it arrives.
 const LOGINS_MAX: usize = 3;
@@ -84,16 +91,38 @@ pub(super) fn files(plan: &EtcdSource) -> TlsFiles {
     TlsFiles { authorities: plan.authorities.clone(), identity: plan.identity.clone() }
 }
 
+/// Waits for the port of an etcd that restarts. Once that is open, etcd itself holds the calls
+/// until it has a leader.
+async fn connect(cluster: &impl Ask, plan: &EtcdSource) -> Result<Client, Status> {
+    let (files, started, mut has_told) = (files(plan), Instant::now(), false);
+    loop {
+        let client = timeout(CONNECT_MAX, Client::connect(&plan.endpoint, &files)).await;
+        let may_wait = !plan.is_dry_run && started.elapsed() < RESTART_MAX;
+        match client {
+            Ok(Err(status)) if status == PORT_CLOSED && may_wait => {}
+            Ok(client) => return client,
+            Err(_) if may_wait => {}
+            Err(_) => {
+                return Err(Status::new(UNAVAILABLE, format!("no answer in {CONNECT_MAX:?}")));
+            }
+        }
+        if !std::mem::replace(&mut has_told, true) {
+            cluster.tell(&format!("waiting up to {RESTART_MAX:?} for etcd's port")).await;
+        }
+        sleep(CONNECT_EVERY).await;
+    }
+}
+
 impl Source<'_> {
     pub(super) async fn client(&self) -> Client {
         self.client.lock().await.clone()
     }
 
-    pub(super) async fn open(plan: &EtcdSource) -> Result<Source<'_>, Failure> {
-        let files = files(plan);
-        let client = timeout(CONNECT_MAX, Client::connect(&plan.endpoint, &files)).await;
-        let late = |_| Err(Status::new(UNAVAILABLE, format!("no answer in {CONNECT_MAX:?}")));
-        let client = client.unwrap_or_else(late).map_err(|status| unconnected(plan, &status))?;
+    pub(super) async fn open<'a>(
+        cluster: &impl Ask,
+        plan: &'a EtcdSource,
+    ) -> Result<Source<'a>, Failure> {
+        let client = connect(cluster, plan).await.map_err(|status| unconnected(plan, &status))?;
         let mut login = None;
         if let Some((name, file)) = plan.login.clone() {
             let password = encoding::read_to_string(&file).map_err(|error| {

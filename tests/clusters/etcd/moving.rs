@@ -261,3 +261,17 @@ fn a_forgotten_rehearsal_is_never_served_and_the_real_import_always() {
         until("the next one serves", async || read(&next).await.is_ok()).await;
     });
 }
+
+#[test]
+fn an_import_waits_for_the_new_port_of_etcd() {
+    let _others = beside_others();
+    let it = block_on(Move::new());
+    let address = format!("127.0.0.1:{}", super::free_port());
+    let script = format!("paxos import first/ --from-etcd {address} 2>said");
+    let mut command = shell(&it.cluster, &script);
+    let import = std::thread::spawn(move || run(&mut command, b""));
+    let said = || std::fs::read_to_string(it.cluster.path("said")).ok();
+    poll_until("it waits", || said().filter(|text| text.contains("waiting")));
+    let _moved = Server::sidecar_at(&it.old, address, &["--etcd-auth=none"]);
+    import.join().unwrap().expect(0);
+}

@@ -12,14 +12,15 @@
 
 use super::Checker;
 use super::groups::{Host, Setting};
-use super::sidecars::{ETCD_AUTH, ETCD_PORT, SidecarSpec};
+use super::sidecars::{ETCD_AUTH, ETCD_PORT, PORT_MIN, SidecarSpec};
 use super::values::At;
 use super::yaml::Entry;
 use crate::etcd::members::{MEMBERS_MAX, USERS_MAX, member_url};
+use crate::etcd::ports::{Listen, Networks};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::rights::Rights;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 const CERT: &str = "paxos_sidecar_etcd_cert";
@@ -27,22 +28,37 @@ const KEY: &str = "paxos_sidecar_etcd_key";
 const CLIENT_CA: &str = "paxos_sidecar_etcd_client_ca";
 const CLIENT_CRL: &str = "paxos_sidecar_etcd_client_crl";
 const ADDRESS: &str = "paxos_sidecar_etcd_address";
+const LISTEN: &str = "paxos_sidecar_etcd_listen";
+const TRUST_NETWORK: &str = "paxos_sidecar_etcd_trust_network";
+const CERT_AUTH: &str = "paxos_sidecar_etcd_client_cert_auth";
 const ADVERTISE: &str = "paxos_sidecar_etcd_advertise";
 const AWAIT_IMPORT: &str = "paxos_sidecar_etcd_await_import";
 const USERS: &str = "paxos_sidecar_users";
 
-pub(super) const VARIABLES: [&str; 8] =
-    [CERT, KEY, CLIENT_CA, CLIENT_CRL, ADDRESS, ADVERTISE, AWAIT_IMPORT, USERS];
+pub(super) const VARIABLES: [&str; 11] = [
+    CERT,
+    KEY,
+    CLIENT_CA,
+    CLIENT_CRL,
+    ADDRESS,
+    LISTEN,
+    TRUST_NETWORK,
+    CERT_AUTH,
+    ADVERTISE,
+    AWAIT_IMPORT,
+    USERS,
+];
 
 /// Each variable, and the one without which it has no meaning.
-const NEEDS: [(&str, &str); 8] = [
+const NEEDS: [(&str, &str); 9] = [
     (CERT, KEY),
     (KEY, CERT),
     (CERT, ETCD_PORT),
     (CLIENT_CA, CERT),
     (CLIENT_CRL, CLIENT_CA),
+    (CERT_AUTH, CLIENT_CA),
     (ADDRESS, CERT),
-    (ADVERTISE, CERT),
+    (ADVERTISE, ETCD_PORT),
     (USERS, ETCD_PORT),
 ];
 
@@ -50,7 +66,13 @@ const NEEDS: [(&str, &str); 8] = [
 pub(crate) struct EtcdPort {
     /// The files for TLS, by the keys of the sidecar's settings.
     pub(crate) tls: BTreeMap<&'static str, PathBuf>,
-    address: Option<IpAddr>,
+    ports: Vec<Listen>,
+    /// The ports as the sidecar reads them.
+    pub(crate) listen: Option<String>,
+    /// The networks that may use a port without TLS, with commas.
+    pub(crate) trusted: Option<String>,
+    /// Whether the name in a certificate logs nobody in.
+    pub(crate) ignores_names: bool,
     pub(crate) advertised: Option<String>,
     /// The URLs of all sidecars that advertise; empty unless this one does.
     pub(crate) members: Vec<String>,
@@ -61,14 +83,10 @@ pub(crate) struct EtcdPort {
 }
 
 impl EtcdPort {
-    pub(crate) fn address(&self) -> IpAddr {
-        let default = if self.tls.is_empty() { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED };
-        self.address.unwrap_or(default.into())
-    }
-
     /// Whether its clients prove who they are with something of their own, and need no token.
     pub(crate) fn has_proofs(&self) -> bool {
-        self.users.is_some() || self.tls.contains_key("etcd_client_ca")
+        self.users.is_some()
+            || (self.tls.contains_key("etcd_client_ca") && self.ports.iter().all(|it| it.is_tls))
     }
 }
 
@@ -79,9 +97,15 @@ fn absolute(text: &str) -> Option<PathBuf> {
 }
 
 impl Checker {
-    pub(super) fn etcd_port(&mut self, host: &Host, is_open: bool) -> EtcdPort {
+    pub(super) fn etcd_port(
+        &mut self,
+        host: &Host,
+        number: Option<u16>,
+        is_open: bool,
+    ) -> EtcdPort {
         let has = |variable: &str| host.variables.contains_key(variable);
-        for (_, other) in NEEDS.into_iter().filter(|(one, other)| has(one) && !has(other)) {
+        let is_met = |other| has(other) || (other == ETCD_PORT && has(LISTEN));
+        for (_, other) in NEEDS.into_iter().filter(|(one, other)| has(one) && !is_met(*other)) {
             self.missing(host, other, "another variable of its etcd port needs this one");
         }
         let mut port = EtcdPort::default();
@@ -89,15 +113,82 @@ impl Checker {
             let file = self.parsed(host, variable, ABSOLUTE, absolute);
             port.tls.extend(file.map(|it| (variable.trim_start_matches("paxos_sidecar_"), it)));
         }
-        port.address = self.parsed(host, ADDRESS, "an IP address", |text| text.parse().ok());
-        port.advertised = self.parsed(host, ADVERTISE, "https://HOST:PORT", member_url);
+        self.listeners(host, number, &mut port);
+        port.trusted = self.trusted_networks(host, &port.ports);
+        if let Some((scalar, at)) = self.single(host, CERT_AUTH) {
+            match scalar.truth() {
+                Some(is_on) => port.ignores_names = !is_on,
+                None => self.misfit(at, CERT_AUTH, scalar.text, "true or false"),
+            }
+        }
+        let is_served = |url: &String| {
+            port.ports.is_empty() || port.ports.iter().any(|it| url.starts_with(it.scheme()))
+        };
+        let wanted = "https://HOST:PORT for a port with TLS, or http://HOST:PORT for one without";
+        port.advertised =
+            self.parsed(host, ADVERTISE, wanted, |it| member_url(it).filter(is_served));
         port.awaited_import = self.text(host, AWAIT_IMPORT).map(|(text, _)| text);
         port.users = host.variables.get(USERS).map(|setting| self.sidecar_users(setting));
-        if is_open && (has(USERS) || !(port.address().is_loopback() || has(CLIENT_CA))) {
+        let is_for_all = |it: &Listen| it.is_wide() && it.is_tls && !has(CLIENT_CA);
+        if is_open && (has(USERS) || port.ports.iter().any(is_for_all)) {
             let wanted = "left out: users, and clients on other hosts, need a proof";
             self.parsed(host, ETCD_AUTH, wanted, |_text| None::<()>);
         }
         port
+    }
+
+    /// A list or a text, with commas.
+    fn listed(&mut self, host: &Host, variable: &str) -> Option<(String, At)> {
+        let setting = host.variables.get(variable)?;
+        let at = (setting.file.clone(), setting.line);
+        Some((self.words_of(&at, variable, &setting.value), at))
+    }
+
+    fn listeners(&mut self, host: &Host, number: Option<u16>, port: &mut EtcdPort) {
+        let is_tls = !port.tls.is_empty();
+        let Some((text, at)) = self.listed(host, LISTEN) else {
+            let default = if is_tls { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
+            let ip = self.parsed(host, ADDRESS, "an IP address", |text| text.parse().ok());
+            let address = number.map(|it| SocketAddr::new(ip.unwrap_or(default.into()), it));
+            port.ports.extend(address.map(|address| Listen { address, is_tls }));
+            // Without a scheme, as older programs read it.
+            port.listen = address.map(|it| it.to_string());
+            return;
+        };
+        for variable in [ETCD_PORT, ADDRESS] {
+            self.parsed(
+                host,
+                variable,
+                "left out beside paxos_sidecar_etcd_listen",
+                |_| None::<()>,
+            );
+        }
+        port.ports = Listen::list(&text, is_tls).unwrap_or_default();
+        if port.ports.is_empty() || port.ports.iter().any(|it| it.address.port() < PORT_MIN) {
+            let wanted = "up to 8 URLs such as https://10.0.0.1:2379, with ports from 1024 on, \
+                          none of which includes another";
+            self.misfit(at, LISTEN, text, wanted);
+        } else if port.ports.iter().any(|it| it.is_tls) != is_tls {
+            let wanted = "with an https:// URL if, and only if, paxos_sidecar_etcd_cert is set";
+            self.misfit(at, LISTEN, text, wanted);
+        }
+        port.listen = Some(Vec::from_iter(port.ports.iter().map(Listen::to_string)).join(","));
+    }
+
+    fn trusted_networks(&mut self, host: &Host, ports: &[Listen]) -> Option<String> {
+        let Some((text, at)) = self.listed(host, TRUST_NETWORK) else {
+            if ports.iter().any(|it| it.is_wide() && !it.is_tls) {
+                self.missing(host, TRUST_NETWORK, "name the networks that may use it unencrypted");
+            }
+            return None;
+        };
+        let wanted = match Networks::parse(&text) {
+            Err(_) => "networks such as 10.0.0.0/24, by their first address, and not all addresses",
+            Ok(_) if ports.iter().all(|it| it.is_tls) => "left out: there is no port without TLS",
+            Ok(_) => return Some(text),
+        };
+        self.misfit(at, TRUST_NETWORK, text, wanted);
+        None
     }
 
     fn sidecar_users(&mut self, setting: &Setting) -> BTreeMap<String, (Rights, Option<PathBuf>)> {
@@ -150,8 +241,9 @@ impl Checker {
             if offer != *expected {
                 let wanted = "on hosts with equal rights and users only: clients move among them";
                 self.misfit(at, ADVERTISE, format!("{other} and {}", host.name), wanted);
-            } else if !spec.etcd.has_proofs() {
-                let wanted = "set only with users or a client CA: each host makes its own token";
+            } else if !spec.etcd.has_proofs() && !spec.is_open {
+                let wanted = "set only with users or a client CA at each port, or with \
+                              paxos_sidecar_etcd_auth: none: each host makes its own token";
                 self.misfit(at, ADVERTISE, advertised.clone().unwrap_or_default(), wanted);
             } else if urls.len() > MEMBERS_MAX {
                 self.misfit(at, ADVERTISE, format!("on {} hosts", urls.len()), "on at most 64");

@@ -36,7 +36,7 @@ pub(super) const VARIABLES: [&str; 7] =
     [RIGHTS, ETCD_PORT, ETCD_AUTH, GROUP, HTTP, DIRECTORY, SETTINGS];
 
 /// A sidecar has no capabilities, so it cannot listen below this port.
-const PORT_MIN: u16 = 1024;
+pub(super) const PORT_MIN: u16 = 1024;
 
 /// Where the inventory wants a sidecar.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,9 +55,7 @@ pub(crate) struct SidecarHost {
 pub(crate) struct SidecarSpec {
     pub(crate) host: SidecarHost,
     pub(crate) rights: Rights,
-    /// The port for etcd's API.
-    pub(crate) etcd_port: Option<u16>,
-    /// Whether that port needs no token.
+    /// Whether the ports of etcd's API need no token.
     pub(crate) is_open: bool,
     pub(crate) etcd: EtcdPort,
     /// The Unix group that may use the sockets and read the token, if not the sidecar's own.
@@ -110,7 +108,8 @@ impl Checker {
             _ => None,
         });
         let is_open = is_open.unwrap_or(false);
-        let etcd = self.etcd_port(host, is_open);
+        let port = port.and_then(|(port, _)| u16::try_from(port).ok());
+        let etcd = self.etcd_port(host, port, is_open);
         let unix_group = if directory.is_some() {
             let wanted = "left out: without root, only the user who logs in may use the sidecar";
             self.parsed(host, GROUP, wanted, |_text| None)
@@ -133,8 +132,8 @@ impl Checker {
         let rights = self.text(host, RIGHTS).map(|(words, at)| self.rights(at, RIGHTS, words))?;
         let (name, groups) = (host.name.clone(), host.groups.clone());
         let host = SidecarHost { name, connection, directory, binary, groups };
-        let etcd_port = port.and_then(|(port, _)| u16::try_from(port).ok());
-        Some(SidecarSpec { host, rights, etcd_port, is_open, etcd, unix_group, http, settings })
+
+        Some(SidecarSpec { host, rights, is_open, etcd, unix_group, http, settings })
     }
 
     /// The names of the host and the cluster become part of paths and of a certificate.
@@ -287,8 +286,8 @@ mod tests {
         let (topology, sidecars) = with(group).unwrap();
         assert_eq!(topology.nodes.len(), 1);
         let [n1, db1, me] = &sidecars[..] else { panic!("{sidecars:?}") };
-        assert_eq!((n1.etcd_port, n1.http, &n1.host.directory), (None, None, &None));
-        assert_eq!((db1.etcd_port, db1.is_open), (Some(2379), false));
+        assert_eq!((n1.etcd.listen.as_deref(), n1.http, &n1.host.directory), (None, None, &None));
+        assert_eq!((db1.etcd.listen.as_deref(), db1.is_open), (Some("127.0.0.1:2379"), false));
         assert_eq!(me.host.directory, Some("/state/paxos/c/sidecar@me".into()));
     }
 

@@ -109,7 +109,7 @@ impl Checker {
     }
 
     /// A single value that can be used as it stands.
-    fn single(&mut self, host: &Host, variable: &str) -> Option<(Scalar, At)> {
+    pub(super) fn single(&mut self, host: &Host, variable: &str) -> Option<(Scalar, At)> {
         let Setting { file, line, value } = &**host.variables.get(variable)?;
         let at = (file.clone(), *line);
         let Value::Scalar(scalar) = value else {

@@ -19,6 +19,7 @@ use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::files::read_certificate;
 use crate::controller::keys::issued::Target;
 use crate::controller::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
+use crate::etcd::ports::Listen;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::rights::Rights;
@@ -26,7 +27,6 @@ use crate::wire::error::Failure;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -112,7 +112,7 @@ impl Sidecar {
 }
 
 pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
-    let needs_token = spec.etcd_port.is_some()
+    let needs_token = spec.etcd.listen.is_some()
         && !spec.is_open
         && !spec.etcd.has_proofs()
         && !spec.settings.contains_key("token_file");
@@ -134,9 +134,15 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     if !spec.settings.contains_key("access") {
         set("access", &if paths.is_system_wide() { "group" } else { "owner" });
     }
-    if let Some(port) = spec.etcd_port {
-        set("etcd_listen", &SocketAddr::new(spec.etcd.address(), port));
+    if let Some(ports) = &spec.etcd.listen {
+        set("etcd_listen", ports);
         set("etcd_auth", &if spec.is_open { "none" } else { "token" });
+    }
+    if let Some(networks) = &spec.etcd.trusted {
+        set("etcd_trust_network", networks);
+    }
+    if spec.etcd.ignores_names {
+        set("etcd_client_cert_auth", &false);
     }
     for setting in spec.etcd.tls.keys() {
         set(setting, &paths.file(&format!("{setting}.pem")).display());
@@ -160,6 +166,38 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     }
     spec.settings.iter().for_each(|(key, value)| set(key, value));
     Setup { settings, group: spec.unix_group.clone(), needs_token, copies, users }
+}
+
+/// What follows the start of a line in settings that [`setup`] wrote.
+pub(crate) fn value<'a>(settings: &'a str, start: &str) -> Option<&'a str> {
+    settings.lines().find_map(|it| Some(it.strip_prefix(start)?.trim_matches(['"', '.'])))
+}
+
+/// The ports that these settings open to named networks without TLS, and who gets in there.
+pub(crate) fn plain_ports(settings: &str) -> Option<(String, String)> {
+    let value = |start| value(settings, start);
+    let ports = Listen::list(value("etcd_listen: ")?, value("etcd_cert: ").is_some()).ok()?;
+    let plain = Vec::from_iter(ports.iter().filter(|it| !it.is_tls).map(Listen::to_string));
+    let proof = match value("etcd_auth: ") {
+        Some("none") => "without a password",
+        _ => "with passwords in the clear",
+    };
+    let who = format!("open to {}, {proof}", value("etcd_trust_network: ")?);
+    Some((format!("unencrypted port {}", plain.join(",")), who))
+}
+
+/// Whether the program can read these settings.
+pub(crate) fn can_read(program: &Program, settings: &str) -> bool {
+    /// Programs that run this cluster version know several ports, and plain ones.
+    const PORTS_VERSION: u16 = 6;
+    let new = [
+        ("etcd_listen: ", "://"),
+        ("etcd_members: ", "http://"),
+        ("etcd_trust_network: ", ""),
+        ("etcd_client_cert_auth: ", ""),
+    ];
+    program.cluster_versions.1 >= PORTS_VERSION
+        || !new.iter().any(|(key, part)| value(settings, key).is_some_and(|it| it.contains(part)))
 }
 
 /// The source of each copy by its name, and the text of the list of users.

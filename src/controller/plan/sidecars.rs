@@ -5,7 +5,9 @@ use super::blocker::Blocker;
 use super::step::{Action, Plan, SidecarAction, Step};
 use crate::controller::desired::sidecars::{SIDECARS, SidecarSpec};
 use crate::controller::facts::found::Facts;
-use crate::controller::facts::sidecar_files::{GROUP_NOTE, SidecarFacts, setup};
+use crate::controller::facts::sidecar_files::{
+    GROUP_NOTE, SidecarFacts, can_read, plain_ports, setup, value,
+};
 use crate::controller::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
 use crate::transport::pki::rights::Rights;
 use crate::wire::build::COORDINATION_VERSION;
@@ -55,8 +57,9 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     if one.is_revoked {
         return refused("its certificate is revoked");
     }
+    let (setup, rights) = (setup(paths, spec), &spec.rights);
     // A wrong file stops no sidecar, and holds back no removal of a user.
-    let fault = found.fault(name);
+    let fault = found.fault(name).or_else(|| too_old(one, &setup.settings));
     let sends = fault.is_none() && needs_program(one, found.program.as_ref(), plan)?;
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
     // Wider rights wait for the restart, which may narrow who gets them.
@@ -64,7 +67,6 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
     let installs = certifies || !one.has_files || refuses_keys;
-    let (setup, rights) = (setup(paths, spec), &spec.rights);
     let settings = found.settings.as_deref().unwrap_or_default();
     let users = remaining(&found.users, &setup.users);
     let at_once = changes(&grants(settings, &found.users), &grants(settings, &users));
@@ -112,14 +114,14 @@ fn remaining(installed: &Option<String>, wanted: &Option<String>) -> Option<Stri
 
 /// Who may use a sidecar with these settings and users.
 fn grants(settings: &str, users: &Option<String>) -> Grants {
-    let value =
-        |key| settings.lines().find_map(|it| Some(it.strip_prefix(key)?.trim_matches(['"', '.'])));
+    let value = |start| value(settings, start);
     let proof = if value("token_file: ").is_some() { " with the token" } else { "" };
     let port = value("etcd_listen: ").filter(|_| users.is_none());
     let all = [
         (port.map(|at| format!("clients at {at}{proof}")), "the sidecar's rights"),
         (value(GROUP_NOTE).map(|group| format!("group {group}")), "the sidecar's rights"),
         (value("etcd_client_ca: ").map(|_| "clients without a certificate".into()), "refused"),
+        (value("etcd_client_cert_auth: ").map(|_| "logins by certificate".into()), "refused"),
         (value("etcd_client_crl: ").map(|_| "revoked certificates".into()), "refused"),
     ];
     let all = all.into_iter().filter_map(|(who, rights)| Some((who?, rights.to_owned())));
@@ -127,7 +129,20 @@ fn grants(settings: &str, users: &Option<String>) -> Grants {
         let proof = if user.contains_key("password_file") { "" } else { " by certificate" };
         Some((format!("user {name}{proof}"), user.get("rights")?.as_str()?.to_owned()))
     });
-    all.chain(users).collect()
+    all.chain(plain_ports(settings)).chain(users).collect()
+}
+
+const NEWER: &str = "upgrade the cluster first, or give the host a newer program with paxos_binary";
+
+fn too_old(one: &SidecarFacts, settings: &str) -> Option<Failure> {
+    let program = one.program.1.as_ref().ok().filter(|it| !can_read(it, settings))?;
+    let why = format!(
+        "sidecar {}: program {} is too old for paxos_sidecar_etcd_listen, _trust_network, \
+         _client_cert_auth and members at http://",
+        one.sidecar.name(),
+        program.name()
+    );
+    Some(Failure::new(Code::BadSettings, why, NEWER))
 }
 
 fn needs_program(
@@ -145,8 +160,7 @@ fn needs_program(
         plan.notes.push(format!("{why}, so it keeps the one that it has"));
         return Ok(false);
     }
-    let hint = "upgrade the cluster first, or give the host a newer program with paxos_binary";
-    Err(Failure::new(Code::BadSettings, why, hint))
+    Err(Failure::new(Code::BadSettings, why, NEWER))
 }
 
 /// The key of an unreachable sidecar is revoked at once. Its files are deleted by the first

@@ -275,3 +275,28 @@ fn an_import_waits_for_the_new_port_of_etcd() {
     let _moved = Server::sidecar_at(&it.old, address, &["--etcd-auth=none"]);
     import.join().unwrap().expect(0);
 }
+
+#[test]
+fn a_plan_calls_a_plain_port_what_it_is_and_refuses_a_careless_one() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let nodes = std::fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
+    for (variables, expected) in [
+        ("", "name the networks"),
+        ("@trust_network: [0.0.0.0/1, 128.0.0.0/1]", "not all addresses"),
+        ("@port: 2379", "left out beside"),
+        ("@cert: /c, @key: /k", "with an https:// URL"),
+        ("@client_cert_auth: maybe", "true or false"),
+        ("@auth: none, paxos_sidecar_users: {}", "need a proof"),
+        ("@trust_network: [10.0.0.0/24]", "unencrypted port http://0.0.0.0:2379"),
+        ("@trust_network: 10.0.0.0/24, @auth: none", "open to 10.0.0.0/24, without a password"),
+    ] {
+        let own = format!("@listen: ['http://0.0.0.0:2379'], {variables}");
+        let own = own.replace('@', "paxos_sidecar_etcd_");
+        let host = format!("{{ansible_connection: local, paxos_sidecar_rights: read, {own}}}");
+        let inventory = format!("{nodes}\npaxos_sidecars: {{hosts: {{db: {host}}}}}\n");
+        std::fs::write(cluster.path("inventory.yaml"), inventory).unwrap();
+        let said = cluster.ctl(&["plan"]).said();
+        assert!(said.contains(expected), "{variables}: {said}");
+    }
+}

@@ -1,7 +1,7 @@
 //! The sidecars in `paxos-ctl status`.
 
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::sidecar_files::is_revoked;
+use crate::controller::facts::sidecar_files::{is_revoked, plain_ports};
 use crate::controller::facts::sidecars::Sidecar;
 use crate::controller::host::sidecar::call::{SidecarState, Task};
 use crate::controller::host::wait::in_parallel;
@@ -28,6 +28,8 @@ pub(crate) struct SidecarStatus {
     tls_expires: Option<String>,
     /// Copies that differ from their sources, and sources that cannot be used.
     warnings: Vec<String>,
+    /// Its ports without TLS for named networks, and who gets in there.
+    unencrypted: Option<String>,
     /// False if the next deployment removes it.
     in_inventory: bool,
 }
@@ -86,6 +88,11 @@ fn describe(
         certificate_expires: report.expiry.map(text),
         tls_expires: first.map(|(end, _)| text(end)),
         warnings,
+        unencrypted: found
+            .settings
+            .as_deref()
+            .and_then(plain_ports)
+            .map(|(ports, who)| format!("sidecar {name}: {ports} is {who}")),
         in_inventory: sidecar.wanted.is_some(),
     }
 }
@@ -104,7 +111,13 @@ pub(crate) fn to_table(all: &[SidecarStatus]) -> String {
     });
     let mut text = table(["SIDECAR", "PID", "HEALTH", "VERSION", "CERTIFICATE EXPIRES"], rows);
     for one in all {
-        text.extend(one.why.iter().chain(&one.warnings).map(|why| format!("{why}\n")));
+        text.extend(
+            one.why
+                .iter()
+                .chain(&one.warnings)
+                .chain(&one.unencrypted)
+                .map(|why| format!("{why}\n")),
+        );
         if !one.in_inventory {
             text.push_str(&format!("sidecar {}: not in the inventory any more\n", one.name));
         }

@@ -188,7 +188,8 @@ pub(super) fn carry_out(
     };
 
     let name = &cluster.topology.cluster;
-    let next = next_lines(cluster, given.file, &ssh_config);
+    let awaits_import = status::sidecars::any_awaits_import(cluster, facts);
+    let next = next_lines(cluster, given.file, &ssh_config, awaits_import);
     let changed = !plan.is_empty();
     let mut text = String::new();
     if changed {
@@ -217,7 +218,12 @@ fn has_ssh() -> bool {
 }
 
 /// What to type next, with absolute paths, so that it works in any directory.
-fn next_lines(cluster: &Cluster, file: &Path, ssh_config: &Path) -> Vec<String> {
+fn next_lines(
+    cluster: &Cluster,
+    file: &Path,
+    ssh_config: &Path,
+    awaits_import: bool,
+) -> Vec<String> {
     let quote = |path: &Path| shell_words::quote(&path.to_string_lossy()).into_owned();
     let ssh = format!("ssh -F {}", quote(ssh_config));
     let nodes: Vec<&str> = cluster.topology.nodes.iter().map(|node| node.name.as_str()).collect();
@@ -225,12 +231,14 @@ fn next_lines(cluster: &Cluster, file: &Path, ssh_config: &Path) -> Vec<String> 
     let file = std::fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
     let tool = quote(&cluster.tool);
     let keys = with_invocation(|invocation| invocation.keys_flag.clone());
-    vec![
-        format!("{ssh} {first} paxos status"),
-        format!("{ssh} {first} paxos put greeting hello"),
-        format!("{ssh} {last} paxos get greeting"),
-        format!("{tool} status {}{keys}", quote(&file)),
-    ]
+    let mut lines = vec![format!("{ssh} {first} paxos status")];
+    // An import needs an empty store.
+    if !awaits_import {
+        lines.push(format!("{ssh} {first} paxos put greeting hello"));
+        lines.push(format!("{ssh} {last} paxos get greeting"));
+    }
+    lines.push(format!("{tool} status {}{keys}", quote(&file)));
+    lines
 }
 
 /// Asks on the terminal.

@@ -1,6 +1,7 @@
 //! The sidecars in `paxos-ctl status`.
 
 use crate::controller::facts::cluster::Cluster;
+use crate::controller::facts::found::Facts;
 use crate::controller::facts::sidecar_files::{is_revoked, plain_ports};
 use crate::controller::facts::sidecars::Sidecar;
 use crate::controller::host::sidecar::call::{SidecarState, Task};
@@ -41,6 +42,15 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
     Ok(in_parallel(&all, |sidecar| {
         describe(sidecar, keys.as_ref(), sidecar.ask(cluster, keys.as_ref(), Task::Look(None)))
     }))
+}
+
+/// Asks the sidecars again that a deployment has reached.
+pub(crate) fn any_awaits_import(cluster: &Cluster, facts: &Facts) -> bool {
+    let reached = Vec::from_iter(facts.sidecars.iter().flatten().filter(|it| it.found.is_ok()));
+    let keys = cluster.open_keys().ok().flatten();
+    let found =
+        in_parallel(&reached, |it| it.sidecar.ask(cluster, keys.as_ref(), Task::Look(None)));
+    found.into_iter().flatten().filter_map(|it| it.report).any(|it| it.awaits_import)
 }
 
 fn describe(

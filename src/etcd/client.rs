@@ -5,8 +5,9 @@ use super::status::{INTERNAL, INVALID_ARGUMENT, OK, Status, UNAVAILABLE};
 use super::tls::{self, Pem};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
-use http_body_util::{BodyExt, StreamBody};
+use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
+use hyper::client::conn::http1;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::convert::Infallible;
@@ -26,6 +27,9 @@ const CONNECTION_WINDOW: u32 = 32 << 20;
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 pub(crate) const PORT_CLOSED: Status = Status::fixed(UNAVAILABLE, "Connection refused");
+
+/// The longest page: the top level of a large store of API v2.
+const PAGE_BYTES_MAX: usize = 64 << 20;
 
 const DEFAULT_PORT: u16 = 2379;
 
@@ -135,6 +139,20 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
         fault.map_or_else(|| unreached(format!("TLS: {error}")), unusable)
     })?;
     Ok(Dialled { stream: Box::new(stream), base: format!("https://{authority}"), peer })
+}
+
+/// The status and the body of one of etcd's pages, which a plain port serves only over HTTP/1.
+pub(crate) async fn page(endpoint: &str, files: &TlsFiles, path: &str) -> Option<(u16, Bytes)> {
+    let Dialled { stream, base, .. } = dial(endpoint, files, b"http/1.1").await.ok()?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
+    tokio::spawn(connection);
+    let request = hyper::Request::get(path).header("host", base.rsplit('/').next()?);
+    let response = sender.send_request(request.body(String::new()).ok()?).await.ok()?;
+    let status = response.status().as_u16();
+    Some((
+        status,
+        Limited::new(response.into_body(), PAGE_BYTES_MAX).collect().await.ok()?.to_bytes(),
+    ))
 }
 
 impl Client {

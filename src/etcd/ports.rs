@@ -42,7 +42,7 @@ impl Listen {
     }
 
     /// A sidecar would wait for ever for a port that it has itself.
-    fn overlaps(self, other: Listen) -> bool {
+    pub(crate) fn overlaps(self, other: Listen) -> bool {
         let includes = |one: IpAddr, other: IpAddr| {
             one == other || (one.is_unspecified() && (one.is_ipv6() || other.is_ipv4()))
         };

@@ -5,9 +5,13 @@
 //!
 //! [`source`] reads etcd, and [`parts`] cuts and compares its keys. [`first`] writes them to an
 //! empty store, and [`add`] to one that is in use. [`users`] tells what becomes of etcd's users.
+//! A dry run also checks the [`installation`] for [`obstacles`], and prints an [`inventory`].
 
 mod add;
 mod first;
+mod installation;
+mod inventory;
+mod obstacles;
 mod parts;
 mod reach;
 mod source;
@@ -183,7 +187,8 @@ pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answ
         let line = format!("would import {keys} keys of etcd's revision {at}; nothing was written");
         let line = line + &users::check_certificates(plan)?;
         let fields = Fields::default().with("keys", keys).with("etcd_revision", at);
-        return Ok(with_users(fields, line, users));
+        let found = Box::pin(installation::Installation::of(&source, users)).await;
+        return Ok(found.report(fields, line));
     }
     let (Compared { equal: keys, ended }, revision) = match plan.adds {
         true => Box::pin(add::copy(cluster, &mut source, at)).await?,
@@ -206,12 +211,6 @@ pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answ
     let fields = Fields::default().with("imported", keys).with("leases", leases);
     let fields = fields.with("expired", ended).with("etcd_revision", at).with("revision", revision);
     let fields = fields.with_some("note", plan.adds.then_some(AFTER_ADDING));
-    Ok(with_users(fields, line, users))
-}
-
-fn with_users(fields: Fields, line: String, users: Option<String>) -> Answer {
-    match users {
-        Some(users) => Answer::Short(fields.with("users", users.clone()), line + "\n" + &users),
-        None => Answer::Short(fields, line),
-    }
+    line.extend(users.text.iter().map(|text| format!("\n{text}")));
+    Ok(Answer::Short(fields.with_some("users", users.text), line))
 }

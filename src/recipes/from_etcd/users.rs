@@ -13,12 +13,13 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::{one_line, printable};
 use crate::wire::words::recipe::EtcdSource;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 
 /// Values of `Permission`.
 const READ: i32 = 0;
+const WRITE: i32 = 1;
 const READ_WRITE: i32 = 2;
 
 const HEAD: &str = "# Users are not imported. These lines are for the file of --etcd-users; add a\n\
@@ -48,9 +49,39 @@ fn right(Permission { kind, key, range_end }: &Permission) -> Result<String, Str
     word.ok_or_else(|| left_out("a prefix in a right is text without blanks and commas"))
 }
 
-async fn lines(source: &Source<'_>) -> Result<Vec<String>, Status> {
+fn includes(outer: &Permission, inner: &Permission) -> bool {
+    let is_endless = |it: &Permission| *it.range_end == [0];
+    (outer.key <= inner.key || *outer.key == [0])
+        && match inner.range_end.is_empty() {
+            true => outer.key == inner.key || is_endless(outer) || inner.key < outer.range_end,
+            false => {
+                is_endless(outer) || (!is_endless(inner) && inner.range_end <= outer.range_end)
+            }
+        }
+}
+
+/// Roles add up: a range that one lets a user read, and another write, allows both.
+fn added_up(one: &Permission, all: &[Permission]) -> Permission {
+    let lacks = if one.kind == READ { WRITE } else { READ };
+    let has_both = all.iter().any(|it| [lacks, READ_WRITE].contains(&it.kind) && includes(it, one));
+    Permission { kind: if has_both { READ_WRITE } else { one.kind }, ..one.clone() }
+}
+
+/// etcd's users.
+#[derive(Default)]
+pub(super) struct Users {
+    /// The file for a sidecar; none if etcd has no users.
+    pub(super) text: Option<String>,
+    /// By name.
+    pub(super) rights: BTreeMap<String, String>,
+    /// Whether that is not all that etcd allows.
+    pub(super) is_partial: bool,
+}
+
+async fn list(source: &Source<'_>) -> Result<Users, Status> {
     let users: NameList = source.ask("/etcdserverpb.Auth/UserList", &Empty {}).await?;
     let (mut lines, [name_max, rights_max]) = (Vec::new(), USER_BYTES_MAX);
+    let mut listed = BTreeMap::new();
     if users.names.len() > USERS_MAX {
         lines.push(format!("# A sidecar takes {USERS_MAX} users: leave out the others."));
     }
@@ -58,17 +89,19 @@ async fn lines(source: &Source<'_>) -> Result<Vec<String>, Status> {
         let (user, mut words) = (Named { name }, BTreeSet::new());
         let shown = json!(user.name);
         let roles: NameList = source.ask("/etcdserverpb.Auth/UserGet", &user).await?;
+        let mut all = Vec::new();
         for name in roles.names {
             if name == "root" {
                 words.extend(["write", "compact"].map(String::from));
                 continue;
             }
             let role: Role = source.ask("/etcdserverpb.Auth/RoleGet", &Named { name }).await?;
-            for permission in &role.perm {
-                match right(permission) {
-                    Ok(word) => _ = words.insert(word),
-                    Err(why) => lines.push(format!("# {shown}: {why}")),
-                }
+            all.extend(role.perm);
+        }
+        for permission in &all {
+            match right(&added_up(permission, &all)) {
+                Ok(word) => _ = words.insert(word),
+                Err(why) => lines.push(format!("# {shown}: {why}")),
             }
         }
         lines.push(match Vec::from_iter(words).join(",") {
@@ -76,25 +109,29 @@ async fn lines(source: &Source<'_>) -> Result<Vec<String>, Status> {
             rights if user.name.len() > name_max || rights.len() > rights_max => {
                 format!("# {shown} is left out: its name or its rights are too long")
             }
-            rights => format!("{shown}: {{rights: {}}}", json!(rights)),
+            rights => {
+                listed.insert(user.name, rights.clone());
+                format!("{shown}: {{rights: {}}}", json!(rights))
+            }
         });
     }
-    Ok(lines)
+    let text = lines.iter().fold(HEAD.to_owned(), |all, line| all + "\n" + &one_line(line));
+    Ok(Users {
+        text: (!lines.is_empty()).then_some(text),
+        is_partial: lines.len() > listed.len(),
+        rights: listed,
+    })
 }
 
-/// None if etcd has no users.
-pub(super) async fn report(source: &Source<'_>) -> Result<Option<String>, Failure> {
-    match lines(source).await {
-        Ok(lines) if lines.is_empty() => Ok(None),
-        Ok(lines) => {
-            Ok(Some(lines.iter().fold(HEAD.to_owned(), |all, line| all + "\n" + &one_line(line))))
-        }
+pub(super) async fn report(source: &Source<'_>) -> Result<Users, Failure> {
+    match list(source).await {
         Err(status) if status.code == UNAVAILABLE => Err(unread(source.plan, &status)),
         Err(status) if status == Status::DENIED => {
-            Ok(Some("# Users are not imported. Only etcd's root may list them.".to_owned()))
+            let text = "# Users are not imported. Only etcd's root may list them.".to_owned();
+            Ok(Users { text: Some(text), is_partial: true, ..Users::default() })
         }
         // Not every server of etcd's API has users.
-        Err(_) => Ok(None),
+        listed => Ok(listed.unwrap_or_default()),
     }
 }
 

@@ -99,6 +99,8 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
         "set -e; e() {{ etcdctl --endpoints https://{address} {files} \"$@\"; }}
         e put k v; e user add root:secret; e user grant-role root root; e user add app:x
         e role add r; e user grant-role app r; e role grant-permission r --prefix readwrite /app/
+        e role add w; e user grant-role app w; e role grant-permission w --prefix write /both/
+        e role grant-permission r --prefix read /both/
         e role grant-permission r read single; e auth enable; echo secret >password"
     ))
     .expect(0);
@@ -110,8 +112,14 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
     let refusal = sh(&format!("{dry_run} clients")).expect(78).said();
     assert!(refusal.contains("the certificate of \"late\" has expired"), "{refusal}");
     let said = sh(&format!("{dry_run} app.pem")).expect(0).said();
-    for line in ["would import 1 keys", "\"app\": {rights: \"write:/app/\"}", "left out \"single\""]
-    {
+    for line in [
+        "would import 1 keys",
+        "\"app\": {rights: \"write:/app/,write:/both/\"}",
+        "etcd checks its users",
+        "paxos_sidecar_etcd_client_cert_auth: false",
+        "password_file: /etc/etcd/passwords/app",
+        "left out \"single\"",
+    ] {
         assert!(said.contains(line), "{said}");
     }
     sh("paxos get k").expect(3);
@@ -124,4 +132,26 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
         import.replace("file password", "file pipe")
     );
     assert_eq!(sh(&paused).expect(0).json()["imported"], 1);
+}
+
+#[test]
+fn a_dry_run_names_obstacles_and_prints_an_inventory_that_plans() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sh = |script: &str| run(&mut shell(&cluster, script), b"");
+    let flags = ["--enable-v2", "--max-txn-ops", "500"];
+    let Some(etcd) = Server::etcd(&cluster, "http", &flags) else { return };
+    let url = format!("http://{}", etcd.address);
+    let dry_run =
+        || sh(&format!("paxos import --from-etcd {url} --dry-run -o json")).expect(0).json();
+    assert!(dry_run()["obstacles"][0].to_string().contains("--max-txn-ops 500"));
+    sh(&format!("ETCDCTL_API=2 etcdctl --endpoints {url} set old v")).expect(0);
+    let found = dry_run();
+    assert!(found["obstacles"][0].to_string().contains("has keys of API v2"), "{found}");
+
+    let nodes = std::fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
+    let inventory = format!("{nodes}\n{}\n", found["inventory"].as_str().unwrap());
+    std::fs::write(cluster.path("inventory.yaml"), &inventory).unwrap();
+    let plan = cluster.ctl(&["plan"]).said();
+    assert!(plan.contains(&format!("clients at {url}")), "{plan}");
 }

@@ -1,0 +1,107 @@
+//! What a dry run can see of an installation of etcd.
+//!
+//! Flags are those on the command line of the member that answers. etcd shows neither its
+//! environment nor its file, so who gets in is tried out.
+
+use super::reach;
+use super::source::{Source, files};
+use super::users::Users;
+use crate::etcd::client::{self, TlsFiles};
+use crate::etcd::messages::{
+    AlarmResponse, AuthStatusResponse, AuthenticateRequest, Done, Empty, MemberListResponse,
+    RangeRequest,
+};
+use crate::etcd::methods::Method;
+use crate::etcd::status::Status;
+use serde_json::Value;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// etcd answers these questions from memory.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+pub(super) struct Installation {
+    pub(super) list: MemberListResponse,
+    pub(super) users: Users,
+    pub(super) checks_users: bool,
+    pub(super) needs_certificates: bool,
+    /// Whether the name in a certificate logs its user in.
+    pub(super) trusts_names: bool,
+    /// The import that sidecars are to wait for.
+    pub(super) awaited: Value,
+    command_line: Vec<String>,
+    /// None if etcd does not tell.
+    pub(super) has_v2_keys: Option<bool>,
+    pub(super) has_alarm: bool,
+}
+
+async fn page(source: &Source<'_>, files: &TlsFiles, path: &str) -> Option<(u16, Value)> {
+    let (status, body) =
+        timeout(ANSWER_MAX, client::page(&source.plan.endpoint, files, path)).await.ok()??;
+    Some((status, serde_json::from_slice(&body).unwrap_or_default()))
+}
+
+async fn checks_users(source: &Source<'_>) -> bool {
+    if let Ok(AuthStatusResponse { enabled, .. }) =
+        source.ask(Method::AuthStatus.grpc_path(), &Empty {}).await
+    {
+        return enabled;
+    }
+    // etcd 3.4 lacks that method, and later ones keep it for root.
+    let nobody = AuthenticateRequest::default();
+    source.ask::<Done>(Method::Authenticate.grpc_path(), &nobody).await.err()
+        != Some(Status::NO_AUTHENTICATION)
+}
+
+/// Whether etcd takes this client for a user without its password.
+async fn trusts_name(source: &Source<'_>) -> bool {
+    let mut client = source.client().await;
+    client.token = None;
+    let read = RangeRequest { key: "/".into(), count_only: true, ..RangeRequest::default() };
+    let answer = timeout(ANSWER_MAX, client.call_at::<Done>(Method::Range.grpc_path(), &read));
+    answer.await.is_ok_and(|it| it.err().is_none_or(|status| status == Status::DENIED))
+}
+
+impl Installation {
+    pub(super) async fn of(source: &Source<'_>, users: Users) -> Installation {
+        let (files, checks_users) = (files(source.plan), checks_users(source).await);
+        let (_, variables) = page(source, &files, "/debug/vars").await.unwrap_or_default();
+        let has_v2_keys = match page(source, &files, "/v2/keys").await {
+            Some((200, root)) => Some(root["node"]["nodes"].get(0).is_some()),
+            Some((404, _)) => Some(false),
+            _ => None,
+        };
+        let alarms = source.ask::<AlarmResponse>(Method::Alarm.grpc_path(), &Empty {}).await;
+        let nameless = TlsFiles { identity: None, ..files.clone() };
+        let mut found = Installation {
+            list: reach::members(source).await,
+            users,
+            checks_users,
+            needs_certificates: files != nameless
+                && page(source, &nameless, "/version").await.is_none(),
+            trusts_names: checks_users && trusts_name(source).await,
+            command_line: serde_json::from_value(variables["cmdline"].clone()).unwrap_or_default(),
+            awaited: match source.plan.adds {
+                true => String::from_utf8_lossy(&source.plan.prefix).into(),
+                false => true.into(),
+            },
+            has_v2_keys,
+            has_alarm: alarms.is_ok_and(|it| !it.alarms.is_empty()),
+        };
+        found.needs_certificates |= found.flag("trusted-ca-file").is_some();
+        let is_on = |value: &str| matches!(value, "" | "true") || value.starts_with('-');
+        found.trusts_names |=
+            found.needs_certificates && found.flag("client-cert-auth").is_some_and(is_on);
+        found
+    }
+
+    /// What follows the last flag of this name.
+    pub(super) fn flag(&self, name: &str) -> Option<&str> {
+        self.command_line.iter().enumerate().rev().find_map(|(at, word)| {
+            match word.strip_prefix('-')?.trim_start_matches('-').strip_prefix(name)? {
+                "" => Some(self.command_line.get(at + 1).map_or("", String::as_str)),
+                rest => rest.strip_prefix('='),
+            }
+        })
+    }
+}

@@ -1,0 +1,168 @@
+//! The group of an inventory that puts a sidecar in the place of each member of an etcd.
+//!
+//! What must never happen: it lets in a client that etcd refuses.
+
+use super::installation::Installation;
+use crate::etcd::members::member_url;
+use crate::etcd::messages::Member;
+use crate::etcd::ports::Listen;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+/// A sidecar does not run as root.
+const PORT_MIN: u16 = 1024;
+
+/// The longest name of a sidecar's host.
+const NAME_BYTES_MAX: usize = 56;
+
+/// A URL for clients.
+pub(super) struct Url {
+    text: String,
+    host: String,
+    /// Of all addresses, if the host is a name.
+    port: Listen,
+}
+
+impl Url {
+    pub(super) fn parse(text: &str) -> Option<Url> {
+        let text = member_url(text)?;
+        let (scheme, rest) = text.split_once("://")?;
+        let (host, number) = rest.rsplit_once(':')?;
+        let host = host.trim_matches(['[', ']']).to_owned();
+        let named = if host == "localhost" { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED };
+        let ip: IpAddr = host.parse().unwrap_or(named.into());
+        let number: u16 = number.parse().ok().filter(|it| *it >= PORT_MIN)?;
+        let port = Listen { address: (ip, number).into(), is_tls: scheme == "https" };
+        Some(Url { text, host, port })
+    }
+}
+
+/// Those for other hosts first.
+fn urls(member: &Member) -> Vec<Url> {
+    let mut urls: Vec<_> = member.client_urls.iter().filter_map(|url| Url::parse(url)).collect();
+    urls.sort_by_key(|url| !url.port.is_wide());
+    urls
+}
+
+/// Members on other hosts are taken to have the same loopback ports as the one that answers.
+fn ports(etcd: &Installation, member: &Member) -> Vec<Listen> {
+    let flag = etcd.flag("listen-client-urls").unwrap_or_default();
+    let known: Vec<_> = flag.split(',').filter_map(|url| Some(Url::parse(url)?.port)).collect();
+    if !known.is_empty() && etcd.list.header.as_ref().is_some_and(|it| it.member_id == member.id) {
+        return known;
+    }
+    let mut all: Vec<_> = urls(member).iter().map(|url| url.port).collect();
+    let is_alike = |it: &Listen| {
+        it.is_wide() && known.iter().any(|other| other.address.port() == it.address.port())
+    };
+    if all.iter().any(is_alike) {
+        all.extend(known.iter().filter(|it| !it.is_wide() || it.address.ip().is_unspecified()));
+    }
+    all.sort_by_key(|it| !it.address.ip().is_unspecified());
+    let mut ports: Vec<Listen> = Vec::new();
+    for port in all {
+        if !ports.iter().any(|it| it.overlaps(port)) {
+            ports.push(port);
+        }
+    }
+    ports
+}
+
+pub(super) fn all_ports(etcd: &Installation) -> impl Iterator<Item = Listen> {
+    etcd.list.members.iter().flat_map(|member| ports(etcd, member))
+}
+
+fn is_plain_name(name: &str) -> bool {
+    let is_plain = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '.' | '_' | '-');
+    name.len() <= NAME_BYTES_MAX
+        && name.starts_with(char::is_alphanumeric)
+        && name.chars().all(is_plain)
+}
+
+fn variable(name: &str, value: impl Into<Value>) -> String {
+    format!("paxos_sidecar_etcd_{name}: {}", value.into())
+}
+
+fn tls(etcd: &Installation) -> Vec<String> {
+    let files = [
+        ("cert", "cert-file", true),
+        ("key", "key-file", true),
+        ("client_ca", "trusted-ca-file", etcd.needs_certificates),
+        ("client_crl", "client-crl-file", etcd.flag("client-crl-file").is_some()),
+    ];
+    let mut lines = vec!["# Check these paths for each host.".to_owned()];
+    for (name, flag, _) in files.into_iter().filter(|it| it.2) {
+        lines.push(match etcd.flag(flag).filter(|path| path.starts_with('/')) {
+            Some(path) => variable(name, path),
+            None => {
+                format!("{} # a guess at --{flag}", variable(name, format!("/etc/etcd/{name}.pem")))
+            }
+        });
+    }
+    if etcd.needs_certificates && etcd.checks_users {
+        lines.push(variable("client_cert_auth", etcd.trusts_names));
+    }
+    lines
+}
+
+fn users(etcd: &Installation) -> Vec<String> {
+    let none = if etcd.users.rights.is_empty() { " {}" } else { "" };
+    let mut lines = vec![format!("paxos_sidecar_users:{none}")];
+    if etcd.trusts_names {
+        lines
+            .push("  # Add a password_file for each user that logs in with a password.".to_owned());
+    }
+    for (number, (name, rights)) in etcd.users.rights.iter().enumerate() {
+        let file = if is_plain_name(name) { name.clone() } else { format!("_{number}") };
+        let password = format!(", password_file: /etc/etcd/passwords/{file}");
+        let password = if etcd.trusts_names { "" } else { &password };
+        lines.push(format!("  {}: {{rights: {}{password}}}", json!(name), json!(rights)));
+    }
+    lines
+}
+
+fn shared(etcd: &Installation) -> Vec<String> {
+    let mut lines = vec![
+        "paxos_sidecar_rights: write,compact".to_owned(),
+        variable("await_import", etcd.awaited.clone()),
+    ];
+    if all_ports(etcd).any(|port| port.is_tls) {
+        lines.extend(tls(etcd));
+    }
+    if all_ports(etcd).any(|port| port.is_wide() && !port.is_tls) {
+        let own = etcd.list.members.iter().flat_map(urls).map(|url| url.port.address.ip());
+        let own = own.filter(|ip| !ip.is_unspecified()).chain([Ipv4Addr::LOCALHOST.into()]);
+        let own = BTreeSet::from_iter(own.map(|ip| ip.to_string()));
+        lines
+            .push("# Unencrypted, and only for these: add the networks of the clients.".to_owned());
+        lines.push(variable("trust_network", Vec::from_iter(own)));
+    }
+    lines.extend(if etcd.checks_users { users(etcd) } else { vec![variable("auth", "none")] });
+    lines
+}
+
+pub(super) fn lines(etcd: &Installation) -> Vec<String> {
+    let head = ["# Add this group to the inventory.", "paxos_sidecars:", "  vars:"];
+    let mut lines = Vec::from(head.map(String::from));
+    lines.extend(shared(etcd).iter().map(|line| format!("    {line}")));
+    lines.push("  hosts:".to_owned());
+    let mut names = BTreeSet::new();
+    for member in &etcd.list.members {
+        let Some(url) = urls(member).into_iter().next() else { continue };
+        let is_usable = is_plain_name(&member.name) && names.insert(&member.name);
+        let name = if is_usable { member.name.clone() } else { format!("etcd-{:x}", member.id) };
+        let is_named = !url.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let login = match url.port.is_wide() && is_named {
+            true => format!("ansible_host: {}", json!(url.host)),
+            false => "ansible_connection: local # if etcd runs on this machine".to_owned(),
+        };
+        let listen = Vec::from_iter(ports(etcd, member).iter().map(Listen::to_string));
+        let own = [login, variable("listen", listen)]
+            .into_iter()
+            .chain(is_named.then(|| variable("advertise", url.text)));
+        lines.push(format!("    {}:", json!(name)));
+        lines.extend(own.map(|line| format!("      {line}")));
+    }
+    lines
+}

@@ -1,0 +1,76 @@
+//! What of an installation is in the way of a move.
+
+use super::installation::Installation;
+use super::inventory::{self, Url};
+use crate::wire::client_request::TXN_OPERATIONS_MAX;
+use crate::wire::show::answer::Answer;
+use crate::wire::show::escape::one_line;
+use crate::wire::show::fields::Fields;
+
+/// Limits that a sidecar has at etcd's defaults.
+const LIMITS: [(&str, usize); 2] =
+    [("max-txn-ops", TXN_OPERATIONS_MAX), ("max-request-bytes", 1536 << 10)];
+
+const V2_KEYS: &str = "etcd has keys of API v2, which are neither copied nor served: move their \
+                       clients to API v3 first";
+const V2_UNKNOWN: &str = "etcd did not tell whether it has keys of API v2, which are neither \
+                          copied nor served";
+const ALARM: &str = "etcd has an alarm: see `etcdctl alarm list` before you trust its data";
+const PLAIN: &str = "other hosts reach etcd unencrypted: add the networks of its clients to \
+                     paxos_sidecar_etcd_trust_network, for no others get in";
+const NO_PROOF: &str = "etcd's TLS port asks for no certificate and no password, which a sidecar \
+                        refuses: give the clients one of them first";
+const PARTIAL: &str = "not all users and rights can be carried over: see the comments below";
+const PASSWORDS: &str = "passwords cannot be read from etcd: write each password_file on each host";
+const OTHER_URL: &str = "a member advertises no URL, or one that is not http(s)://HOST:PORT from \
+                         port 1024 on: the inventory leaves that out";
+const UNSEEN: &str = "not seen: settings in etcd's environment or file, and those of other \
+                      members; check --max-txn-ops, --max-request-bytes and --listen-client-urls";
+
+impl Installation {
+    fn obstacles(&self) -> Vec<String> {
+        let wide: Vec<_> = inventory::all_ports(self).filter(|port| port.is_wide()).collect();
+        let has_proof = self.checks_users || self.needs_certificates;
+        let is_odd =
+            |urls: &[String]| urls.is_empty() || urls.iter().any(|url| Url::parse(url).is_none());
+        let all = [
+            (self.has_v2_keys == Some(true), V2_KEYS),
+            (self.has_v2_keys.is_none(), V2_UNKNOWN),
+            (self.has_alarm, ALARM),
+            (self.list.members.is_empty(), "etcd did not list its members: add the hosts"),
+            (self.list.members.iter().any(|it| is_odd(&it.client_urls)), OTHER_URL),
+            (wide.iter().any(|port| !port.is_tls), PLAIN),
+            (wide.iter().any(|port| port.is_tls) && !has_proof, NO_PROOF),
+            (self.checks_users && self.users.is_partial, PARTIAL),
+            (self.checks_users && !self.trusts_names, PASSWORDS),
+        ];
+        let raised = LIMITS.into_iter().filter_map(|(name, most)| {
+            let value = self.flag(name)?.parse().ok().filter(|it: &usize| *it > most)?;
+            Some(format!("etcd runs with --{name} {value}, and a sidecar takes {most} at most"))
+        });
+        all.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(raised).collect()
+    }
+
+    /// Adds itself to the answer of a dry run. The inventory comes last.
+    pub(super) fn report(self, fields: Fields, line: String) -> Answer {
+        let obstacles = self.obstacles();
+        let inventory =
+            Vec::from_iter(inventory::lines(&self).iter().map(|it| one_line(it))).join("\n");
+        let mut lines = vec![line];
+        lines.extend(obstacles.iter().map(|it| format!("obstacle: {it}")));
+        lines.push(UNSEEN.to_owned());
+        lines.push(match self.checks_users {
+            true => "etcd checks its users".to_owned(),
+            false => "etcd checks no users: its authentication is off".to_owned(),
+        });
+        lines.extend(self.users.text.clone());
+        lines.push(inventory.clone());
+        let obstacles = obstacles.into_iter().map(|it| Fields::default().with("message", it));
+        let fields = fields
+            .with_some("users", self.users.text)
+            .with("checks_users", self.checks_users)
+            .with("obstacles", Vec::from_iter(obstacles))
+            .with("inventory", inventory);
+        Answer::Short(fields, lines.join("\n"))
+    }
+}

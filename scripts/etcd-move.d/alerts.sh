@@ -50,13 +50,14 @@ fill_the_store() {
     await_quiet
     await 120 "the store is full" says 'database space exceeded' put_much
     fires Full
-    {
-        app compact --physical "$(app del --prefix /much/ -w json | jq .header.revision)"
-        app defrag --command-timeout 30s
-        app alarm disarm
-    } >/dev/null
-    await_quiet
+    app del --prefix /much/ >/dev/null
 }
+
+shrink_etcd() {
+    app compact --physical "$(app get /app/0 -w json | jq .header.revision)"
+    app defrag --command-timeout 30s
+    app alarm disarm
+} >/dev/null
 
 try_alerts() {
     readonly QUOTA=$((8 << 20))
@@ -66,6 +67,7 @@ try_alerts() {
     # shellcheck disable=SC2154 # launch_etcd sets it
     lose_the_quorum Leaderless "${members[@]:1}"
     fill_the_store
+    shrink_etcd
 
     say "the move"
     prepare_the_move
@@ -74,6 +76,7 @@ try_alerts() {
     lose_the_quorum "Leaderless PaxosSidecarNotServing" \
         "$(<state/paxos/move/n2/paxos.pid)" "$(<state/paxos/move/n3/paxos.pid)"
     fill_the_store
+    await_quiet
     kill_sidecar e1
     fires PaxosSidecarDown
     say "passed: the same faults fire the same alerts"

@@ -1,4 +1,5 @@
-//! What nodes store from cluster version 6 on: the user of a sidecar that was granted a lease.
+//! What nodes store from cluster version 6 on: the user of a sidecar that was granted a lease,
+//! and the source of an import.
 //!
 //! Once that version is released, `cluster_version_6/` must never be written again.
 
@@ -7,6 +8,7 @@ use crate::disk_fixture::owner;
 use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::store::command::Operation;
+use paxos_ssh::store::import::ImportStep;
 use paxos_ssh::store::request::{Request, Response};
 use std::path::Path;
 
@@ -20,6 +22,8 @@ fn write_sample(directory: &Path) {
             node.ask_as(&Caller::claiming(user, "alice"), Request::grant(900), None).unwrap();
         }
     }
+    let (prefix, source) = ("app/".into(), "192.0.2.1:2379".into());
+    node.ask(Request::ImportStep(ImportStep::CompleteFrom { prefix, source }));
     write_snapshot(directory, &node);
     node.ask(Request::Begin);
 }
@@ -43,6 +47,9 @@ fn the_users_of_leases_are_read_from_the_log_and_from_a_snapshot() {
         let mut node = StoredNode::start(directory.path(), &owner().cluster_name);
         let digest = node.driver.store().unwrap().digest();
         assert_eq!(node.ask(Request::CountLeases), Response::LeaseCounts(counts.to_vec()));
+        let found = node.ask(Request::ImportStep(ImportStep::FindSources(None)));
+        let Response::ImportSources { sources, .. } = found else { panic!("{found:?}") };
+        assert_eq!(sources, ["192.0.2.1:2379"]);
         digest
     });
     assert_eq!(digests[0], digests[1]);

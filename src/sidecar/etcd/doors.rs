@@ -1,10 +1,9 @@
 //! Opens the socket and the port of etcd's API, as the settings say.
 
-use super::gate::{Guard, Proof};
+use super::gate::{Guard, Proof, Token};
 use super::server::{Door, serve};
 use super::tcp_port::TcpPort;
 use super::tls::TlsListener;
-use super::token::Token;
 use super::users::Users;
 use super::{Etcd, member};
 use crate::api::socket::Socket;

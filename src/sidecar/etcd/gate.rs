@@ -6,12 +6,12 @@ use super::Etcd;
 use super::delays::Delays;
 use super::server::Connection;
 use super::tcp_port::TcpPort;
-use super::token::Token;
 use super::users::Users;
 use crate::api::http::Listener;
 use crate::api::socket::Socket;
 use crate::etcd::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::etcd::status::Status;
+use crate::sidecar::token;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
 use crate::transport::server::source_of;
@@ -21,9 +21,12 @@ use futures::future::BoxFuture;
 use hyper::HeaderMap;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 
 /// What is known of a client when it has connected.
 #[derive(Default)]
@@ -164,4 +167,37 @@ pub(super) async fn authenticate(
         return Err(Status::WRONG_PASSWORD);
     }
     Ok(AuthenticateResponse { header: at.door.etcd.header(), token })
+}
+
+/// A token file is read again after this long.
+const READ_EVERY: Duration = Duration::from_secs(1);
+
+/// The token of a port. It is the password of any user name, and `Authenticate` exchanges it for a
+/// digest of it, which calls carry. So a login outlasts a restart, and ends with the token.
+/// Clones share what was read.
+#[derive(Clone)]
+pub(in crate::sidecar) struct Token {
+    file: PathBuf,
+    /// The token's digest, and when the file was read.
+    known: Arc<Mutex<Option<(String, Instant)>>>,
+}
+
+impl Token {
+    pub(super) fn new(file: PathBuf) -> Token {
+        Token { file, known: Arc::default() }
+    }
+
+    /// Makes the next call read the file.
+    pub(in crate::sidecar) async fn forget(&self) {
+        *self.known.lock().await = None;
+    }
+
+    pub(super) async fn is_login(&self, given: &[u8]) -> Result<bool, Status> {
+        let mut known = self.known.lock().await;
+        known.take_if(|(_, read)| read.elapsed() >= READ_EVERY);
+        if known.is_none() {
+            *known = Some((digest(&[&token::read(&self.file).await?]), Instant::now()));
+        }
+        Ok(known.as_ref().is_some_and(|(digest, _)| digest.as_bytes().ct_eq(given).into()))
+    }
 }

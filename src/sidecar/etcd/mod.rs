@@ -3,9 +3,8 @@
 //! The sidecar only translates: the store has etcd's model, and no state here decides anything.
 //!
 //! * [`doors`] opens the socket and the [`tcp_port`], and [`gate`] decides who gets in there:
-//!   by its [`token`] or its [`users`], with [`delays`] for a source that guesses. [`tls`] finishes
-//!   handshakes by the [`tls_files`], within the bounds of [`handshakes`]. [`import`]
-//!   holds calls back during a move.
+//!   by its token or its [`users`], with [`delays`] for a source that guesses. [`tls`] finishes
+//!   handshakes by the [`tls_files`]. [`import`] holds calls back during a move.
 //! * [`server`] accepts connections, [`calls`] routes and guards each call, and [`bodies`] reads
 //!   and writes its messages. [`memory`] bounds what they hold. [`authority`] mends a header
 //!   that some clients get wrong. A [`share`] is what one user holds on one connection.
@@ -20,7 +19,6 @@ mod calls;
 mod delays;
 mod doors;
 mod gate;
-mod handshakes;
 mod health;
 mod import;
 mod kv;
@@ -36,13 +34,13 @@ mod share;
 mod tcp_port;
 mod tls;
 mod tls_files;
-mod token;
 mod users;
 mod watch;
+mod watcher;
 
 pub(super) use doors::open;
+pub(super) use gate::Token;
 pub use requests::translates;
-pub(super) use token::Token;
 
 use super::cluster::Cluster;
 use super::delegate::Delegate;

@@ -1,9 +1,9 @@
 //! One watch of a stream: its position in the history, its polls, and its events as etcd's.
 
+use super::memory::Charge;
+use super::requests::key_value;
 use crate::etcd::messages::{self as etcd, KeyValue, WatchCreate};
 use crate::recipes::insist;
-use crate::sidecar::etcd::memory::Charge;
-use crate::sidecar::etcd::requests::key_value;
 use crate::sidecar::keys::Through;
 use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::range::KeyRange;

@@ -7,13 +7,12 @@
 //! progress is sent, and then the watches go on. So progress neither overtakes an event nor names a
 //! revision below one that was sent.
 
-mod watcher;
-
 use super::Etcd;
 use super::bodies::{Input, Sink};
 use super::memory::WATCH_BYTES;
 use super::requests::{key_range, positive};
 use super::share::DISPLACED;
+use super::watcher::{POLL_WAIT, Polled, Watcher};
 use crate::etcd::frames::Format;
 use crate::etcd::messages::{Header, WatchCreate, WatchRequest, WatchResponse};
 use crate::etcd::status::{Status, UNAVAILABLE};
@@ -30,7 +29,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use watcher::{POLL_WAIT, Polled, Watcher};
 
 /// The id in a message about no one watch.
 const NO_WATCH: i64 = -1;

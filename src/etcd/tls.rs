@@ -133,12 +133,19 @@ pub(crate) struct Verifier<V: ?Sized> {
 impl<V: ?Sized> Verifier<V> {
     fn new(
         file: &Pem,
+        revoked: BTreeSet<Vec<u8>>,
         inner: impl FnOnce(RootCertStore) -> Option<Arc<V>>,
     ) -> Result<Self, String> {
-        let (authorities, mut roots) = (file.certificates()?, RootCertStore::empty());
-        roots.add_parsable_certificates(file.signers());
+        let (mut authorities, mut roots) = (file.certificates()?, RootCertStore::empty());
+        // A client can leave an intermediate out that is in the file. A root is revoked by
+        // taking it out.
+        let stands = |one: &CertificateDer<'_>| {
+            Facts::of(one).is_some_and(|it| it.is_self_issued() || !revoked.contains(it.serial))
+        };
+        authorities.retain(stands);
+        roots.add_parsable_certificates(file.signers().into_iter().filter(stands));
         let algorithms = provider().signature_verification_algorithms;
-        Ok(Verifier { inner: inner(roots), algorithms, authorities, revoked: BTreeSet::new() })
+        Ok(Verifier { inner: inner(roots), algorithms, authorities, revoked })
     }
 
     fn inner(&self) -> Result<&V, CertificateError> {
@@ -160,7 +167,7 @@ impl<V: ?Sized> Verifier<V> {
 }
 
 pub(crate) fn of_servers(authorities: &Pem) -> Result<Verifier<WebPkiServerVerifier>, String> {
-    Verifier::new(authorities, |roots| {
+    Verifier::new(authorities, BTreeSet::new(), |roots| {
         WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build().ok()
     })
 }
@@ -169,11 +176,10 @@ pub(crate) fn of_clients(
     authorities: &Pem,
     revocations: Option<&Pem>,
 ) -> Result<Verifier<dyn ClientCertVerifier>, String> {
-    let verifier = Verifier::new(authorities, |roots| {
-        WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).build().ok()
-    })?;
     let revoked = revocations.map(Pem::revocations).transpose()?.unwrap_or_default();
-    Ok(Verifier { revoked, ..verifier })
+    Verifier::new(authorities, revoked, |roots| {
+        WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).build().ok()
+    })
 }
 
 /// The methods that both traits have, and that rustls answers.

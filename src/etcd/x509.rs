@@ -82,6 +82,10 @@ impl<'a> Facts<'a> {
         other.issuer == self.subject && other.subject != self.subject
     }
 
+    pub(crate) fn is_self_issued(&self) -> bool {
+        self.issuer == self.subject
+    }
+
     pub(crate) fn has_short_key(&self) -> bool {
         let fields = parts(self.key).unwrap_or_default();
         let [algorithm, key] = fields[..] else { return false };

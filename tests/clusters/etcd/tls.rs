@@ -210,9 +210,10 @@ fn chains_of_company_cas_get_in_as_the_manual_says() {
         below names 'nameConstraints=permitted;dirName:n\n[n]\nO=tests'
         echo extendedKeyUsage=anyExtendedKeyUsage >ext; sign any ca -extfile ext
         root other; sign foreign other -extfile ext; sign expired ca -extfile ext -days -1
-        echo extendedKeyUsage=serverAuth >ext; sign serves ca -extfile ext; cp ca.pem cas"#;
+        echo extendedKeyUsage=serverAuth >ext; sign serves ca -extfile ext; cp ca.pem cas
+        revoke -gencrl -out crl"#;
     openssl(&cluster, chains);
-    let sidecar = certificates::sidecar(&cluster, "client-ca=cas", &[]);
+    let sidecar = certificates::sidecar(&cluster, "client-ca=cas client-crl=crl", &[]);
     block_on(async {
         until("it gets in", async || gets_in(&cluster, &sidecar, "any").await).await;
         for name in ["policy", "names", "foreign", "expired", "serves"] {
@@ -222,6 +223,9 @@ fn chains_of_company_cas_get_in_as_the_manual_says() {
         for name in ["policy", "names"] {
             until(name, async || gets_in(&cluster, &sidecar, name).await).await;
         }
+        let hide = "cp policy.alone policy.pem; revoke -revoke policy-ca.pem";
+        openssl(&cluster, &format!("{hide}; revoke -gencrl -out crl"));
+        until("its CA is revoked", async || !gets_in(&cluster, &sidecar, "policy").await).await;
     });
 }
 

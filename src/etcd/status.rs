@@ -69,6 +69,8 @@ errors! {
 impl Status {
     pub(crate) const SUCCESS: Status = Status::fixed(OK, "");
 
+    pub(crate) const CANCELLED: Status = Status::fixed(1, "context canceled");
+
     /// Ends a stream so that its client resumes it. etcd's Go client does that after codes 13 and
     /// 14, but closes all its watches after the text `no leader`.
     pub(crate) const NOT_SERVED: Status =

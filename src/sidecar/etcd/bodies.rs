@@ -77,7 +77,7 @@ impl Input {
     /// Takes in more of the body. False at its end.
     async fn fill(&mut self) -> Result<bool, Status> {
         let Some(frame) = self.body.frame().await else { return Ok(false) };
-        let frame = frame.map_err(|error| Status::new(INTERNAL, error.to_string()))?;
+        let frame = frame.map_err(|_client_is_gone| Status::CANCELLED)?;
         frame.data_ref().into_iter().for_each(|bytes| self.splitter.push(bytes));
         self.charge.raise_to(CALL_BYTES + self.splitter.pending());
         Ok(true)

@@ -269,7 +269,7 @@ async fn stream(
     let mut has_leader = etcd.has_leader.subscribe();
     let status = tokio::select! {
         ended = serving => ended.err().unwrap_or(Status::SUCCESS),
-        () = sink.closed() => return,
+        () = sink.closed() => Status::CANCELLED,
         _ = displaced.run_until_cancelled(losing) => DISPLACED,
         () = etcd.stop.cancelled() => Status::STOPPED,
         () = etcd.revoked.cancelled() => USER_CHANGED,

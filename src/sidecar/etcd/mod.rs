@@ -217,7 +217,7 @@ impl Etcd {
     async fn ask(&self, request: Request) -> Result<Response, Failure> {
         let (started, effect) = (Instant::now(), request.facts().effect);
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
-        let writes = matches!(effect, Effect::Write { .. });
+        let mut write = matches!(effect, Effect::Write { .. }).then(|| self.series.begin_write());
         let asking = async {
             let _place = self.room.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
             self.begin().await?;
@@ -237,9 +237,9 @@ impl Etcd {
             *code = Code::Busy;
             self.refuse(Resource::Requests);
         }
-        if writes && let Err(Failure { code: Code::NoQuorum | Code::UnknownOutcome, .. }) = &answer
-        {
-            self.series.count_failed_write();
+        if let Some(write) = &mut write {
+            let code = answer.as_ref().err().map(|failure| failure.code);
+            write.has_outcome = !matches!(code, Some(Code::NoQuorum | Code::UnknownOutcome));
         }
         if needs_quorum && answer.is_ok() {
             self.served.fetch_add(1, Ordering::Relaxed);

@@ -53,6 +53,20 @@ struct Seen {
     store: Option<(u64, u64)>,
 }
 
+/// Counts as failed if it ends without an outcome, also because its client gave up first.
+pub(super) struct Write<'a> {
+    series: &'a Series,
+    pub(super) has_outcome: bool,
+}
+
+impl Drop for Write<'_> {
+    fn drop(&mut self) {
+        if !self.has_outcome {
+            self.series.failed_writes.fetch_add(1, Relaxed);
+        }
+    }
+}
+
 fn store_in(status: &Value) -> Option<(u64, u64)> {
     status["store"]["bytes"].as_u64().zip(status["store"]["bytes_max"].as_u64())
 }
@@ -73,9 +87,8 @@ impl Series {
         }
     }
 
-    /// A write found no quorum, or got no outcome.
-    pub(super) fn count_failed_write(&self) {
-        self.failed_writes.fetch_add(1, Relaxed);
+    pub(super) fn begin_write(&self) -> Write<'_> {
+        Write { series: self, has_outcome: false }
     }
 
     /// Keeps them current, once they are read at all.

@@ -315,6 +315,13 @@ impl Client {
     }
 }
 
+impl Client {
+    /// Whether the nodes refused its key when they were last dialled.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.cluster.is_refused()
+    }
+}
+
 impl Ask for Client {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         Client::ask(self, &mut request.into(), timeout).await

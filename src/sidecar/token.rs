@@ -4,6 +4,7 @@
 
 use crate::files::bounded;
 use crate::wire::error::{Code, Failure};
+use std::io;
 use std::path::Path;
 use subtle::ConstantTimeEq;
 
@@ -20,12 +21,11 @@ pub(super) async fn read(file: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 /// The same for any secret. The error does not name the file.
-pub(super) async fn read_secret(file: &Path) -> Result<Vec<u8>, String> {
+pub(super) async fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
     let path = file.to_owned();
-    let text = tokio::task::spawn_blocking(move || bounded::read_text(&path)).await;
-    let text = text.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let text = tokio::task::spawn_blocking(move || bounded::read_text(&path)).await??;
     match text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text).trim_ascii() {
-        [] => Err("it is empty".to_owned()),
+        [] => Err(io::Error::other("it is empty")),
         secret => Ok(secret.to_vec()),
     }
 }

@@ -67,6 +67,7 @@ pub(super) async fn answer(
     let (share, place) = match admit(&call.0, method, &head.headers, needs_leader).await {
         Ok(admitted) => admitted,
         Err(status) => {
+            let status = passing(status, method, format);
             door.etcd.series.count_call(method, &status);
             return Answer::error(format, &status, method.is_stream());
         }
@@ -80,20 +81,8 @@ pub(super) async fn answer(
         tokio::spawn(stream((call, place), share, method, needs_leader, input, sink));
         return Answer::stream(format, queued).await;
     }
-    let serving = async {
-        let serving = serve_one(&call.0, &share, method, &head.headers, format, &mut input);
-        // Other calls end soon by themselves, and a write must not be reported as refused.
-        if !matches!(method, Method::Lock | Method::Campaign) {
-            return serving.await;
-        }
-        tokio::select! {
-            biased;
-            served = serving => served,
-            () = share.etcd.revoked.cancelled() => Err(Status::INVALID_TOKEN),
-            () = call.0.closing.cancelled() => Err(DISPLACED),
-            () = lost(place.as_deref()) => Err(DISPLACED),
-        }
-    };
+    let serving = serve_one(&call.0, &share, method, &head.headers, format, &mut input);
+    let serving = while_admitted(serving, &call.0, &share, place.as_deref());
     let served = match time_limit(&head.headers) {
         Some(limit) => tokio::time::timeout(limit, serving).await.unwrap_or(Err(LATE)),
         None => serving.await,
@@ -101,7 +90,25 @@ pub(super) async fn answer(
     share.etcd.series.count_call(method, served.as_ref().err().unwrap_or(&Status::SUCCESS));
     match served {
         Ok(bytes) => Answer::one(format, &share.answers, bytes),
-        Err(status) => refuse(status),
+        Err(status) => refuse(passing(status, method, format)),
+    }
+}
+
+/// Ends a call that has a place among the waits when it may wait no longer. Other calls end soon by
+/// themselves, and a write must not be reported as refused.
+async fn while_admitted(
+    serving: impl Future<Output = Result<Vec<u8>, Status>>,
+    connection: &Connection,
+    share: &Share,
+    place: Option<&Loan>,
+) -> Result<Vec<u8>, Status> {
+    let Some(place) = place else { return serving.await };
+    tokio::select! {
+        biased;
+        served = serving => served,
+        () = share.etcd.revoked.cancelled() => Err(Status::INVALID_TOKEN),
+        () = connection.closing.cancelled() => Err(DISPLACED),
+        () = place.lost.cancelled() => Err(DISPLACED),
     }
 }
 
@@ -232,6 +239,14 @@ async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result
     if needs_leader && !*etcd.has_leader.borrow() { Err(Status::NO_LEADER) } else { Ok(()) }
 }
 
+/// An overload passes, but after etcd's own error for it the Go client would close its watches.
+fn passing(status: Status, method: Method, format: Format) -> Status {
+    const OVERLOADED: Status = Status::fixed(UNAVAILABLE, "paxos: too many requests");
+    let ends_watches =
+        format == Format::Grpc && matches!(method, Method::Watch | Method::Authenticate);
+    if ends_watches && status == Status::TOO_MANY_REQUESTS { OVERLOADED } else { status }
+}
+
 /// Resolves when another tenant has got this place.
 async fn lost(place: Option<&Loan>) {
     match place {
@@ -277,7 +292,11 @@ async fn stream(
     };
     let is_unasked = status == Status::NO_LEADER && !needs_leader;
     let is_passing = is_unasked || (status == Status::DENIED && etcd.is_cut_off());
-    let status = if is_passing { Status::NOT_SERVED } else { status };
+    let status = if is_passing { Status::NOT_SERVED } else { passing(status, method, sink.format) };
+    if status == Status::NOT_SERVED {
+        // Some clients resume without a pause.
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
     etcd.series.count_call(method, &status);
     sink.end(status).await;
 }

@@ -286,7 +286,7 @@ impl Etcd {
 
     /// Whether no node lets the sidecar itself in. Then `denied` says nothing about a user.
     fn is_cut_off(&self) -> bool {
-        self.metrics.connected.get() == 0
+        self.cluster.client_for(self.user.as_deref()).is_refused()
     }
 
     /// Why it serves no calls yet.

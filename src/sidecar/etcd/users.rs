@@ -7,7 +7,7 @@
 //!
 //! A login is the user's name and a digest of its entry and its password. So it holds at each
 //! sidecar with that entry, outlasts restarts, and ends when the entry changes. A password whose
-//! file cannot be read lets no client in.
+//! file cannot be read lets no client in, unless this process lacks the resources to read it.
 
 use super::Etcd;
 use super::gate::{digest, hex};
@@ -19,6 +19,7 @@ use crate::transport::pki::delegation::Delegation;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
 use arc_swap::ArcSwap;
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -111,7 +112,10 @@ async fn read(file: &Path) -> Result<Entries, Failure> {
 }
 
 /// The users with their logins, and what is wrong with the first bad password file.
-async fn with_passwords(entries: &Entries) -> (BTreeMap<String, Listed>, Option<String>) {
+async fn with_passwords(
+    entries: &Entries,
+    before: &All,
+) -> (BTreeMap<String, Listed>, Option<String>) {
     let (mut users, mut fault) = (BTreeMap::new(), None);
     for (name, (delegation, password_file, line)) in entries {
         let mut listed = Listed { delegation: delegation.clone(), login: None };
@@ -136,7 +140,7 @@ impl Users {
         etcd: Arc<Etcd>,
     ) -> Result<(Arc<Users>, impl Future<Output = ()>), Failure> {
         let entries = read(&file).await?;
-        let (listed, fault) = with_passwords(&entries).await;
+        let (listed, fault) = with_passwords(&entries, &All::new()).await;
         if let Some(why) = fault {
             return Err(unusable(&file, &why));
         }
@@ -151,10 +155,10 @@ impl Users {
         let mut of_passwords = metrics.reloads("passwords", "that user has no password meanwhile");
         while stop.run_until_cancelled(tokio::time::sleep(READ_EVERY)).await.is_some() {
             of_users(read(&self.file).await.map(|new| entries = new).err().map(|it| it.message));
-            let (mut listed, mut fault) = with_passwords(&entries).await;
+            let (mut listed, mut fault) = with_passwords(&entries, &self.all.load_full()).await;
             if fault.is_some() {
                 tokio::time::sleep(SECOND_LOOK_AFTER).await;
-                (listed, fault) = with_passwords(&entries).await;
+                (listed, fault) = with_passwords(&entries, &self.all.load_full()).await;
             }
             self.take(listed);
             of_passwords(fault.map(|why| one_line(&format!("{}, {why}", self.file.display()))));

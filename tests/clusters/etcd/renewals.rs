@@ -52,7 +52,13 @@ fn waits_and_streams_leave_connections_for_renewals_and_releases() {
             (Method::Campaign, Format::Grpc.encode(&contend)),
         ] {
             let opened = soon(late.open(method.grpc_path(), stream::iter([request]))).await;
-            assert_eq!(opened.err(), Some(Status::TOO_MANY_REQUESTS), "{method:?}");
+            let like = if method == Method::Watch {
+                Status::NOT_SERVED
+            } else {
+                Status::TOO_MANY_REQUESTS
+            };
+            let Status { code, message } = opened.err().unwrap();
+            assert!(code == like.code && message.ends_with("too many requests"), "{method:?}");
         }
         drop(late);
 

@@ -70,7 +70,8 @@ impl Port {
     /// The list of members at this port. Its clients must be able to follow it.
     pub(super) fn members_at(&self, listen: Listen) -> Vec<String> {
         let fits = self.advertised.as_ref().is_some_and(|it| it.starts_with(listen.scheme()));
-        if fits { self.members.clone() } else { Vec::new() }
+        let is_further = !listen.is_wide() && self.listens.iter().any(|it| it.is_wide());
+        if fits && (listen.is_tls || !is_further) { self.members.clone() } else { Vec::new() }
     }
 
     /// Its token file, if it has one.
@@ -106,6 +107,12 @@ impl Values {
             Networks::parse(&it.text).map_err(|hint| it.wrong(hint))
         })?;
         let listens = self.listens(tls.is_some())?;
+        let is_wide = listens.iter().any(|it| it.is_wide() && !it.is_tls);
+        if tls.is_some() && !is_wide && networks.as_ref().is_some_and(|it| !it.has_loopback()) {
+            return Err(self.given(TRUST_NETWORK).wrong(
+                "leave it out: it guards no port with TLS, and would shut the one on loopback",
+            ));
+        }
         let login = self.login(&listens)?;
         let names = self.given("etcd-client-cert-auth");
         let trusts_names =
@@ -191,6 +198,10 @@ impl Values {
             if urls.len() > MEMBERS_MAX || advertised.is_some_and(|own| !urls.contains(own)) {
                 let hint = format!("list at most {MEMBERS_MAX}, with the URL of --etcd-advertise");
                 return Err(given.wrong(hint));
+            }
+            if urls.windows(2).any(|two| two[0].starts_with("https") != two[1].starts_with("https"))
+            {
+                return Err(given.wrong("give all members https, or all http"));
             }
             Ok(urls)
         })?;

@@ -98,6 +98,7 @@ fn settings_that_would_let_anybody_in_or_cannot_work_are_refused() {
         ("users=x", "--etcd-listen=0.0.0.0:0", "use a loopback address"),
         ("users=x", "--etcd-auth=none", "leave out --etcd-users"),
         ("cert=server.pem", "", "give --etcd-key"),
+        (with_ca, "--etcd-advertise=https://a:1 --etcd-members=https://a:1,http://b:1", "all http"),
         ("", "--etcd-listen=0.0.0.0:0 --etcd-trust-network=10.0.0.0/8", "say --etcd-auth none"),
         (with_ca, "--etcd-listen=https://127.0.0.1:0,http://127.0.0.1:0", "say --etcd-auth none"),
         ("", "--etcd-trust-network=0.0.0.0/1 --etcd-trust-network=128.0.0.0/1", "all addresses"),

@@ -12,6 +12,7 @@ use crate::api::socket::Socket;
 use crate::etcd::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::etcd::status::Status;
 use crate::sidecar::token;
+use crate::telemetry::throttle::throttled;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
 use crate::transport::server::source_of;
@@ -133,7 +134,11 @@ impl Guard {
         match (given.map(|it| it.as_bytes()), &self.proof, &at.visitor.name) {
             (Some(given), ..) => {
                 let login = given.strip_prefix(b"Bearer ").unwrap_or(given);
-                self.user(at, login).await?.ok_or(Status::INVALID_TOKEN)
+                self.user(at, login).await?.ok_or_else(|| {
+                    let source = at.visitor.source;
+                    throttled!(warn, ?source, "refused a client: its login is wrong, or has ended");
+                    Status::INVALID_TOKEN
+                })
             }
             (None, Proof::Users(users), Some(name)) if self.trusts_names => {
                 users.named(name).ok_or_else(|| {

@@ -5,7 +5,7 @@ use super::gate::GATE;
 use super::guard::{Guard, KILLED_WAIT_MAX, LOOK_EVERY, Orders};
 use super::terminal::{Terminal, WANTED};
 use super::{leftovers, nesting, spawn};
-use crate::cli::paxos::signals::{ENDING, Signals};
+use crate::cli::paxos::signals::{ENDING, RELOADING, STOPPING, Sender, Signals};
 use crate::cli::process_group::is_gone;
 use crate::cli::{exit, output};
 use crate::recipes::clock::Moment;
@@ -13,7 +13,7 @@ use crate::recipes::lease::{Tenure, lost};
 use crate::recipes::lock::HeldLock;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::HoldPlan;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, wait, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait, waitpid};
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -37,6 +37,10 @@ pub(super) struct Job {
     tenure: Arc<Tenure>,
     renewals: watch::Receiver<Moment>,
     signals: Signals,
+    /// Every signal goes to the whole group.
+    signals_group: bool,
+    /// The command has had a SIGTERM or a SIGINT.
+    was_asked_to_end: bool,
     exit: Option<u8>,
     has_group_gone: bool,
     terminal: Option<Terminal>,
@@ -49,8 +53,9 @@ impl Job {
         plan: &HoldPlan,
         signals: Signals,
     ) -> Result<Job, Failure> {
-        let more = [Signal::CHILD, Signal::USR1, Signal::USR2, Signal::TSTP, Signal::WINCH, WANTED];
-        let signals = signals.and(Signals::of(&more)?);
+        let more = [Signal::CHILD, Signal::TSTP, Signal::WINCH, WANTED];
+        let uncaught = if plan.ignores_reload { &[] } else { &RELOADING[..] };
+        let signals = signals.and(Signals::of(&[&more[..], uncaught].concat())?);
         Job::spawn(holder, plan, signals).await.map_err(|error| {
             let message = format!("cannot start the command: {error}");
             Failure::new(Code::Internal, message, "check the limits on open files and processes")
@@ -79,6 +84,8 @@ impl Job {
             tenure: Arc::clone(&holder.tenure),
             renewals: holder.tenure.renewals(),
             signals,
+            signals_group: plan.signals_group,
+            was_asked_to_end: false,
             exit: None,
             has_group_gone: false,
             terminal: Terminal::open(),
@@ -179,8 +186,8 @@ impl Job {
     /// Waits for one event, for so long at most, and passes on a signal or a new deadline.
     async fn attend(&mut self, most: Duration) -> Result<Option<Signal>, Failure> {
         tokio::select! {
-            signal = self.signals.next() => {
-                self.pass_on(signal);
+            (signal, sender) = self.signals.next_with_sender() => {
+                self.pass_on(signal, sender);
                 return Ok(Some(signal));
             }
             _ = self.renewals.changed() => {
@@ -198,11 +205,20 @@ impl Job {
         Ok(None)
     }
 
-    fn pass_on(&mut self, signal: Signal) {
+    fn pass_on(&mut self, signal: Signal, sender: Sender) {
+        let is_second = matches!(signal, Signal::TERM | Signal::INT)
+            && std::mem::replace(&mut self.was_asked_to_end, true);
+        let is_of_terminal = sender == Sender::Terminal
+            || (sender == Sender::EnclosingLock && signal == Signal::INT);
         match signal {
             Signal::CHILD | Signal::TSTP => {}
             WANTED => self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true),
-            _ => self.signal(signal),
+            // Another program of our own group has used the terminal.
+            _ if is_of_terminal && STOPPING.contains(&signal) => {}
+            _ if self.signals_group || is_of_terminal || is_second => self.signal(signal),
+            // Until the command is reaped, its pid is no other process's.
+            _ if self.exit.is_none() => _ = kill_process(self.group, signal),
+            _ => {}
         }
         // A command that waits for the terminal is stopped, and would not act on it.
         if ENDING.contains(&signal) {

@@ -20,7 +20,7 @@ mod nesting;
 mod spawn;
 mod terminal;
 
-use super::paxos::signals::Signals;
+use super::paxos::signals::{RELOADING, STOPPING, Sender, Signals};
 use super::{exit, output};
 use crate::recipes::Ask;
 use crate::recipes::lease::own_note;
@@ -28,14 +28,17 @@ use crate::recipes::lock::HeldLock;
 use crate::wire::error::Failure;
 use crate::wire::words::recipe::HoldPlan;
 use job::Job;
+use rustix::process::Signal;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 /// Waits for the lock, runs the command, and answers its exit status.
 pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failure> {
-    let (mut signals, mut status) = (Signals::ending()?, 0);
-    let stop = async { status = exit::by_signal(signals.next().await.as_raw()) };
+    let reloading = if plan.ignores_reload { &RELOADING[..] } else { &[] };
+    let mut signals = Signals::ending()?.and(Signals::of(&[reloading, &STOPPING].concat())?);
+    let mut status = 0;
+    let stop = async { status = exit::by_signal(ends_the_wait(&mut signals, plan).await.as_raw()) };
     let note = plan.note.clone().unwrap_or_else(|| own_note(OsStr::from_bytes(&plan.command[0])));
     let acquired = HeldLock::acquire(client, &plan.lock, plan.ttl_seconds, &note, stop).await?;
     let Some(mut holder) = acquired else { return Ok(status) };
@@ -60,6 +63,17 @@ pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failur
         _ => {}
     }
     ended
+}
+
+/// The next signal for which a waiter leaves the queue.
+async fn ends_the_wait(signals: &mut Signals, plan: &HoldPlan) -> Signal {
+    loop {
+        match signals.next_with_sender().await {
+            (Signal::HUP, sender) if plan.ignores_reload && sender != Sender::Terminal => {}
+            (signal, _) if RELOADING.contains(&signal) || STOPPING.contains(&signal) => {}
+            (signal, _) => return signal,
+        }
+    }
 }
 
 /// Keeps the lock until the job is over, or must be stopped.

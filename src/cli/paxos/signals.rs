@@ -1,5 +1,6 @@
 //! The signals that the local program takes while it waits or holds a lock.
 
+use crate::ctrl_c::{Interrupts, enclosing_lock};
 use crate::wire::error::{Code, Failure};
 use rustix::process::Signal;
 use std::task::Poll;
@@ -7,6 +8,25 @@ use tokio::signal::unix::{self, SignalKind};
 
 /// Those that end a program.
 pub(crate) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
+
+/// Those with which a service is told to reload, beside SIGHUP.
+pub(crate) const RELOADING: [Signal; 2] = [Signal::USR1, Signal::USR2];
+
+/// They would stop this program, and so its renewals. gunicorn takes them as commands.
+pub(crate) const STOPPING: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
+
+/// Those that a terminal sends too, to a whole process group.
+const OF_TERMINAL: [Signal; 6] =
+    [Signal::INT, Signal::QUIT, Signal::HUP, Signal::WINCH, Signal::TTIN, Signal::TTOU];
+
+/// Where a signal came from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    Terminal,
+    /// The `paxos lock` whose command this program is, or is a part of.
+    EnclosingLock,
+    Process,
+}
 
 /// False also where `/proc` does not tell.
 pub(crate) fn is_ignored(signal: Signal) -> bool {
@@ -17,7 +37,7 @@ pub(crate) fn is_ignored(signal: Signal) -> bool {
 }
 
 /// Signals that are caught.
-pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
+pub(crate) struct Signals(Vec<(Signal, unix::Signal, Option<Interrupts>)>);
 
 impl Signals {
     pub(crate) fn ending() -> Result<Signals, Failure> {
@@ -29,11 +49,13 @@ impl Signals {
         // Children cannot be waited for while their signal is ignored.
         let is_wanted = |signal: &&Signal| **signal == Signal::CHILD || !is_ignored(**signal);
         let catch = |signal: &Signal| {
+            // First, so that the sender is noted before the runtime is woken.
+            let senders = OF_TERMINAL.contains(signal).then(|| Interrupts::new([signal.as_raw()]));
             let caught = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
             if *signal == Signal::INT {
                 crate::ctrl_c::listen();
             }
-            Ok((*signal, caught))
+            Ok((*signal, caught, senders.transpose()?))
         };
         let caught: std::io::Result<_> = signals.iter().filter(is_wanted).map(catch).collect();
         caught.map(Signals).map_err(|error| {
@@ -49,12 +71,25 @@ impl Signals {
 
     /// Cancelling is safe.
     pub(crate) async fn next(&mut self) -> Signal {
-        std::future::poll_fn(|context| {
-            let mut all = self.0.iter_mut();
-            let came = all
-                .find_map(|(signal, from)| from.poll_recv(context).is_ready().then_some(*signal));
+        self.next_with_sender().await.0
+    }
+
+    pub(crate) async fn next_with_sender(&mut self) -> (Signal, Sender) {
+        let at = std::future::poll_fn(|context| {
+            let came =
+                self.0.iter_mut().position(|(_, from, _)| from.poll_recv(context).is_ready());
             came.map_or(Poll::Pending, Poll::Ready)
         })
-        .await
+        .await;
+        let (signal, _, senders) = &mut self.0[at];
+        let last = senders.as_mut().and_then(|it| it.pending().last());
+        let sender = match last.map(|origin| origin.process) {
+            Some(None) => Sender::Terminal,
+            Some(Some(from)) if enclosing_lock().is_some_and(|it| it.as_raw_pid() == from.pid) => {
+                Sender::EnclosingLock
+            }
+            _ => Sender::Process,
+        };
+        (*signal, sender)
     }
 }

@@ -34,10 +34,16 @@ const CONFLICT_EXIT: FlagSpec = FlagSpec {
     short: Some("-E"),
     ..option("--conflict-exit-code", "N", "the exit status if it is not acquired (default: 3)")
 };
+const SIGNAL_GROUP: FlagSpec =
+    switch("--signal-group", "pass signals on to the whole process group of COMMAND");
+const IGNORE_RELOAD: FlagSpec =
+    switch("--ignore-reload", "while waiting, ignore SIGHUP, SIGUSR1 and SIGUSR2");
 const SHOW: FlagSpec = switch("--show", "print who holds it and who waits, and do not take it");
 
 /// The flags of a contender.
-const OF_CONTENDER: [&str; 8] = [
+const OF_CONTENDER: [&str; 10] = [
+    "--signal-group",
+    "--ignore-reload",
     "--ttl",
     "--wait",
     "--holders",
@@ -113,6 +119,8 @@ pub(super) const LOCK: VerbSpec = VerbSpec {
         NOTE,
         QUIET,
         CONFLICT_EXIT,
+        SIGNAL_GROUP,
+        IGNORE_RELOAD,
         SHOW,
     ],
     operands: (1, usize::MAX),
@@ -135,6 +143,8 @@ pub(super) const ELECT: VerbSpec = VerbSpec {
         NOTE,
         QUIET,
         CONFLICT_EXIT,
+        SIGNAL_GROUP,
+        IGNORE_RELOAD,
         SHOW,
         switch("--observe", "print the value of each leader"),
         option("--limit", "N", "with --observe: end after N leaders"),
@@ -297,6 +307,12 @@ fn parse_hold(
     if command.first().is_some_and(Vec::is_empty) {
         return Err(empty_command());
     }
+    let [signals_group, ignores_reload] =
+        [SIGNAL_GROUP, IGNORE_RELOAD].map(|it| given.has(it.long));
+    if command.is_empty() && (signals_group || ignores_reload) {
+        let message = "--signal-group and --ignore-reload are for a command";
+        return Err(Failure::usage(message, "name one behind --, or leave them out"));
+    }
     let usual = LockPlan::new(parse_key(operand(given, 0))?, value);
     let exit = given.number("--conflict-exit-code", 0, CONFLICT_EXIT_MAX)?;
     let exit = exit.and_then(|exit| u8::try_from(exit).ok()).unwrap_or(usual.conflict.exit);
@@ -318,7 +334,16 @@ fn parse_hold(
             let (ttl_seconds, command) = (ttl.unwrap_or(LOCK_TTL_SECONDS), command.to_vec());
             let at_least = given.duration("--at-least")?.unwrap_or_default();
             let note = parse_note(given)?;
-            Ok(Recipe::Hold(HoldPlan { lock, ttl_seconds, at_least, note, command }).into())
+            let plan = HoldPlan {
+                lock,
+                ttl_seconds,
+                at_least,
+                note,
+                command,
+                signals_group,
+                ignores_reload,
+            };
+            Ok(Recipe::Hold(plan).into())
         }
     }
 }

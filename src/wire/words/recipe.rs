@@ -222,4 +222,8 @@ pub(crate) struct HoldPlan {
     pub(crate) note: Option<String>,
     /// Without one the lock is held until standard input ends.
     pub(crate) command: Vec<Vec<u8>>,
+    /// Signals go to the command's whole process group.
+    pub(crate) signals_group: bool,
+    /// While it waits, the signals of a reload do not end it.
+    pub(crate) ignores_reload: bool,
 }

@@ -27,6 +27,11 @@ const fn stops(script: &'static str) -> Case {
     Case { keys: "\x03", ..same(script, "") }
 }
 
+/// A master that notes each signal, with a worker that dies of it.
+const fn signalled(script: &'static str, flock: &'static str, paxos: &'static str) -> Case {
+    Case { script, keys: "", flock, paxos }
+}
+
 const SAME: &[Case] = &[
     same("$LOCK sh -c 'exit 7'; say $?", "7"),
     same("$LOCK sh -c 'kill -TERM $$'; say $?", "143"),
@@ -71,6 +76,18 @@ const DIFFERENT: &[Case] = &[
         paxos: "9 stopped",
         ..same("sleeper; kill -9 $!; wait $!; $TRY true; say $?; $WAIT; fate", "9 runs")
     },
+    // flock dies of a signal. `paxos` passes it to the command alone, and a second one to all.
+    signalled("serve $LOCK; send HUP", "129 worked", "HUP worked 0"),
+    signalled("serve $LOCK; send USR1", "138 worked", "USR1 worked 0"),
+    signalled("serve $LOCK; send TERM", "143 worked", "TERM worked 0"),
+    signalled("serve $LOCK; send TERM; send TERM", "143 worked", "TERM TERM 0"),
+    signalled("serve $ALL; send HUP", "129 worked", "HUP 0"),
+    // In an orphaned group such as this, the kernel drops the signal unless it is caught.
+    signalled(
+        "serve $LOCK; kill -TTIN $!; [ \"$WAIT\" = true ] || heard 0",
+        "worked 0",
+        "TTIN worked 0",
+    ),
     // The command has a process group of its own, so that all of it can be stopped.
     Case {
         paxos: "other",
@@ -90,6 +107,20 @@ say() { echo "$@" >&3; }
 sleeper() {
     $LOCK sh -c 'echo $$ >pid; exec sleep 600' >/dev/null 2>&1 &
     until [ -s pid ]; do sleep 0.1; done
+}
+serve() {
+    "$@" bash -c 'for s in HUP USR1 TERM TTIN; do trap "echo $s >&3" $s; done
+        sh -c "echo \$\$ >pid; until [ -e go ]; do sleep 0.1; done; echo worked >&3" &
+        while kill -0 $!; do wait $!; done; touch over' >/dev/null 2>&1 &
+    until [ -s pid ]; do sleep 0.1; done
+    trap 'touch go; until [ -e over ]; do sleep 0.1; done; ended' EXIT
+}
+ended() { [ "$has_ended" ] || { wait $!; say $?; has_ended=yes; }; }
+heard() { until [ "$(wc -l <seen)" -gt "$1" ]; do sleep 0.1; done; }
+send() {
+    [ "$has_ended" ] && return
+    lines=$(wc -l <seen); kill -"$1" $!
+    if [ "$WAIT" = true ]; then ended; else heard "$lines"; fi
 }
 fate() {
     if grep -qs '^[0-9]* ([^)]*) [^Z]' "/proc/$(cat pid)/stat"
@@ -111,12 +142,12 @@ fn seen(cluster: &Cluster, case: &Case, name: &str, is_flock: bool, way: (&str, 
     let mut command = shell(cluster, &start);
     command.current_dir(&folder).env("SCRIPT", format!("{PRELUDE}{}", case.script));
     let words = if is_flock {
-        ["flock a", "flock b", "flock -n -E 9 a", "true"].map(str::to_owned)
+        ["flock a", "flock b", "flock -n -E 9 a", "true", "flock a"].map(str::to_owned)
     } else {
-        let ends = ["a --", "b --", "a --wait 0s -q -E 9 --", "a -- true"];
+        let ends = ["a --", "b --", "a --wait 0s -q -E 9 --", "a -- true", "a --signal-group --"];
         ends.map(|end| format!("paxos lock {name}-{end}"))
     };
-    command.envs(["LOCK", "OTHER", "TRY", "WAIT"].into_iter().zip(words));
+    command.envs(["LOCK", "OTHER", "TRY", "WAIT", "ALL"].into_iter().zip(words));
     if has_terminal {
         let mut terminal = AtTerminal::start(command);
         if !case.keys.is_empty() {

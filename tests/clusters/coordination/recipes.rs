@@ -45,6 +45,7 @@ fn cron_and_standby(cluster: &Cluster) {
 
     let [unit, observe] = blocks("An active and a standby service");
     let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
+    let start = format!("exec {start}");
     program(cluster, "serve", "echo serves; exec sleep 600");
     let active = Script::start(cluster, &start.replace("%H", "host1"));
     assert_eq!(active.0.line(), "serves");
@@ -52,6 +53,9 @@ fn cron_and_standby(cluster: &Cluster) {
         (Script::start(cluster, &start.replace("%H", "host2")), Script::start(cluster, observe));
     assert_eq!(observer.0.line(), "host1");
     until_count(cluster, "services/app/", 2);
+    for reload in [Signal::HUP, Signal::USR2, Signal::TTIN] {
+        standby.0.signal(reload);
+    }
     drop(active);
     assert_eq!([standby.0.line(), observer.0.line()], ["serves", "host2"]);
 }

@@ -31,6 +31,9 @@ const SILENT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// stays until its lease ends.
 const LEAVE_TRIES: usize = 20;
 
+const NO_LIMIT: &str =
+    "waiting for the lock without a limit: --wait sets one, and --timeout does not";
+
 /// A place in the queue of a lock.
 #[derive(Debug)]
 pub(crate) struct QueueEntry {
@@ -135,6 +138,7 @@ impl QueueEntry {
         let mut before = Follower::new(KeyRange::Key(self.key().clone()), 0, false);
         // A short wait names a key that blocks the lock in its failure.
         let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
+        let mut explains_wait = plan.explains_wait;
         let mut may_warn = !plan.wait.is_some_and(is_silent);
         loop {
             let next = result.revision + 1;
@@ -151,6 +155,9 @@ impl QueueEntry {
                 }
                 Standing::Waits(keys) => keys,
             };
+            if std::mem::take(&mut explains_wait) {
+                cluster.tell(NO_LIMIT).await;
+            }
             let looked = async {
                 before.turn_to(keys, next);
                 let in_sight = in_sight(&result);

@@ -128,7 +128,8 @@ pub(super) const LOCK: VerbSpec = VerbSpec {
               stops it with its process group before the lock can pass on. A node runs no\n\
               commands. Without COMMAND the token is printed. Exit status: that of COMMAND;\n\
               3 if the lock was not acquired; 69 if the cluster could not grant it; 75 if it\n\
-              was lost. With --show: 3 if it is free.",
+              was lost. With --show: 3 if it is free. --wait limits the wait for the lock,\n\
+              and --timeout does not.",
 };
 
 pub(super) const ELECT: VerbSpec = VerbSpec {
@@ -319,6 +320,7 @@ fn parse_hold(
     let lock = LockPlan {
         holders: given.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1),
         wait: given.duration("--wait")?,
+        explains_wait: given.has("--timeout") && !given.has("--wait") && !given.has("--lease"),
         conflict: Ending { exit, is_quiet: given.has("--quiet") },
         ..usual
     };

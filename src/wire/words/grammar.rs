@@ -65,7 +65,7 @@ pub const COMMON_FLAGS: &[FlagSpec] = &[
         long: "--timeout",
         short: None,
         value: Some("DURATION"),
-        summary: "give up after this long, as 5s, 500ms or plain seconds (default: 5s)",
+        summary: "the time for each request, as 5s, 500ms or plain seconds (default: 5s)",
     },
     FlagSpec {
         long: "--output",

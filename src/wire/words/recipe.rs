@@ -186,6 +186,8 @@ pub(crate) struct LockPlan {
     pub(crate) holders: u64,
     /// None waits without a limit.
     pub(crate) wait: Option<Duration>,
+    /// Its client may take `--timeout` for that limit.
+    pub(crate) explains_wait: bool,
     /// For a lock that is not acquired.
     pub(crate) conflict: Ending,
 }
@@ -194,7 +196,7 @@ impl LockPlan {
     /// For one holder, who waits without a limit.
     pub(crate) fn new(name: Bytes, value: Option<Bytes>) -> LockPlan {
         let conflict = Ending { exit: Code::NotAcquired.exit(), is_quiet: false };
-        LockPlan { name, value, holders: 1, wait: None, conflict }
+        LockPlan { name, value, holders: 1, wait: None, explains_wait: false, conflict }
     }
 
     /// Refuses what no key can be made of, before a lease is granted for it.

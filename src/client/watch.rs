@@ -101,10 +101,16 @@ impl Client {
     /// Follows the leader of an election: its key, with its value. Its token is the key's create
     /// revision. A leader that is gone again at once may be left out.
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Watch<Item> {
+        let leaders = self.observe_with_vacancies(name);
+        Watch(leaders.try_filter_map(|leader| std::future::ready(Ok(leader))).boxed())
+    }
+
+    /// The same, and `None` when there is no leader, also at first.
+    pub fn observe_with_vacancies(&self, name: impl AsRef<[u8]>) -> Watch<Option<Item>> {
         let state = (self.clone(), Observer::new(copy(name)));
         let leaders = stream::try_unfold(state, |(client, mut observer)| async {
             loop {
-                if let Some(leader) = observer.next(&client).await? {
+                if let Some(leader) = observer.next_or_vacancy(&client).await? {
                     return Ok(Some((leader, (client, observer))));
                 }
             }

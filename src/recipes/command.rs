@@ -105,8 +105,8 @@ pub(crate) async fn run(
             Recipe::Delete { keys, is_dry: false } => deletion::delete(cluster, keys).await?,
             Recipe::Keep(id) => return keep(cluster, *id).await,
             Recipe::Prune { filter, is_confirmed } => prune(cluster, filter, *is_confirmed).await?,
-            Recipe::Observe { name, limit } => {
-                return observe(cluster, name, *limit, style, console).await;
+            Recipe::Observe { name, limit, vacancies } => {
+                return observe(cluster, name, *limit, *vacancies, style, console).await;
             }
             Recipe::Export { prefix, revision, file: None } => {
                 return export(cluster, prefix, *revision, console).await;
@@ -250,13 +250,19 @@ async fn observe(
     cluster: &impl Ask,
     name: &Bytes,
     limit: Option<u64>,
+    vacancies: bool,
     style: Style,
     console: &impl Console,
 ) -> Result<(), Failure> {
     let (mut observer, mut left) = (Observer::new(name.clone()), limit.unwrap_or(u64::MAX));
     while left > 0 {
         let mut out = Vec::new();
-        if let Some(leader) = observer.next(cluster).await? {
+        let change = observer.next_or_vacancy(cluster).await?;
+        if vacancies && change == Some(None) {
+            let fields = || Fields::default().with("vacant", true);
+            style.write(&mut out, "vacant", None, fields, || "\n".to_owned());
+            left -= 1;
+        } else if let Some(leader) = change.flatten() {
             if let Some(text) = intrusion(name, &leader) {
                 cluster.warn(&text).await;
             }

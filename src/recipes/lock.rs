@@ -402,6 +402,15 @@ impl Observer {
     /// The leader if it is new, or has another value; its token is its create revision. None if
     /// something else has changed. The first call does not wait. Cancelling is safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Option<Item>, Failure> {
+        self.next_or_vacancy(cluster).await.map(Option::flatten)
+    }
+
+    /// The same, and `Some(None)` if there is no leader, at first or after one.
+    pub(crate) async fn next_or_vacancy(
+        &mut self,
+        cluster: &impl Ask,
+    ) -> Result<Option<Option<Item>>, Failure> {
+        let is_first = self.changes.is_none();
         let first = Txn::of(vec![Op::Get(first_of(&self.name))]);
         let result = match &mut self.changes {
             None => txn(cluster, first).await?,
@@ -422,7 +431,7 @@ impl Observer {
         let shown = |item: &Item| (item.create_revision, item.value.clone());
         let is_new = self.last.as_ref().map(shown) != leader.as_ref().map(shown);
         self.last.clone_from(&leader);
-        Ok(leader.filter(|_| is_new))
+        Ok((is_new || is_first).then_some(leader))
     }
 }
 

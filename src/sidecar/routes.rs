@@ -111,7 +111,7 @@ fn routes_of(kind: Kind) -> Vec<Route> {
                 words(Kind::Elect, &[Path, Body], &[], &["lease", "wait"], parts)
             }),
             under("GET", "/v1/election", |parts| {
-                words(Kind::Elect, &[Path], &["--observe"], &["limit"], parts)
+                words(Kind::Elect, &[Path], &["--observe"], &["limit", "vacancies"], parts)
             }),
         ],
         Kind::Export => vec![at("GET", "/v1/export", |parts| {

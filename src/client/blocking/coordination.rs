@@ -159,6 +159,11 @@ impl Client {
         Watch(self.client.observe(name), self.clone())
     }
 
+    /// As [`other::Client::observe_with_vacancies`].
+    pub fn observe_with_vacancies(&self, name: impl AsRef<[u8]>) -> Watch<Option<Item>> {
+        Watch(self.client.observe_with_vacancies(name), self.clone())
+    }
+
     /// As [`other::Client::lease`].
     pub fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         Ok(Lease(Some(self.wait(self.client.lease(ttl))?), self.clone()))

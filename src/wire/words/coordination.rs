@@ -148,7 +148,8 @@ pub(super) const ELECT: VerbSpec = VerbSpec {
         IGNORE_RELOAD,
         SHOW,
         switch("--observe", "print the value of each leader"),
-        option("--limit", "N", "with --observe: end after N leaders"),
+        switch("--vacancies", "with --observe: print an empty line when there is no leader"),
+        option("--limit", "N", "with --observe: end after N lines"),
     ],
     operands: (1, usize::MAX),
     details: "An election is a lock whose holder shows a value; see \"paxos help lock\".",
@@ -266,6 +267,10 @@ pub(super) fn parse_lock(given: &Arguments<'_>) -> Result<Meaning, Failure> {
 }
 
 pub(super) fn parse_elect(given: &Arguments<'_>) -> Result<Meaning, Failure> {
+    let vacancies = given.has("--vacancies");
+    if vacancies && !given.has("--observe") {
+        return Err(Failure::usage("--vacancies is given without --observe", "give both"));
+    }
     if given.has("--show") {
         return parse_show(given, &ELECT);
     }
@@ -273,7 +278,7 @@ pub(super) fn parse_elect(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     match (&given.operands[..], given.has("--observe")) {
         ([name], true) => {
             let limit = given.number("--limit", 1, u64::MAX)?;
-            Ok(Recipe::Observe { name: parse_key(name)?, limit }.into())
+            Ok(Recipe::Observe { name: parse_key(name)?, limit, vacancies }.into())
         }
         ([_, value, command @ ..], false) if !given.has("--limit") => {
             parse_hold(given, Some(parse_value(value)?), command)

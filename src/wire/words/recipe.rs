@@ -63,6 +63,8 @@ pub(crate) enum Recipe {
     Observe {
         name: Bytes,
         limit: Option<u64>,
+        /// It also says when there is none.
+        vacancies: bool,
     },
     Export {
         prefix: Bytes,

@@ -58,6 +58,8 @@ fn cron_and_standby(cluster: &Cluster) {
     }
     drop(active);
     assert_eq!([standby.0.line(), observer.0.line()], ["serves", "host2"]);
+    drop(standby);
+    assert_eq!(observer.0.line(), "");
 }
 
 fn discovery_and_configuration(cluster: &Cluster) {

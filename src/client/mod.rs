@@ -33,6 +33,7 @@ pub mod rpc;
 mod session;
 mod slow_renewals;
 pub mod ssh_config;
+mod view;
 mod watch;
 
 pub use crate::wire::client_request::{
@@ -43,6 +44,7 @@ pub use error::Error;
 pub use guards::{Lease, Lock, LockOptions};
 pub use history::{History, HistoryOptions};
 pub use kv::{Client, Entry, TIMEOUT_MAX};
+pub use view::View;
 pub use watch::{Watch, WatchOptions};
 
 /// The names that [`endpoint`] was released with.

@@ -4,6 +4,7 @@
 //! `ssh node paxos …`, in the local program, in a sidecar and in the Rust client.
 //!
 //! * [`watch`] follows changes, and reads keys page by page at one revision.
+//! * [`mirror`] keeps a whole copy of some keys.
 //! * [`lease`] renews a lease, and knows by [`clock`] until when its holder may trust it.
 //! * [`lock`] waits for a lock, and says when it is lost. [`queue`] tells who holds it.
 //! * [`history`] lists past changes, [`undo`] reverses them, and [`deletion`] says that it can.
@@ -18,6 +19,7 @@ pub(crate) mod from_etcd;
 pub(crate) mod history;
 pub(crate) mod lease;
 pub(crate) mod lock;
+pub(crate) mod mirror;
 mod prune;
 pub(crate) mod queue;
 pub(crate) mod transfer;

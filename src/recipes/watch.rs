@@ -43,6 +43,11 @@ impl Follower {
         self.0.from = Position::at(revision);
     }
 
+    /// All events up to this revision were given.
+    pub(crate) fn reached(&self) -> u64 {
+        self.0.from.revision.saturating_sub(1)
+    }
+
     /// The next events; none if `wait` passes without one. Cancelling is safe.
     pub(crate) async fn next(
         &mut self,
@@ -149,6 +154,6 @@ impl Watching {
         }
         let events = self.follower.next(cluster, self.wait).await?;
         self.wait = POLL_WAIT;
-        Ok(Batch { events, reached: Some(self.follower.0.from.revision.saturating_sub(1)) })
+        Ok(Batch { events, reached: Some(self.follower.reached()) })
     }
 }

@@ -22,6 +22,25 @@ impl<T> Iterator for Watch<T> {
     }
 }
 
+/// An [async view](other::View) whose `changed` blocks.
+#[derive(Debug)]
+pub struct View(other::View, Client);
+
+impl View {
+    /// As [`other::View::changed`].
+    pub fn changed(&mut self) -> Result<(), Error> {
+        self.1.wait(self.0.changed())
+    }
+}
+
+impl std::ops::Deref for View {
+    type Target = other::View;
+
+    fn deref(&self) -> &other::View {
+        &self.0
+    }
+}
+
 /// A lease that is renewed in the background. Dropping it waits until it is revoked.
 #[derive(Debug)]
 pub struct Lease(Option<other::Lease>, Client);
@@ -162,6 +181,11 @@ impl Client {
     /// As [`other::Client::observe_with_vacancies`].
     pub fn observe_with_vacancies(&self, name: impl AsRef<[u8]>) -> Watch<Option<Item>> {
         Watch(self.client.observe_with_vacancies(name), self.clone())
+    }
+
+    /// As [`other::Client::view`].
+    pub fn view(&self, prefix: impl AsRef<[u8]>) -> View {
+        View(self.client.view(prefix), self.clone())
     }
 
     /// As [`other::Client::lease`].

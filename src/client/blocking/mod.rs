@@ -4,7 +4,7 @@
 
 mod coordination;
 
-pub use coordination::{Lease, Lock, Watch};
+pub use coordination::{Lease, Lock, View, Watch};
 
 use super::error::Error;
 use super::kv::{self, Entry};

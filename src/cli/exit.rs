@@ -20,6 +20,10 @@ pub(super) fn by_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(Code::Internal.exit())
 }
 
+/// As in a shell, for a command that is not found, and for one that cannot be run.
+pub(super) const NOT_FOUND: u8 = 127;
+pub(super) const NOT_RUNNABLE: u8 = 126;
+
 #[cfg(test)]
 mod tests {
     use super::*;

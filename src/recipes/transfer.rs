@@ -20,9 +20,9 @@ use std::collections::BTreeMap;
 const BATCH_BYTES: usize = 512 << 10;
 
 /// One line for each key.
-pub(crate) fn export_lines(items: &[Item]) -> Vec<u8> {
+pub(crate) fn export_lines<'a>(items: impl IntoIterator<Item = &'a Item>) -> Vec<u8> {
     let mut out = Vec::new();
-    items.iter().for_each(|item| item_fields(item, true).write_line(&mut out));
+    items.into_iter().for_each(|item| item_fields(item, true).write_line(&mut out));
     out
 }
 

@@ -12,6 +12,8 @@
 
 mod attempts;
 mod backup;
+pub(super) mod child;
+mod follow;
 mod recipes;
 pub(super) mod relay;
 pub(super) mod signals;

@@ -122,10 +122,12 @@ pub(super) fn run(
     let client = client.with_timeout(timeout);
     let client = Patient { client, is_waiting: AtomicBool::new(false) };
     let ended = runtime.block_on(async {
-        if let Recipe::Hold(plan) = recipe
-            && !plan.command.is_empty()
-        {
-            return lock::run(&client, plan).await;
+        match recipe {
+            Recipe::Hold(plan) if !plan.command.is_empty() => {
+                return lock::run(&client, plan).await;
+            }
+            Recipe::Follow(plan) => return Box::pin(super::follow::run(&client, plan)).await,
+            _ => {}
         }
         if let Recipe::FromEtcd(source) = recipe {
             let shown = Box::pin(from_etcd::import(&client, source)).await?;

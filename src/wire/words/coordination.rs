@@ -6,7 +6,9 @@ use super::operands::{
     Arguments, alone, check_note_length, not_so, operand, parse_key, parse_lease, parse_prefix,
     parse_ttl, parse_value,
 };
-use super::recipe::{Ending, EtcdSource, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan};
+use super::recipe::{
+    Ending, EtcdSource, FollowPlan, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan,
+};
 use crate::store::leases::filter::LeaseFilter;
 use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::KeyRange;
@@ -62,8 +64,14 @@ const UNDER_LEASE: FlagSpec =
 
 pub(super) const WATCH: VerbSpec = VerbSpec {
     name: "watch",
-    forms: &["KEY", "--prefix PREFIX", "KEY --before END"],
-    summary: "follow the changes of keys, one line for each",
+    forms: &[
+        "KEY",
+        "--prefix PREFIX",
+        "KEY --before END",
+        "KEY -- COMMAND...",
+        "--prefix PREFIX -- COMMAND...",
+    ],
+    summary: "follow the changes of keys: print each, or run a command",
     flags: &[
         switch("--prefix", "all keys that start with the operand"),
         option("--before", "END", "all keys from KEY on that come before END"),
@@ -71,12 +79,15 @@ pub(super) const WATCH: VerbSpec = VerbSpec {
         switch("--initial", "first show the keys as they are, as puts"),
         switch("--prev", "show what each key held before"),
         switch("--progress", "show the revision reached, at the start and while nothing changes"),
-        option("--limit", "N", "end after N events"),
+        option("--limit", "N", "end after N events, or after N successful runs of COMMAND"),
+        switch("--absent", "run COMMAND for a missing KEY too, with PAXOS_WATCH_ABSENT=1"),
     ],
-    operands: (1, 1),
+    operands: (1, usize::MAX),
     details: "Rows are put or delete, the revision, the key and the value, with tabs between\n\
               them. Events come in order, without a gap, and once. Exit status 3 if the\n\
-              history no longer reaches back far enough.",
+              history no longer reaches back far enough.\n\
+              The local program runs COMMAND at the start and after changes, with the value,\n\
+              or the lines of export, on its standard input. A failed run is repeated.",
 };
 
 pub(super) const LEASE: VerbSpec = VerbSpec {
@@ -199,6 +210,21 @@ pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
         None if given.has("--prefix") => KeyRange::Prefix(parse_prefix(start)?),
         None => KeyRange::Key(parse_key(start)?),
     };
+    let (command, runs_if_absent) = (command_after(given, 1)?, given.has("--absent"));
+    if runs_if_absent && (command.is_empty() || !matches!(keys, KeyRange::Key(_))) {
+        let hint = "leave it out; a command for a prefix runs also if that is empty";
+        return Err(Failure::usage("--absent is for one key with a command", hint));
+    }
+    if !command.is_empty() {
+        if let Some(flag) =
+            ["--from-revision", "--prev", "--progress"].iter().find(|it| given.has(it))
+        {
+            let message = format!("a command gets the newest state, so {flag} does not go with it");
+            return Err(Failure::usage(message, "leave it out"));
+        }
+        let limit = given.number("--limit", 1, u64::MAX)?;
+        return Ok(Recipe::Follow(FollowPlan { keys, runs_if_absent, limit, command }).into());
+    }
     let plan = WatchPlan {
         keys,
         from: given.revision("--from-revision")?,
@@ -208,6 +234,20 @@ pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
         progress: given.has("--progress"),
     };
     Ok(Recipe::Watch(plan).into())
+}
+
+/// The command behind so many operands, or nothing. If those stand behind a `--` themselves, a
+/// second one stands before it.
+pub(super) fn command_after(
+    given: &Arguments<'_>,
+    operands: usize,
+) -> Result<Vec<Vec<u8>>, Failure> {
+    let words = given.operands.get(operands..).unwrap_or_default();
+    let command = words.strip_prefix(&[b"--".to_vec()]).unwrap_or(words);
+    if !words.is_empty() && command.first().is_none_or(Vec::is_empty) {
+        return Err(Failure::usage("the command after -- is empty", "name one"));
+    }
+    Ok(command.to_vec())
 }
 
 pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure> {

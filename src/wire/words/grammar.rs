@@ -466,7 +466,7 @@ fn flag_value<'w>(
     }
 }
 
-fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<(), Failure> {
+pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<(), Failure> {
     let (fewest, most) = spec.operands;
     if (fewest..=most).contains(&operands.len()) {
         return Ok(());

@@ -6,7 +6,7 @@
 
 use super::coordination::empty_command;
 use super::data_words::{DataWords, STDIN};
-use super::grammar::{self, Sorted};
+use super::grammar::{self, Sorted, VerbSpec};
 use super::operands::Arguments;
 use super::operands::MARK;
 use super::recipe::Meaning;
@@ -70,6 +70,10 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
             Some(Kind::Lock | Kind::Elect) if ends_with_dashes(words) => {
                 return Err(empty_command());
             }
+            Some(kind @ Kind::Watch) => {
+                check_command(spec, words, &sorted.operands)?;
+                of_kind(*kind, sorted)?
+            }
             Some(kind) => of_kind(*kind, sorted)?,
             None if spec.name == "top" => Verb::Top(top::parse(&sorted)?, sorted),
             None => parse_verb(spec, &sorted)?,
@@ -81,6 +85,16 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
         ));
     };
     Ok(Line { verb, timeout, format })
+}
+
+/// Further operands are a command only behind a `--`: a key with a blank must run nothing.
+fn check_command(spec: &VerbSpec, words: &[Vec<u8>], operands: &[Vec<u8>]) -> Result<(), Failure> {
+    let (own, _) = spec.operands;
+    let behind = words.iter().skip_while(|word| *word != b"--").skip(1).count();
+    if operands.len() == own + behind || operands.get(own).is_some_and(|word| word == b"--") {
+        return Ok(());
+    }
+    grammar::check_operands(&VerbSpec { operands: (own, own), ..*spec }, operands)
 }
 
 /// Whether nothing follows the `--` that ends the flags.

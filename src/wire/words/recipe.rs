@@ -35,6 +35,8 @@ impl From<Recipe> for Meaning {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Recipe {
     Watch(WatchPlan),
+    /// Runs a command with the state of some keys, and again after changes.
+    Follow(FollowPlan),
     History(Box<HistoryPlan>),
     Undo(UndoPlan),
     /// Deletes a range and says how to undo that, or only says what it would do.
@@ -119,7 +121,7 @@ impl Recipe {
     /// The verb under which it is counted.
     pub(crate) fn verb(&self) -> &'static str {
         match self {
-            Recipe::Watch(_) => "watch",
+            Recipe::Watch(_) | Recipe::Follow(_) => "watch",
             Recipe::History(_) => "history",
             Recipe::Undo(_) => "undo",
             Recipe::Delete { .. } => "delete",
@@ -158,6 +160,17 @@ pub(crate) struct WatchPlan {
     pub(crate) limit: Option<u64>,
     /// Says how far it has come, at the start and while nothing changes.
     pub(crate) progress: bool,
+}
+
+/// A command that follows some keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FollowPlan {
+    pub(crate) keys: KeyRange,
+    /// It also runs for one key that does not exist.
+    pub(crate) runs_if_absent: bool,
+    /// Ends after so many runs have succeeded.
+    pub(crate) limit: Option<u64>,
+    pub(crate) command: Vec<Vec<u8>>,
 }
 
 /// Which past changes to list.

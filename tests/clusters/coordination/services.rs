@@ -1,10 +1,15 @@
 //! Views of a prefix, commands that follow keys, and keys that follow commands.
 
-use super::sh;
+use super::{Running, sh};
 use crate::beside_others;
+use crate::harness::poll_until;
 use crate::harness::{ALL_ROLES, Cluster, Quorums};
 use paxos_ssh::client::blocking::Client;
 use paxos_ssh::client::{Op, Txn};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rustix::process::Signal;
+use std::fs;
 
 fn one_node() -> (Cluster, Client) {
     let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
@@ -39,4 +44,84 @@ fn a_view_shows_whole_revisions_and_says_when_it_is_loaded_and_cut_off() {
     client.compact(client.put("other", "").unwrap()).unwrap();
     view.changed().unwrap();
     assert_eq!((view.is_cut_off(), view.items().len()), (false, 1400));
+}
+
+#[test]
+fn a_command_gets_the_newest_state_and_is_repeated_until_it_succeeds() {
+    let _machine = beside_others();
+    let (cluster, client) = one_node();
+    let script = r#"echo "${PAXOS_WATCH_ABSENT-0} [$(cat)]"
+        until [ -s status ]; do sleep 0.1; done; read s <status; rm status; exit $s"#;
+    let mut watch =
+        Running::sh(&cluster, &format!("paxos watch k --absent --limit 3 -- sh -c '{script}'"));
+    let plain = Running::sh(&cluster, "paxos watch k -- wc -c");
+    let end_with = |status: &str| fs::write(cluster.path("status"), status).unwrap();
+    assert_eq!(watch.line(), "1 []");
+    client.put("k", "$(touch run)").unwrap();
+    assert_eq!(plain.line(), "12");
+    for status in ["0", "1"] {
+        end_with(status);
+        assert_eq!(watch.line(), "0 [$(touch run)]");
+    }
+    client.put("k", "").unwrap();
+    end_with("0");
+    assert_eq!(watch.line(), "0 []");
+    end_with("0");
+    assert_eq!(watch.exit(), Some(0));
+
+    sh(&cluster, "paxos watch k -- no-such-program").expect(127);
+    for wrong in ["k touch run", "-- k touch run", "k -- ''", "k --absent", "k --prev -- touch run"]
+    {
+        sh(&cluster, &format!("paxos watch {wrong}")).expect(64);
+    }
+    cluster.ssh("node1", "paxos watch k -- true").expect(64);
+    assert!(!cluster.path("run").exists());
+}
+
+/// `PAXOS_TEST_ROUNDS` makes it longer.
+#[test]
+fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
+    let _machine = beside_others();
+    let cluster = Cluster::found();
+    let client = Client::open(cluster.ssh_config()).unwrap();
+    let start = || {
+        Running::sh(
+            &cluster,
+            "paxos watch --prefix c/ -- sh -c 'cat >new$$; ln new$$ seen$$; mv new$$ file'",
+        )
+    };
+    let (mut watch, mut random) = (start(), StdRng::seed_from_u64(1));
+    let write = |round: u32| {
+        poll_until("it is written", || client.txn(set_all(15, &round.to_string())).ok()).revision
+    };
+    for round in 0..crate::times_from_environment("PAXOS_TEST_ROUNDS", 12) {
+        write(round);
+        std::thread::sleep(std::time::Duration::from_millis(random.random_range(0..200)));
+        let lost = match round % 4 {
+            0 => &cluster.nodes[..],
+            1 => &cluster.nodes[random.random_range(0..3)..][..1],
+            2 => {
+                watch = start();
+                continue;
+            }
+            _ => {
+                watch.signal(Signal::STOP);
+                let [.., last] = [1000, 2000, 3000].map(|more| write(round + more));
+                client.compact(last).unwrap();
+                watch.signal(Signal::CONT);
+                continue;
+            }
+        };
+        lost.iter().for_each(|node| cluster.kill(node));
+        lost.iter().for_each(|node| cluster.start(node));
+    }
+    poll_until("the file equals the store", || {
+        (fs::read(cluster.path("file")).ok()? == client.export("c/").ok()?).then_some(())
+    });
+    let values = r#"for f in seen*; do grep -o '"value":"[0-9]*' $f | uniq -c; done"#;
+    let counts = sh(&cluster, values).out();
+    assert!(
+        counts.lines().count() > 1 && counts.lines().all(|it| it.trim().starts_with("1500 ")),
+        "{counts}"
+    );
 }

@@ -1,0 +1,53 @@
+//! A command that runs beside this program, in its process group.
+
+use super::signals::{Sender, Signals};
+use crate::cli::{exit, output};
+use crate::wire::show::escape::printable;
+use rustix::process::{Pid, Signal, kill_process};
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
+use tokio::process::{Child, Command};
+
+/// `words` are at least one.
+pub(super) fn command(words: &[Vec<u8>]) -> Command {
+    let mut command = Command::new(OsStr::from_bytes(&words[0]));
+    command.args(words[1..].iter().map(|word| OsStr::from_bytes(word)));
+    command
+}
+
+/// Reports a program that cannot be run, and answers the status that a shell has then.
+pub(in crate::cli) fn cannot_run(program: &[u8], error: &io::Error) -> u8 {
+    output::stderr(format!("paxos: cannot run \"{}\": {error}\n", printable(program)).as_bytes());
+    if error.kind() == io::ErrorKind::NotFound { exit::NOT_FOUND } else { exit::NOT_RUNNABLE }
+}
+
+/// Waits for its status, as a shell has it. Cancelling is safe.
+pub(super) async fn ended(child: &mut Child) -> u8 {
+    let status = child.wait().await.ok();
+    let by_exit = status.and_then(|it| u8::try_from(it.code()?).ok());
+    by_exit.or_else(|| status?.signal().map(exit::by_signal)).unwrap_or(1)
+}
+
+/// None once it is reaped.
+pub(super) fn pid(child: &Child) -> Option<Pid> {
+    Pid::from_raw(child.id()?.cast_signed())
+}
+
+/// A terminal has sent it to the command too.
+pub(super) fn pass_on(child: &Child, (signal, sender): (Signal, Sender)) {
+    if let Some(pid) = pid(child).filter(|_| sender != Sender::Terminal) {
+        let _may_have_ended = kill_process(pid, signal);
+    }
+}
+
+/// Waits for its status, and passes signals on meanwhile.
+pub(super) async fn attend(child: &mut Child, signals: &mut Signals) -> u8 {
+    loop {
+        tokio::select! {
+            status = ended(child) => return status,
+            signal = signals.next_with_sender() => pass_on(child, signal),
+        }
+    }
+}

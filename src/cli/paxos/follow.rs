@@ -1,0 +1,111 @@
+//! `paxos watch KEY -- COMMAND`: runs a command with the newest state of some keys.
+//!
+//! What must never happen: a run gets a part of a state, or a value becomes one of its words.
+
+use super::child;
+use super::signals::Signals;
+use crate::cli::exit;
+use crate::recipes::Ask;
+use crate::recipes::mirror::Mirror;
+use crate::recipes::transfer::export_lines;
+use crate::wire::client_request::KeyRange;
+use crate::wire::error::Failure;
+use crate::wire::words::recipe::FollowPlan;
+use futures::future::OptionFuture;
+use rustix::process::Signal;
+use std::fs::File;
+use std::io::{self, Seek, Write};
+use std::time::Duration;
+use tokio::process::Child;
+use tokio::time::{Instant, sleep_until};
+
+/// The pause after a failed run doubles from the first of these to the second.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+/// A file without a name. From a pipe the command would read half of it if `paxos` were killed.
+fn input(bytes: &[u8]) -> io::Result<File> {
+    #[cfg(target_os = "linux")]
+    let mut file = File::from(rustix::fs::memfd_create("paxos", rustix::fs::MemfdFlags::CLOEXEC)?);
+    #[cfg(not(target_os = "linux"))]
+    let mut file = tempfile::tempfile()?;
+    file.write_all(bytes)?;
+    file.rewind()?;
+    Ok(file)
+}
+
+/// Begins a run; none if the key is absent, and the plan wants no run then.
+fn start(plan: &FollowPlan, mirror: &Mirror) -> io::Result<Option<Child>> {
+    let mut command = child::command(&plan.command);
+    command.env("PAXOS_WATCH_REVISION", mirror.revision.unwrap_or_default().to_string());
+    command.env_remove("PAXOS_WATCH_ABSENT");
+    let state = match (&plan.keys, mirror.items.values().next()) {
+        (KeyRange::Key(_), Some(item)) => input(&item.value),
+        (KeyRange::Key(_), None) if !plan.runs_if_absent => return Ok(None),
+        (KeyRange::Key(_), None) => {
+            command.env("PAXOS_WATCH_ABSENT", "1");
+            input(b"")
+        }
+        _ => input(&export_lines(mirror.items.values())),
+    };
+    command.stdin(state?).spawn().map(Some)
+}
+
+/// Runs until a signal or the plan's limit, and answers the exit status. It outlasts its last run.
+pub(super) async fn run(cluster: &impl Ask, plan: &FollowPlan) -> Result<u8, Failure> {
+    let (mut signals, _to_wait) = (Signals::ending()?, Signals::of(&[Signal::CHILD])?);
+    let mut running = None;
+    let ended = tokio::select! {
+        ended = follow(cluster, plan, &mut running) => ended,
+        signal = signals.next_with_sender() => {
+            running.iter().for_each(|run| child::pass_on(run, signal));
+            Ok(exit::by_signal(signal.0.as_raw()))
+        }
+    };
+    if let Some(run) = &mut running {
+        child::attend(run, &mut signals).await;
+    }
+    ended
+}
+
+async fn follow(
+    cluster: &impl Ask,
+    plan: &FollowPlan,
+    running: &mut Option<Child>,
+) -> Result<u8, Failure> {
+    let (mut mirror, mut left) = (Mirror::new(plan.keys.clone()), plan.limit.unwrap_or(u64::MAX));
+    let (mut due, mut pause, mut has_run) = (None, PAUSES.0, false);
+    while left > 0 {
+        let turn = OptionFuture::from(due.filter(|_| running.is_none()).map(sleep_until));
+        let status = tokio::select! {
+            has_changed = mirror.next(cluster) => {
+                if has_changed? {
+                    due = due.into_iter().chain([Instant::now()]).min();
+                }
+                continue;
+            }
+            Some(status) = OptionFuture::from(running.as_mut().map(child::ended)) => status,
+            Some(()) = turn => {
+                due = None;
+                match start(plan, &mirror).map_err(|it| child::cannot_run(&plan.command[0], &it)) {
+                    Ok(run) => {
+                        *running = run;
+                        continue;
+                    }
+                    // A slip of typing is no failure that passes.
+                    Err(status) if !has_run => return Ok(status),
+                    Err(status) => status,
+                }
+            }
+        };
+        (*running, has_run) = (None, true);
+        if status == 0 {
+            (left, pause) = (left - 1, PAUSES.0);
+        } else {
+            cluster
+                .warn(&format!("the command failed with {status}; it runs again within {pause:?}"))
+                .await;
+            (due, pause) = (due.or(Some(Instant::now() + pause)), PAUSES.1.min(pause * 2));
+        }
+    }
+    Ok(0)
+}

@@ -1,9 +1,10 @@
-//! Leases and locks that a task renews in the background.
+//! Leases, registrations and locks that a task renews in the background.
 
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
 use crate::recipes::lease::{Tenure, lost, note_of_this_program};
 use crate::recipes::lock::HeldLock;
+use crate::recipes::register::Registrar;
 use crate::wire::client_request::{Compare, LeaseId, LeaseInfo, Request, Response};
 use crate::wire::error::Failure;
 use crate::wire::words::coordination::LOCK_TTL_SECONDS;
@@ -49,6 +50,25 @@ impl Lease {
     /// # Errors
     /// If the cluster cannot be reached. The lease then ends by its TTL.
     pub async fn revoke(self) -> Result<(), Error> {
+        drop(self.stop);
+        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")))?)
+    }
+}
+
+/// A key that is kept until this is dropped; then it is removed in the background, unless another
+/// client has taken it over.
+#[derive(Debug)]
+pub struct Registration {
+    stop: DropGuard,
+    task: JoinHandle<Result<(), Failure>>,
+}
+
+impl Registration {
+    /// Ends it.
+    ///
+    /// # Errors
+    /// As [`Lease::revoke`].
+    pub async fn withdraw(self) -> Result<(), Error> {
         drop(self.stop);
         Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")))?)
     }
@@ -141,6 +161,30 @@ impl Client {
             kept.revoke(&client).await
         });
         Ok(Lease { tenure, lost, stop: stop.drop_guard(), task })
+    }
+
+    /// Puts a key under a lease of its own, and puts it back whenever it is absent, also after an
+    /// outage.
+    ///
+    /// # Errors
+    /// Those of the first put.
+    pub async fn register(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<Registration, Error> {
+        let key = crate::wire::words::operands::parse_key(key.as_ref())?;
+        let mut registrar =
+            Registrar::new(key, copy(value), whole_seconds(ttl), note_of_this_program());
+        registrar.put(self).await?;
+        let (client, stopped) = (self.clone(), CancellationToken::new());
+        let stop = stopped.clone().drop_guard();
+        let task = tokio::spawn(async move {
+            stopped.run_until_cancelled(Box::pin(registrar.keep(&client))).await;
+            registrar.withdraw(&client).await
+        });
+        Ok(Registration { stop, task })
     }
 
     /// Tells of any lease, with its keys.

@@ -376,6 +376,7 @@ mod tests {
                 Kind::Watch => client.watch(KeyRange::key(key), Default::default()).await.err(),
                 Kind::Lease => client.lease(Duration::MAX).await.err(),
                 Kind::Lock => client.lock(key, Default::default()).await.err(),
+                Kind::Register => client.register(key, "v", Duration::ZERO).await.err(),
                 Kind::Elect => client.elect(key, "v", Default::default()).await.err(),
                 Kind::Export => client.export(key).await.err(),
                 Kind::Import => client.import(&key).await.err(),

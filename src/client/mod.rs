@@ -41,7 +41,7 @@ pub use crate::wire::client_request::{
     Op, OpResult, RangeRead, Relation, SortBy, Target, Txn, TxnResult,
 };
 pub use error::Error;
-pub use guards::{Lease, Lock, LockOptions};
+pub use guards::{Lease, Lock, LockOptions, Registration};
 pub use history::{History, HistoryOptions};
 pub use kv::{Client, Entry, TIMEOUT_MAX};
 pub use view::View;

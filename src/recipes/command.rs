@@ -119,7 +119,7 @@ pub(crate) async fn run(
                     tokio::task::spawn_blocking(move || Import::parse(&input, with_leased));
                 parsed.await.expect("the parser does not panic")?.write(cluster).await?
             }
-            Recipe::Follow(_) => return Err(local_only("runs no commands")),
+            Recipe::Follow(_) | Recipe::Register(_) => return Err(local_only("runs no commands")),
             Recipe::FromEtcd(_) => return Err(local_only("connects to no etcd")),
             Recipe::Export { .. } => return Err(local_only("reads no files")),
             Recipe::Show { name, is_election } => {

@@ -55,7 +55,7 @@ async fn insist_on(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
 }
 
 /// Resolves when a key that `matters` has changed, or may have.
-async fn changed(
+pub(super) async fn changed(
     cluster: &impl Ask,
     follower: &mut Follower,
     matters: impl Fn(&Bytes) -> bool,

@@ -4,7 +4,7 @@
 //! `ssh node paxos …`, in the local program, in a sidecar and in the Rust client.
 //!
 //! * [`watch`] follows changes, and reads keys page by page at one revision.
-//! * [`mirror`] keeps a whole copy of some keys.
+//! * [`mirror`] keeps a whole copy of some keys, and [`register`] keeps one key present.
 //! * [`lease`] renews a lease, and knows by [`clock`] until when its holder may trust it.
 //! * [`lock`] waits for a lock, and says when it is lost. [`queue`] tells who holds it.
 //! * [`history`] lists past changes, [`undo`] reverses them, and [`deletion`] says that it can.
@@ -22,6 +22,7 @@ pub(crate) mod lock;
 pub(crate) mod mirror;
 mod prune;
 pub(crate) mod queue;
+pub(crate) mod register;
 pub(crate) mod transfer;
 mod undo;
 pub(crate) mod watch;

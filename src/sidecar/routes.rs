@@ -114,6 +114,8 @@ fn routes_of(kind: Kind) -> Vec<Route> {
                 words(Kind::Elect, &[Path], &["--observe"], &["limit", "vacancies"], parts)
             }),
         ],
+        // It runs a command.
+        Kind::Register => Vec::new(),
         Kind::Export => vec![at("GET", "/v1/export", |parts| {
             words(Kind::Export, &[Prefix], &[], &["revision"], parts)
         })],

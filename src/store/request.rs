@@ -259,7 +259,8 @@ macro_rules! kinds {
 }
 
 kinds!(
-    Put, Get, Delete, List, Txn, Watch, History, Undo, Lease, Compact, Lock, Elect, Export, Import
+    Put, Get, Delete, List, Txn, Watch, History, Undo, Lease, Compact, Lock, Elect, Register,
+    Export, Import
 );
 
 /// The key of a request that names none.

@@ -15,6 +15,7 @@ mod backup;
 pub(super) mod child;
 mod follow;
 mod recipes;
+mod register;
 pub(super) mod relay;
 pub(super) mod signals;
 mod sockets;

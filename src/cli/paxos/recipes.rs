@@ -126,6 +126,7 @@ pub(super) fn run(
             Recipe::Hold(plan) if !plan.command.is_empty() => {
                 return lock::run(&client, plan).await;
             }
+            Recipe::Register(plan) => return Box::pin(super::register::run(&client, plan)).await,
             Recipe::Follow(plan) => return Box::pin(super::follow::run(&client, plan)).await,
             _ => {}
         }

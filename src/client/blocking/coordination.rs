@@ -49,6 +49,16 @@ pub struct Lease(Option<other::Lease>, Client);
 #[derive(Debug)]
 pub struct Lock(Option<other::Lock>, Client);
 
+/// A key that is kept in the background. Dropping it waits until it is withdrawn.
+#[derive(Debug)]
+pub struct Registration(Option<other::Registration>, Client);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let _ends_by_its_ttl = self.0.take().map(|it| self.1.wait(it.withdraw()));
+    }
+}
+
 const THERE: &str = "it is taken only at its end";
 
 impl Lease {
@@ -191,6 +201,16 @@ impl Client {
     /// As [`other::Client::lease`].
     pub fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         Ok(Lease(Some(self.wait(self.client.lease(ttl))?), self.clone()))
+    }
+
+    /// As [`other::Client::register`].
+    pub fn register(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<Registration, Error> {
+        Ok(Registration(Some(self.wait(self.client.register(key, value, ttl))?), self.clone()))
     }
 
     /// As [`other::Client::lease_info`].

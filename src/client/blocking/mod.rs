@@ -4,7 +4,7 @@
 
 mod coordination;
 
-pub use coordination::{Lease, Lock, View, Watch};
+pub use coordination::{Lease, Lock, Registration, View, Watch};
 
 use super::error::Error;
 use super::kv::{self, Entry};

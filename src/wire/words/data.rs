@@ -6,7 +6,7 @@
 use super::grammar::VerbSpec;
 use super::operands::Arguments;
 use super::recipe::Meaning;
-use super::{coordination, history, keys, txn};
+use super::{coordination, history, keys, register, txn};
 use crate::store::request::Kind;
 use crate::wire::error::Failure;
 
@@ -48,6 +48,7 @@ pub(crate) const fn verb(kind: Kind) -> DataVerb {
         Kind::Compact => of(keys::COMPACT, |words| keys::parse_compact(words).map(Meaning::from)),
         Kind::Lock => of(coordination::LOCK, coordination::parse_lock),
         Kind::Elect => of(coordination::ELECT, coordination::parse_elect),
+        Kind::Register => of(register::REGISTER, register::parse),
         Kind::Export => of(coordination::EXPORT, coordination::parse_export),
         Kind::Import => of(coordination::IMPORT, coordination::parse_import),
     }

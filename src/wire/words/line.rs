@@ -70,7 +70,7 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
             Some(Kind::Lock | Kind::Elect) if ends_with_dashes(words) => {
                 return Err(empty_command());
             }
-            Some(kind @ Kind::Watch) => {
+            Some(kind @ (Kind::Watch | Kind::Register)) => {
                 check_command(spec, words, &sorted.operands)?;
                 of_kind(*kind, sorted)?
             }

@@ -22,6 +22,7 @@ pub mod member_words;
 pub(crate) mod operands;
 mod other_tools;
 pub(crate) mod recipe;
+mod register;
 pub mod request;
 pub mod spelling;
 mod tenants;

@@ -37,6 +37,8 @@ pub(crate) enum Recipe {
     Watch(WatchPlan),
     /// Runs a command with the state of some keys, and again after changes.
     Follow(FollowPlan),
+    /// Keeps a key while a command runs.
+    Register(Box<RegisterPlan>),
     History(Box<HistoryPlan>),
     Undo(UndoPlan),
     /// Deletes a range and says how to undo that, or only says what it would do.
@@ -122,6 +124,7 @@ impl Recipe {
     pub(crate) fn verb(&self) -> &'static str {
         match self {
             Recipe::Watch(_) | Recipe::Follow(_) => "watch",
+            Recipe::Register(_) => "register",
             Recipe::History(_) => "history",
             Recipe::Undo(_) => "undo",
             Recipe::Delete { .. } => "delete",
@@ -170,6 +173,17 @@ pub(crate) struct FollowPlan {
     pub(crate) runs_if_absent: bool,
     /// Ends after so many runs have succeeded.
     pub(crate) limit: Option<u64>,
+    pub(crate) command: Vec<Vec<u8>>,
+}
+
+/// A key that follows a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RegisterPlan {
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+    pub(crate) ttl_seconds: u64,
+    /// A line for the shell, and the pause between its runs.
+    pub(crate) check: Option<(Vec<u8>, Duration)>,
     pub(crate) command: Vec<Vec<u8>>,
 }
 

@@ -63,15 +63,13 @@ fn cron_and_standby(cluster: &Cluster) {
 }
 
 fn discovery_and_configuration(cluster: &Cluster) {
-    let [register, follow, keep] = blocks("Service discovery");
-    sh(cluster, register).expect(0);
-    let balancer = Script::start(cluster, follow);
+    let [register, follow] = blocks("Service discovery");
+    program(cluster, "is-ready", "true");
+    let (instance, balancer) = (Script::start(cluster, register), Script::start(cluster, follow));
     assert!(balancer.0.line().ends_with("\tservices/web/host1\t10.0.0.1:80"));
-    let instance = Script::start(cluster, keep);
-    assert!(balancer.0.line().ends_with("\tservices/web/host2\t10.0.0.2:80"));
     drop(instance);
     let gone = balancer.0.line();
-    assert!(gone.starts_with("delete\t") && gone.ends_with("host2"), "{gone}");
+    assert!(gone.starts_with("delete\t") && gone.ends_with("host1"), "{gone}");
 
     let [rewrite] = blocks("Rewrite a file when its key changes");
     let _rewrites = Script::start(cluster, rewrite);
@@ -101,4 +99,19 @@ fn the_recipes_work_as_typed() {
     for script in blocks::<2>("Export and import") {
         assert!(sh(cluster, script).expect(0).out().starts_with("imported 1,"));
     }
+}
+
+/// Another test checks that the translation has the same commands.
+#[test]
+fn the_tutorial_follows_a_key_and_registers_as_typed() {
+    let _machine = beside_others();
+    let cluster = &Cluster::found();
+    std::os::unix::fs::symlink(cluster.ssh_config(), cluster.path("F")).unwrap();
+    let section =
+        include_str!("../../../docs/tutorial.md").split("\n## ").find(|it| it.starts_with("5. "));
+    let blocks =
+        section.unwrap().split("```sh\n").skip(1).map(|it| it.split("```").next().unwrap());
+    let said = sh(cluster, &format!("set -e\n{}", blocks.collect::<String>())).expect(0).out();
+    assert_eq!(fs::read_to_string(cluster.path("greeting.txt")).unwrap(), "hello");
+    assert!(said.contains("services/api\t10.0.0.1:80\ndelete\t"), "{said}");
 }

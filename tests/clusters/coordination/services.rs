@@ -125,3 +125,44 @@ fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
         "{counts}"
     );
 }
+
+#[test]
+fn a_registration_follows_its_command_and_its_check_and_spares_a_successor() {
+    let _machine = beside_others();
+    let (cluster, client) = one_node();
+    let until = |value: &str| {
+        poll_until(value, || (sh(&cluster, "paxos get k").out().trim() == value).then_some(()))
+    };
+    let words = "paxos register k first --check 'test -e ready' --check-every 100ms";
+    cluster.kill("node1");
+    let mut first = Running::sh(&cluster, &format!("{words} -- sh -c 'echo runs; exec cat'"));
+    assert_eq!(first.line(), "runs");
+    cluster.start("node1");
+    let revoke = r#"paxos lease revoke $(paxos export k | grep -o '[0-9a-f]*"}' | tr -d '"}')"#;
+    for (step, value) in [
+        ("touch ready", "first"),
+        ("paxos delete k", "first"),
+        (revoke, "first"),
+        ("rm ready", ""),
+        ("touch ready", "first"),
+    ] {
+        sh(&cluster, step).expect(0);
+        until(value);
+    }
+    let succeed = || client.register("k", "second", std::time::Duration::from_secs(600)).unwrap();
+    drop(succeed());
+    until("first");
+    let (second, taken) = (succeed(), client.get("k").unwrap());
+    first.signal(Signal::TERM);
+    assert_eq!((first.exit(), client.get("k").unwrap().revision), (Some(143), taken.revision));
+    drop(second);
+    sh(&cluster, "paxos register k v -- sh -c 'until paxos get k; do :; done; exit 7'").expect(7);
+    sh(&cluster, "paxos get k").expect(3);
+
+    cluster.keys(&["issue", "app", "--role", "read"]).expect(0);
+    fs::write(cluster.path("app"), cluster.ctl(&["ssh-config", "--person", "app"]).stdout).unwrap();
+    assert_eq!(sh(&cluster, "paxos -F app register k v -- echo runs").expect(77).out(), "");
+    for wrong in ["k v", "k v true", "k -- echo x", "k v --check '' -- true"] {
+        sh(&cluster, &format!("paxos register {wrong}")).expect(64);
+    }
+}

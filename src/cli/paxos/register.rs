@@ -1,0 +1,95 @@
+//! `paxos register KEY VALUE -- COMMAND`: keeps a key while a command runs and its check succeeds.
+//!
+//! What must never happen: the command is stopped because of the cluster.
+
+use super::child;
+use super::signals::{RELOADING, STOPPING, Signals};
+use crate::recipes::Ask;
+use crate::recipes::lease::own_note;
+use crate::recipes::register::Registrar;
+use crate::wire::error::Failure;
+use crate::wire::words::recipe::RegisterPlan;
+use rustix::process::{Signal, kill_process_group};
+use std::convert::Infallible;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+
+/// A check that takes longer than this, and than its pause, has failed.
+const CHECK_TIME: Duration = Duration::from_secs(5);
+
+/// One run of the check. Unless it has ended, it is killed with its group when this is dropped.
+struct Check(Child);
+
+impl Drop for Check {
+    fn drop(&mut self) {
+        let _may_be_gone = child::pid(&self.0).map(|it| kill_process_group(it, Signal::KILL));
+    }
+}
+
+/// Fails with what became of it.
+async fn check((line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
+    let (mut shell, limit) = (Command::new("/bin/sh"), CHECK_TIME.max(*pause));
+    shell.arg("-c").arg(OsStr::from_bytes(line)).process_group(0);
+    let spawned = shell.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
+    let mut run = Check(spawned.map_err(|error| format!("cannot be run ({error})"))?);
+    match timeout(limit, child::ended(&mut run.0)).await {
+        Ok(0) => Ok(()),
+        Ok(status) => Err(format!("failed with {status}")),
+        Err(_) => Err(format!("took longer than {limit:?}")),
+    }
+}
+
+/// Runs the command, and answers its exit status.
+pub(super) async fn run(cluster: &impl Ask, plan: &RegisterPlan) -> Result<u8, Failure> {
+    let note = own_note(OsStr::from_bytes(&plan.command[0]));
+    let mut registrar =
+        Registrar::new(plan.key.clone(), plan.value.clone(), plan.ttl_seconds, note);
+    registrar.try_rights(cluster).await?;
+    let more = Signals::of(&[&RELOADING[..], &STOPPING, &[Signal::WINCH]].concat())?;
+    let (mut signals, _to_wait) = (Signals::ending()?.and(more), Signals::of(&[Signal::CHILD])?);
+    let mut command = match child::command(&plan.command).spawn() {
+        Ok(command) => command,
+        Err(error) => return Ok(child::cannot_run(&plan.command[0], &error)),
+    };
+    let status = tokio::select! {
+        status = child::attend(&mut command, &mut signals) => status,
+        never = keep(cluster, plan, &mut registrar) => match never {},
+    };
+    withdraw(cluster, &mut registrar).await;
+    Ok(status)
+}
+
+async fn withdraw(cluster: &impl Ask, registrar: &mut Registrar) {
+    if let Err(failure) = registrar.withdraw(cluster).await {
+        cluster.tell(&format!("the key ends by its TTL, for {}", failure.message)).await;
+    }
+}
+
+async fn keep(cluster: &impl Ask, plan: &RegisterPlan, registrar: &mut Registrar) -> Infallible {
+    let Some(wanted) = &plan.check else { return registrar.keep(cluster).await };
+    let (mut result, next) = (check(wanted).await, async || {
+        sleep(wanted.1).await;
+        check(wanted).await
+    });
+    loop {
+        if let Err(why) = &result {
+            cluster.tell(&format!("the check {why}; no key is kept until it succeeds")).await;
+            withdraw(cluster, registrar).await;
+            while next().await.is_err() {}
+            cluster.tell("the check succeeds").await;
+        }
+        let failing = async {
+            loop {
+                next().await?;
+            }
+        };
+        result = tokio::select! {
+            failed = failing => failed,
+            never = registrar.keep(cluster) => match never {},
+        };
+    }
+}

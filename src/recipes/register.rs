@@ -1,0 +1,108 @@
+//! Keeps a key present under a lease of its own.
+//!
+//! What must never happen: it deletes a key, or overwrites one after its first put. Either might be
+//! that of a successor.
+
+use super::lease::Tenure;
+use super::lock::changed;
+use super::watch::Follower;
+use super::{Ask, is_passing, pause, txn};
+use crate::wire::client_request::{Attach, Compare, KeyRange, Op, Txn};
+use crate::wire::error::{Code, Failure};
+use bytes::Bytes;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause after a refusal that an operator has to end, such as that of a full store.
+const REFUSED_PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct Registrar {
+    key: Bytes,
+    value: Bytes,
+    ttl_seconds: u64,
+    note: String,
+    tenure: Option<Arc<Tenure>>,
+    has_put: bool,
+    /// The refusal that was reported since the last put.
+    reported: Option<Code>,
+}
+
+impl Registrar {
+    pub(crate) fn new(key: Bytes, value: Bytes, ttl_seconds: u64, note: String) -> Registrar {
+        Registrar { key, value, ttl_seconds, note, tenure: None, has_put: false, reported: None }
+    }
+
+    /// Fails if the cluster answers that the key can never be put. It writes nothing.
+    pub(crate) async fn try_rights(&self, cluster: &impl Ask) -> Result<(), Failure> {
+        let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
+        match txn(cluster, untaken).await {
+            Err(failure) if !is_passing(&failure) && failure.code != Code::NoSpace => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    async fn lease(&mut self, cluster: &impl Ask) -> Result<Arc<Tenure>, Failure> {
+        if let Some(tenure) = &self.tenure {
+            return Ok(Arc::clone(tenure));
+        }
+        let granted = Tenure::grant(cluster, self.ttl_seconds, &self.note).await?;
+        Ok(Arc::clone(self.tenure.insert(granted.into())))
+    }
+
+    /// Answers a revision at which the key exists.
+    pub(crate) async fn put(&mut self, cluster: &impl Ask) -> Result<u64, Failure> {
+        let lease = Attach::Lease(self.lease(cluster).await?.id);
+        let mut put = Txn::of(vec![Op::put_with(&self.key, &self.value, lease)]);
+        put.compares.extend(self.has_put.then(|| Compare::absent(&self.key)));
+        let result = txn(cluster, put).await;
+        self.has_put |= result.as_ref().err().is_none_or(|it| it.code == Code::UnknownOutcome);
+        self.reported.take_if(|_| result.is_ok());
+        Ok(result?.revision)
+    }
+
+    async fn put_after_each_change(&mut self, cluster: &impl Ask) -> Result<Infallible, Failure> {
+        let mut changes = Follower::new(KeyRange::Key(self.key.clone()), 0, false);
+        loop {
+            changes.skip_to(self.put(cluster).await? + 1);
+            changed(cluster, &mut changes, |_| true).await?;
+            pause().await;
+        }
+    }
+
+    /// Keeps the key through all failures. Cancelling is safe.
+    pub(crate) async fn keep(&mut self, cluster: &impl Ask) -> Infallible {
+        loop {
+            let failure = match self.lease(cluster).await {
+                Err(failure) => failure,
+                Ok(tenure) => tokio::select! {
+                    failure = tenure.renew(cluster) => failure,
+                    Err(failure) = self.put_after_each_change(cluster) => failure,
+                },
+            };
+            if failure.code == Code::NoLease {
+                self.tenure = None;
+            } else if is_passing(&failure) {
+                cluster.tries_again(&failure);
+            } else {
+                if self.reported.replace(failure.code) != Some(failure.code) {
+                    let Failure { message, hint, .. } = failure;
+                    cluster.warn(&format!("cannot keep the key: {message}; {hint}")).await;
+                }
+                tokio::time::sleep(REFUSED_PAUSE).await;
+            }
+            pause().await;
+        }
+    }
+
+    /// Ends the lease, and so the key if that is still its own. After a failure both end by the
+    /// TTL.
+    pub(crate) async fn withdraw(&mut self, cluster: &impl Ask) -> Result<(), Failure> {
+        if let Some(tenure) = &self.tenure {
+            tenure.revoke(cluster).await?;
+        }
+        self.tenure = None;
+        Ok(())
+    }
+}

@@ -122,9 +122,17 @@ async fn with_passwords(
         if let Some(path) = password_file {
             match token::read_secret(path).await {
                 Ok(password) => listed.login = Some(login(name, Some(delegation), &password)),
-                // Without the path, which may be the password itself.
                 Err(why) => {
-                    _ = fault.get_or_insert(format!("line {line}: its password_file: {why}"))
+                    let is_passing = matches!(
+                        Errno::from_io_error(&why),
+                        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
+                    );
+                    let known = before
+                        .get(name)
+                        .filter(|(it, _)| is_passing && it.delegation == *delegation);
+                    listed.login = known.and_then(|(it, _)| it.login.clone());
+                    // Without the path, which may be the password itself.
+                    fault.get_or_insert(format!("line {line}: its password_file: {why}"));
                 }
             }
         }

@@ -422,9 +422,7 @@ class Waiting:
         time.sleep(seconds)
 
     async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
-        poll = select.poll()
-        poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
-        poll.poll(seconds * 1000)
+        wait_until_ready(stream, seconds, to_write)
 
 
 BLOCKING = Waiting()
@@ -466,6 +464,16 @@ class Gate:
                 self._free.append(None)
 
 
+def wait_until_ready(stream: socket.socket, seconds: float, to_write: bool = False) -> None:
+    if hasattr(select, "poll"):
+        poll = select.poll()
+        poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
+        poll.poll(seconds * 1000)
+    else:
+        # eventlet removes poll. Its select, unlike the system's, takes descriptors above 1023.
+        select.select([] if to_write else [stream], [stream] if to_write else [], [], seconds)
+
+
 def run_blocking(call: Coroutine[Any, Any, T]) -> T:
     try:
         call.send(None)
@@ -476,8 +484,17 @@ def run_blocking(call: Coroutine[Any, Any, T]) -> T:
 
 
 def start_thread(name: str, target: Callable[..., object], *args: object) -> None:
+    def run() -> None:
+        try:
+            target(*args)
+        finally:
+            # A green thread lives on in the child of a fork, where its end prints a traceback.
+            if os.getpid() != parent and thread not in threading.enumerate():
+                threading.Event().wait()
+
+    parent, thread = os.getpid(), threading.Thread(target=run, name=f"paxos-{name}", daemon=True)
     try:
-        threading.Thread(target=target, args=args, name=f"paxos-{name}", daemon=True).start()
+        thread.start()
     except RuntimeError as error:
         raise local_error("start a thread", error) from error
 
@@ -596,7 +613,7 @@ SSH_BROKEN = (1, 126, 127, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -sig
 SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
                "-o", "LogLevel=INFO"]
 
-SEND_FLAGS = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
+SEND_FLAGS = getattr(socket, "MSG_NOSIGNAL", 0)
 READ_BYTES = 1 << 16
 ERROR_BYTES = 4096
 
@@ -626,12 +643,12 @@ class Channel(ProcessBound):
             if self.ended or left <= 0:
                 return None
             await self._wait(waiting, min(left, 3600))
-            self.receive(socket.MSG_DONTWAIT)
+            self.receive()
         return self.lines.popleft()
 
-    def receive(self, flags: int = 0) -> None:
+    def receive(self) -> None:
         try:
-            data = self.stream.recv(READ_BYTES, flags)
+            data = self.stream.recv(READ_BYTES)
         except BlockingIOError:
             return
         except OSError:
@@ -703,20 +720,20 @@ class SshChannel(Channel):
                 raise NoProgram("there is no ssh in PATH", "install OpenSSH's client") from error
             raise local_error("start ssh", error) from error
 
-    def receive(self, flags: int = 0) -> None:
-        super().receive(flags)
+    def receive(self) -> None:
+        super().receive()
         now = time.monotonic()
         if self.ended or now > self._drained + 1:
             self._drained = now
             with contextlib.suppress(OSError):
-                said = self._stderr.recv(1 << 18, socket.MSG_DONTWAIT)
+                said = self._stderr.recv(1 << 18)
                 self.errors = (self.errors + said)[-ERROR_BYTES:]
 
     async def succeeded(self, waiting: Waiting) -> bool:
         deadline = time.monotonic() + 2
         while self._ssh.poll() is None and time.monotonic() < deadline:
             await waiting.sleep(0.002)
-        self.receive(socket.MSG_DONTWAIT)
+        self.receive()
         # Every status reads as 0 in a program that reaps all children itself.
         return self._ssh.returncode == 0 and not re.search(SSH_CUT.encode(), self.errors)
 
@@ -816,11 +833,13 @@ class SocketChannel(Channel):
                 self._status, self.ended = piece[0] if kind == EXIT and piece else None, True
 
 
-def socket_pair(*owners: contextlib.ExitStack) -> Sequence[socket.socket]:
-    pair = [owner.enter_context(end) for owner, end in zip(owners, socket.socketpair())]
-    for end in pair:
-        end.setblocking(True)
-    return pair
+def socket_pair(ours: contextlib.ExitStack,
+                theirs: contextlib.ExitStack) -> Sequence[socket.socket]:
+    """Our end never blocks. MSG_DONTWAIT would not do: gevent and eventlet wait in spite of it."""
+    near, far = socket.socketpair()
+    ours.enter_context(near).setblocking(False)
+    os.set_blocking(theirs.enter_context(far).fileno(), True)
+    return near, far
 
 
 def input_file(data: bytes) -> IO[bytes]:
@@ -955,10 +974,8 @@ class Link:
 
     def _send_rest(self, rest: memoryview) -> None:
         try:
-            poll = select.poll()
-            poll.register(self.channel.stream, select.POLLOUT)
             while rest:
-                poll.poll(1000)
+                wait_until_ready(self.channel.stream, 1, to_write=True)
                 try:
                     rest = rest[self.channel.stream.send(rest, SEND_FLAGS):]
                     self._active = time.monotonic()
@@ -974,6 +991,8 @@ class Link:
         channel, start = self.channel, len(ID_PREFIX)
         try:
             while not channel.ended:
+                with contextlib.suppress(OSError):  # Under eventlet, in the child of a fork.
+                    wait_until_ready(channel.stream, 60)
                 channel.receive()
                 self._active = time.monotonic()
                 while channel.lines:
@@ -1696,6 +1715,8 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     def _keep(self) -> None:
         while True:
+            if not self._is_ours:
+                return  # A green thread lives on in the child of a fork.
             self._changed.clear()
             with self._mutex:
                 # The holder of a lock that was told to stop stays so. A plain lease may recover.

@@ -35,7 +35,7 @@ SSH_BROKEN = (1, 126, 127, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -sig
 SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
                "-o", "LogLevel=INFO"]
 
-SEND_FLAGS = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
+SEND_FLAGS = getattr(socket, "MSG_NOSIGNAL", 0)
 READ_BYTES = 1 << 16
 ERROR_BYTES = 4096
 
@@ -65,12 +65,12 @@ class Channel(ProcessBound):
             if self.ended or left <= 0:
                 return None
             await self._wait(waiting, min(left, 3600))
-            self.receive(socket.MSG_DONTWAIT)
+            self.receive()
         return self.lines.popleft()
 
-    def receive(self, flags: int = 0) -> None:
+    def receive(self) -> None:
         try:
-            data = self.stream.recv(READ_BYTES, flags)
+            data = self.stream.recv(READ_BYTES)
         except BlockingIOError:
             return
         except OSError:
@@ -142,20 +142,20 @@ class SshChannel(Channel):
                 raise NoProgram("there is no ssh in PATH", "install OpenSSH's client") from error
             raise local_error("start ssh", error) from error
 
-    def receive(self, flags: int = 0) -> None:
-        super().receive(flags)
+    def receive(self) -> None:
+        super().receive()
         now = time.monotonic()
         if self.ended or now > self._drained + 1:
             self._drained = now
             with contextlib.suppress(OSError):
-                said = self._stderr.recv(1 << 18, socket.MSG_DONTWAIT)
+                said = self._stderr.recv(1 << 18)
                 self.errors = (self.errors + said)[-ERROR_BYTES:]
 
     async def succeeded(self, waiting: Waiting) -> bool:
         deadline = time.monotonic() + 2
         while self._ssh.poll() is None and time.monotonic() < deadline:
             await waiting.sleep(0.002)
-        self.receive(socket.MSG_DONTWAIT)
+        self.receive()
         # Every status reads as 0 in a program that reaps all children itself.
         return self._ssh.returncode == 0 and not re.search(SSH_CUT.encode(), self.errors)
 
@@ -255,11 +255,13 @@ class SocketChannel(Channel):
                 self._status, self.ended = piece[0] if kind == EXIT and piece else None, True
 
 
-def socket_pair(*owners: contextlib.ExitStack) -> Sequence[socket.socket]:
-    pair = [owner.enter_context(end) for owner, end in zip(owners, socket.socketpair())]
-    for end in pair:
-        end.setblocking(True)
-    return pair
+def socket_pair(ours: contextlib.ExitStack,
+                theirs: contextlib.ExitStack) -> Sequence[socket.socket]:
+    """Our end never blocks. MSG_DONTWAIT would not do: gevent and eventlet wait in spite of it."""
+    near, far = socket.socketpair()
+    ours.enter_context(near).setblocking(False)
+    os.set_blocking(theirs.enter_context(far).fileno(), True)
+    return near, far
 
 
 def input_file(data: bytes) -> IO[bytes]:

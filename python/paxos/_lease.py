@@ -162,6 +162,8 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     def _keep(self) -> None:
         while True:
+            if not self._is_ours:
+                return  # A green thread lives on in the child of a fork.
             self._changed.clear()
             with self._mutex:
                 # The holder of a lock that was told to stop stays so. A plain lease may recover.

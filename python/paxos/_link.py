@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import itertools
-import select
 import threading
 import time
 
 from ._channel import SEND_FLAGS, Channel
 from ._errors import Error, NoQuorum
 from ._values import Fields, parse_answer
-from ._waiting import Waiting, Wakeup, start_thread
+from ._waiting import Waiting, Wakeup, start_thread, wait_until_ready
 
 BATCH_COMMAND = b"paxos batch --raw --window=1024"
 BATCH_LINE_MAX = (2 << 20) + (60 << 10)
@@ -105,10 +105,8 @@ class Link:
 
     def _send_rest(self, rest: memoryview) -> None:
         try:
-            poll = select.poll()
-            poll.register(self.channel.stream, select.POLLOUT)
             while rest:
-                poll.poll(1000)
+                wait_until_ready(self.channel.stream, 1, to_write=True)
                 try:
                     rest = rest[self.channel.stream.send(rest, SEND_FLAGS):]
                     self._active = time.monotonic()
@@ -124,6 +122,8 @@ class Link:
         channel, start = self.channel, len(ID_PREFIX)
         try:
             while not channel.ended:
+                with contextlib.suppress(OSError):  # Under eventlet, in the child of a fork.
+                    wait_until_ready(channel.stream, 60)
                 channel.receive()
                 self._active = time.monotonic()
                 while channel.lines:

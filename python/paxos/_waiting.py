@@ -7,6 +7,7 @@ suspends, so `run_blocking` needs no event loop.
 from __future__ import annotations
 
 import collections
+import os
 import select
 import socket
 import threading
@@ -43,9 +44,7 @@ class Waiting:
         time.sleep(seconds)
 
     async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
-        poll = select.poll()
-        poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
-        poll.poll(seconds * 1000)
+        wait_until_ready(stream, seconds, to_write)
 
 
 BLOCKING = Waiting()
@@ -87,6 +86,16 @@ class Gate:
                 self._free.append(None)
 
 
+def wait_until_ready(stream: socket.socket, seconds: float, to_write: bool = False) -> None:
+    if hasattr(select, "poll"):
+        poll = select.poll()
+        poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
+        poll.poll(seconds * 1000)
+    else:
+        # eventlet removes poll. Its select, unlike the system's, takes descriptors above 1023.
+        select.select([] if to_write else [stream], [stream] if to_write else [], [], seconds)
+
+
 def run_blocking(call: Coroutine[Any, Any, T]) -> T:
     try:
         call.send(None)
@@ -97,7 +106,16 @@ def run_blocking(call: Coroutine[Any, Any, T]) -> T:
 
 
 def start_thread(name: str, target: Callable[..., object], *args: object) -> None:
+    def run() -> None:
+        try:
+            target(*args)
+        finally:
+            # A green thread lives on in the child of a fork, where its end prints a traceback.
+            if os.getpid() != parent and thread not in threading.enumerate():
+                threading.Event().wait()
+
+    parent, thread = os.getpid(), threading.Thread(target=run, name=f"paxos-{name}", daemon=True)
     try:
-        threading.Thread(target=target, args=args, name=f"paxos-{name}", daemon=True).start()
+        thread.start()
     except RuntimeError as error:
         raise local_error("start a thread", error) from error

@@ -116,9 +116,9 @@ class Cluster:
                 process.kill()
 
     @contextlib.contextmanager
-    def program(self, source: str, **env: str) -> Iterator[subprocess.Popen[str]]:
+    def program(self, source: str, first: str = "", **env: str) -> Iterator[subprocess.Popen[str]]:
         """Runs Python with examples/paxos.py, a `client`, and its own process group."""
-        head = ("import os, signal, sys, threading, time, paxos\n"
+        head = (f"{first}\nimport os, signal, sys, threading, time, paxos\n"
                 "client = paxos.Client('keys/test/ssh_config', timeout=20)\n")
         env = {**self.env, "PYTHONPATH": str(ROOT / "examples"), **env}
         command = [sys.executable, "-Bu", "-Wignore::DeprecationWarning", "-c",
@@ -132,9 +132,9 @@ class Cluster:
                 if process.poll() is None:
                     os.killpg(process.pid, signal.SIGKILL)
 
-    def run(self, source: str, **env: str) -> str:
+    def run(self, source: str, first: str = "", **env: str) -> str:
         """The output of a program that must succeed without a word on standard error."""
-        with self.program(source, **env) as process:
+        with self.program(source, first, **env) as process:
             output, errors = process.communicate(timeout=2 * PATIENCE)
         assert (process.returncode, errors) == (0, ""), errors
         return output

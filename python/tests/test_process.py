@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib.util
 import os
 import signal
 from pathlib import Path
@@ -235,3 +236,29 @@ def test_a_socket_that_cannot_be_opened(cluster: Cluster, sidecar: Path, tmp_pat
         """)
     finally:
         sidecar.chmod(mode)
+
+
+@pytest.mark.parametrize("way", ["ssh", "socket"])
+@pytest.mark.parametrize("library, patch", [("gevent.monkey", "patch_all"),
+                                            ("eventlet", "monkey_patch")])
+def test_green_threads(cluster: Cluster, sidecar: Path, key: str, library: str, patch: str,
+                       way: str) -> None:
+    if not importlib.util.find_spec(library.split(".")[0]):
+        pytest.skip(f"{library} is not installed")
+    cluster.run(f"""
+        from concurrent.futures import ThreadPoolExecutor
+        key, large = {key!r}, b"x" * 400_000
+        if {way == "socket"}:
+            client = paxos.Client(socket="{sidecar}", timeout=20)
+        with client, client.watch(key) as events, ThreadPoolExecutor() as pool:
+            assert events.poll(0.2) is None
+            with client.lock(key + "-lock"):
+                waiter, event = pool.submit(client.lock, key + "-lock"), pool.submit(next, events)
+                assert len(set(pool.map(client.put, [key] * 3, [large] * 3))) == 3
+                assert event.result().value == large and not waiter.done()
+            assert not waiter.result().is_lost()
+            if (child := os.fork()) == 0:
+                os._exit(client.get(key).value != large)
+            assert os.waitpid(child, 0)[1] == 0
+            assert client.import_lines(client.export(key)) >= 1
+    """, first=f"import {library}; {library}.{patch}()", PYTHONWARNINGS="ignore")

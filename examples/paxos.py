@@ -14,7 +14,9 @@ import collections
 import contextlib
 import errno
 import fcntl
+import fnmatch
 import functools
+import glob
 import itertools
 import json
 import math
@@ -120,6 +122,10 @@ class SshError(LocalError):
 
 class NoListener(LocalError):
     """Nothing listens at the socket. The sidecar may be restarting."""
+
+
+class NoHost(LocalError):
+    """The ssh_config does not have the node. It may be half written."""
 
 
 class SessionExpired(NoQuorum):
@@ -596,6 +602,140 @@ os.register_at_fork(before=FORK_LOCK.acquire, after_in_parent=FORK_LOCK.release,
 atexit.register(at_exit)
 
 
+# ---- _config.py ----
+# Finds the nodes in an ssh_config. How to reach them is left to ssh; see ssh_config(5).
+
+INCLUDE_DEPTH_MAX = 16  # As in ssh, which reports a deeper one.
+CONFIG_LINE = re.compile(r'\s*"?(\w+)"?(?:\s*=\s*|\s+)(.*)')
+CONFIG_WORD = re.compile(r"""#.*|((?:"[^"]*"|'[^']*'|\\.|\S)+)""")
+CONFIG_QUOTES = re.compile(r""""([^"]*)"|'([^']*)'|\\(["'\\ ])""")
+# The name on a node's host certificate: NODE.CLUSTER.paxos.
+NODE_ALIAS = re.compile(r".+\.([^.]+)\.paxos")
+
+# The patterns of a `Host`. None stands for a `Match`, which only ssh can decide.
+Condition = Optional[Sequence[str]]
+
+
+class Setting(NamedTuple):
+    keyword: str
+    value: str
+    # Of its block, and of the blocks around each Include that led to it.
+    conditions: Sequence[Condition]
+
+
+class SshConfig:
+    """One reading of the file, and of those that it includes."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self._stamps: dict[str, object] = {}
+        self._settings: list[Setting] = []
+        self._own: list[str] = []
+        self._included: list[str] = []
+        self._plain: set[str] = set()
+        self._read(path, [], [])
+        self.nodes = self._find_nodes()
+        self.indirect = {node for node in self.nodes if self._hops(node)}
+
+    def is_stale(self) -> bool:
+        return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())
+
+    def _read(self, path: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
+        self._stamps[path] = file_stamp(path)
+        with open(path, encoding="utf-8-sig", errors="surrogateescape") as file:
+            lines = [found for found in map(CONFIG_LINE.match, file) if found]
+        conditions = outer
+        for line in lines:
+            keyword, words = line[1].lower(), config_words(line[2])
+            if keyword == "host":
+                conditions = [*outer, words]
+                (self._included if parents else self._own).extend(
+                    name for name in words
+                    if re.fullmatch(r"[^-!*?][^*?]*", name) and may_apply(conditions, name))
+                if line[0].startswith("Host ") and not parents:
+                    self._plain.update(words[:1])
+            elif keyword == "match":
+                conditions = outer if words == ["all"] else [*outer, None]
+            elif keyword == "include":
+                for pattern in words:
+                    self._include(pattern, conditions, [*parents, path])
+            else:
+                self._settings.append(Setting(keyword, " ".join(words), conditions))
+
+    def _include(self, pattern: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
+        pattern = os.path.join(os.path.expanduser("~/.ssh"), os.path.expanduser(pattern))
+        folder = os.path.dirname(pattern)
+        self._stamps[folder] = file_stamp(folder)  # It changes when a file is added.
+        for path in sorted(glob.glob(pattern)):
+            if path not in parents and len(parents) <= INCLUDE_DEPTH_MAX:
+                with contextlib.suppress(OSError):
+                    self._read(path, outer, parents)
+
+    def _of(self, name: str, *keywords: str) -> list[Setting]:
+        return [one for one in self._settings
+                if one.keyword in keywords and may_apply(one.conditions, name)]
+
+    def _first(self, name: str, keyword: str) -> Setting | None:
+        return next((one for one in self._of(name, keyword) if None not in one.conditions), None)
+
+    def _cluster(self, name: str) -> str | None:
+        alias = self._first(name, "hostkeyalias")
+        found = NODE_ALIAS.fullmatch(alias.value) if alias else None
+        return found[1] if found else None
+
+    def _hops(self, name: str) -> set[str]:
+        """The words that may name a host on the way to this one; none if the way is direct."""
+        words: set[str] = set()
+        for proxy in self._of(name, "proxyjump", "proxycommand"):
+            if proxy.value.lower() != "none":
+                text = re.sub(r"[^\s,]*@|\s-J", " ", proxy.value.replace("%n", name))
+                words.update(re.findall(r"[\w.+-]+", text), re.findall(r"\[(.*?)\]", text))
+            if None not in proxy.conditions:
+                break
+        return words
+
+    def _jumps(self, names: Sequence[str]) -> set[str]:
+        jumps = {hop for name in names for hop in self._hops(name) if hop != name} & set(names)
+        # In `Host bastion gate`, with one address, both names are the jump.
+        addresses = [self._first(jump, "hostname") for jump in jumps]
+        fixed = [one for one in addresses if one and "%" not in one.value
+                 and one.conditions and "*" not in "".join(one.conditions[-1] or "")]
+        return jumps | {name for name in names if self._first(name, "hostname") in fixed}
+
+    def _find_nodes(self) -> list[str]:
+        cluster = {name: self._cluster(name) for name in self._own + self._included}
+        jumps = self._jumps(list(cluster))
+        names = [name for name in cluster if cluster[name] or name not in jumps]
+        # An included file may be a person's own, with hosts and clusters of all kinds.
+        chosen = [name for name in names if name in self._own] or names
+        ours = next(filter(None, map(cluster.get, chosen)), None)
+        if not ours:
+            return chosen
+        # A plain `Host NAME` may be a node that is reached through its host's own sshd.
+        return [name for name in names if cluster[name] == ours or name in self._plain]
+
+
+def config_words(text: str) -> list[str]:
+    return [CONFIG_QUOTES.sub(r"\1\2\3", word) for word in CONFIG_WORD.findall(text) if word]
+
+
+def may_apply(conditions: Sequence[Condition], name: str) -> bool:
+    for patterns in filter(None, conditions):
+        hits = [one for one in patterns
+                if fnmatch.fnmatchcase(name, one.lstrip("!").replace("[", "[[]"))]
+        if not hits or any(one.startswith("!") for one in hits):
+            return False
+    return True
+
+
+def file_stamp(path: str) -> object:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    return status.st_ino, status.st_size, status.st_ctime_ns
+
+
 # ---- _channel.py ----
 # One command at a node, and the lines of its output: by an ssh, or by a local socket.
 
@@ -900,8 +1040,8 @@ class Link:
         self.channel = channel
         self.node = channel.node
         self.is_usable = True
-        self._is_open = self._has_ended = False
-        self._active = time.monotonic()
+        self.is_open = self.was_asked = self._has_ended = False
+        self.started = self._active = time.monotonic()
         self._ids = itertools.count(1)
         self._callers: dict[bytes, Wakeup] = {}
         self._answers: dict[bytes, bytes] = {}
@@ -926,9 +1066,9 @@ class Link:
                 if name in self._answers:
                     return parse_answer(self._answers[name])
                 if has_ended:
-                    raise self.channel.failure(lost if is_sent else NoQuorum, not self._is_open)
-                if self._is_open and not is_sent:
-                    is_sent = True
+                    raise self.channel.failure(lost if is_sent else NoQuorum, not self.is_open)
+                if self.is_open and not is_sent:
+                    is_sent = self.was_asked = True
                     self._send(b"@%b %b\n" % (name, line))
                 end = min(max(started, self._active) + limit, max(deadline, started + limit))
                 left = end + GRACE_SECONDS - time.monotonic()
@@ -1002,8 +1142,8 @@ class Link:
                     name = line[start:line.find(b'"', start)]
                     if name in self._callers:
                         self._deliver(name, line)
-                    elif not self._is_open:
-                        self._is_open = True
+                    elif not self.is_open:
+                        self.is_open = True
                         self._wake_all()
         finally:
             self.is_usable = False
@@ -1038,6 +1178,11 @@ CALLS, RENEWALS = "calls", "renewals"
 # Calls that take a connection each, at a time. More would use up the descriptors of this process.
 OWN_CONNECTIONS_MAX = 64
 
+# The least time for which one node is tried.
+NODE_SECONDS_MIN = 2
+# The least time to connect through a jump or a program, which includes a login there.
+INDIRECT_SECONDS_MIN = 10
+
 
 class BaseClient(ProcessBound):
     """What the clients for threads and for asyncio share."""
@@ -1053,13 +1198,14 @@ class BaseClient(ProcessBound):
             self._folder = None
         self._is_local = socket is not None
         self.options: list[str] = []
+        self._config: SshConfig | None = None
         if socket is not None and ssh_config is None:
             self.nodes = collections.deque([self._absolute(socket)])
         elif ssh_config is not None and socket is None:
-            with open(ssh_config, encoding="utf-8") as file:
-                self.nodes = collections.deque(re.findall(r"(?m)^Host (\S+)", file.read()))
-            self.options = ["-F", self._absolute(ssh_config), "-o", "BatchMode=yes",
-                            "-o", "ConnectTimeout=2"]
+            self._config = SshConfig(self._absolute(ssh_config))
+            self.nodes = collections.deque(self._config.nodes)
+            self._listed = self._config.nodes
+            self.options = ["-F", self._config.path, "-o", "BatchMode=yes"]
         else:
             raise TypeError("a client takes either an ssh_config or a socket")
         self.timeout = min(timeout, 60)  # The cluster keeps request ids for two minutes.
@@ -1081,7 +1227,7 @@ class BaseClient(ProcessBound):
         self._mutex = threading.RLock()
         self._gate = Gate(OWN_CONNECTIONS_MAX)
         self._session = Session()
-        self._links: dict[str, Link] = {}
+        self._links: dict[tuple[str, str], Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
 
@@ -1091,9 +1237,31 @@ class BaseClient(ProcessBound):
     def _first_node(self) -> str:
         if self._closed:
             raise Closed("the client is closed", "make a new one")
+        self._follow_config()
         if not self.nodes:
             raise LocalError("the ssh_config has no Host", "use the one that paxos-ctl writes")
         return self.nodes[0]
+
+    def _follow_config(self) -> None:
+        """Adds and removes what the file did, and so keeps the order that `nodes` has."""
+        if not self._config or not self._config.is_stale():
+            return
+        with self._mutex, contextlib.suppress(OSError):  # ssh reports an unreadable file.
+            self._config = SshConfig(self._config.path)
+            before, self._listed = self._listed, self._config.nodes or self._listed
+            self.nodes.extend([node for node in self._listed if node not in before])
+            for node in set(before).difference(self._listed).intersection(self.nodes):
+                self.nodes.remove(node)
+
+    def _is_indirect(self, node: str) -> bool:
+        return self._config is not None and node in self._config.indirect
+
+    def _seconds_per_node(self) -> float:
+        return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
+
+    def _seconds_to_connect(self, node: str) -> int:
+        return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN) if self._is_indirect(node)
+                         else self._seconds_per_node())
 
     def _leave(self, node: str) -> None:
         """Moves on from a node that failed: once, however many threads saw it fail."""
@@ -1104,8 +1272,15 @@ class BaseClient(ProcessBound):
     def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
         with self._mutex:
             self._first_node()
-            channel = (SocketChannel(node, command, stdin or b"") if self._is_local
-                       else SshChannel(node, self.options, self._folder, command, stdin))
+            channel: Channel
+            if not self._config:
+                channel = SocketChannel(node, command, stdin or b"")
+            elif node in self.nodes and (self._config.nodes or not self._listed):
+                options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
+                channel = SshChannel(node, options, self._folder, command, stdin)
+            else:
+                # ssh would look the name up in the DNS.
+                raise NoHost(f"the ssh_config no longer has {node}", "write the file again")
             self._channels.add(channel)
             return channel
 
@@ -1113,21 +1288,41 @@ class BaseClient(ProcessBound):
         """None where each call takes a channel: a socket's are cheap, and need no thread."""
         if self._is_local or EXITING.is_set():
             return None
-        link = self._links.get(lane)
-        if link and link.is_usable and link.node == node:
+        link = self._links.get((lane, node))
+        if link and link.is_usable and link.is_open:
             return link
         with self._mutex:
-            old = self._links.get(lane)
-            if old and old.is_usable and old.node == node:
-                return old
-            channel = self._open(node, BATCH_COMMAND, None)
-            try:
-                link = self._links[lane] = Link(channel)
-            except LocalError:
-                return None
-        if old:
-            old.retire()
-        return link
+            self._retire(lane, lambda old: not old.is_usable or not self._is_awaited(old, node))
+            if (lane, node) not in self._links:
+                channel = self._open(node, BATCH_COMMAND, None)
+                try:
+                    self._links[lane, node] = Link(channel)
+                except LocalError:
+                    return None
+            return self._links.get((lane, node))
+
+    def _is_awaited(self, link: Link, node: str) -> bool:
+        """A slow way goes on connecting while the next node is tried, and for the next call."""
+        if link.was_asked or not self._is_indirect(link.node):
+            return link.node == node
+        # ssh limits the time until the node's first word. The login gets as much again.
+        limit = 2 * self._seconds_to_connect(link.node)
+        return link.is_open or time.monotonic() < link.started + limit
+
+    def _first_open(self, lane: str) -> Link | None:
+        """Settles on the connection that was made first, and gives up the others."""
+        with self._mutex:
+            for (its_lane, node), link in self._links.copy().items():
+                if its_lane == lane and link.is_open and link.is_usable and node in self.nodes:
+                    self.nodes.rotate(-self.nodes.index(node))
+                    self._retire(lane, lambda other: other is not link)
+                    return link
+        return None
+
+    def _retire(self, lane: str, is_over: Callable[[Link], bool]) -> None:
+        for place, link in self._links.copy().items():
+            if place[0] == lane and is_over(link):
+                self._links.pop(place, link).retire()
 
     def _disconnect(self) -> None:
         with self._mutex:
@@ -1142,7 +1337,7 @@ class BaseClient(ProcessBound):
 # Sends a request to one node after the other, until one has an answer or the time is up.
 
 # After these, another node or a later attempt may succeed.
-RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener)
+RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
 
 # A longer last operand goes to the standard input of a command of its own.
 OPERAND_BYTES_MAX = 8192
@@ -1243,8 +1438,7 @@ class Requests:
             node = ""
             try:
                 node = client._first_node()
-                share = max(client.timeout / len(client.nodes), 2)
-                limit = max(min(share, deadline - now), 0.1)
+                limit = max(min(client._seconds_per_node(), deadline - now), 0.1)
                 return await self.ask(node, request, limit, deadline, lost, lane)
             except SessionExpired as error:
                 raise unknown or error
@@ -1265,7 +1459,10 @@ class Requests:
         """One attempt: on the connection of the lane if possible, else on one of its own."""
         line = None if self.client._is_local else request.line(limit)
         link = self.client._link(lane, node) if lane and line else None
-        if link and line:
+        if lane and link and line:
+            if not link.was_asked and self.client._is_indirect(node):
+                link = await self._connected(lane, link, limit)
+                limit = max(min(limit, deadline - time.monotonic()), 0.1) if deadline else limit
             return await link.ask(self.waiting, line, limit, deadline, lost)
         if lane == RENEWALS:
             return await self._ask_alone(node, request, limit, lost)
@@ -1273,10 +1470,22 @@ class Requests:
         if not await gate.enter(self.waiting, max(deadline - time.monotonic(), 0.1)):
             raise Busy("this client has too many calls in flight", "make fewer at a time")
         try:
+            if self.client._is_indirect(node):
+                limit += INDIRECT_SECONDS_MIN
             limit = max(min(limit, deadline - time.monotonic()), 0.1)
             return await self._ask_alone(node, request, limit, lost)
         finally:
             gate.leave()
+
+    async def _connected(self, lane: str, link: Link, limit: float) -> Link:
+        """This link when it is open or has failed, or one that overtakes it."""
+        deadline = time.monotonic() + limit
+        while not (first := self.client._first_open(lane)) and link.is_usable:
+            if time.monotonic() > deadline:
+                raise NoQuorum(f"there is no connection to {link.node} yet",
+                               "if the way is slow, raise the client's timeout")
+            await self.waiting.sleep(0.01)
+        return first or link
 
     async def _ask_alone(self, node: str, request: Request, limit: float,
                          lost: type[Error]) -> Fields:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import functools
+import math
 import os
-import re
 import tempfile
 import threading
+import time
 import weakref
-from typing import TYPE_CHECKING, Union
+from typing import TYPE_CHECKING, Callable, Union
 
 from ._channel import Channel, SocketChannel, SshChannel
-from ._errors import Closed, LocalError
+from ._config import SshConfig
+from ._errors import Closed, LocalError, NoHost
 from ._link import BATCH_COMMAND, Link
 from ._process import EXITING, ProcessBound
 from ._session import Session
@@ -29,6 +32,11 @@ CALLS, RENEWALS = "calls", "renewals"
 # Calls that take a connection each, at a time. More would use up the descriptors of this process.
 OWN_CONNECTIONS_MAX = 64
 
+# The least time for which one node is tried.
+NODE_SECONDS_MIN = 2
+# The least time to connect through a jump or a program, which includes a login there.
+INDIRECT_SECONDS_MIN = 10
+
 
 class BaseClient(ProcessBound):
     """What the clients for threads and for asyncio share."""
@@ -44,13 +52,14 @@ class BaseClient(ProcessBound):
             self._folder = None
         self._is_local = socket is not None
         self.options: list[str] = []
+        self._config: SshConfig | None = None
         if socket is not None and ssh_config is None:
             self.nodes = collections.deque([self._absolute(socket)])
         elif ssh_config is not None and socket is None:
-            with open(ssh_config, encoding="utf-8") as file:
-                self.nodes = collections.deque(re.findall(r"(?m)^Host (\S+)", file.read()))
-            self.options = ["-F", self._absolute(ssh_config), "-o", "BatchMode=yes",
-                            "-o", "ConnectTimeout=2"]
+            self._config = SshConfig(self._absolute(ssh_config))
+            self.nodes = collections.deque(self._config.nodes)
+            self._listed = self._config.nodes
+            self.options = ["-F", self._config.path, "-o", "BatchMode=yes"]
         else:
             raise TypeError("a client takes either an ssh_config or a socket")
         self.timeout = min(timeout, 60)  # The cluster keeps request ids for two minutes.
@@ -72,7 +81,7 @@ class BaseClient(ProcessBound):
         self._mutex = threading.RLock()
         self._gate = Gate(OWN_CONNECTIONS_MAX)
         self._session = Session()
-        self._links: dict[str, Link] = {}
+        self._links: dict[tuple[str, str], Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
 
@@ -82,9 +91,31 @@ class BaseClient(ProcessBound):
     def _first_node(self) -> str:
         if self._closed:
             raise Closed("the client is closed", "make a new one")
+        self._follow_config()
         if not self.nodes:
             raise LocalError("the ssh_config has no Host", "use the one that paxos-ctl writes")
         return self.nodes[0]
+
+    def _follow_config(self) -> None:
+        """Adds and removes what the file did, and so keeps the order that `nodes` has."""
+        if not self._config or not self._config.is_stale():
+            return
+        with self._mutex, contextlib.suppress(OSError):  # ssh reports an unreadable file.
+            self._config = SshConfig(self._config.path)
+            before, self._listed = self._listed, self._config.nodes or self._listed
+            self.nodes.extend([node for node in self._listed if node not in before])
+            for node in set(before).difference(self._listed).intersection(self.nodes):
+                self.nodes.remove(node)
+
+    def _is_indirect(self, node: str) -> bool:
+        return self._config is not None and node in self._config.indirect
+
+    def _seconds_per_node(self) -> float:
+        return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
+
+    def _seconds_to_connect(self, node: str) -> int:
+        return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN) if self._is_indirect(node)
+                         else self._seconds_per_node())
 
     def _leave(self, node: str) -> None:
         """Moves on from a node that failed: once, however many threads saw it fail."""
@@ -95,8 +126,15 @@ class BaseClient(ProcessBound):
     def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
         with self._mutex:
             self._first_node()
-            channel = (SocketChannel(node, command, stdin or b"") if self._is_local
-                       else SshChannel(node, self.options, self._folder, command, stdin))
+            channel: Channel
+            if not self._config:
+                channel = SocketChannel(node, command, stdin or b"")
+            elif node in self.nodes and (self._config.nodes or not self._listed):
+                options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
+                channel = SshChannel(node, options, self._folder, command, stdin)
+            else:
+                # ssh would look the name up in the DNS.
+                raise NoHost(f"the ssh_config no longer has {node}", "write the file again")
             self._channels.add(channel)
             return channel
 
@@ -104,21 +142,41 @@ class BaseClient(ProcessBound):
         """None where each call takes a channel: a socket's are cheap, and need no thread."""
         if self._is_local or EXITING.is_set():
             return None
-        link = self._links.get(lane)
-        if link and link.is_usable and link.node == node:
+        link = self._links.get((lane, node))
+        if link and link.is_usable and link.is_open:
             return link
         with self._mutex:
-            old = self._links.get(lane)
-            if old and old.is_usable and old.node == node:
-                return old
-            channel = self._open(node, BATCH_COMMAND, None)
-            try:
-                link = self._links[lane] = Link(channel)
-            except LocalError:
-                return None
-        if old:
-            old.retire()
-        return link
+            self._retire(lane, lambda old: not old.is_usable or not self._is_awaited(old, node))
+            if (lane, node) not in self._links:
+                channel = self._open(node, BATCH_COMMAND, None)
+                try:
+                    self._links[lane, node] = Link(channel)
+                except LocalError:
+                    return None
+            return self._links.get((lane, node))
+
+    def _is_awaited(self, link: Link, node: str) -> bool:
+        """A slow way goes on connecting while the next node is tried, and for the next call."""
+        if link.was_asked or not self._is_indirect(link.node):
+            return link.node == node
+        # ssh limits the time until the node's first word. The login gets as much again.
+        limit = 2 * self._seconds_to_connect(link.node)
+        return link.is_open or time.monotonic() < link.started + limit
+
+    def _first_open(self, lane: str) -> Link | None:
+        """Settles on the connection that was made first, and gives up the others."""
+        with self._mutex:
+            for (its_lane, node), link in self._links.copy().items():
+                if its_lane == lane and link.is_open and link.is_usable and node in self.nodes:
+                    self.nodes.rotate(-self.nodes.index(node))
+                    self._retire(lane, lambda other: other is not link)
+                    return link
+        return None
+
+    def _retire(self, lane: str, is_over: Callable[[Link], bool]) -> None:
+        for place, link in self._links.copy().items():
+            if place[0] == lane and is_over(link):
+                self._links.pop(place, link).retire()
 
     def _disconnect(self) -> None:
         with self._mutex:

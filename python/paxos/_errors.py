@@ -89,6 +89,10 @@ class NoListener(LocalError):
     """Nothing listens at the socket. The sidecar may be restarting."""
 
 
+class NoHost(LocalError):
+    """The ssh_config does not have the node. It may be half written."""
+
+
 class SessionExpired(NoQuorum):
     """The cluster has dropped the session of the write. Nothing was written."""
 

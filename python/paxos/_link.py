@@ -31,8 +31,8 @@ class Link:
         self.channel = channel
         self.node = channel.node
         self.is_usable = True
-        self._is_open = self._has_ended = False
-        self._active = time.monotonic()
+        self.is_open = self.was_asked = self._has_ended = False
+        self.started = self._active = time.monotonic()
         self._ids = itertools.count(1)
         self._callers: dict[bytes, Wakeup] = {}
         self._answers: dict[bytes, bytes] = {}
@@ -57,9 +57,9 @@ class Link:
                 if name in self._answers:
                     return parse_answer(self._answers[name])
                 if has_ended:
-                    raise self.channel.failure(lost if is_sent else NoQuorum, not self._is_open)
-                if self._is_open and not is_sent:
-                    is_sent = True
+                    raise self.channel.failure(lost if is_sent else NoQuorum, not self.is_open)
+                if self.is_open and not is_sent:
+                    is_sent = self.was_asked = True
                     self._send(b"@%b %b\n" % (name, line))
                 end = min(max(started, self._active) + limit, max(deadline, started + limit))
                 left = end + GRACE_SECONDS - time.monotonic()
@@ -133,8 +133,8 @@ class Link:
                     name = line[start:line.find(b'"', start)]
                     if name in self._callers:
                         self._deliver(name, line)
-                    elif not self._is_open:
-                        self._is_open = True
+                    elif not self.is_open:
+                        self.is_open = True
                         self._wake_all()
         finally:
             self.is_usable = False

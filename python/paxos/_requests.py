@@ -7,16 +7,16 @@ import time
 from typing import Sequence
 
 from ._channel import Channel
-from ._cluster import CALLS, RENEWALS, BaseClient
-from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, NoListener,
+from ._cluster import CALLS, INDIRECT_SECONDS_MIN, RENEWALS, BaseClient
+from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, NoHost, NoListener,
                       NoQuorum, NotFound, SessionExpired, SshError, UnknownOutcome)
-from ._link import BATCH_LINE_MAX, GRACE_SECONDS
+from ._link import BATCH_LINE_MAX, GRACE_SECONDS, Link
 from ._session import Session, random_id
 from ._values import Fields, Text, enclosed, parse_answer
 from ._waiting import Waiting
 
 # After these, another node or a later attempt may succeed.
-RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener)
+RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
 
 # A longer last operand goes to the standard input of a command of its own.
 OPERAND_BYTES_MAX = 8192
@@ -117,8 +117,7 @@ class Requests:
             node = ""
             try:
                 node = client._first_node()
-                share = max(client.timeout / len(client.nodes), 2)
-                limit = max(min(share, deadline - now), 0.1)
+                limit = max(min(client._seconds_per_node(), deadline - now), 0.1)
                 return await self.ask(node, request, limit, deadline, lost, lane)
             except SessionExpired as error:
                 raise unknown or error
@@ -139,7 +138,10 @@ class Requests:
         """One attempt: on the connection of the lane if possible, else on one of its own."""
         line = None if self.client._is_local else request.line(limit)
         link = self.client._link(lane, node) if lane and line else None
-        if link and line:
+        if lane and link and line:
+            if not link.was_asked and self.client._is_indirect(node):
+                link = await self._connected(lane, link, limit)
+                limit = max(min(limit, deadline - time.monotonic()), 0.1) if deadline else limit
             return await link.ask(self.waiting, line, limit, deadline, lost)
         if lane == RENEWALS:
             return await self._ask_alone(node, request, limit, lost)
@@ -147,10 +149,22 @@ class Requests:
         if not await gate.enter(self.waiting, max(deadline - time.monotonic(), 0.1)):
             raise Busy("this client has too many calls in flight", "make fewer at a time")
         try:
+            if self.client._is_indirect(node):
+                limit += INDIRECT_SECONDS_MIN
             limit = max(min(limit, deadline - time.monotonic()), 0.1)
             return await self._ask_alone(node, request, limit, lost)
         finally:
             gate.leave()
+
+    async def _connected(self, lane: str, link: Link, limit: float) -> Link:
+        """This link when it is open or has failed, or one that overtakes it."""
+        deadline = time.monotonic() + limit
+        while not (first := self.client._first_open(lane)) and link.is_usable:
+            if time.monotonic() > deadline:
+                raise NoQuorum(f"there is no connection to {link.node} yet",
+                               "if the way is slow, raise the client's timeout")
+            await self.waiting.sleep(0.01)
+        return first or link
 
     async def _ask_alone(self, node: str, request: Request, limit: float,
                          lost: type[Error]) -> Fields:

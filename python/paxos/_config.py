@@ -1,0 +1,140 @@
+"""Finds the nodes in an ssh_config. How to reach them is left to ssh; see ssh_config(5)."""
+
+from __future__ import annotations
+
+import contextlib
+import fnmatch
+import glob
+import os
+import re
+from typing import NamedTuple, Optional, Sequence
+
+INCLUDE_DEPTH_MAX = 16  # As in ssh, which reports a deeper one.
+CONFIG_LINE = re.compile(r'\s*"?(\w+)"?(?:\s*=\s*|\s+)(.*)')
+CONFIG_WORD = re.compile(r"""#.*|((?:"[^"]*"|'[^']*'|\\.|\S)+)""")
+CONFIG_QUOTES = re.compile(r""""([^"]*)"|'([^']*)'|\\(["'\\ ])""")
+# The name on a node's host certificate: NODE.CLUSTER.paxos.
+NODE_ALIAS = re.compile(r".+\.([^.]+)\.paxos")
+
+# The patterns of a `Host`. None stands for a `Match`, which only ssh can decide.
+Condition = Optional[Sequence[str]]
+
+
+class Setting(NamedTuple):
+    keyword: str
+    value: str
+    # Of its block, and of the blocks around each Include that led to it.
+    conditions: Sequence[Condition]
+
+
+class SshConfig:
+    """One reading of the file, and of those that it includes."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self._stamps: dict[str, object] = {}
+        self._settings: list[Setting] = []
+        self._own: list[str] = []
+        self._included: list[str] = []
+        self._plain: set[str] = set()
+        self._read(path, [], [])
+        self.nodes = self._find_nodes()
+        self.indirect = {node for node in self.nodes if self._hops(node)}
+
+    def is_stale(self) -> bool:
+        return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())
+
+    def _read(self, path: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
+        self._stamps[path] = file_stamp(path)
+        with open(path, encoding="utf-8-sig", errors="surrogateescape") as file:
+            lines = [found for found in map(CONFIG_LINE.match, file) if found]
+        conditions = outer
+        for line in lines:
+            keyword, words = line[1].lower(), config_words(line[2])
+            if keyword == "host":
+                conditions = [*outer, words]
+                (self._included if parents else self._own).extend(
+                    name for name in words
+                    if re.fullmatch(r"[^-!*?][^*?]*", name) and may_apply(conditions, name))
+                if line[0].startswith("Host ") and not parents:
+                    self._plain.update(words[:1])
+            elif keyword == "match":
+                conditions = outer if words == ["all"] else [*outer, None]
+            elif keyword == "include":
+                for pattern in words:
+                    self._include(pattern, conditions, [*parents, path])
+            else:
+                self._settings.append(Setting(keyword, " ".join(words), conditions))
+
+    def _include(self, pattern: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
+        pattern = os.path.join(os.path.expanduser("~/.ssh"), os.path.expanduser(pattern))
+        folder = os.path.dirname(pattern)
+        self._stamps[folder] = file_stamp(folder)  # It changes when a file is added.
+        for path in sorted(glob.glob(pattern)):
+            if path not in parents and len(parents) <= INCLUDE_DEPTH_MAX:
+                with contextlib.suppress(OSError):
+                    self._read(path, outer, parents)
+
+    def _of(self, name: str, *keywords: str) -> list[Setting]:
+        return [one for one in self._settings
+                if one.keyword in keywords and may_apply(one.conditions, name)]
+
+    def _first(self, name: str, keyword: str) -> Setting | None:
+        return next((one for one in self._of(name, keyword) if None not in one.conditions), None)
+
+    def _cluster(self, name: str) -> str | None:
+        alias = self._first(name, "hostkeyalias")
+        found = NODE_ALIAS.fullmatch(alias.value) if alias else None
+        return found[1] if found else None
+
+    def _hops(self, name: str) -> set[str]:
+        """The words that may name a host on the way to this one; none if the way is direct."""
+        words: set[str] = set()
+        for proxy in self._of(name, "proxyjump", "proxycommand"):
+            if proxy.value.lower() != "none":
+                text = re.sub(r"[^\s,]*@|\s-J", " ", proxy.value.replace("%n", name))
+                words.update(re.findall(r"[\w.+-]+", text), re.findall(r"\[(.*?)\]", text))
+            if None not in proxy.conditions:
+                break
+        return words
+
+    def _jumps(self, names: Sequence[str]) -> set[str]:
+        jumps = {hop for name in names for hop in self._hops(name) if hop != name} & set(names)
+        # In `Host bastion gate`, with one address, both names are the jump.
+        addresses = [self._first(jump, "hostname") for jump in jumps]
+        fixed = [one for one in addresses if one and "%" not in one.value
+                 and one.conditions and "*" not in "".join(one.conditions[-1] or "")]
+        return jumps | {name for name in names if self._first(name, "hostname") in fixed}
+
+    def _find_nodes(self) -> list[str]:
+        cluster = {name: self._cluster(name) for name in self._own + self._included}
+        jumps = self._jumps(list(cluster))
+        names = [name for name in cluster if cluster[name] or name not in jumps]
+        # An included file may be a person's own, with hosts and clusters of all kinds.
+        chosen = [name for name in names if name in self._own] or names
+        ours = next(filter(None, map(cluster.get, chosen)), None)
+        if not ours:
+            return chosen
+        # A plain `Host NAME` may be a node that is reached through its host's own sshd.
+        return [name for name in names if cluster[name] == ours or name in self._plain]
+
+
+def config_words(text: str) -> list[str]:
+    return [CONFIG_QUOTES.sub(r"\1\2\3", word) for word in CONFIG_WORD.findall(text) if word]
+
+
+def may_apply(conditions: Sequence[Condition], name: str) -> bool:
+    for patterns in filter(None, conditions):
+        hits = [one for one in patterns
+                if fnmatch.fnmatchcase(name, one.lstrip("!").replace("[", "[[]"))]
+        if not hits or any(one.startswith("!") for one in hits):
+            return False
+    return True
+
+
+def file_stamp(path: str) -> object:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    return status.st_ino, status.st_size, status.st_ctime_ns

@@ -1,0 +1,134 @@
+"""Which hosts of an ssh_config are nodes, files that change, and slow ways."""
+
+from __future__ import annotations
+
+import random
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from harness import PATIENCE, Cluster
+
+import paxos
+from paxos import Client
+
+NAMES = ["n1", "n2", "n3", "n4", "gate", "door", "web"]
+
+
+def generate(dice: random.Random, folder: Path) -> Path:
+    """A file in which nodes, and only they, have the port 7000."""
+    def line(keyword: str, *words: str) -> str:
+        if not keyword.startswith("Proxy"):
+            words = (*(dice.choice(["%s", "%s", '"%s"']) % word for word in words),
+                     dice.choice(["", "", "# n4"]))
+        return (dice.choice(["", "", "  ", "\t"])
+                + dice.choice([keyword, keyword.lower(), keyword.upper()])
+                + dice.choice([" ", " ", "\t", "=", " = "]) + " ".join(words) + newline)
+
+    def included(name: str, text: str) -> str:
+        (folder / f"{name}.conf").write_text(text)
+        path = folder / (name + dice.choice([".conf", ".c*"]))
+        return line("Match", "all") + line("Include", str(path))
+
+    newline, has_aliases = dice.choice(["\n", "\r\n"]), dice.random() < 0.6
+    nodes = dice.sample(NAMES[:4], dice.randint(1, 4))
+    blocks = [line("Host", "*", "!web") + line("User", "app"), "# Host n4" + newline,
+              line("Match", "originalhost", "web") + line("Port", "80"),
+              included("personal", line("Host", "web") + line("HostName", "127.0.0.9"))]
+    if not has_aliases:
+        blocks.append(line("Host", *nodes) + line("Port", "7000"))
+    for node in nodes * has_aliases:
+        block = line("Host", node) + line("Port", "7000") + line("HostKeyAlias", f"{node}.c.paxos")
+        blocks.append(included(node, block) if dice.random() < 0.4 else block)
+    top = ""
+    if dice.random() < 0.8:
+        way = line(*dice.choice([
+            ("ProxyJump", "gate"), ("ProxyJump", "me@corp@gate:22"), ("ProxyJump", "door"),
+            ("ProxyJump", "[::1]:22,ssh://me@gate"), ("ProxyCommand", "ssh -W %h:%p me@gate"),
+            ("ProxyCommand", "sh -c 'exec ssh -Jgate -W %h:%p ::1'")]))
+        scope = dice.choice([("Host", "n?"), ("Host", nodes[0]), ("Host", "*", "!gate", "!door"),
+                             ("Match", "originalhost", "n*"), None])
+        blocks.append(line("Host", "gate", "door") + line("HostName", "127.0.0.8"))
+        if scope:
+            blocks.append(line(*scope) + way)
+        else:
+            top = line("Host", "gate", "door") + line("ProxyJump", "none") + line("Host", "*") + way
+    dice.shuffle(blocks)
+    mark = "\ufeff" * (dice.random() < 0.05)
+    (folder / "config").write_text(mark + top + "".join(blocks), encoding="utf-8")
+    return folder / "config"
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_it_finds_the_nodes_that_ssh_resolves(tmp_path: Path, seed: int) -> None:
+    config = generate(random.Random(seed), tmp_path)
+    said = {name: subprocess.run(["ssh", "-G", "-F", config, name], capture_output=True, text=True,
+                                 timeout=PATIENCE, check=False) for name in NAMES}
+    with Client(config, 20) as client:
+        if all(ran.returncode for ran in said.values()):
+            assert config.read_text("utf-8").startswith("\ufeff"), said
+            with pytest.raises(paxos.LocalError, match="line 1"):
+                client.get("k")
+            return
+        assert sorted(client.nodes) == [n for n in NAMES if "\nport 7000\n" in said[n].stdout]
+        for node in client.nodes:
+            has_proxy = re.search("(?m)^proxy(jump|command) ", said[node].stdout)
+            assert client._is_indirect(node) == bool(has_proxy)
+
+
+@pytest.mark.parametrize("text, nodes", [
+    ("Host a\nProxyCommand ssh a nc ::1 22\nHost b\n", "a b"),
+    ("Host a\nHostKeyAlias a.c.paxos\nHost b\nProxyCommand ssh a nc ::1 22\n", "a b"),
+    ("Host a\nHostKeyAlias a.c.paxos\nhost web\n", "a"),
+    ("Host gate\nHostKeyAlias gate\nHost a\nProxyJump gate\n", "a"),
+    ("Host far\nHost gate\nProxyJump far\nHost a\nProxyJump gate\n", "a"),
+    ("Include FOLDER/other\nHost a\nHostKeyAlias a.c.paxos\n", "a"),
+    ("Include FOLDER/*\n", "x"),
+])
+def test_what_is_a_node(tmp_path: Path, text: str, nodes: str) -> None:
+    (tmp_path / "other").write_text("Host x\nHostKeyAlias x.other.paxos\n")
+    (tmp_path / "config").write_text(text.replace("FOLDER", str(tmp_path)))
+    assert list(Client(tmp_path / "config").nodes) == nodes.split()
+
+
+def test_it_follows_the_file(cluster: Cluster, tmp_path: Path, key: str) -> None:
+    def only(node: str) -> str:
+        return re.sub(rf"(?m)^Host (?!{node}$)n\d", "Host unused*", cluster.config.read_text())
+    config = tmp_path / "config"
+    config.write_text(only("n1"))
+    with Client(config, 30) as client, client.watch(key) as events:
+        client.put(key, "1")
+        assert next(events).value == b"1" and list(client.nodes) == ["n1"]
+        config.write_text("")
+        assert client.get(key).value == b"1"
+        with pytest.raises(paxos.LocalError, match="no longer has n1"):
+            client.export(key)
+        config.write_text(only("n2"))
+        with cluster.hung("n1"):
+            client.put(key, "2")
+            event = events.poll(PATIENCE)
+            assert event and event.value == b"2" and list(client.nodes) == ["n2"]
+
+
+RELAY = """
+import os, select, socket, sys, time
+time.sleep(float(sys.argv[2]))
+node = socket.create_connection(("127.0.0.1", int(sys.argv[1]))).detach()
+while data := os.read(source := select.select([0, node], [], [])[0][0], 4096):
+    os.write(1 if source else node, data)
+"""
+
+
+@pytest.mark.parametrize("delays", [(5, 5, 5), (600, 0, 0)])
+def test_slow_and_dead_ways(cluster: Cluster, tmp_path: Path, key: str,
+                            delays: tuple[int, ...]) -> None:
+    (tmp_path / "relay.py").write_text(RELAY)
+    ways = [f"Host {node}\nProxyCommand {sys.executable} {tmp_path}/relay.py %p {delay}\n"
+            for node, delay in zip(cluster.nodes, delays)]
+    (tmp_path / "config").write_text("".join(ways) + cluster.config.read_text())
+    # Each node gets 4 s, which is less than the way takes.
+    with Client(tmp_path / "config", 12) as client:
+        revision = client.put(key, "v")
+        assert client.watch(key, from_revision=revision).poll(PATIENCE)

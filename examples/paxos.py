@@ -17,6 +17,7 @@ import fcntl
 import fnmatch
 import functools
 import glob
+import io
 import itertools
 import json
 import math
@@ -38,6 +39,20 @@ from typing import (Any, Callable, Coroutine, Dict, Generic, IO, Iterator, List,
 
 # ---- _errors.py ----
 # The exceptions, and the one for each error code of a node.
+
+# A node's hints are for the command line. These patterns turn them into hints for this client.
+HINT_WORDS = [
+    (r'["`]paxos list --keys-only["`]', "list(prefix)"),
+    (r'["`]paxos watch --initial["`]', "watch(key, initial=True), or view(prefix)"),
+    (r'["`]paxos lease grant (\d+)s["`]', r"lease(\1)"),
+    (r'["`]?paxos (lock|elect) --show .*', "lock_info(name)"),
+    (r"; --consistency local reads without it|, or read with --consistency local", ""),
+    (r", or in parts: --limit N --after KEY", ", or by longer prefixes"),
+    (r"--timeout\b", "client.timeout"),
+    (r"--request-id\b", "request_id"),
+    (r"--from-revision\b", "from_revision"),
+    (r"--(wait|ttl|holders|lease)\b", r"\1="),
+]
 
 
 class Error(Exception):
@@ -130,6 +145,12 @@ class NoHost(LocalError):
 
 class SessionExpired(NoQuorum):
     """The cluster has dropped the session of the write. Nothing was written."""
+
+
+def python_hint(hint: str) -> str:
+    for pattern, words in HINT_WORDS:
+        hint = re.sub(pattern, words, hint)
+    return hint
 
 
 def failure(code: str, *details: Any) -> Error:
@@ -265,7 +286,8 @@ def parse_answer(line: bytes) -> Fields:
     answer: Fields = json.loads(line.decode())
     if "error" in answer:
         error = answer["error"]
-        raise failure(error["code"], error["message"], error["hint"], error.get("revision"))
+        hint = python_hint(error["hint"])
+        raise failure(error["code"], error["message"], hint, error.get("revision"))
     return answer
 
 
@@ -640,6 +662,11 @@ class SshConfig:
     def is_stale(self) -> bool:
         return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())
 
+    def certificates(self, node: str) -> list[str]:
+        keys = [f"{one.value}-cert.pub" for one in self._of(node, "identityfile")]
+        paths = [one.value for one in self._of(node, "certificatefile")] or keys
+        return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
+
     def _read(self, path: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
         self._stamps[path] = file_stamp(path)
         with open(path, encoding="utf-8-sig", errors="surrogateescape") as file:
@@ -734,6 +761,41 @@ def file_stamp(path: str) -> object:
     except OSError:
         return None
     return status.st_ino, status.st_size, status.st_ctime_ns
+
+
+# ---- _certificate.py ----
+# Explains a refused login by the dates of a certificate, which ssh does not mention.
+
+# The strings of each kind of public key, as in OpenSSH's PROTOCOL.certkeys and PROTOCOL.u2f.
+KEY_STRINGS = {b"ssh-ed25519": 1, b"ssh-rsa": 2, b"ecdsa-sha2": 2, b"sk-ssh": 2, b"sk-ecdsa": 3}
+
+
+def certificate_dates(text: bytes) -> tuple[int, ...]:
+    data = io.BytesIO(base64.b64decode(text.split()[1]))
+
+    def strings(count: int) -> list[bytes]:
+        return [data.read(*struct.unpack(">I", data.read(4))) for _ in range(count)]
+
+    kind, _nonce = strings(2)
+    strings(KEY_STRINGS[b"-".join(kind.split(b"-")[:2])])
+    data.read(12)  # The serial number and the type.
+    strings(2)  # The id and the principals.
+    return struct.unpack(">QQ", data.read(16))
+
+
+def certificate_fault(path: str) -> str | None:
+    """With a hint. None if the certificate is valid now, or cannot be read."""
+    try:
+        with open(path, "rb") as file:
+            begins, ends = certificate_dates(file.readline())
+    except (OSError, ValueError, LookupError, struct.error):
+        return None
+    if ends <= time.time():
+        date = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends))
+        return f"the certificate {path} expired at {date}: have it renewed"
+    if time.time() < begins:
+        return f"the certificate {path} is not valid yet: check the clocks"
+    return None
 
 
 # ---- _channel.py ----
@@ -839,8 +901,9 @@ class SshChannel(Channel):
     """Without `stdin`, what is sent to `stream` is the command's input."""
 
     def __init__(self, node: str, options: Sequence[str], folder: str | None, command: bytes,
-                 stdin: bytes | None) -> None:
+                 stdin: bytes | None, certificates: Sequence[str]) -> None:
         super().__init__(node)
+        self._certificates = [os.path.join(folder or "", path) for path in certificates]
         self._drained = 0.0
         try:
             with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
@@ -883,7 +946,9 @@ class SshChannel(Channel):
         if not is_local and re.search(NOT_SENT, reason):
             return super().failure(NoQuorum)
         if not is_local and re.search(r"Permission denied \(", reason):
-            return super().failure(Denied)
+            faults = filter(None, map(certificate_fault, self._certificates))
+            return Denied(f"the login for {self.node} was refused: {reason}",
+                          next(faults, "check the key and the certificate in the ssh_config"))
         status = self._ssh.returncode
         if status in SSH_BROKEN and (unsent or lost is NoQuorum):
             return SshError(f"ssh ended with status {status}: {reason or 'no message'}",
@@ -1277,7 +1342,8 @@ class BaseClient(ProcessBound):
                 channel = SocketChannel(node, command, stdin or b"")
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
-                channel = SshChannel(node, options, self._folder, command, stdin)
+                channel = SshChannel(node, options, self._folder, command, stdin,
+                                     self._config.certificates(node))
             else:
                 # ssh would look the name up in the DNS.
                 raise NoHost(f"the ssh_config no longer has {node}", "write the file again")

@@ -17,6 +17,7 @@ import tempfile
 import time
 from typing import IO, Sequence
 
+from ._certificate import certificate_fault
 from ._errors import Busy, Denied, Error, NoListener, NoProgram, NoQuorum, SshError, local_error
 from ._process import FORK_LOCK, ProcessBound
 from ._waiting import Waiting
@@ -121,8 +122,9 @@ class SshChannel(Channel):
     """Without `stdin`, what is sent to `stream` is the command's input."""
 
     def __init__(self, node: str, options: Sequence[str], folder: str | None, command: bytes,
-                 stdin: bytes | None) -> None:
+                 stdin: bytes | None, certificates: Sequence[str]) -> None:
         super().__init__(node)
+        self._certificates = [os.path.join(folder or "", path) for path in certificates]
         self._drained = 0.0
         try:
             with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
@@ -165,7 +167,9 @@ class SshChannel(Channel):
         if not is_local and re.search(NOT_SENT, reason):
             return super().failure(NoQuorum)
         if not is_local and re.search(r"Permission denied \(", reason):
-            return super().failure(Denied)
+            faults = filter(None, map(certificate_fault, self._certificates))
+            return Denied(f"the login for {self.node} was refused: {reason}",
+                          next(faults, "check the key and the certificate in the ssh_config"))
         status = self._ssh.returncode
         if status in SSH_BROKEN and (unsent or lost is NoQuorum):
             return SshError(f"ssh ended with status {status}: {reason or 'no message'}",

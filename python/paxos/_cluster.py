@@ -131,7 +131,8 @@ class BaseClient(ProcessBound):
                 channel = SocketChannel(node, command, stdin or b"")
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
-                channel = SshChannel(node, options, self._folder, command, stdin)
+                channel = SshChannel(node, options, self._folder, command, stdin,
+                                     self._config.certificates(node))
             else:
                 # ssh would look the name up in the DNS.
                 raise NoHost(f"the ssh_config no longer has {node}", "write the file again")

@@ -44,6 +44,11 @@ class SshConfig:
     def is_stale(self) -> bool:
         return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())
 
+    def certificates(self, node: str) -> list[str]:
+        keys = [f"{one.value}-cert.pub" for one in self._of(node, "identityfile")]
+        paths = [one.value for one in self._of(node, "certificatefile")] or keys
+        return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
+
     def _read(self, path: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
         self._stamps[path] = file_stamp(path)
         with open(path, encoding="utf-8-sig", errors="surrogateescape") as file:

@@ -2,7 +2,22 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
+
+# A node's hints are for the command line. These patterns turn them into hints for this client.
+HINT_WORDS = [
+    (r'["`]paxos list --keys-only["`]', "list(prefix)"),
+    (r'["`]paxos watch --initial["`]', "watch(key, initial=True), or view(prefix)"),
+    (r'["`]paxos lease grant (\d+)s["`]', r"lease(\1)"),
+    (r'["`]?paxos (lock|elect) --show .*', "lock_info(name)"),
+    (r"; --consistency local reads without it|, or read with --consistency local", ""),
+    (r", or in parts: --limit N --after KEY", ", or by longer prefixes"),
+    (r"--timeout\b", "client.timeout"),
+    (r"--request-id\b", "request_id"),
+    (r"--from-revision\b", "from_revision"),
+    (r"--(wait|ttl|holders|lease)\b", r"\1="),
+]
 
 
 class Error(Exception):
@@ -95,6 +110,12 @@ class NoHost(LocalError):
 
 class SessionExpired(NoQuorum):
     """The cluster has dropped the session of the write. Nothing was written."""
+
+
+def python_hint(hint: str) -> str:
+    for pattern, words in HINT_WORDS:
+        hint = re.sub(pattern, words, hint)
+    return hint
 
 
 def failure(code: str, *details: Any) -> Error:

@@ -7,7 +7,7 @@ import json
 import shlex
 from typing import Any, Dict, List, NamedTuple, Optional, Union
 
-from ._errors import failure
+from ._errors import failure, python_hint
 
 Text = Union[str, bytes]
 Fields = Dict[str, Any]
@@ -123,7 +123,8 @@ def parse_answer(line: bytes) -> Fields:
     answer: Fields = json.loads(line.decode())
     if "error" in answer:
         error = answer["error"]
-        raise failure(error["code"], error["message"], error["hint"], error.get("revision"))
+        hint = python_hint(error["hint"])
+        raise failure(error["code"], error["message"], hint, error.get("revision"))
     return answer
 
 

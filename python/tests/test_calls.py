@@ -169,3 +169,18 @@ def test_released_names_are_kept(cluster: Cluster) -> None:
 
 def test_the_single_file_is_up_to_date() -> None:
     subprocess.run([sys.executable, str(ROOT / "python/bundle.py"), "--check"], check=True)
+
+
+def test_hints_name_no_flags(either: Client, key: str) -> None:
+    either.lock(f"{key}-lock")
+    (ended := either.lease(30)).release()
+    first = either.put(key, "1")
+    either.put(key, "2")
+    either.compact(either.put(key, "3"))
+    for call in (lambda: either.get(f"{key}-none"), lambda: either.cas(key, first, "v"),
+                 lambda: either.lock(f"{key}-lock", wait=0), lambda: either.get_at(key, first),
+                 lambda: either.put_with(key, "v", ended),
+                 lambda: next(either.watch(key, from_revision=first))):
+        with pytest.raises(paxos.Error) as error:
+            call()
+        assert "--" not in str(error.value)

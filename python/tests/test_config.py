@@ -132,3 +132,17 @@ def test_slow_and_dead_ways(cluster: Cluster, tmp_path: Path, key: str,
     with Client(tmp_path / "config", 12) as client:
         revision = client.put(key, "v")
         assert client.watch(key, from_revision=revision).poll(PATIENCE)
+
+
+@pytest.mark.parametrize("kind, dates, fault", [
+    ("ed25519", "20200101:20200615", "expired at 2020-06-1"), ("ecdsa", "+1d:+2d", "not valid yet"),
+    ("rsa", "-2d:-1d", "expired at"), ("ed25519", "-1d:+1d", "check the key")])
+def test_a_refusal_names_the_dates_of_a_certificate(cluster: Cluster, tmp_path: Path, kind: str,
+                                                    dates: str, fault: str) -> None:
+    for words in ["-t", kind, "-N", "", "-f", "id"], ["-s", "id", "-I", "me", "-V", dates, "id"]:
+        subprocess.run(["ssh-keygen", "-q", *words], cwd=tmp_path, check=True)
+    text = re.sub("IdentityFile .*", f"IdentityFile {tmp_path}/id", cluster.config.read_text())
+    text = re.sub("CertificateFile .*", f"CertificateFile {tmp_path}/id-cert.pub", text)
+    (tmp_path / "config").write_text(text)
+    with Client(tmp_path / "config", 20) as client, pytest.raises(paxos.Denied, match=fault):
+        client.get("k")

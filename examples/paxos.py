@@ -35,7 +35,7 @@ import threading
 import time
 import weakref
 from typing import (Any, Callable, Coroutine, Dict, Generic, IO, Iterator, List, NamedTuple,
-                    Optional, Sequence, TypeVar, Union)
+                    Optional, Protocol, Sequence, TypeVar, Union)
 
 # ---- _errors.py ----
 # The exceptions, and the one for each error code of a node.
@@ -56,7 +56,7 @@ HINT_WORDS = [
 
 
 class Error(Exception):
-    """A failed call. `code` is one of the codes in docs/cli.md, or "local" or "closed"."""
+    """A failed call. `code` is one of those in docs/cli.md, "local", "closed" or "cancelled"."""
 
     code = "internal"
 
@@ -110,6 +110,11 @@ class Compacted(Error):
 class NotAcquired(Error):
     """Another holds the lock, and the wait is over."""
     code = "not_acquired"
+
+
+class Cancelled(NotAcquired):
+    """The wait for a lock was ended by its `cancel`."""
+    code = "cancelled"
 
 
 class Lost(Error):
@@ -423,6 +428,20 @@ class Op:
 # suspends, so `run_blocking` needs no event loop.
 
 T = TypeVar("T")
+
+# An event cannot be waited for together with a socket, so it is read this often.
+FLAG_SECONDS = 0.1
+
+
+class Flag(Protocol):
+    """An `Event` of threading, asyncio or multiprocessing."""
+
+    def is_set(self) -> bool: ...
+
+
+def check_cancel(cancel: Flag | None) -> None:
+    if cancel is not None and cancel.is_set():
+        raise Cancelled("the wait was cancelled", "the lock is not held")
 
 
 class Wakeup:
@@ -1570,13 +1589,17 @@ class Requests:
         finally:
             channel.close()
 
-    async def all_lines(self, node: str, request: Request, stdin: bytes = b"") -> list[Fields]:
+    async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
+                        cancel: Flag | None = None) -> list[Fields]:
         """Runs a command to its end, however long that takes."""
         channel = request.open(self.client, node, self.client.timeout, stdin)
         try:
-            lines = []
-            while (line := await channel.next_line(self.waiting, math.inf)) is not None:
-                lines.append(parse_answer(line))
+            lines, step = [], math.inf if cancel is None else FLAG_SECONDS
+            while channel.lines or not channel.ended:
+                check_cancel(cancel)
+                line = await channel.next_line(self.waiting, time.monotonic() + step)
+                if line is not None:
+                    lines.append(parse_answer(line))
             if not await channel.succeeded(self.waiting):
                 raise channel.failure(UnknownOutcome if stdin else NoQuorum)
             return lines
@@ -1968,12 +1991,13 @@ class BaseLease(HasLeaseId, ProcessBound):
         return True
 
     async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
-                    deadline: float | None) -> None:
+                    deadline: float | None, cancel: Flag | None) -> None:
         """Waits for a lock under this lease, which is released if that fails."""
         flags = [f"--lease={self.id}", *([] if holders is None else [f"--holders={holders}"])]
         try:
+            check_cancel(cancel)
             held = await take_free_lock(calls, verb, operands, flags, holders or 1)
-            held = held or await wait_for_lock(calls, verb, operands, flags, deadline)
+            held = held or await wait_for_lock(calls, verb, operands, flags, deadline, cancel)
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
                 if self.is_lost():
@@ -2068,14 +2092,16 @@ async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flag
 
 
 async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
-                        deadline: float | None) -> Fields:
+                        deadline: float | None, cancel: Flag | None) -> Fields:
     failover = Failover(calls.client)
     while True:
+        check_cancel(cancel)
         left = None if deadline is None else max(deadline - time.monotonic(), 0)
         wait = [] if left is None else [f"--wait={left:.3f}"]
         node = calls.client._first_node()
         try:
-            for held in await calls.all_lines(node, Request(verb, operands, [*flags, *wait])):
+            request = Request(verb, operands, [*flags, *wait])
+            for held in await calls.all_lines(node, request, cancel=cancel):
                 return held
         except RETRIED as error:
             if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):
@@ -2188,14 +2214,16 @@ class Client(BaseClient):
         return Lease(self, ttl)._notifying(on_lost)
 
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
-             on_lost: Callable[[Lease], object] | None = None) -> Lease:
+             on_lost: Callable[[Lease], object] | None = None,
+             cancel: Flag | None = None) -> Lease:
         """Waits for a lock, at most `wait` seconds. The lease that it returns has its `token`."""
-        return self._hold("lock", [name], holders, ttl, wait)._notifying(on_lost)
+        return self._hold("lock", [name], holders, ttl, wait, cancel)._notifying(on_lost)
 
     def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None, *,
-              on_lost: Callable[[Lease], object] | None = None) -> Lease:
+              on_lost: Callable[[Lease], object] | None = None,
+              cancel: Flag | None = None) -> Lease:
         """Waits to become the leader: a lock with a value that `observe` shows."""
-        return self._hold("elect", [name, value], None, ttl, wait)._notifying(on_lost)
+        return self._hold("elect", [name, value], None, ttl, wait, cancel)._notifying(on_lost)
 
     def lock_info(self, name: Text) -> LockInfo:
         """Who holds a lock or leads an election, and who waits."""
@@ -2212,10 +2240,10 @@ class Client(BaseClient):
         self.close()
 
     def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
-              wait: float | None) -> Lease:
+              wait: float | None, cancel: Flag | None) -> Lease:
         deadline = None if wait is None else time.monotonic() + wait
         lease = Lease(self, ttl)
-        run_blocking(lease._hold(self._calls, verb, operands, holders, deadline))
+        run_blocking(lease._hold(self._calls, verb, operands, holders, deadline, cancel))
         return lease
 
 
@@ -2298,9 +2326,9 @@ class Lease(BaseLease):
 # The public names.
 
 __all__ = [
-    "Busy", "Change", "Claim", "Client", "Closed", "Compacted", "Compare", "ConditionFailed",
-    "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease", "LocalError", "LockInfo",
-    "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound", "Op", "Text",
-    "UnknownOutcome", "Watch", "as_bytes", "clocks", "entry", "failure", "field", "quoted",
-    "with_base64",
+    "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",
+    "ConditionFailed", "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease",
+    "LocalError", "LockInfo", "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound",
+    "Op", "Text", "UnknownOutcome", "Watch", "as_bytes", "clocks", "entry", "failure", "field",
+    "quoted", "with_base64",
 ]

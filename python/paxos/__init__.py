@@ -8,17 +8,18 @@
 
 from ._channel import NOT_SENT
 from ._client import Client, Lease, Watch
-from ._errors import (Busy, Closed, Compacted, ConditionFailed, Denied, Error, LocalError, Lost,
-                      NoQuorum, NoSpace, NotAcquired, NotFound, UnknownOutcome, failure)
+from ._errors import (Busy, Cancelled, Closed, Compacted, ConditionFailed, Denied, Error,
+                      LocalError, Lost, NoQuorum, NoSpace, NotAcquired, NotFound, UnknownOutcome,
+                      failure)
 from ._lease import clocks
 from ._txn import Compare, Op
 from ._values import (Change, Claim, Entry, Event, Fields, History, LockInfo, Text, as_bytes,
                       entry, field, quoted, with_base64)
 
 __all__ = [
-    "Busy", "Change", "Claim", "Client", "Closed", "Compacted", "Compare", "ConditionFailed",
-    "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease", "LocalError", "LockInfo",
-    "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound", "Op", "Text",
-    "UnknownOutcome", "Watch", "as_bytes", "clocks", "entry", "failure", "field", "quoted",
-    "with_base64",
+    "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",
+    "ConditionFailed", "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease",
+    "LocalError", "LockInfo", "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound",
+    "Op", "Text", "UnknownOutcome", "Watch", "as_bytes", "clocks", "entry", "failure", "field",
+    "quoted", "with_base64",
 ]

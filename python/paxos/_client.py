@@ -11,7 +11,7 @@ from ._cluster import BaseClient
 from ._errors import LocalError
 from ._lease import BaseLease, close_client
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
-from ._waiting import BLOCKING, T, run_blocking, start_thread
+from ._waiting import BLOCKING, Flag, T, run_blocking, start_thread
 from ._watch import BaseWatch, EventCursor, LeaderCursor
 
 
@@ -102,14 +102,16 @@ class Client(BaseClient):
         return Lease(self, ttl)._notifying(on_lost)
 
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
-             on_lost: Callable[[Lease], object] | None = None) -> Lease:
+             on_lost: Callable[[Lease], object] | None = None,
+             cancel: Flag | None = None) -> Lease:
         """Waits for a lock, at most `wait` seconds. The lease that it returns has its `token`."""
-        return self._hold("lock", [name], holders, ttl, wait)._notifying(on_lost)
+        return self._hold("lock", [name], holders, ttl, wait, cancel)._notifying(on_lost)
 
     def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None, *,
-              on_lost: Callable[[Lease], object] | None = None) -> Lease:
+              on_lost: Callable[[Lease], object] | None = None,
+              cancel: Flag | None = None) -> Lease:
         """Waits to become the leader: a lock with a value that `observe` shows."""
-        return self._hold("elect", [name, value], None, ttl, wait)._notifying(on_lost)
+        return self._hold("elect", [name, value], None, ttl, wait, cancel)._notifying(on_lost)
 
     def lock_info(self, name: Text) -> LockInfo:
         """Who holds a lock or leads an election, and who waits."""
@@ -126,10 +128,10 @@ class Client(BaseClient):
         self.close()
 
     def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
-              wait: float | None) -> Lease:
+              wait: float | None, cancel: Flag | None) -> Lease:
         deadline = None if wait is None else time.monotonic() + wait
         lease = Lease(self, ttl)
-        run_blocking(lease._hold(self._calls, verb, operands, holders, deadline))
+        run_blocking(lease._hold(self._calls, verb, operands, holders, deadline, cancel))
         return lease
 
 

@@ -21,7 +21,7 @@ HINT_WORDS = [
 
 
 class Error(Exception):
-    """A failed call. `code` is one of the codes in docs/cli.md, or "local" or "closed"."""
+    """A failed call. `code` is one of those in docs/cli.md, "local", "closed" or "cancelled"."""
 
     code = "internal"
 
@@ -75,6 +75,11 @@ class Compacted(Error):
 class NotAcquired(Error):
     """Another holds the lock, and the wait is over."""
     code = "not_acquired"
+
+
+class Cancelled(NotAcquired):
+    """The wait for a lock was ended by its `cancel`."""
+    code = "cancelled"
 
 
 class Lost(Error):

@@ -17,7 +17,7 @@ from ._process import ProcessBound
 from ._requests import RETRIED, Failover, Request
 from ._txn import Compare
 from ._values import Fields, HasLeaseId, Text, field
-from ._waiting import BLOCKING, run_blocking, start_thread
+from ._waiting import BLOCKING, Flag, check_cancel, run_blocking, start_thread
 
 NOTE_BYTES_MAX = 200
 RETRY_SECONDS = 0.2
@@ -140,12 +140,13 @@ class BaseLease(HasLeaseId, ProcessBound):
         return True
 
     async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
-                    deadline: float | None) -> None:
+                    deadline: float | None, cancel: Flag | None) -> None:
         """Waits for a lock under this lease, which is released if that fails."""
         flags = [f"--lease={self.id}", *([] if holders is None else [f"--holders={holders}"])]
         try:
+            check_cancel(cancel)
             held = await take_free_lock(calls, verb, operands, flags, holders or 1)
-            held = held or await wait_for_lock(calls, verb, operands, flags, deadline)
+            held = held or await wait_for_lock(calls, verb, operands, flags, deadline, cancel)
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
                 if self.is_lost():
@@ -240,14 +241,16 @@ async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flag
 
 
 async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
-                        deadline: float | None) -> Fields:
+                        deadline: float | None, cancel: Flag | None) -> Fields:
     failover = Failover(calls.client)
     while True:
+        check_cancel(cancel)
         left = None if deadline is None else max(deadline - time.monotonic(), 0)
         wait = [] if left is None else [f"--wait={left:.3f}"]
         node = calls.client._first_node()
         try:
-            for held in await calls.all_lines(node, Request(verb, operands, [*flags, *wait])):
+            request = Request(verb, operands, [*flags, *wait])
+            for held in await calls.all_lines(node, request, cancel=cancel):
                 return held
         except RETRIED as error:
             if not failover.leave(node, error) or (left == 0 and isinstance(error, LocalError)):

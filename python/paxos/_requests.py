@@ -13,7 +13,7 @@ from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, 
 from ._link import BATCH_LINE_MAX, GRACE_SECONDS, Link
 from ._session import Session, random_id
 from ._values import Fields, Text, enclosed, parse_answer
-from ._waiting import Waiting
+from ._waiting import FLAG_SECONDS, Flag, Waiting, check_cancel
 
 # After these, another node or a later attempt may succeed.
 RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
@@ -183,13 +183,17 @@ class Requests:
         finally:
             channel.close()
 
-    async def all_lines(self, node: str, request: Request, stdin: bytes = b"") -> list[Fields]:
+    async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
+                        cancel: Flag | None = None) -> list[Fields]:
         """Runs a command to its end, however long that takes."""
         channel = request.open(self.client, node, self.client.timeout, stdin)
         try:
-            lines = []
-            while (line := await channel.next_line(self.waiting, math.inf)) is not None:
-                lines.append(parse_answer(line))
+            lines, step = [], math.inf if cancel is None else FLAG_SECONDS
+            while channel.lines or not channel.ended:
+                check_cancel(cancel)
+                line = await channel.next_line(self.waiting, time.monotonic() + step)
+                if line is not None:
+                    lines.append(parse_answer(line))
             if not await channel.succeeded(self.waiting):
                 raise channel.failure(UnknownOutcome if stdin else NoQuorum)
             return lines

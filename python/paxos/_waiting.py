@@ -12,11 +12,25 @@ import select
 import socket
 import threading
 import time
-from typing import Any, Callable, Coroutine, TypeVar
+from typing import Any, Callable, Coroutine, Protocol, TypeVar
 
-from ._errors import local_error
+from ._errors import Cancelled, local_error
 
 T = TypeVar("T")
+
+# An event cannot be waited for together with a socket, so it is read this often.
+FLAG_SECONDS = 0.1
+
+
+class Flag(Protocol):
+    """An `Event` of threading, asyncio or multiprocessing."""
+
+    def is_set(self) -> bool: ...
+
+
+def check_cancel(cancel: Flag | None) -> None:
+    if cancel is not None and cancel.is_set():
+        raise Cancelled("the wait was cancelled", "the lock is not held")
 
 
 class Wakeup:

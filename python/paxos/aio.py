@@ -18,7 +18,7 @@ from ._calls import Calls
 from ._cluster import BaseClient
 from ._lease import BaseLease, close_client
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
-from ._waiting import T, Waiting, Wakeup
+from ._waiting import Flag, T, Waiting, Wakeup
 from ._watch import BaseWatch, EventCursor, LeaderCursor
 
 __all__ = ["Client", "Lease", "Opening", "Watch"]
@@ -191,14 +191,16 @@ class Client(BaseClient):
         return Opening(self._hold(None, [], None, ttl, None, on_lost))
 
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
-             on_lost: Callable[[Lease], object] | None = None) -> Opening[Lease]:
+             on_lost: Callable[[Lease], object] | None = None,
+             cancel: Flag | None = None) -> Opening[Lease]:
         """Waits for a lock, at most `wait` seconds. A cancelled wait leaves the queue."""
-        return Opening(self._hold("lock", [name], holders, ttl, wait, on_lost))
+        return Opening(self._hold("lock", [name], holders, ttl, wait, on_lost, cancel))
 
     def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None, *,
-              on_lost: Callable[[Lease], object] | None = None) -> Opening[Lease]:
+              on_lost: Callable[[Lease], object] | None = None,
+              cancel: Flag | None = None) -> Opening[Lease]:
         """Waits to become the leader: a lock with a value that `observe` shows."""
-        return Opening(self._hold("elect", [name, value], None, ttl, wait, on_lost))
+        return Opening(self._hold("elect", [name, value], None, ttl, wait, on_lost, cancel))
 
     async def lock_info(self, name: Text) -> LockInfo:
         """Who holds a lock or leads an election, and who waits."""
@@ -216,12 +218,12 @@ class Client(BaseClient):
 
     async def _hold(self, verb: str | None, operands: Sequence[Text], holders: int | None,
                     ttl: float, wait: float | None,
-                    on_lost: Callable[[Lease], object] | None) -> Lease:
+                    on_lost: Callable[[Lease], object] | None, cancel: Flag | None = None) -> Lease:
         deadline = None if wait is None else time.monotonic() + wait
         lease = Lease(self)
         await lease._grant(self._calls, ttl)
         if verb:
-            await lease._hold(self._calls, verb, operands, holders, deadline)
+            await lease._hold(self._calls, verb, operands, holders, deadline, cancel)
         if on_lost:
             lease.on_lost(on_lost)
         return lease

@@ -6,6 +6,7 @@ import os
 import queue
 import socket
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -145,3 +146,16 @@ def test_renewals_do_not_wait_behind_large_values(client: Client, key: str) -> N
         client.put(key, b"v" * (1 << 20))
         list(pool.map(flood, range(8)))
         assert not lock.is_lost()
+
+
+def test_another_thread_cancels_a_wait(either: Client, key: str) -> None:
+    cancel = threading.Event()
+    with ThreadPoolExecutor() as pool, either.lock(key, cancel=cancel) as held:
+        waiters = [pool.submit(either.lock, key, cancel=cancel),
+                   pool.submit(either.elect, key, "v", cancel=cancel)]
+        until(lambda: either.count(key) == 3)
+        cancel.set()
+        assert all(isinstance(one.exception(PATIENCE), paxos.Cancelled) for one in waiters)
+        assert either.count(key) == 1 and not held.is_lost()
+    with pytest.raises(paxos.Cancelled):
+        either.lock(key, cancel=cancel)

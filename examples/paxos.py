@@ -35,7 +35,7 @@ import threading
 import time
 import weakref
 from typing import (Any, Callable, Coroutine, Dict, Generic, IO, Iterator, List, NamedTuple,
-                    Optional, Protocol, Sequence, TypeVar, Union)
+                    Optional, Protocol, Sequence, TypeVar, Union, overload)
 
 # ---- _errors.py ----
 # The exceptions, and the one for each error code of a node.
@@ -1734,10 +1734,12 @@ RECONNECT_SECONDS = 0.2
 class Cursor(Generic[T]):
     """The position in a stream, which outlives its connections."""
 
+    gives_none = False
+
     def request(self) -> Request:
         raise NotImplementedError
 
-    def advance(self, line: Fields) -> T | None:
+    def advance(self, line: Fields) -> tuple[T] | None:
         """What the line says, if that is new."""
         raise NotImplementedError
 
@@ -1753,7 +1755,7 @@ class EventCursor(Cursor[Event]):
         more = [f"--from-revision={self._start}", *["--initial"] * self._initial]
         return Request("watch", [self._key], [*self._flags, *more])
 
-    def advance(self, line: Fields) -> Event | None:
+    def advance(self, line: Fields) -> tuple[Event] | None:
         revision = line["revision"]
         if line["type"] == "progress":
             if self._initial or revision >= self._start:
@@ -1766,21 +1768,22 @@ class EventCursor(Cursor[Event]):
             return None
         self._given.add(key)
         before = field(line.get("previous", {}), "value")
-        return Event(line["type"], key, field(line, "value"), revision, before)
+        return (Event(line["type"], key, field(line, "value"), revision, before),)
 
 
-class LeaderCursor(Cursor[Entry]):
-    def __init__(self, name: Text) -> None:
-        self._name = name
-        self._last: Entry | None = None
+class LeaderCursor(Cursor[Optional[Entry]]):
+    def __init__(self, name: Text, vacancies: bool) -> None:
+        self._name, self.gives_none = name, vacancies
+        self._last: tuple[Entry | None] | None = None
 
     def request(self) -> Request:
-        return Request("elect", [self._name], ["--observe"])
+        return Request("elect", [self._name], ["--observe", *["--vacancies"] * self.gives_none])
 
-    def advance(self, line: Fields) -> Entry | None:
-        leader = Entry(field(line, "key") or b"", field(line, "value") or b"", line["token"])
-        last, self._last = self._last, leader
-        return None if leader == last else leader
+    def advance(self, line: Fields) -> tuple[Entry | None] | None:
+        leader = None if line.get("vacant") else Entry(
+            field(line, "key") or b"", field(line, "value") or b"", line["token"])
+        last, self._last = self._last, (leader,)
+        return None if self._last == last else self._last
 
 
 class BaseWatch(ProcessBound, Generic[T]):
@@ -1822,7 +1825,16 @@ class BaseWatch(ProcessBound, Generic[T]):
         if channel:
             channel.close()
 
-    async def _next(self, waiting: Waiting, timeout: float | None) -> T | None:
+    async def _poll(self, waiting: Waiting, timeout: float | None) -> T | None:
+        if found := await self._next(waiting, timeout):
+            return found[0]
+        if not self._cursor.gives_none:
+            return None
+        if self.closed:
+            raise Closed("the watch is closed", "make a new one")
+        raise TimeoutError("the leader has not changed")
+
+    async def _next(self, waiting: Waiting, timeout: float | None) -> tuple[T] | None:
         deadline = math.inf if timeout is None else time.monotonic() + max(timeout, 0.001)
         if not self._reading.acquire(False):
             if self.closed:
@@ -1846,7 +1858,7 @@ class BaseWatch(ProcessBound, Generic[T]):
             self._reading.release()
         return None
 
-    async def _read(self, waiting: Waiting, deadline: float) -> T | None:
+    async def _read(self, waiting: Waiting, deadline: float) -> tuple[T] | None:
         client, channel = self._client, self._channel
         node = channel.node if channel else client._first_node()
         try:
@@ -2205,9 +2217,15 @@ class Client(BaseClient):
         start = from_revision or run_blocking(self._calls.revision()) + 1
         return Watch(self, EventCursor(key, prefix, start, initial, previous))
 
-    def observe(self, name: Text) -> Watch[Entry]:
-        """Each leader of an election; `revision` is its token."""
-        return Watch(self, LeaderCursor(name))
+    @overload
+    def observe(self, name: Text) -> Watch[Entry]: ...
+
+    @overload
+    def observe(self, name: Text, *, vacancies: bool) -> Watch[Entry | None]: ...
+
+    def observe(self, name: Text, *, vacancies: bool = False) -> Watch[Any]:
+        """Each leader of an election; `revision` is its token. A vacancy is None, if asked for."""
+        return Watch(self, LeaderCursor(name, vacancies))
 
     def lease(self, ttl: float, *, on_lost: Callable[[Lease], object] | None = None) -> Lease:
         """Grants a lease, and renews it until it is released."""
@@ -2251,14 +2269,17 @@ class Watch(BaseWatch[T], Iterator[T]):
     """An iterator of events or of leaders. It ends when it is closed."""
 
     def poll(self, timeout: float | None = None) -> T | None:
-        """The next one; None after `timeout` seconds, or if the watch is closed."""
-        return run_blocking(self._next(BLOCKING, timeout))
+        """The next one; None after `timeout` seconds, or if the watch is closed.
+
+        Where None is a vacancy, it raises `TimeoutError` or `Closed` instead.
+        """
+        return run_blocking(self._poll(BLOCKING, timeout))
 
     def __next__(self) -> T:
-        found = self.poll()
+        found = run_blocking(self._next(BLOCKING, None))
         if found is None:
             raise StopIteration
-        return found
+        return found[0]
 
     def __enter__(self) -> Watch[T]:
         return self

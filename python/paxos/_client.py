@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import Callable, Iterator, List, Sequence
+from typing import Any, Callable, Iterator, List, Sequence, overload
 
 from ._calls import Calls
 from ._cluster import BaseClient
@@ -93,9 +93,15 @@ class Client(BaseClient):
         start = from_revision or run_blocking(self._calls.revision()) + 1
         return Watch(self, EventCursor(key, prefix, start, initial, previous))
 
-    def observe(self, name: Text) -> Watch[Entry]:
-        """Each leader of an election; `revision` is its token."""
-        return Watch(self, LeaderCursor(name))
+    @overload
+    def observe(self, name: Text) -> Watch[Entry]: ...
+
+    @overload
+    def observe(self, name: Text, *, vacancies: bool) -> Watch[Entry | None]: ...
+
+    def observe(self, name: Text, *, vacancies: bool = False) -> Watch[Any]:
+        """Each leader of an election; `revision` is its token. A vacancy is None, if asked for."""
+        return Watch(self, LeaderCursor(name, vacancies))
 
     def lease(self, ttl: float, *, on_lost: Callable[[Lease], object] | None = None) -> Lease:
         """Grants a lease, and renews it until it is released."""
@@ -139,14 +145,17 @@ class Watch(BaseWatch[T], Iterator[T]):
     """An iterator of events or of leaders. It ends when it is closed."""
 
     def poll(self, timeout: float | None = None) -> T | None:
-        """The next one; None after `timeout` seconds, or if the watch is closed."""
-        return run_blocking(self._next(BLOCKING, timeout))
+        """The next one; None after `timeout` seconds, or if the watch is closed.
+
+        Where None is a vacancy, it raises `TimeoutError` or `Closed` instead.
+        """
+        return run_blocking(self._poll(BLOCKING, timeout))
 
     def __next__(self) -> T:
-        found = self.poll()
+        found = run_blocking(self._next(BLOCKING, None))
         if found is None:
             raise StopIteration
-        return found
+        return found[0]
 
     def __enter__(self) -> Watch[T]:
         return self

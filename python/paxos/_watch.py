@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 import threading
 import time
-from typing import Generic
+from typing import Generic, Optional
 
 from ._channel import Channel
 from ._cluster import BaseClient
-from ._errors import Error, NoQuorum
+from ._errors import Closed, Error, NoQuorum
 from ._process import ProcessBound
 from ._requests import RETRIED, Failover, Request
 from ._values import Entry, Event, Fields, Text, field, parse_answer
@@ -21,10 +21,12 @@ RECONNECT_SECONDS = 0.2
 class Cursor(Generic[T]):
     """The position in a stream, which outlives its connections."""
 
+    gives_none = False
+
     def request(self) -> Request:
         raise NotImplementedError
 
-    def advance(self, line: Fields) -> T | None:
+    def advance(self, line: Fields) -> tuple[T] | None:
         """What the line says, if that is new."""
         raise NotImplementedError
 
@@ -40,7 +42,7 @@ class EventCursor(Cursor[Event]):
         more = [f"--from-revision={self._start}", *["--initial"] * self._initial]
         return Request("watch", [self._key], [*self._flags, *more])
 
-    def advance(self, line: Fields) -> Event | None:
+    def advance(self, line: Fields) -> tuple[Event] | None:
         revision = line["revision"]
         if line["type"] == "progress":
             if self._initial or revision >= self._start:
@@ -53,21 +55,22 @@ class EventCursor(Cursor[Event]):
             return None
         self._given.add(key)
         before = field(line.get("previous", {}), "value")
-        return Event(line["type"], key, field(line, "value"), revision, before)
+        return (Event(line["type"], key, field(line, "value"), revision, before),)
 
 
-class LeaderCursor(Cursor[Entry]):
-    def __init__(self, name: Text) -> None:
-        self._name = name
-        self._last: Entry | None = None
+class LeaderCursor(Cursor[Optional[Entry]]):
+    def __init__(self, name: Text, vacancies: bool) -> None:
+        self._name, self.gives_none = name, vacancies
+        self._last: tuple[Entry | None] | None = None
 
     def request(self) -> Request:
-        return Request("elect", [self._name], ["--observe"])
+        return Request("elect", [self._name], ["--observe", *["--vacancies"] * self.gives_none])
 
-    def advance(self, line: Fields) -> Entry | None:
-        leader = Entry(field(line, "key") or b"", field(line, "value") or b"", line["token"])
-        last, self._last = self._last, leader
-        return None if leader == last else leader
+    def advance(self, line: Fields) -> tuple[Entry | None] | None:
+        leader = None if line.get("vacant") else Entry(
+            field(line, "key") or b"", field(line, "value") or b"", line["token"])
+        last, self._last = self._last, (leader,)
+        return None if self._last == last else self._last
 
 
 class BaseWatch(ProcessBound, Generic[T]):
@@ -109,7 +112,16 @@ class BaseWatch(ProcessBound, Generic[T]):
         if channel:
             channel.close()
 
-    async def _next(self, waiting: Waiting, timeout: float | None) -> T | None:
+    async def _poll(self, waiting: Waiting, timeout: float | None) -> T | None:
+        if found := await self._next(waiting, timeout):
+            return found[0]
+        if not self._cursor.gives_none:
+            return None
+        if self.closed:
+            raise Closed("the watch is closed", "make a new one")
+        raise TimeoutError("the leader has not changed")
+
+    async def _next(self, waiting: Waiting, timeout: float | None) -> tuple[T] | None:
         deadline = math.inf if timeout is None else time.monotonic() + max(timeout, 0.001)
         if not self._reading.acquire(False):
             if self.closed:
@@ -133,7 +145,7 @@ class BaseWatch(ProcessBound, Generic[T]):
             self._reading.release()
         return None
 
-    async def _read(self, waiting: Waiting, deadline: float) -> T | None:
+    async def _read(self, waiting: Waiting, deadline: float) -> tuple[T] | None:
         client, channel = self._client, self._channel
         node = channel.node if channel else client._first_node()
         try:

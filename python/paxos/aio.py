@@ -12,7 +12,7 @@ import inspect
 import socket
 import time
 from typing import (Any, AsyncContextManager, AsyncIterator, Callable, Coroutine, Generator, List,
-                    Sequence, TypeVar)
+                    Sequence, TypeVar, overload)
 
 from ._calls import Calls
 from ._cluster import BaseClient
@@ -179,10 +179,16 @@ class Client(BaseClient):
             return Watch(self, EventCursor(key, prefix, start, initial, previous))
         return Opening(begin())
 
-    def observe(self, name: Text) -> Opening[Watch[Entry]]:
-        """Each leader of an election; `revision` is its token."""
-        async def begin() -> Watch[Entry]:
-            return Watch(self, LeaderCursor(name))
+    @overload
+    def observe(self, name: Text) -> Opening[Watch[Entry]]: ...
+
+    @overload
+    def observe(self, name: Text, *, vacancies: bool) -> Opening[Watch[Entry | None]]: ...
+
+    def observe(self, name: Text, *, vacancies: bool = False) -> Opening[Watch[Any]]:
+        """Each leader of an election; `revision` is its token. A vacancy is None, if asked for."""
+        async def begin() -> Watch[Entry | None]:
+            return Watch(self, LeaderCursor(name, vacancies))
         return Opening(begin())
 
     def lease(self, ttl: float, *,
@@ -233,18 +239,21 @@ class Watch(BaseWatch[T], AsyncIterator[T]):
     """Events or leaders, for `async for`. A wait that is cancelled loses none of them."""
 
     async def poll(self, timeout: float | None = None) -> T | None:
-        """The next one; None after `timeout` seconds, or if the watch is closed."""
-        return await self._next(_IN_LOOP, timeout)
+        """The next one; None after `timeout` seconds, or if the watch is closed.
+
+        Where None is a vacancy, it raises `TimeoutError` or `Closed` instead.
+        """
+        return await self._poll(_IN_LOOP, timeout)
 
     async def aclose(self) -> None:
         """The same as `close`."""
         self.close()
 
     async def __anext__(self) -> T:
-        found = await self.poll()
+        found = await self._next(_IN_LOOP, None)
         if found is None:
             raise StopAsyncIteration
-        return found
+        return found[0]
 
     async def __aenter__(self) -> Watch[T]:
         return self

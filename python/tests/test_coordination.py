@@ -159,3 +159,14 @@ def test_another_thread_cancels_a_wait(either: Client, key: str) -> None:
         assert either.count(key) == 1 and not held.is_lost()
     with pytest.raises(paxos.Cancelled):
         either.lock(key, cancel=cancel)
+
+
+def test_an_observer_sees_vacancies(either: Client, key: str) -> None:
+    with either.observe(key, vacancies=True) as leaders:
+        assert next(leaders) is None
+        with either.elect(key, "me") as lead:
+            assert next(leaders) == (lead.key, b"me", lead.token)
+            with pytest.raises(TimeoutError):
+                leaders.poll(0.1)
+        assert leaders.poll(PATIENCE) is None
+    assert not list(leaders)

@@ -7,7 +7,7 @@
 """
 
 from ._channel import NOT_SENT
-from ._client import Client, Lease, Watch
+from ._client import Client, Lease, View, Watch
 from ._errors import (Busy, Cancelled, Closed, Compacted, ConditionFailed, Denied, Error,
                       LocalError, Lost, NoQuorum, NoSpace, NotAcquired, NotFound, UnknownOutcome,
                       failure)
@@ -15,11 +15,12 @@ from ._lease import clocks
 from ._txn import Compare, Op
 from ._values import (Change, Claim, Entry, Event, Fields, History, LockInfo, Text, as_bytes,
                       entry, field, quoted, with_base64)
+from ._view import Snapshot
 
 __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",
     "ConditionFailed", "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease",
     "LocalError", "LockInfo", "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound",
-    "Op", "Text", "UnknownOutcome", "Watch", "as_bytes", "clocks", "entry", "failure", "field",
-    "quoted", "with_base64",
+    "Op", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "as_bytes", "clocks", "entry",
+    "failure", "field", "quoted", "with_base64",
 ]

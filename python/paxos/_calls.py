@@ -18,13 +18,14 @@ class Calls(Requests):
         return entry(await self.call(Request("get", [key], flags)))
 
     async def list(self, prefix: Text) -> Sequence[Fields]:
+        items: Sequence[Fields] = (await self.listing(prefix))["items"]
+        return items
+
+    async def listing(self, prefix: Text) -> Fields:
         request = Request("list", [prefix])
         answer = await self.call(request)
-        if answer["more"]:
-            # A batch answers with one page. A command has all keys, at one revision.
-            answer = await self.call(request, lane=None)
-        items: Sequence[Fields] = answer["items"]
-        return items
+        # A batch answers with one page. A command has all keys, at one revision.
+        return await self.call(request, lane=None) if answer["more"] else answer
 
     async def count(self, prefix: Text) -> int:
         return int((await self.call(Request("list", [prefix], ["--count"])))["count"])

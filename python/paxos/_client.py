@@ -11,6 +11,7 @@ from ._cluster import BaseClient
 from ._errors import LocalError
 from ._lease import BaseLease, close_client
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
+from ._view import BaseView, Snapshot
 from ._waiting import BLOCKING, Flag, T, run_blocking, start_thread
 from ._watch import BaseWatch, EventCursor, LeaderCursor
 
@@ -93,6 +94,10 @@ class Client(BaseClient):
         start = from_revision or run_blocking(self._calls.revision()) + 1
         return Watch(self, EventCursor(key, prefix, start, initial, previous))
 
+    def view(self, prefix: Text) -> View:
+        """All keys under the prefix, kept current by whole revisions. It loads in a thread."""
+        return View(self, prefix)
+
     @overload
     def observe(self, name: Text) -> Watch[Entry]: ...
 
@@ -158,6 +163,26 @@ class Watch(BaseWatch[T], Iterator[T]):
         return found[0]
 
     def __enter__(self) -> Watch[T]:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
+
+
+class View(BaseView, Iterator[Snapshot]):
+    """The keys under a prefix, kept current. It yields the newest state after changes."""
+
+    def changed(self, timeout: float | None = None) -> Snapshot | None:
+        """Waits for a state that it has not returned yet. None at the timeout, or if closed."""
+        return run_blocking(self._changed(BLOCKING, timeout))
+
+    def __next__(self) -> Snapshot:
+        found = self.changed()
+        if found is None:
+            raise StopIteration
+        return found
+
+    def __enter__(self) -> View:
         return self
 
     def __exit__(self, *_error: object) -> None:

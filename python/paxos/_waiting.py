@@ -7,6 +7,7 @@ suspends, so `run_blocking` needs no event loop.
 from __future__ import annotations
 
 import collections
+import math
 import os
 import select
 import socket
@@ -62,6 +63,32 @@ class Waiting:
 
 
 BLOCKING = Waiting()
+
+
+class Waiters:
+    """Threads and tasks that wait for a state which another thread changes."""
+
+    def __init__(self) -> None:
+        self._wakeups: set[Wakeup] = set()
+
+    def wake(self) -> None:
+        for wakeup in self._wakeups.copy():
+            wakeup.set()
+
+    async def until(self, waiting: Waiting, holds: Callable[[], bool],
+                    timeout: float | None) -> bool:
+        """False if `timeout` seconds passed first."""
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        while True:
+            self._wakeups.add(wakeup := waiting.wakeup())
+            try:
+                if holds():
+                    return True
+                if (left := deadline - time.monotonic()) <= 0:
+                    return False
+                await wakeup.wait(min(left, 3600))
+            finally:
+                self._wakeups.discard(wakeup)
 
 
 class Gate:

@@ -26,6 +26,9 @@ class Cursor(Generic[T]):
     def request(self) -> Request:
         raise NotImplementedError
 
+    def disconnected(self) -> None:
+        """The connection failed, and another will be tried."""
+
     def advance(self, line: Fields) -> tuple[T] | None:
         """What the line says, if that is new."""
         raise NotImplementedError
@@ -160,6 +163,7 @@ class BaseWatch(ProcessBound, Generic[T]):
                 raise channel.failure(NoQuorum)
         except RETRIED as error:
             self._hang_up()
+            self._cursor.disconnected()
             if not self._failover.leave(node, error):
                 raise
             await waiting.sleep(RECONNECT_SECONDS)

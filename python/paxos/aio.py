@@ -18,10 +18,11 @@ from ._calls import Calls
 from ._cluster import BaseClient
 from ._lease import BaseLease, close_client
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
+from ._view import BaseView, Snapshot
 from ._waiting import Flag, T, Waiting, Wakeup
 from ._watch import BaseWatch, EventCursor, LeaderCursor
 
-__all__ = ["Client", "Lease", "Opening", "Watch"]
+__all__ = ["Client", "Lease", "Opening", "View", "Watch"]
 
 Resource = TypeVar("Resource", bound=AsyncContextManager[Any])
 
@@ -74,7 +75,7 @@ _IN_LOOP = _LoopWaiting()
 
 
 class Opening(Coroutine[Any, Any, Resource]):
-    """A lease, a lock or a watch to come: use it with `await` or with `async with`."""
+    """A lease, a watch or the like to come: use it with `await` or with `async with`."""
 
     def __init__(self, call: Coroutine[Any, Any, Resource]) -> None:
         self._call = call
@@ -179,6 +180,12 @@ class Client(BaseClient):
             return Watch(self, EventCursor(key, prefix, start, initial, previous))
         return Opening(begin())
 
+    def view(self, prefix: Text) -> Opening[View]:
+        """All keys under the prefix, kept current by whole revisions. It loads in a thread."""
+        async def begin() -> View:
+            return View(self, prefix)
+        return Opening(begin())
+
     @overload
     def observe(self, name: Text) -> Opening[Watch[Entry]]: ...
 
@@ -256,6 +263,26 @@ class Watch(BaseWatch[T], AsyncIterator[T]):
         return found[0]
 
     async def __aenter__(self) -> Watch[T]:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        self.close()
+
+
+class View(BaseView, AsyncIterator[Snapshot]):
+    """The keys under a prefix, kept current. It yields the newest state after changes."""
+
+    async def changed(self, timeout: float | None = None) -> Snapshot | None:
+        """Waits for a state that it has not returned yet. None at the timeout, or if closed."""
+        return await self._changed(_IN_LOOP, timeout)
+
+    async def __anext__(self) -> Snapshot:
+        found = await self.changed()
+        if found is None:
+            raise StopAsyncIteration
+        return found
+
+    async def __aenter__(self) -> View:
         return self
 
     async def __aexit__(self, *_error: object) -> None:

@@ -1,0 +1,144 @@
+"""Views show whole revisions, and end equal to the store."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import random
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Iterator
+from unittest import mock
+
+import pytest
+from harness import PATIENCE, Cluster, ssh_children, until
+
+import paxos
+from paxos import Client, Fields, Op, Snapshot, View, aio
+from paxos._view import ViewCursor, ViewState
+
+
+def shows(view: View, entries: list[paxos.Entry]) -> bool:
+    state = view.snapshot()
+    return state is not None and not state.is_cut_off and list(state.items.values()) == entries
+
+
+def test_an_empty_prefix_is_loaded(either: Client, key: str) -> None:
+    with ThreadPoolExecutor() as pool, either.view(key) as view:
+        empty = next(view)
+        assert view.is_loaded() and not view.is_cut_off() and view.changed(0.1) is None
+        answer = either.txn([], [Op.put(key.encode() + b"\xff", ""), Op.put(key, b"\xfe")])
+        assert next(view).revision == answer["revision"] and shows(view, either.list(key))
+        rest = pool.submit(lambda: list(view))
+        either.close()
+        assert rest.result(PATIENCE) == [] and not empty.items
+
+
+def test_a_refusal_ends_it(client: Client) -> None:
+    view = client.view("k" * 5000)
+    with pytest.raises(paxos.Error, match="4096"):
+        view.changed(PATIENCE)
+    assert view.closed and not view.is_loaded()
+
+
+def test_it_loads_again_when_the_history_does_not_fit(either: Client, key: str) -> None:
+    first = either.put(key, "1")
+    either.put(key, "2")
+    either.compact(last := either.put(key, "3"))
+    for revision in first - 1, last + 1000:  # The second as after the restore of a backup.
+        stale = ViewState()
+        stale.apply({b"gone": paxos.Entry(b"gone", b"", 1)}, revision, is_all=True)
+        with mock.patch("paxos._view.ViewState", return_value=stale), either.view(key) as view:
+            assert any(b"gone" not in state.items for state in view)
+            assert shows(view, either.list(key))
+
+
+def test_a_cut_amid_a_revision_shows_none_of_it() -> None:
+    cursor = ViewCursor(b"", state := ViewState())
+    cursor.advance({"type": "progress", "revision": 4})
+    cursor.advance({"type": "put", "key": "a", "revision": 5})
+    cursor.advance({"type": "progress", "revision": 4})
+    cursor.disconnected()
+    assert state.snapshot() == ({}, 4, True) and b"--from-revision=5" in cursor.request().words
+
+
+def test_a_child_resumes_it(cluster: Cluster, key: str) -> None:
+    cluster.run(f"""
+        view = client.view("{key}")
+        next(view)
+        if child := os.fork():
+            client.put("{key}", "v")
+        assert any(state.items for state in view) and (not child or os.wait()[1] == 0)
+    """)
+
+
+def test_in_asyncio(cluster: Cluster, key: str) -> None:
+    async def main() -> None:
+        async with aio.Client(cluster.config, 20) as client, client.view(key) as view:
+            sizes = []
+            async for state in view:
+                sizes.append(len(state.items))
+                if state.items:
+                    view.close()
+                await client.txn([], [Op.put(key + name, "v") for name in "ab"])
+            assert sizes == [0, 2]
+    asyncio.run(main())
+
+
+@contextlib.contextmanager
+def fault(name: str, cluster: Cluster, dice: random.Random, views: list[View]) -> Iterator[None]:
+    if name == "outage":
+        with cluster.hung(*dice.sample(cluster.nodes, 2)):
+            until(lambda: all(view.is_cut_off() for view in views))
+    elif name == "node":
+        cluster.signal(dice.choice(cluster.nodes), signal.SIGKILL)
+    try:
+        yield
+    finally:
+        if name == "node":
+            cluster.ctl("start")
+    for pid in ssh_children() if name == "ssh" else ():
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("seed, has_marks", [(1, True), (2, False)])
+def test_random_transactions_and_faults(cluster: Cluster, client: Client, sidecar: Path, key: str,
+                                        monkeypatch: pytest.MonkeyPatch, seed: int,
+                                        has_marks: bool) -> None:
+    advance, dice, client.timeout = ViewCursor.advance, random.Random(seed), 60
+    history: dict[int, dict[bytes, bytes]] = {0: {}}
+    shown: dict[int, Snapshot] = {}
+
+    def look_after_each_line(cursor: ViewCursor, line: Fields) -> tuple[None]:
+        advance(cursor, line if has_marks else {**line, "whole": False})
+        if state := cursor._state.snapshot():
+            shown[id(state)] = state
+        return (None,)
+
+    def write() -> int:
+        values = {f"{key}/{name}".encode(): b"%d" % len(history) * dice.choice([0, 1, 1, 20_000])
+                  for name in dice.sample(range(12), dice.randint(1, 8))}
+        values[key.encode()] = b"%d" % len(history)
+        ops = [Op.put(name, value) if value else Op.delete(name) for name, value in values.items()]
+        revision: int = client.txn([], ops)["revision"]
+        history[revision] = {k: v for k, v in {**history[max(history)], **values}.items() if v}
+        return revision
+
+    monkeypatch.setattr(ViewCursor, "advance", look_after_each_line)
+    faults = ["outage", "node", *["ssh", "none"] * 5]
+    with Client(cluster.config) as remote, Client(socket=sidecar) as local:
+        views = [remote.view(key), local.view(key)]
+        for name in dice.sample(faults, len(faults)):
+            with fault(name, cluster, dice, views):
+                revisions = [write() for _ in range(dice.randint(2, 6))]
+            if dice.random() < 0.5:
+                client.compact(revisions[-1])
+        stored = client.list(key)
+        until(lambda: all(shows(view, stored) for view in views))
+    assert any(state.items for state in shown.values())
+    for state in list(shown.values()):
+        expected = history[max(revision for revision in history if revision <= state.revision)]
+        assert {item.key: item.value for item in state.items.values()} == expected

@@ -1301,7 +1301,7 @@ class BaseClient(ProcessBound):
     def __init__(self, ssh_config: FilePath | None = None, timeout: float = 5, *,
                  socket: FilePath | None = None) -> None:
         """Takes an ssh_config or the socket of a sidecar. The first call connects."""
-        self._closed = False
+        self._closing = self._closed = False
         self._forget_all()
         try:
             self._folder: str | None = os.getcwd()
@@ -2372,6 +2372,7 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
 
 
 async def close_client(calls: Calls) -> None:
+    calls.client._closing = True  # So no registration takes a new lease.
     leases = calls.client._leases.copy()
     try:
         for lease in leases:
@@ -2381,6 +2382,158 @@ async def close_client(calls: Calls) -> None:
                 break  # The others end by their TTL, too.
     finally:
         calls.client._disconnect()
+
+
+# ---- _register.py ----
+# Keeps the key of an instance in the cluster while that instance runs.
+
+# The longest pause between failed attempts, and so about how late a key returns after an outage.
+BACKOFF_SECONDS_MAX = 2
+
+# These do not keep a service from starting.
+PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
+
+
+class BaseRegistration(ProcessBound):
+    """What the registrations for threads and for asyncio share.
+
+    One thread keeps the key. Another runs the check, so one that hangs is noticed.
+    """
+
+    def __init__(self, client: BaseClient, key: Text, value: Text, ttl: float) -> None:
+        client._first_node()
+        self.error: Exception | None = None
+        self._client, self._ttl = client, ttl
+        self._key, self._value = as_bytes(key), as_bytes(value)
+        self._lease: BaseLease | None = None
+        self._watch: BaseWatch[Event] | None = None
+        self._waiters = Waiters()
+        self._healthy_until = math.inf
+        self._takes_over = True
+        self._unanswered: str | None = None  # The request id of a takeover of unknown outcome.
+        self._has_key = self._has_tried = self._released = False
+        self._bind()
+
+    def is_registered(self) -> bool:
+        """Whether the key was under its lease when last seen, and that lease is not lost."""
+        lease = self._lease
+        return self._has_key and lease is not None and not lease.is_lost()
+
+    async def _start(self, waiting: Waiting, check: Callable[[], object] | None,
+                     interval: float) -> None:
+        """Without a check it waits for the first attempt, and raises what no retry would mend."""
+        if not interval > 0:
+            raise ValueError("the interval of a check must be above 0")
+        try:
+            if check:
+                self._healthy_until = -math.inf
+                start_thread("check", self._run_checks, check, interval)
+            start_thread("registration", self._keep)
+            if not check:
+                await self._waiters.until(waiting, lambda: self._has_tried, None)
+                if (error := self.error) and not isinstance(error, PASSING):
+                    raise error
+        except BaseException:
+            self._released = True
+            raise
+
+    async def _release(self, calls: Calls) -> None:
+        lease, self._released = self._lease, True
+        self._waiters.wake()
+        if lease:
+            await lease._release(calls)
+
+    def _after_fork(self) -> None:
+        self._released, self._waiters = True, Waiters()
+
+    def _is_over(self) -> bool:
+        return self._released or self._client._closing
+
+    def _pause(self, seconds: float) -> None:
+        run_blocking(self._waiters.until(BLOCKING, self._is_over, seconds))
+
+    def _run_checks(self, check: Callable[[], object], interval: float) -> None:
+        while not self._is_over():
+            try:
+                passed = bool(check())
+            except Exception as error:
+                passed, self.error = False, error
+            self._healthy_until = time.monotonic() + interval + self._ttl if passed else -math.inf
+            self._pause(interval)
+
+    def _keep(self) -> None:
+        calls, backoff = Calls(self._client, BLOCKING), RETRY_SECONDS
+        try:
+            while not self._is_over():
+                try:
+                    run_blocking(self._step(calls))
+                    backoff = RETRY_SECONDS
+                    self._report_attempt()
+                except Error as error:
+                    self.error = error
+                    self._stop_watching()
+                    self._report_attempt()
+                    self._pause(backoff)
+                    backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
+        finally:
+            self._report_attempt()
+            run_blocking(self._withdraw(calls))
+
+    def _report_attempt(self) -> None:
+        if not self._has_tried:
+            self._has_tried = True
+            self._waiters.wake()
+
+    async def _step(self, calls: Calls) -> None:
+        if time.monotonic() > self._healthy_until or (self._lease and self._lease._ended):
+            await self._withdraw(calls)
+            self._pause(FLAG_SECONDS)
+        elif not self._watch:
+            cursor = EventCursor(self._key, False, await self._put(calls) + 1, False, False)
+            self._watch = BaseWatch(self._client, cursor)
+        elif await self._watch._next(BLOCKING, FLAG_SECONDS):
+            await self._put(calls)
+
+    async def _put(self, calls: Calls) -> int:
+        """Returns a revision at which the key exists, as ours or as a successor's."""
+        if not (lease := self._lease):
+            lease = BaseLease(self._client)
+            await lease._grant(calls, self._ttl)
+            self._lease = lease
+        if self._is_over():
+            raise Closed("the registration has ended")
+        put = Op.put(self._key, self._value, lease=lease)
+        try:
+            if self._takes_over:
+                answer = await calls.txn([], [put], [], self._unanswered)
+            else:
+                answer = await calls.txn([Compare.absent(self._key)], [put],
+                                         [{**Op.get(self._key), "keys_only": True}], None)
+        except UnknownOutcome as error:
+            self._unanswered = error.request_id
+            raise
+        except NotFound:
+            lease._end()
+            raise
+        self._has_key = answer["succeeded"] or any(
+            item.get("lease") == lease.id for got in answer.get("results", ())
+            for item in got["items"])
+        self._takes_over, self.error = False, None
+        return int(answer["revision"])
+
+    async def _withdraw(self, calls: Calls) -> None:
+        self._stop_watching()
+        self._has_key = False
+        if self._unanswered:
+            self._takes_over = False  # It may have happened, and a successor may have come since.
+        if self._lease:
+            await self._lease._release(calls)
+            self._lease = None
+
+    def _stop_watching(self) -> None:
+        if self._watch:
+            self._watch.close()
+        self._watch = None
 
 
 # ---- _client.py ----
@@ -2483,6 +2636,14 @@ class Client(BaseClient):
         """Grants a lease, and renews it until it is released."""
         return Lease(self, ttl)._notifying(on_lost)
 
+    def register(self, key: Text, value: Text, ttl: float = 15, *,
+                 check: Callable[[], object] | None = None,
+                 check_interval: float = 5) -> Registration:
+        """Writes a key under a lease, and again whenever it is absent, while `check()` is true."""
+        registration = Registration(self, key, value, ttl)
+        run_blocking(registration._start(BLOCKING, check, check_interval))
+        return registration
+
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
              on_lost: Callable[[Lease], object] | None = None,
              cancel: Flag | None = None) -> Lease:
@@ -2560,6 +2721,20 @@ class View(BaseView, Iterator[Snapshot]):
         self.close()
 
 
+class Registration(BaseRegistration):
+    """A key that is kept until `release`. `error` is the last failure since the key was seen."""
+
+    def release(self) -> None:
+        """Revokes its own lease, so the key of a successor stays."""
+        run_blocking(self._release(Calls(self._client, BLOCKING)))
+
+    def __enter__(self) -> Registration:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.release()
+
+
 class Lease(BaseLease):
     """A lease that a thread renews until `release`, or the end of its `with` block.
 
@@ -2622,6 +2797,6 @@ __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",
     "ConditionFailed", "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease",
     "LocalError", "LockInfo", "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound",
-    "Op", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "as_bytes", "clocks", "entry",
-    "failure", "field", "quoted", "with_base64",
+    "Op", "Registration", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "as_bytes",
+    "clocks", "entry", "failure", "field", "quoted", "with_base64",
 ]

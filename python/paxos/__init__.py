@@ -7,7 +7,7 @@
 """
 
 from ._channel import NOT_SENT
-from ._client import Client, Lease, View, Watch
+from ._client import Client, Lease, Registration, View, Watch
 from ._errors import (Busy, Cancelled, Closed, Compacted, ConditionFailed, Denied, Error,
                       LocalError, Lost, NoQuorum, NoSpace, NotAcquired, NotFound, UnknownOutcome,
                       failure)
@@ -21,6 +21,6 @@ __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",
     "ConditionFailed", "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease",
     "LocalError", "LockInfo", "Lost", "NOT_SENT", "NoQuorum", "NoSpace", "NotAcquired", "NotFound",
-    "Op", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "as_bytes", "clocks", "entry",
-    "failure", "field", "quoted", "with_base64",
+    "Op", "Registration", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "as_bytes",
+    "clocks", "entry", "failure", "field", "quoted", "with_base64",
 ]

@@ -10,6 +10,7 @@ from ._calls import Calls
 from ._cluster import BaseClient
 from ._errors import LocalError
 from ._lease import BaseLease, close_client
+from ._register import BaseRegistration
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
 from ._view import BaseView, Snapshot
 from ._waiting import BLOCKING, Flag, T, run_blocking, start_thread
@@ -112,6 +113,14 @@ class Client(BaseClient):
         """Grants a lease, and renews it until it is released."""
         return Lease(self, ttl)._notifying(on_lost)
 
+    def register(self, key: Text, value: Text, ttl: float = 15, *,
+                 check: Callable[[], object] | None = None,
+                 check_interval: float = 5) -> Registration:
+        """Writes a key under a lease, and again whenever it is absent, while `check()` is true."""
+        registration = Registration(self, key, value, ttl)
+        run_blocking(registration._start(BLOCKING, check, check_interval))
+        return registration
+
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
              on_lost: Callable[[Lease], object] | None = None,
              cancel: Flag | None = None) -> Lease:
@@ -187,6 +196,20 @@ class View(BaseView, Iterator[Snapshot]):
 
     def __exit__(self, *_error: object) -> None:
         self.close()
+
+
+class Registration(BaseRegistration):
+    """A key that is kept until `release`. `error` is the last failure since the key was seen."""
+
+    def release(self) -> None:
+        """Revokes its own lease, so the key of a successor stays."""
+        run_blocking(self._release(Calls(self._client, BLOCKING)))
+
+    def __enter__(self) -> Registration:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.release()
 
 
 class Lease(BaseLease):

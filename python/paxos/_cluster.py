@@ -44,7 +44,7 @@ class BaseClient(ProcessBound):
     def __init__(self, ssh_config: FilePath | None = None, timeout: float = 5, *,
                  socket: FilePath | None = None) -> None:
         """Takes an ssh_config or the socket of a sidecar. The first call connects."""
-        self._closed = False
+        self._closing = self._closed = False
         self._forget_all()
         try:
             self._folder: str | None = os.getcwd()

@@ -261,6 +261,7 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
 
 
 async def close_client(calls: Calls) -> None:
+    calls.client._closing = True  # So no registration takes a new lease.
     leases = calls.client._leases.copy()
     try:
         for lease in leases:

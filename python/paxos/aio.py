@@ -17,12 +17,13 @@ from typing import (Any, AsyncContextManager, AsyncIterator, Callable, Coroutine
 from ._calls import Calls
 from ._cluster import BaseClient
 from ._lease import BaseLease, close_client
+from ._register import BaseRegistration
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
 from ._view import BaseView, Snapshot
 from ._waiting import Flag, T, Waiting, Wakeup
 from ._watch import BaseWatch, EventCursor, LeaderCursor
 
-__all__ = ["Client", "Lease", "Opening", "View", "Watch"]
+__all__ = ["Client", "Lease", "Opening", "Registration", "View", "Watch"]
 
 Resource = TypeVar("Resource", bound=AsyncContextManager[Any])
 
@@ -33,6 +34,15 @@ _CALLBACKS: set[asyncio.Future[Any]] = set()
 def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> None:
     with contextlib.suppress(RuntimeError):  # The loop is closed.
         loop.call_soon_threadsafe(callback)
+
+
+def _for_thread(check: Callable[[], object], seconds: float) -> Callable[[], object]:
+    """Lets a thread run the check in this loop."""
+    async def run() -> object:
+        result = check()
+        return await asyncio.wait_for(result, seconds) if inspect.isawaitable(result) else result
+    loop = asyncio.get_running_loop()
+    return lambda: not loop.is_closed() and asyncio.run_coroutine_threadsafe(run(), loop).result()
 
 
 class _LoopWakeup(Wakeup):
@@ -203,6 +213,16 @@ class Client(BaseClient):
         """Grants a lease, and renews it until it is released."""
         return Opening(self._hold(None, [], None, ttl, None, on_lost))
 
+    def register(self, key: Text, value: Text, ttl: float = 15, *,
+                 check: Callable[[], object] | None = None,
+                 check_interval: float = 5) -> Opening[Registration]:
+        """Writes a key under a lease, and again whenever it is absent, while `check()` is true."""
+        async def begin() -> Registration:
+            registration = Registration(self, key, value, ttl)
+            await registration._start(_IN_LOOP, check and _for_thread(check, ttl), check_interval)
+            return registration
+        return Opening(begin())
+
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
              on_lost: Callable[[Lease], object] | None = None,
              cancel: Flag | None = None) -> Opening[Lease]:
@@ -287,6 +307,20 @@ class View(BaseView, AsyncIterator[Snapshot]):
 
     async def __aexit__(self, *_error: object) -> None:
         self.close()
+
+
+class Registration(BaseRegistration):
+    """A key that is kept until `release`. `error` is the last failure since the key was seen."""
+
+    async def release(self) -> None:
+        """Revokes its own lease, so the key of a successor stays."""
+        await self._release(Calls(self._client, _IN_LOOP))
+
+    async def __aenter__(self) -> Registration:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self.release()
 
 
 class Lease(BaseLease):

@@ -23,7 +23,7 @@ def connect(request: pytest.FixtureRequest, cluster: Cluster, sidecar: Path) -> 
     return lambda: aio.Client(socket=sidecar, timeout=20)
 
 
-@pytest.mark.parametrize("name", ["Client", "Lease", "View", "Watch"])
+@pytest.mark.parametrize("name", ["Client", "Lease", "Registration", "View", "Watch"])
 def test_it_has_the_same_calls(name: str) -> None:
     for call, blocking in inspect.getmembers(getattr(paxos, name), inspect.isfunction):
         if not call.startswith("_"):

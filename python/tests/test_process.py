@@ -257,6 +257,8 @@ def test_green_threads(cluster: Cluster, sidecar: Path, key: str, library: str, 
                 assert len(set(pool.map(client.put, [key] * 3, [large] * 3))) == 3
                 assert event.result().value == large and not waiter.done()
             assert not waiter.result().is_lost()
+            with client.register(key + "-me", "v"), client.view(key + "-me") as view:
+                assert next(view).items
             if (child := os.fork()) == 0:
                 os._exit(client.get(key).value != large)
             assert os.waitpid(child, 0)[1] == 0

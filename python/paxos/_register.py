@@ -1,0 +1,165 @@
+"""Keeps the key of an instance in the cluster while that instance runs."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import Callable
+
+from ._calls import Calls
+from ._cluster import BaseClient
+from ._errors import Busy, Closed, Error, NoListener, NoQuorum, NotFound, UnknownOutcome
+from ._lease import RETRY_SECONDS, BaseLease
+from ._process import ProcessBound
+from ._txn import Compare, Op
+from ._values import Event, Text, as_bytes
+from ._waiting import BLOCKING, FLAG_SECONDS, Waiters, Waiting, run_blocking, start_thread
+from ._watch import BaseWatch, EventCursor
+
+# The longest pause between failed attempts, and so about how late a key returns after an outage.
+BACKOFF_SECONDS_MAX = 2
+
+# These do not keep a service from starting.
+PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
+
+
+class BaseRegistration(ProcessBound):
+    """What the registrations for threads and for asyncio share.
+
+    One thread keeps the key. Another runs the check, so one that hangs is noticed.
+    """
+
+    def __init__(self, client: BaseClient, key: Text, value: Text, ttl: float) -> None:
+        client._first_node()
+        self.error: Exception | None = None
+        self._client, self._ttl = client, ttl
+        self._key, self._value = as_bytes(key), as_bytes(value)
+        self._lease: BaseLease | None = None
+        self._watch: BaseWatch[Event] | None = None
+        self._waiters = Waiters()
+        self._healthy_until = math.inf
+        self._takes_over = True
+        self._unanswered: str | None = None  # The request id of a takeover of unknown outcome.
+        self._has_key = self._has_tried = self._released = False
+        self._bind()
+
+    def is_registered(self) -> bool:
+        """Whether the key was under its lease when last seen, and that lease is not lost."""
+        lease = self._lease
+        return self._has_key and lease is not None and not lease.is_lost()
+
+    async def _start(self, waiting: Waiting, check: Callable[[], object] | None,
+                     interval: float) -> None:
+        """Without a check it waits for the first attempt, and raises what no retry would mend."""
+        if not interval > 0:
+            raise ValueError("the interval of a check must be above 0")
+        try:
+            if check:
+                self._healthy_until = -math.inf
+                start_thread("check", self._run_checks, check, interval)
+            start_thread("registration", self._keep)
+            if not check:
+                await self._waiters.until(waiting, lambda: self._has_tried, None)
+                if (error := self.error) and not isinstance(error, PASSING):
+                    raise error
+        except BaseException:
+            self._released = True
+            raise
+
+    async def _release(self, calls: Calls) -> None:
+        lease, self._released = self._lease, True
+        self._waiters.wake()
+        if lease:
+            await lease._release(calls)
+
+    def _after_fork(self) -> None:
+        self._released, self._waiters = True, Waiters()
+
+    def _is_over(self) -> bool:
+        return self._released or self._client._closing
+
+    def _pause(self, seconds: float) -> None:
+        run_blocking(self._waiters.until(BLOCKING, self._is_over, seconds))
+
+    def _run_checks(self, check: Callable[[], object], interval: float) -> None:
+        while not self._is_over():
+            try:
+                passed = bool(check())
+            except Exception as error:
+                passed, self.error = False, error
+            self._healthy_until = time.monotonic() + interval + self._ttl if passed else -math.inf
+            self._pause(interval)
+
+    def _keep(self) -> None:
+        calls, backoff = Calls(self._client, BLOCKING), RETRY_SECONDS
+        try:
+            while not self._is_over():
+                try:
+                    run_blocking(self._step(calls))
+                    backoff = RETRY_SECONDS
+                    self._report_attempt()
+                except Error as error:
+                    self.error = error
+                    self._stop_watching()
+                    self._report_attempt()
+                    self._pause(backoff)
+                    backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
+        finally:
+            self._report_attempt()
+            run_blocking(self._withdraw(calls))
+
+    def _report_attempt(self) -> None:
+        if not self._has_tried:
+            self._has_tried = True
+            self._waiters.wake()
+
+    async def _step(self, calls: Calls) -> None:
+        if time.monotonic() > self._healthy_until or (self._lease and self._lease._ended):
+            await self._withdraw(calls)
+            self._pause(FLAG_SECONDS)
+        elif not self._watch:
+            cursor = EventCursor(self._key, False, await self._put(calls) + 1, False, False)
+            self._watch = BaseWatch(self._client, cursor)
+        elif await self._watch._next(BLOCKING, FLAG_SECONDS):
+            await self._put(calls)
+
+    async def _put(self, calls: Calls) -> int:
+        """Returns a revision at which the key exists, as ours or as a successor's."""
+        if not (lease := self._lease):
+            lease = BaseLease(self._client)
+            await lease._grant(calls, self._ttl)
+            self._lease = lease
+        if self._is_over():
+            raise Closed("the registration has ended")
+        put = Op.put(self._key, self._value, lease=lease)
+        try:
+            if self._takes_over:
+                answer = await calls.txn([], [put], [], self._unanswered)
+            else:
+                answer = await calls.txn([Compare.absent(self._key)], [put],
+                                         [{**Op.get(self._key), "keys_only": True}], None)
+        except UnknownOutcome as error:
+            self._unanswered = error.request_id
+            raise
+        except NotFound:
+            lease._end()
+            raise
+        self._has_key = answer["succeeded"] or any(
+            item.get("lease") == lease.id for got in answer.get("results", ())
+            for item in got["items"])
+        self._takes_over, self.error = False, None
+        return int(answer["revision"])
+
+    async def _withdraw(self, calls: Calls) -> None:
+        self._stop_watching()
+        self._has_key = False
+        if self._unanswered:
+            self._takes_over = False  # It may have happened, and a successor may have come since.
+        if self._lease:
+            await self._lease._release(calls)
+            self._lease = None
+
+    def _stop_watching(self) -> None:
+        if self._watch:
+            self._watch.close()
+        self._watch = None

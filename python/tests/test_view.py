@@ -7,13 +7,15 @@ import contextlib
 import os
 import random
 import signal
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Iterator
 from unittest import mock
 
 import pytest
-from harness import PATIENCE, Cluster, ssh_children, until
+from harness import PATIENCE, ROOT, Cluster, ssh_children, until
 
 import paxos
 from paxos import Client, Fields, Op, Snapshot, View, aio
@@ -142,3 +144,20 @@ def test_random_transactions_and_faults(cluster: Cluster, client: Client, sideca
     for state in list(shown.values()):
         expected = history[max(revision for revision in history if revision <= state.revision)]
         assert {item.key: item.value for item in state.items.values()} == expected
+
+
+def test_the_work_queue_does_each_job_once(cluster: Cluster, client: Client,
+                                           tmp_path: Path) -> None:
+    def run(*words: str) -> list[str]:
+        command = [sys.executable, "-B", str(ROOT / "examples/work_queue.py"), *words]
+        return subprocess.check_output(command, cwd=tmp_path, text=True, timeout=PATIENCE).split()
+    (tmp_path / "keys").mkdir()
+    (tmp_path / "keys/local").symlink_to(cluster.config.parent)
+    run(*"abcdefgh")
+    with ThreadPoolExecutor() as pool, client.lease(30) as dying:
+        first = client.list("queue/open/jobs/")[0]
+        client.put_with(first.key.replace(b"jobs", b"claims"), "", dying)
+        workers = [pool.submit(run) for _ in range(2)]
+        until(lambda: client.list("queue/open/jobs/") == [first])
+    assert sorted(workers[0].result() + workers[1].result()) == list("ABCDEFGH")
+    assert b"".join(item.value for item in client.list("queue/")) == b"ABCDEFGH"

@@ -228,7 +228,10 @@ async fn watch(
                 &mut out,
                 event_type(event),
                 id,
-                || event_fields(event),
+                || {
+                    event_fields(event)
+                        .with_some("whole", (plan.progress && id.is_some()).then_some(true))
+                },
                 || event_row(event),
             );
         }

@@ -25,6 +25,8 @@ pub(super) struct Installation {
     pub(super) users: Users,
     pub(super) checks_users: bool,
     pub(super) needs_certificates: bool,
+    /// Whether neither a try nor the flags show what a TLS port asks for.
+    pub(super) is_tls_unknown: bool,
     /// Whether the name in a certificate logs its user in.
     pub(super) trusts_names: bool,
     /// The import that sidecars are to wait for.
@@ -79,6 +81,7 @@ impl Installation {
             checks_users,
             needs_certificates: files != nameless
                 && page(source, &nameless, "/version").await.is_none(),
+            is_tls_unknown: source.plan.endpoint.starts_with("http://"),
             trusts_names: checks_users && trusts_name(source).await,
             command_line: serde_json::from_value(variables["cmdline"].clone()).unwrap_or_default(),
             awaited: match source.plan.adds {
@@ -88,7 +91,8 @@ impl Installation {
             has_v2_keys,
             has_alarm: alarms.is_ok_and(|it| !it.alarms.is_empty()),
         };
-        found.needs_certificates |= found.flag("trusted-ca-file").is_some();
+        found.is_tls_unknown &= found.flag("trusted-ca-file").is_none();
+        found.needs_certificates |= found.is_tls_unknown || found.flag("trusted-ca-file").is_some();
         let is_on = |value: &str| matches!(value, "" | "true") || value.starts_with('-');
         found.trusts_names |=
             found.needs_certificates && found.flag("client-cert-auth").is_some_and(is_on);

@@ -100,6 +100,10 @@ fn tls(etcd: &Installation) -> Vec<String> {
             }
         });
     }
+    if etcd.needs_certificates && etcd.flag("client-crl-file").is_none() {
+        lines
+            .push("# If etcd has a revocation list, add paxos_sidecar_etcd_client_crl.".to_owned());
+    }
     if etcd.needs_certificates && etcd.checks_users {
         lines.push(variable("client_cert_auth", etcd.trusts_names));
     }
@@ -157,10 +161,13 @@ pub(super) fn lines(etcd: &Installation) -> Vec<String> {
             true => format!("ansible_host: {}", json!(url.host)),
             false => "ansible_connection: local # if etcd runs on this machine".to_owned(),
         };
-        let listen = Vec::from_iter(ports(etcd, member).iter().map(Listen::to_string));
-        let own = [login, variable("listen", listen)]
-            .into_iter()
-            .chain(is_named.then(|| variable("advertise", url.text)));
+        let ports = ports(etcd, member);
+        let mut listen = variable("listen", Vec::from_iter(ports.iter().map(Listen::to_string)));
+        if ports.iter().any(|it| it.address.ip().is_unspecified()) {
+            listen += " # on all interfaces: check that etcd is too";
+        }
+        let own =
+            [login, listen].into_iter().chain(is_named.then(|| variable("advertise", url.text)));
         lines.push(format!("    {}:", json!(name)));
         lines.extend(own.map(|line| format!("      {line}")));
     }

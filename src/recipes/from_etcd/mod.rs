@@ -188,7 +188,7 @@ pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answ
         let line = line + &users::check_certificates(plan)?;
         let fields = Fields::default().with("keys", keys).with("etcd_revision", at);
         let found = Box::pin(installation::Installation::of(&source, users)).await;
-        return Ok(found.report(fields, line));
+        return Ok(found.report(fields, line, version));
     }
     let (Compared { equal: keys, ended }, revision) = match plan.adds {
         true => Box::pin(add::copy(cluster, &mut source, at)).await?,

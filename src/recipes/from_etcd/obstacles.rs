@@ -1,11 +1,13 @@
 //! What of an installation is in the way of a move.
 
+use super::IMPORT_SOURCES_VERSION;
 use super::installation::Installation;
 use super::inventory::{self, Url};
 use crate::wire::client_request::TXN_OPERATIONS_MAX;
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::one_line;
 use crate::wire::show::fields::Fields;
+use std::collections::BTreeSet;
 
 /// Limits that a sidecar has at etcd's defaults.
 const LIMITS: [(&str, usize); 2] =
@@ -24,11 +26,21 @@ const PARTIAL: &str = "not all users and rights can be carried over: see the com
 const PASSWORDS: &str = "passwords cannot be read from etcd: write each password_file on each host";
 const OTHER_URL: &str = "a member advertises no URL, or one that is not http(s)://HOST:PORT from \
                          port 1024 on: the inventory leaves that out";
+const TLS_UNKNOWN: &str = "etcd's TLS port was not tried, so the inventory asks for certificates \
+                           there: repeat the dry run at that port";
+const HOST_NAMES: &str = "etcd runs with --client-cert-allowed-hostname, which a sidecar lacks: \
+                          it takes every certificate of the CA, unless it has users";
+const SAME_URL: &str = "members advertise the same URL: give each host its own address in the \
+                        inventory";
+const OLD_CLUSTER: &str = "below cluster version 6, waiting sidecars serve the copy of a rehearsal \
+                           too: raise the version first";
 const UNSEEN: &str = "not seen: settings in etcd's environment or file, and those of other \
-                      members; check --max-txn-ops, --max-request-bytes and --listen-client-urls";
+                      members; check --max-txn-ops, --max-request-bytes, --listen-client-urls, \
+                      --client-crl-file and --client-cert-allowed-hostname";
 
 impl Installation {
-    fn obstacles(&self) -> Vec<String> {
+    fn obstacles(&self, version: Option<u16>) -> Vec<String> {
+        let different = BTreeSet::from_iter(self.list.members.iter().map(|it| &it.client_urls));
         let wide: Vec<_> = inventory::all_ports(self).filter(|port| port.is_wide()).collect();
         let has_proof = self.checks_users || self.needs_certificates;
         let is_odd =
@@ -43,6 +55,13 @@ impl Installation {
             (wide.iter().any(|port| port.is_tls) && !has_proof, NO_PROOF),
             (self.checks_users && self.users.is_partial, PARTIAL),
             (self.checks_users && !self.trusts_names, PASSWORDS),
+            (
+                self.is_tls_unknown && inventory::all_ports(self).any(|port| port.is_tls),
+                TLS_UNKNOWN,
+            ),
+            (self.flag("client-cert-allowed-hostname").is_some(), HOST_NAMES),
+            (different.len() < self.list.members.len(), SAME_URL),
+            (version < Some(IMPORT_SOURCES_VERSION), OLD_CLUSTER),
         ];
         let raised = LIMITS.into_iter().filter_map(|(name, most)| {
             let value = self.flag(name)?.parse().ok().filter(|it: &usize| *it > most)?;
@@ -52,8 +71,8 @@ impl Installation {
     }
 
     /// Adds itself to the answer of a dry run. The inventory comes last.
-    pub(super) fn report(self, fields: Fields, line: String) -> Answer {
-        let obstacles = self.obstacles();
+    pub(super) fn report(self, fields: Fields, line: String, version: Option<u16>) -> Answer {
+        let obstacles = self.obstacles(version);
         let inventory =
             Vec::from_iter(inventory::lines(&self).iter().map(|it| one_line(it))).join("\n");
         let mut lines = vec![line];

@@ -43,12 +43,16 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     let urls = list.members.iter().flat_map(|member| &member.client_urls);
     let urls: Vec<_> = urls.filter_map(|url| member_url(url)).take(MEMBERS_MAX).collect();
     let probes = urls.iter().map(|url| timeout(PROBE_MAX, probe(source, url, cluster_id(&list))));
-    let live: Vec<_> = join_all(probes).await.into_iter().flatten().flatten().collect();
-    let mut words: Vec<_> =
-        source.client().await.peer.iter().chain(&live).copied().map(word).collect();
+    let mut live: Vec<_> = join_all(probes).await.into_iter().flatten().flatten().collect();
+    let (own, has_port) = (source.client().await.peer, |url: &str, of: &SocketAddr| {
+        url.ends_with(&format!(":{}", of.port()))
+    });
+    // Probes also fail for want of a certificate, or from behind a tunnel.
+    live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
+    let mut words: Vec<_> = own.iter().chain(&live).copied().map(word).collect();
     // A member that is down or out of reach has not moved either.
     for url in urls {
-        if live.iter().any(|it| url.ends_with(&format!(":{}", it.port()))) {
+        if live.iter().any(|it| has_port(&url, it)) {
             words.extend(url.rsplit('/').next().and_then(|it| it.parse().ok()).map(word));
             words.push(url);
         }

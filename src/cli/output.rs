@@ -6,6 +6,7 @@ use super::{exit, progress_view};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::{Answer, render_failure};
 use crate::wire::words::request::Format;
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FileType, fstat};
 use std::io::{self, Write};
@@ -93,7 +94,10 @@ fn has_reader_left() -> bool {
 pub fn stderr(bytes: &[u8]) {
     progress_view::beside(|| {
         let mut err = io::stderr().lock();
+        // Under `stty tostop`, a program in the background that catches it would try for ever.
+        let before = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
         let _nobody_left = err.write_all(bytes).and_then(|()| err.flush());
+        let _is_valid = before.and_then(|mask| mask.thread_set_mask());
     });
 }
 

@@ -1,9 +1,9 @@
 //! A command that runs beside this program, in its process group.
 
-use super::signals::{Sender, Signals};
+use super::signals::{STOPPING, Sender, Signals};
 use crate::cli::{exit, output};
 use crate::wire::show::escape::printable;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -35,9 +35,14 @@ pub(super) fn pid(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())
 }
 
-/// A terminal has sent it to the command too.
+/// What a terminal sends, the command has got too; only a hangup goes to the session's leader alone.
 pub(super) fn pass_on(child: &Child, (signal, sender): (Signal, Sender)) {
-    if let Some(pid) = pid(child).filter(|_| sender != Sender::Terminal) {
+    let is_shared = sender == Sender::Terminal
+        && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));
+    if is_shared && STOPPING.contains(&signal) {
+        // The command has stopped, and a shell continues only a job that it has seen stop.
+        let _is_alive = kill_process(getpid(), Signal::STOP);
+    } else if let Some(pid) = pid(child).filter(|_| !is_shared) {
         let _may_have_ended = kill_process(pid, signal);
     }
 }

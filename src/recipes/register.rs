@@ -5,7 +5,7 @@
 
 use super::lease::Tenure;
 use super::lock::changed;
-use super::watch::Follower;
+use super::watch::{Follower, Pages};
 use super::{Ask, is_passing, pause, txn};
 use crate::wire::client_request::{Attach, Compare, KeyRange, Op, Txn};
 use crate::wire::error::{Code, Failure};
@@ -25,13 +25,24 @@ pub(crate) struct Registrar {
     note: String,
     tenure: Option<Arc<Tenure>>,
     has_put: bool,
+    /// The revision of the value to take over, until a put has been answered.
+    replaces: Option<u64>,
     /// The refusal that was reported since the last put.
     reported: Option<Code>,
 }
 
 impl Registrar {
     pub(crate) fn new(key: Bytes, value: Bytes, ttl_seconds: u64, note: String) -> Registrar {
-        Registrar { key, value, ttl_seconds, note, tenure: None, has_put: false, reported: None }
+        Registrar {
+            key,
+            value,
+            ttl_seconds,
+            note,
+            tenure: None,
+            has_put: false,
+            replaces: None,
+            reported: None,
+        }
     }
 
     /// Fails if the cluster answers that the key can never be put. It writes nothing.
@@ -55,8 +66,17 @@ impl Registrar {
     pub(crate) async fn put(&mut self, cluster: &impl Ask) -> Result<u64, Failure> {
         let lease = Attach::Lease(self.lease(cluster).await?.id);
         let mut put = Txn::of(vec![Op::put_with(&self.key, &self.value, lease)]);
-        put.compares.extend(self.has_put.then(|| Compare::absent(&self.key)));
+        if self.has_put {
+            let again =
+                |at| Txn { compares: vec![Compare::revision(&self.key, at)], ..put.clone() };
+            put.otherwise = Vec::from_iter(self.replaces.map(again).map(Op::Txn));
+            put.compares.push(Compare::absent(&self.key));
+        } else {
+            let found = Pages::new(KeyRange::Key(self.key.clone()), None).next(cluster).await?;
+            self.replaces = found.into_iter().flatten().next().map(|item| item.revision);
+        }
         let result = txn(cluster, put).await;
+        self.replaces.take_if(|_| result.is_ok());
         self.has_put |= result.as_ref().err().is_none_or(|it| it.code == Code::UnknownOutcome);
         self.reported.take_if(|_| result.is_ok());
         Ok(result?.revision)

@@ -79,7 +79,9 @@ async fn keep(cluster: &impl Ask, plan: &RegisterPlan, registrar: &mut Registrar
         if let Err(why) = &result {
             cluster.tell(&format!("the check {why}; no key is kept until it succeeds")).await;
             withdraw(cluster, registrar).await;
-            while next().await.is_err() {}
+            while next().await.is_err() {
+                let _was_reported = registrar.withdraw(cluster).await;
+            }
             cluster.tell("the check succeeds").await;
         }
         let failing = async {

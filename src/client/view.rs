@@ -7,7 +7,7 @@ use crate::wire::client_request::{Item, KeyRange};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 /// A view is cut off after this long without an answer: time enough to leave a node that hangs.
 const SILENCE_MAX: Duration = POLL_WAIT.saturating_mul(4);
@@ -18,9 +18,18 @@ const SILENCE_MAX: Duration = POLL_WAIT.saturating_mul(4);
 pub struct View {
     client: Client,
     mirror: Box<Mirror>,
-    /// Since when an answer is awaited.
-    asked: Option<Instant>,
+    /// The time in calls since the last answer.
+    waited: Duration,
     is_cut_off: bool,
+}
+
+/// Adds its lifetime to a sum, also in a call that is cancelled.
+struct Stopwatch<'a>(&'a mut Duration, Instant);
+
+impl Drop for Stopwatch<'_> {
+    fn drop(&mut self) {
+        *self.0 += self.1.elapsed();
+    }
 }
 
 impl View {
@@ -51,15 +60,17 @@ impl View {
     /// [`Error::Denied`].
     pub async fn changed(&mut self) -> Result<(), Error> {
         loop {
+            self.mirror.wait = POLL_WAIT.saturating_sub(self.waited);
             let next = Box::pin(self.mirror.next(&self.client));
-            let until = *self.asked.get_or_insert_with(Instant::now) + SILENCE_MAX;
-            let answer =
-                if self.is_cut_off { Ok(next.await) } else { timeout_at(until, next).await };
+            let left = SILENCE_MAX.saturating_sub(self.waited);
+            let stopwatch = Stopwatch(&mut self.waited, Instant::now());
+            let answer = if self.is_cut_off { Ok(next.await) } else { timeout(left, next).await };
+            drop(stopwatch);
             let Ok(answer) = answer else {
                 self.is_cut_off = true;
                 return Ok(());
             };
-            self.asked = None;
+            self.waited = Duration::ZERO;
             let has_changed = answer?;
             if (!self.mirror.is_loading() && std::mem::take(&mut self.is_cut_off)) || has_changed {
                 return Ok(());
@@ -72,6 +83,6 @@ impl Client {
     /// A view of all keys under a prefix. It is loaded by its first [`View::changed`].
     pub fn view(&self, prefix: impl AsRef<[u8]>) -> View {
         let mirror = Box::new(Mirror::new(KeyRange::prefix(prefix)));
-        View { client: self.clone(), mirror, asked: None, is_cut_off: false }
+        View { client: self.clone(), mirror, waited: Duration::ZERO, is_cut_off: false }
     }
 }

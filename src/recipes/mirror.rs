@@ -17,6 +17,8 @@ pub(crate) struct Mirror {
     pub(crate) items: BTreeMap<Bytes, Item>,
     /// That of `items`; none until they are loaded.
     pub(crate) revision: Option<u64>,
+    /// How long a node may hold the next poll.
+    pub(crate) wait: Duration,
     source: Source,
 }
 
@@ -42,7 +44,13 @@ fn entry(item: Item) -> (Bytes, Item) {
 
 impl Mirror {
     pub(crate) fn new(range: KeyRange) -> Mirror {
-        Mirror { source: Source::loading(&range), range, items: BTreeMap::new(), revision: None }
+        Mirror {
+            source: Source::loading(&range),
+            range,
+            items: BTreeMap::new(),
+            revision: None,
+            wait: POLL_WAIT,
+        }
     }
 
     /// Whether the keys are being read, at first or because the history was too short.
@@ -80,7 +88,7 @@ impl Mirror {
                 Ok(is_new)
             }
             Source::Following(follower, events) => {
-                events.extend(follower.next(cluster, POLL_WAIT).await?);
+                events.extend(follower.next(cluster, self.wait).await?);
                 let whole = events.partition_point(|event| event.revision <= follower.reached());
                 for event in events.drain(..whole) {
                     self.items.remove(&event.key);

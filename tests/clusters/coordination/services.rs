@@ -47,6 +47,20 @@ fn a_view_shows_whole_revisions_and_says_when_it_is_loaded_and_cut_off() {
 }
 
 #[test]
+fn a_view_whose_waits_are_cancelled_is_not_cut_off() {
+    let _machine = beside_others();
+    let (cluster, _) = one_node();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mut view = paxos_ssh::client::Client::open(cluster.ssh_config()).unwrap().view("c/");
+        view.changed().await.unwrap();
+        for _ in 0..10 {
+            let tick = std::time::Duration::from_secs(1);
+            assert!(tokio::time::timeout(tick, view.changed()).await.is_err());
+        }
+    });
+}
+
+#[test]
 fn a_command_gets_the_newest_state_and_is_repeated_until_it_succeeds() {
     let _machine = beside_others();
     let (cluster, client) = one_node();
@@ -96,7 +110,7 @@ fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
     };
     for round in 0..crate::times_from_environment("PAXOS_TEST_ROUNDS", 12) {
         write(round);
-        std::thread::sleep(std::time::Duration::from_millis(random.random_range(0..200)));
+        (0..random.random_range(0..8)).for_each(|_| crate::harness::pause());
         let lost = match round % 4 {
             0 => &cluster.nodes[..],
             1 => &cluster.nodes[random.random_range(0..3)..][..1],

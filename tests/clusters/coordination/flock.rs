@@ -111,7 +111,7 @@ sleeper() {
 serve() {
     "$@" bash -c 'for s in HUP USR1 TERM TTIN; do trap "echo $s >&3" $s; done
         sh -c "echo \$\$ >pid; until [ -e go ]; do sleep 0.1; done; echo worked >&3" &
-        while kill -0 $!; do wait $!; done; touch over' >/dev/null 2>&1 &
+        while kill -0 $!; do wait $!; done; exec 3>&-; touch over' >/dev/null 2>&1 &
     until [ -s pid ]; do sleep 0.1; done
     trap 'touch go; until [ -e over ]; do sleep 0.1; done; ended' EXIT
 }

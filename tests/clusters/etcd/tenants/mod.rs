@@ -29,7 +29,7 @@ fn a_stream_that_loses_its_place_may_be_resumed_and_a_holder_keeps_its_own() {
             let client = certificates::connect(&cluster, &sidecar.address, name).await.unwrap();
             (Stream::watch(&client, all_changes()).await, client)
         };
-        let mut held: Vec<_> = stream::iter(["noisy"; 4]).then(|it| watching(it)).collect().await;
+        let mut held: Vec<_> = stream::iter(["noisy"; 4]).then(&watching).collect().await;
         let (holder, grant) = (&held[3].1, GrantRequest { ttl: 600, id: 1 });
         holder.call::<Renewed>(Method::Grant, &grant).await.unwrap();
         let _renewals = Stream::open(holder, Method::KeepAlive, &Lease { id: 1 }).await;

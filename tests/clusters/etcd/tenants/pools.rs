@@ -141,6 +141,10 @@ fn a_tenant_that_fills_a_pool_stops_no_other() {
             prepare(&rig, setup).await;
             let _load = rig.start(load).await;
             poll_within(FILL_MAX, "the pool is full", || {
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "a look is costly; this has a deadline"
+                )]
                 std::thread::sleep(Duration::from_millis(300));
                 rig.pools(process).remove(*pool).filter(|count| *count > 0)
             });

@@ -9,12 +9,13 @@
 //! stops reading it while it holds large requests or answers, which must not cost a lease.
 
 use super::backoff::Backoff;
+use super::dialling::{dial, failure_at_bastion};
 use super::endpoint::AskError;
 use super::first::{First, first};
 use super::rpc::{RpcClient, RpcError};
 use super::slow_renewals::SlowRenewals;
 use super::ssh_config::Node;
-use crate::transport::client::{self, Connection, DialError};
+use crate::transport::client::{self, Connection};
 use crate::transport::settings::Settings;
 use crate::wire::client_request::{ClientRequest, ClientSequence, Request, Response};
 use crate::wire::error::{Code, Failure};
@@ -76,13 +77,9 @@ pub(super) async fn connect(
     limit: Duration,
 ) -> Result<Open, AskError> {
     let mut settings = Settings::default();
-    let Node { endpoint, identity, name, .. } = node.reread();
-    settings.dial_timeout = (settings.dial_timeout + endpoint.start_time()).min(limit);
-    let dialled = client::dial(&endpoint, &identity, &settings).await;
-    let connection = dialled.map_err(|error| match error {
-        DialError::Denied { .. } => AskError::Denied(error.to_string()),
-        other => AskError::Unreachable(other.to_string()),
-    })?;
+    let (name, node) = (&node.name, node.reread());
+    settings.dial_timeout = (settings.dial_timeout + node.endpoint.start_time()).min(limit);
+    let connection = dial(&node, &settings).await?;
     let is_delegated = delegation.is_some();
     let opened = tokio::time::timeout(limit, RpcClient::open_for(&connection, delegation)).await;
     let client = match opened {
@@ -466,6 +463,8 @@ fn given_up(last: Option<Refusal>, may_be_applied: bool) -> Failure {
 fn denied(reason: &str, may_be_applied: bool) -> Failure {
     if may_be_applied {
         out_of_time(reason, true)
+    } else if let Some(failure) = failure_at_bastion(reason) {
+        failure
     } else {
         Failure::new(
             Code::Denied,

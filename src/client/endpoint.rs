@@ -6,7 +6,7 @@
 use super::ssh_config::Node;
 use crate::files::waiting;
 use crate::transport::client::{
-    self, ChannelError, ChannelReceiver, ChannelSender, ClientIdentity, DialError,
+    self, ChannelError, ChannelReceiver, ChannelSender, ClientIdentity,
 };
 use crate::transport::settings::Settings;
 use crate::wire::client_request::LoginName;
@@ -99,7 +99,8 @@ impl NodeEndpoint {
 
     /// Whether the node may run a certificate's forced command in place of any other.
     pub(crate) fn forces_command(&self) -> bool {
-        matches!(self, NodeEndpoint::Node(node) if node.identity.may_force_command())
+        let NodeEndpoint::Node(node) = self else { return false };
+        node.others.iter().chain([&node.identity]).any(ClientIdentity::may_force_command)
     }
 
     /// A limit for reaching a node directly, extended by the start of a ProxyCommand.
@@ -165,11 +166,7 @@ async fn dial(node: &Node, limit: Duration) -> Result<client::Connection, AskErr
         ClientIdentity::Agent { .. } => limit,
         _ => (settings.dial_timeout + node.endpoint.start_time()).min(limit),
     };
-    let dialled = client::dial(&node.endpoint, &node.identity, &settings).await;
-    dialled.map_err(|error| match error {
-        DialError::Denied { .. } => AskError::Denied(error.to_string()),
-        other => AskError::Unreachable(other.to_string()),
-    })
+    super::dialling::dial(node, &settings).await
 }
 
 async fn ask_node(

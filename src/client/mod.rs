@@ -20,6 +20,7 @@ pub mod backoff;
 pub mod blocking;
 pub mod cluster;
 pub(crate) mod command;
+pub(crate) mod dialling;
 pub mod endpoint;
 mod error;
 pub mod first;

@@ -5,44 +5,82 @@ use std::path::Path;
 
 const SCHEME: &str = "ssh://";
 
-/// Its hosts, each as `[USER@]HOST[:PORT]`.
-pub(super) fn hops(text: &str) -> Result<Vec<String>, String> {
-    let hop = |hop: &str| {
-        let hop = hop.strip_prefix(SCHEME).unwrap_or(hop);
-        let is_plain = !hop.starts_with('-') && !hop.contains(char::is_whitespace);
-        let wrong = || format!("ProxyJump {text:?} is no list of [USER@]HOST[:PORT]");
-        (is_plain && !host_of(hop).is_empty()).then(|| hop.to_owned()).ok_or_else(wrong)
-    };
-    text.split(',').map(hop).collect()
+/// One host on the way, with tokens as written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Hop {
+    user: Option<String>,
+    pub(super) host: String,
+    port: Option<String>,
 }
 
-pub(super) fn host_of(hop: &str) -> &str {
-    let place = hop.rsplit('@').next().unwrap_or(hop);
-    match place.strip_prefix('[') {
-        Some(address) => address.split(']').next().unwrap_or(address),
-        None => place.split(':').next().unwrap_or(place),
+impl Hop {
+    /// Reads `[USER@]HOST[:PORT]`, also as an `ssh://` address.
+    pub(super) fn parse(text: &str) -> Option<Hop> {
+        let uri = text.strip_prefix(SCHEME).map(|rest| rest.trim_end_matches('/'));
+        let text = uri.unwrap_or(text);
+        let (user, place) = match text.rsplit_once('@') {
+            Some((user, place)) if uri.is_some() => (Some(user_of_uri(user)?), place),
+            Some((user, place)) => (Some(user.to_owned()), place),
+            None => (None, text),
+        };
+        let (host, port) = match place.strip_prefix('[') {
+            Some(rest) => rest.split_once("]:").or_else(|| Some((rest.strip_suffix(']')?, "")))?,
+            None => place.split_once(':').unwrap_or((place, "")),
+        };
+        let is_word = |word: &str| {
+            !word.is_empty() && !word.starts_with('-') && !word.contains(char::is_whitespace)
+        };
+        let is_valid = is_word(host)
+            && user.as_deref().is_none_or(is_word)
+            && port.chars().all(|c| c.is_ascii_alphanumeric() || c == '%');
+        let port = (!port.is_empty()).then(|| port.to_owned());
+        is_valid.then(|| Hop { user, host: host.to_owned(), port })
     }
+
+    /// As `ssh -J` takes it.
+    fn text(&self) -> String {
+        let user = self.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
+        let port = self.port.as_ref().map(|port| format!(":{port}")).unwrap_or_default();
+        let (open, close) = if self.host.contains(':') { ("[", "]") } else { ("", "") };
+        format!("{user}{open}{}{close}{port}", self.host)
+    }
+}
+
+/// Without its parameters, and with `%40` and the like decoded.
+fn user_of_uri(text: &str) -> Option<String> {
+    let mut parts = text.split(';').next()?.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
+/// Its hosts, in order.
+pub(super) fn hops(text: &str) -> Result<Vec<Hop>, String> {
+    let hops: Option<Vec<Hop>> = text.split(',').map(Hop::parse).collect();
+    hops.ok_or_else(|| format!("ProxyJump {text:?} is no list of [USER@]HOST[:PORT]"))
 }
 
 /// The words that make the connection, with tokens for the node's host and port; none without a
 /// hop. As with `ssh -F`, the same file says how to reach the hops.
 pub(super) fn command(
     config: &Path,
-    hops: &[String],
+    hops: &[Hop],
     token: impl Fn(char) -> Option<String>,
 ) -> Option<Vec<String>> {
-    let hops: Vec<String> = hops.iter().map(|hop| expand_tokens(hop, &token)).collect();
+    let filled = |text: &str| escape_tokens(&expand_tokens(text, &token));
     let (last, before) = hops.split_last()?;
-    let mut words = vec!["ssh".to_owned(), "-F".to_owned(), config.to_string_lossy().into_owned()];
-    if !before.is_empty() {
-        words.extend(["-J".to_owned(), before.join(",")]);
+    let before = before.iter().map(Hop::text).reduce(|all, hop| format!("{all},{hop}"));
+    let mut words = vec!["ssh".into(), "-F".into(), escape_tokens(&config.to_string_lossy())];
+    for (flag, value) in [("-J", &before), ("-l", &last.user), ("-p", &last.port)] {
+        if let Some(value) = value {
+            words.extend([flag.to_owned(), filled(value)]);
+        }
     }
-    let mut words: Vec<String> = words.iter().map(|word| escape_tokens(word)).collect();
-    words.extend([
-        "-W".to_owned(),
-        "[%h]:%p".to_owned(),
-        escape_tokens(&format!("{SCHEME}{last}")),
-    ]);
+    words.extend(["-W".to_owned(), "[%h]:%p".to_owned(), filled(&last.host)]);
     Some(words)
 }
 
@@ -53,14 +91,10 @@ mod tests {
     #[test]
     fn the_last_hop_forwards_and_the_others_lead_to_it() {
         let hops = hops("ssh://me@outer:2222,[::1]:22,%r@inner").unwrap();
-        assert_eq!(
-            hops.iter().map(|it| host_of(it)).collect::<Vec<_>>(),
-            ["outer", "::1", "inner"]
-        );
         let words = command(Path::new("100%/config"), &hops, |_| Some("bob".to_owned())).unwrap();
-        let expected = "ssh -F 100%%/config -J me@outer:2222,[::1]:22 -W [%h]:%p ssh://bob@inner";
+        let expected = "ssh -F 100%%/config -J me@outer:2222,[::1]:22 -l bob -W [%h]:%p inner";
         assert_eq!(words.join(" "), expected);
-        for wrong in ["", "a,,b", "-oProxyCommand=x", "me@", "a b"] {
+        for wrong in ["", "a,,b", "-oProxyCommand=x", "me@-x", "me@", "a b", "::1", "[::1"] {
             assert!(super::hops(wrong).is_err(), "{wrong}");
         }
     }

@@ -1,23 +1,23 @@
 //! Reads which nodes there are from an ssh_config, the one that `paxos-ctl ssh-config` prints.
 //!
-//! Only what that file says is understood: `Host` with one plain name, and the few options that say
-//! where a node is, how it proves itself, and which key to use. Other options are OpenSSH's
-//! business and are passed over, except those that would change where the connection goes or which
-//! host is trusted: these are errors, because doing half of them would be worse.
+//! `Host` is understood, and the few options that say where a node is, how it proves itself, and
+//! which keys to use. Other options are OpenSSH's business and are passed over. `Include` and
+//! `Match` could change where the connection goes, so they are errors.
 //!
 //! Quotes, tokens and variables mean what they mean to `ssh`; see
 //! [`config_text`](crate::transport::client::config_text).
 
-use super::proxy_jump;
+use super::proxy_jump::{self, Hop};
 use crate::advice::Advise;
 use crate::files::{encoding, home_path};
 use crate::transport::client::config_text::{
-    ANY_NODE, arguments, escape_tokens, expand_tokens, expand_variables, split_line,
+    ANY_NODE, arguments, escape_tokens, expand_tokens, expand_variables, is_chosen, split_line,
 };
 use crate::transport::client::credentials::{
-    CredentialsError, load_host_check, load_identity, with_suffix,
+    CredentialsError, load_host_check, load_identities, load_identity, with_suffix,
 };
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck, parse_address};
+use std::collections::BTreeSet;
 use std::env;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +26,10 @@ use thiserror::Error;
 /// The name that this function was released with.
 #[doc(hidden)]
 pub use crate::files::home_path::resolved as expanded;
+
+/// A way through more bastions than this is taken for a circle, in which `ssh` would start itself
+/// without end.
+const JUMPS_MAX: usize = 16;
 
 /// A node that can be dialled.
 #[derive(Clone)]
@@ -36,6 +40,8 @@ pub struct Node {
     pub endpoint: Endpoint,
     /// The key, and the certificate for it, with which to log in.
     pub identity: ClientIdentity,
+    /// What is offered next, if that does not get in.
+    pub(super) others: Vec<ClientIdentity>,
     /// Where the keys were read from; none if they were given.
     files: Option<Files>,
 }
@@ -44,15 +50,22 @@ pub struct Node {
 #[derive(Debug, Clone)]
 struct Files {
     known_hosts: Vec<PathBuf>,
-    key: Option<PathBuf>,
-    certificate: Option<PathBuf>,
+    keys: Vec<PathBuf>,
+    certificates: Vec<PathBuf>,
     agent: Option<PathBuf>,
+    /// Whether the agent's other keys stay out of it where keys are named.
+    is_named_only: bool,
 }
 
 impl Node {
     /// A node that is dialled with these keys and no others.
     pub fn new(name: String, endpoint: Endpoint, identity: ClientIdentity) -> Node {
-        Node { name, endpoint, identity, files: None }
+        Node { name, endpoint, identity, others: Vec::new(), files: None }
+    }
+
+    /// The same node, which keeps the keys that it has now.
+    pub(crate) fn without_files(self) -> Node {
+        Node { files: None, ..self }
     }
 
     /// Another member of its cluster, with the same credentials; none if the address is invalid.
@@ -68,9 +81,10 @@ impl Node {
     /// The files that its keys are read from, of which some may be missing.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let Some(files) = &self.files else { return Vec::new() };
-        let beside = || files.key.as_deref().map(|key| with_suffix(key, "-cert.pub"));
-        let certificate = files.certificate.clone().or_else(beside);
-        files.known_hosts.iter().cloned().chain(files.key.clone()).chain(certificate).collect()
+        let keys = files.keys();
+        let beside = keys.iter().filter(|_| files.certificates.is_empty());
+        let beside: Vec<PathBuf> = beside.map(|key| with_suffix(key, "-cert.pub")).collect();
+        [files.known_hosts.clone(), keys, files.certificates.clone(), beside].concat()
     }
 
     /// The same node with what lies in its files of keys now, for a program that runs longer than a
@@ -80,8 +94,9 @@ impl Node {
         let mut node = self.clone();
         if let Some(files) = &self.files {
             let alias = &self.endpoint.host_principal;
-            if let (Ok(check), Ok(identity)) = (files.host_check(alias), files.identity()) {
-                (node.endpoint.check, node.identity) = (check, identity);
+            if let (Ok(check), Ok(identities)) = (files.host_check(alias), files.identities()) {
+                node.endpoint.check = check;
+                (node.identity, node.others) = identities;
             }
         }
         node
@@ -93,8 +108,27 @@ impl Files {
         load_host_check(&self.known_hosts, alias)
     }
 
-    fn identity(&self) -> Result<ClientIdentity, CredentialsError> {
-        load_identity(self.key.as_deref(), self.certificate.as_deref(), self.agent.as_deref())
+    fn keys(&self) -> Vec<PathBuf> {
+        if self.keys.is_empty() { default_keys() } else { self.keys.clone() }
+    }
+
+    /// The first to offer, and the others. A useless key is an error only if all are.
+    fn identities(&self) -> Result<(ClientIdentity, Vec<ClientIdentity>), CredentialsError> {
+        let agent = self.agent.as_deref();
+        let load = |key: Option<&Path>| load_identities(key, &self.certificates, agent);
+        let mut all = if self.keys.is_empty() && agent.is_some() { load(None) } else { Vec::new() };
+        match (&self.keys[..], &self.certificates[..]) {
+            // These are meant as a pair, so a fault of either is told.
+            ([key], [certificate]) => all.push(load_identity(Some(key), Some(certificate), agent)),
+            _ => all.extend(self.keys().iter().flat_map(|key| load(Some(key.as_path())))),
+        }
+        if !self.keys.is_empty() && !self.is_named_only && all.iter().any(Result::is_ok) {
+            all.extend(load(None));
+        }
+        all.sort_by_key(Result::is_err);
+        let mut all = all.into_iter();
+        let first = all.next().unwrap_or(Err(CredentialsError::NoKey))?;
+        Ok((first, all.flatten().collect()))
     }
 }
 
@@ -191,7 +225,7 @@ impl Advise for ConfigError {
     }
 }
 
-/// One `Host` of the file, with tokens and variables as written.
+/// What the file says about one name, with tokens and variables as written.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostBlock {
     /// Its name.
@@ -201,11 +235,14 @@ pub struct HostBlock {
     user: Option<String>,
     host_key_alias: Option<String>,
     known_hosts: Option<Vec<String>>,
-    identity_file: Option<String>,
-    certificate_file: Option<String>,
+    identity_files: Vec<String>,
+    certificate_files: Vec<String>,
+    identities_only: Option<bool>,
+    identity_agent: Option<String>,
+    /// Also `none`.
     proxy_command: Option<String>,
-    /// The hosts of a `ProxyJump`, in order.
-    jumps: Vec<String>,
+    /// The line of a `ProxyJump`, and its hosts in order.
+    jumps: Option<(usize, Vec<Hop>)>,
 }
 
 /// A parsed file.
@@ -228,42 +265,20 @@ impl SshConfig {
     }
 
     fn parse(path: &Path, text: &str) -> Result<SshConfig, ConfigError> {
-        let mut hosts: Vec<HostBlock> = Vec::new();
-        // What follows a `Match` for any node concerns none of them by its name.
-        let mut is_for_any = false;
-        for (index, line) in text.lines().enumerate() {
-            let wrong = |reason: String| ConfigError::Line {
-                path: path.to_owned(),
-                line: index + 1,
-                reason,
-            };
-            let Some((keyword, rest)) = split_line(line) else { continue };
-            let value = Value::of(rest);
-            match keyword.as_str() {
-                "host" => {
-                    let name = value.one;
-                    if name.contains([' ', '*', '?', '!']) {
-                        return Err(wrong(format!("Host {name} is no plain name")));
-                    }
-                    hosts.push(HostBlock { name, ..HostBlock::default() });
-                    is_for_any = false;
-                }
-                "match" if is_any_node(&value.all) => is_for_any = true,
-                "include" | "match" => {
-                    return Err(wrong(format!("{keyword} is not understood here")));
-                }
-                _ if is_for_any => {}
-                _ => {
-                    if let Some(host) = hosts.last_mut() {
-                        host.set(&keyword, value).map_err(wrong)?;
-                    }
-                }
-            }
+        let wrong =
+            |(line, reason): Fault| ConfigError::Line { path: path.to_owned(), line, reason };
+        let sections = sections(text).map_err(wrong)?;
+        let mut seen = BTreeSet::new();
+        let names = sections.iter().flat_map(|section| &section.patterns);
+        let names = names.filter(|name| !name.contains(['*', '?', '!']) && seen.insert(*name));
+        let hosts: Result<Vec<_>, _> = names.map(|name| HostBlock::of(name, &sections)).collect();
+        let mut hosts = hosts.map_err(wrong)?;
+        // The block of a bastion is for ssh. A node may have the name of the host that leads to it.
+        let jumps: BTreeSet<String> = hosts.iter().flat_map(HostBlock::bastions).collect();
+        hosts.retain(|host| host.has_alias_of_node() || !jumps.contains(&host.name));
+        for name in seen {
+            check_way(name, &sections).map_err(wrong)?;
         }
-        // The block of a bastion is for ssh.
-        let jumps: Vec<String> = hosts.iter().flat_map(|host| host.jumps.clone()).collect();
-        let is_jump = |name: &str| jumps.iter().any(|hop| proxy_jump::host_of(hop) == name);
-        hosts.retain(|host| !is_jump(&host.name) || host.host_key_alias.is_some());
         Ok(SshConfig { path: path.to_owned(), hosts })
     }
 
@@ -292,36 +307,104 @@ impl SshConfig {
                 ConfigError::Expansion { path, name, option, text, reason }
             })
         };
-        let known_hosts = known_hosts.iter().map(|text| filled("UserKnownHostsFile", text));
-        let key = host.identity_file.as_ref().map(|text| filled("IdentityFile", text));
-        let certificate = host.certificate_file.as_ref();
-        let certificate = certificate.map(|text| filled("CertificateFile", text));
+        let paths = |option, texts: &[String]| -> Result<Vec<PathBuf>, ConfigError> {
+            texts.iter().map(|text| filled(option, text)).collect()
+        };
+        let agent = match &host.identity_agent {
+            Some(text) if text == "none" => None,
+            Some(text) if text.starts_with('$') && !text.starts_with("${") => {
+                env::var_os(&text[1..]).map(PathBuf::from)
+            }
+            Some(text) if text != "SSH_AUTH_SOCK" => Some(filled("IdentityAgent", text)?),
+            _ => agent.map(Path::to_owned),
+        };
         let files = Files {
-            known_hosts: known_hosts.collect::<Result<_, _>>()?,
-            key: key.transpose()?.or_else(|| default_key().filter(|_| agent.is_none())),
-            certificate: certificate.transpose()?,
-            agent: agent.map(Path::to_owned),
+            known_hosts: paths("UserKnownHostsFile", known_hosts)?,
+            keys: paths("IdentityFile", &host.identity_files)?,
+            certificates: paths("CertificateFile", &host.certificate_files)?,
+            agent,
+            is_named_only: host.identities_only == Some(true),
         };
         let check = files.host_check(&alias).map_err(credentials)?;
-        let identity = files.identity().map_err(credentials)?;
+        let (identity, others) = files.identities().map_err(credentials)?;
         let endpoint = Endpoint {
             host: host.address(),
             port: host.port(),
             host_principal: alias,
             check,
-            by_way_of: (host.proxy_command.as_ref().map(|command| host.proxy_words(command)))
-                .or_else(|| proxy_jump::command(&self.path, &host.jumps, |it| host.token(it))),
+            by_way_of: host
+                .command()
+                .map(|command| host.proxy_words(command))
+                .or_else(|| proxy_jump::command(&self.path, host.hops(), |it| host.token(it))),
         };
-        Ok(Node { name: name.to_owned(), endpoint, identity, files: Some(files) })
+        Ok(Node { name: name.to_owned(), endpoint, identity, others, files: Some(files) })
     }
 }
 
-/// The key that `ssh` tries where none is named, as far as nodes accept its kind; one with a
-/// certificate comes first.
-fn default_key() -> Option<PathBuf> {
-    let keys = ["~/.ssh/id_ed25519", "~/.ssh/id_ecdsa"].map(home_path::resolved);
-    let keys = keys.into_iter().filter(|key| key.is_file());
-    keys.min_by_key(|key| !with_suffix(key, "-cert.pub").is_file())
+/// The keys that `ssh` tries where none is named; those with a certificate come first.
+fn default_keys() -> Vec<PathBuf> {
+    let kinds = ["ed25519", "ecdsa", "ed25519_sk", "ecdsa_sk", "rsa"];
+    let mut keys = kinds.map(|kind| home_path::resolved(&format!("~/.ssh/id_{kind}"))).to_vec();
+    let is_certified = |key: &Path| with_suffix(key, "-cert.pub").is_file();
+    keys.retain(|key| key.is_file() || is_certified(key));
+    keys.sort_by_key(|key| !is_certified(key));
+    keys
+}
+
+/// The number of a line, and what is wrong with it.
+type Fault = (usize, String);
+
+/// The lines below one `Host` or `Match`, or above the first.
+struct Section<'a> {
+    patterns: Vec<String>,
+    /// The number of each line, its keyword and the rest.
+    options: Vec<(usize, String, &'a str)>,
+}
+
+fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
+    let mut sections = Vec::new();
+    let mut current = Section { patterns: vec!["*".to_owned()], options: Vec::new() };
+    for (number, line) in (1..).zip(text.lines()) {
+        let Some((keyword, rest)) = split_line(line) else { continue };
+        let words = Value::of(rest).all;
+        let patterns = match keyword.as_str() {
+            "host" if words.is_empty() || words.iter().any(|word| word.contains(' ')) => {
+                return Err((number, format!("Host {rest:?} is no list of names")));
+            }
+            "host" => words,
+            // What follows a `Match` for any node concerns none of them by its name.
+            "match" if is_any_node(&words) => Vec::new(),
+            "include" | "match" => {
+                return Err((number, format!("{keyword} is not understood here")));
+            }
+            _ => {
+                current.options.push((number, keyword, rest));
+                continue;
+            }
+        };
+        sections.push(std::mem::replace(&mut current, Section { patterns, options: Vec::new() }));
+    }
+    sections.push(current);
+    Ok(sections)
+}
+
+/// Checks that the way to a host begins somewhere. `ssh` looks up the first hop in the same file.
+fn check_way(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
+    let (mut name, mut line) = (name.to_owned(), 0);
+    for _ in 0..JUMPS_MAX {
+        let host = HostBlock::of(&name, sections)?;
+        let (Some((number, _)), Some(hop)) = (&host.jumps, host.hops().first()) else {
+            return Ok(());
+        };
+        (name, line) = (expand_tokens(&hop.host, |it| host.token(it)), *number);
+        // Tokens can make a name grow with each round.
+        if name.len() > usize::from(u8::MAX) {
+            break;
+        }
+    }
+    let reason = "this ProxyJump also applies to the bastion itself: put it below a Host line \
+                  that names only the nodes";
+    Err((line, reason.to_owned()))
 }
 
 /// Whether a `Match` chooses the name that stands for any node, whatever else it asks for.
@@ -351,9 +434,19 @@ impl Value<'_> {
 }
 
 impl HostBlock {
-    /// As with OpenSSH, the first value of an option counts.
-    fn set(&mut self, keyword: &str, value: Value<'_>) -> Result<(), String> {
+    fn of(name: &str, sections: &[Section<'_>]) -> Result<HostBlock, Fault> {
+        let mut host = HostBlock { name: name.to_owned(), ..HostBlock::default() };
+        let chosen = sections.iter().filter(|section| is_chosen(&section.patterns, name));
+        for (line, keyword, rest) in chosen.flat_map(|section| &section.options) {
+            host.set(*line, keyword, Value::of(rest)).map_err(|reason| (*line, reason))?;
+        }
+        Ok(host)
+    }
+
+    /// As with OpenSSH, the first value of an option counts, but keys and certificates add up.
+    fn set(&mut self, line: usize, keyword: &str, value: Value<'_>) -> Result<(), String> {
         let Value { text, all, one } = value;
+        let is = |word: &str| one.eq_ignore_ascii_case(word);
         match keyword {
             "hostname" => _ = self.host_name.get_or_insert(one),
             "port" => {
@@ -363,19 +456,44 @@ impl HostBlock {
             "user" => _ = self.user.get_or_insert(one),
             "hostkeyalias" => _ = self.host_key_alias.get_or_insert(one),
             "userknownhostsfile" => _ = self.known_hosts.get_or_insert(all),
-            "identityfile" => _ = self.identity_file.get_or_insert(one),
-            "certificatefile" => _ = self.certificate_file.get_or_insert(one),
-            "proxyjump" | "proxycommand" if !self.jumps.is_empty() => {}
-            "proxyjump" if one != "none" && self.proxy_command.is_none() => {
-                self.jumps = proxy_jump::hops(&one)?;
+            "identityfile" => self.identity_files.push(one),
+            "certificatefile" => self.certificate_files.push(one),
+            "identitiesonly" => _ = self.identities_only.get_or_insert(is("yes") || is("true")),
+            "identityagent" => _ = self.identity_agent.get_or_insert(one),
+            "proxyjump" if self.jumps.is_none() && self.proxy_command.is_none() => {
+                let hops = if is("none") { Vec::new() } else { proxy_jump::hops(&one)? };
+                self.jumps = Some((line, hops));
             }
-            "proxycommand" if one != "none" => {
+            "proxycommand" if self.hops().is_empty() => {
                 arguments(text).map_err(|_| format!("{text:?} has unbalanced quotes"))?;
                 self.proxy_command.get_or_insert(text.to_owned());
             }
             _ => {}
         }
         Ok(())
+    }
+
+    fn hops(&self) -> &[Hop] {
+        self.jumps.as_ref().map(|(_, hops)| hops.as_slice()).unwrap_or_default()
+    }
+
+    fn command(&self) -> Option<&str> {
+        self.proxy_command
+            .as_deref()
+            .filter(|text| !Value::of(text).one.eq_ignore_ascii_case("none"))
+    }
+
+    /// The other hosts that its way may lead through: any word of a command can be one.
+    fn bastions(&self) -> Vec<String> {
+        let words = self.command().unwrap_or_default().split([' ', '\t', ',', '=', '"', '\'']);
+        let hops = words.filter_map(Hop::parse).chain(self.hops().iter().cloned());
+        let names = hops.map(|hop| expand_tokens(&hop.host, |it| self.token(it)));
+        names.filter(|name| *name != self.name).collect()
+    }
+
+    /// As in `NODE.CLUSTER.paxos`.
+    fn has_alias_of_node(&self) -> bool {
+        self.host_key_alias.as_ref().is_some_and(|alias| alias.rsplit('.').next() == Some("paxos"))
     }
 
     fn address(&self) -> String {
@@ -472,8 +590,9 @@ Host node2
                 port: Some(7101),
                 host_key_alias: Some("node1.local.paxos".into()),
                 known_hosts: Some(vec!["/keys dir/known_hosts".into()]),
-                identity_file: Some("/keys/operator".into()),
-                certificate_file: Some("/keys/operator-cert.pub".into()),
+                identity_files: vec!["/keys/operator".into()],
+                certificate_files: vec!["/keys/operator-cert.pub".into()],
+                identities_only: Some(true),
                 proxy_command: Some("ssh -W %h:%p 'a b'".into()),
                 ..HostBlock::default()
             }
@@ -525,8 +644,8 @@ Host node2
     #[test]
     fn what_would_change_the_destination_is_refused() {
         for (text, message) in [
-            ("Host *\n", "F:1: Host * is no plain name"),
-            ("Host a b\n", "F:1: Host a b is no plain name"),
+            ("Host\n", "F:1: Host \"\" is no list of names"),
+            ("ProxyJump b\nHost a\n", "F:1: this ProxyJump also applies to the bastion"),
             ("Include other\n", "F:1: include is not understood here"),
             ("Host a\nPort x\n", "F:2: \"x\" is no port"),
         ] {

@@ -143,8 +143,7 @@ impl Login {
         });
         // A node without files keeps these keys: a new connection must not use others before they
         // are taken up.
-        let fixed = |node: Node| Node::new(node.name, node.endpoint, node.identity);
-        let nodes: Vec<Node> = nodes.into_iter().map(fixed).collect();
+        let nodes: Vec<Node> = nodes.into_iter().map(Node::without_files).collect();
         let (client, is_known) = (Client::of(nodes.clone()), AtomicBool::new(false));
         Ok(Login { client, is_known, nodes: nodes.into(), files, dates })
     }

@@ -18,7 +18,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// A program that runs until the test is over.
-struct Running(Child);
+pub(crate) struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -28,7 +28,7 @@ impl Drop for Running {
 }
 
 /// An agent that holds what `ssh-add` makes of this file.
-fn agent_with(key: &Path) -> (Running, PathBuf) {
+pub(crate) fn agent_with(key: &Path) -> (Running, PathBuf) {
     let socket = key.with_file_name("agent");
     let mut agent = Command::new("ssh-agent");
     agent.arg("-D").arg("-a").arg(&socket).stdout(Stdio::null());

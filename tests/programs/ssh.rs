@@ -3,6 +3,7 @@
 //! in miniature; the stock ssh is tested in tests/programs/transport.rs and with whole clusters.
 
 use crate::backend::{Fake, Mood};
+use crate::openssh::agent_with;
 use crate::program::{code, feed, paxos, text};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -29,7 +30,7 @@ use russh::keys::PrivateKey;
 use std::fmt::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
@@ -312,4 +313,64 @@ fn a_program_that_runs_on_finds_the_keys_that_were_renewed() {
         let written = cluster.call(put(), Duration::from_secs(20)).await;
         assert!(matches!(written, Ok(Reply::Written { .. })), "{written:?}");
     });
+}
+
+#[test]
+fn keys_in_files_count_beside_an_agent_and_useless_ones_are_no_outage() {
+    let world = World::start();
+    let home = world.directory.path();
+    let printed = std::fs::read_to_string(world.config()).unwrap();
+    let lines = printed.lines().filter(|it| !it.contains("Identit") && !it.contains("Certific"));
+    let own = lines.collect::<Vec<_>>().join("\n");
+    write_private_key(&home.join("other"), &new_key("other").unwrap()).unwrap();
+    let mut keygen = Command::new("ssh-keygen");
+    keygen.args(["-q", "-N", "", "-t", "rsa", "-b", "2048", "-f"]).arg(home.join("rsa"));
+    assert!(keygen.status().unwrap().success());
+    let (_agent, agent) = agent_with(&home.join("other"));
+    let gone = home.join("gone");
+    let expect = |exit, agent: &Path, top: &str| {
+        std::fs::write(world.config(), format!("{top}\n{own}")).unwrap();
+        let mut command = paxos();
+        command.env("HOME", home).env("SSH_AUTH_SOCK", agent);
+        command.env("PAXOS_SSH_CONFIG", world.config()).args(["put", "k", "v"]);
+        let output = feed(command, b"");
+        assert_eq!(code(&output), exit, "{top}: {output:?}");
+    };
+    expect(77, &agent, "");
+    expect(77, &gone, "");
+    expect(78, &gone, "IdentityFile ~/rsa");
+    expect(0, &gone, "IdentityFile ~/rsa\nIdentityFile ~/other\nIdentityFile ~/id");
+    std::fs::create_dir(home.join(".ssh")).unwrap();
+    std::fs::copy(home.join("id-cert.pub"), home.join(".ssh/id_ed25519-cert.pub")).unwrap();
+    expect(77, &agent, "");
+    let key = home.join(".ssh/id_ed25519");
+    std::fs::copy(home.join("id"), &key).unwrap();
+    expect(0, &agent, "");
+    expect(0, &gone, "");
+    let (_holder, holder) = agent_with(&key);
+    std::fs::remove_file(key).unwrap();
+    expect(0, &holder, "");
+    expect(0, &gone, "IdentityAgent ~/.ssh/agent");
+}
+
+#[test]
+fn a_login_that_a_bastion_refused_is_shown_and_not_repeated() {
+    let world = World::start();
+    let printed = std::fs::read_to_string(world.config()).unwrap();
+    let log = world.directory.path().join("logins");
+    let refusal = "me@gate: Permission denied (publickey).";
+    for (words, said, exit, logins) in [
+        (&["get", "k"][..], refusal, 77, 1),
+        (&["lock", "k", "--", "true"][..], refusal, 77, 1),
+        (&["get", "k"][..], "Host key verification failed.", 77, 1),
+        (&["status"][..], "channel 0: open failed: connect failed", 69, 2),
+    ] {
+        let way = format!("ProxyCommand sh -c 'echo >>{}; echo \"{said}\" >&2'", log.display());
+        std::fs::write(world.config(), format!("{way}\n{printed}")).unwrap();
+        std::fs::write(&log, "").unwrap();
+        let output = world.run(words, b"");
+        assert_eq!(code(&output), exit, "{output:?}");
+        assert!(text(&output.stderr).contains(said), "{output:?}");
+        assert_eq!(std::fs::read(&log).unwrap().len(), logins, "{words:?}");
+    }
 }

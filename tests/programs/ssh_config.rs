@@ -1,10 +1,13 @@
 //! The `ssh_config` that the controller writes, as the stock `ssh` reads it.
 
-use paxos_ssh::client::ssh_config::SshConfig;
+use paxos_ssh::client::ssh_config::{ConfigError, SshConfig};
 use paxos_ssh::controller::keys::SshTarget;
 use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
 use paxos_ssh::transport::pki::certify;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::path::Path;
 use std::process::Command;
 use std::time::SystemTime;
 
@@ -102,4 +105,106 @@ fn a_path_that_ssh_config_cannot_express_is_refused_before_deployment() {
     let bad = SshTarget { host: "a\nHost *".to_owned(), ..target("a", 1) };
     let error = SshTarget::check_all(directory.path(), &[bad]).unwrap_err().to_string();
     assert!(error.contains("change paxos_address"), "{error}");
+}
+
+/// A few blocks that a person might add to a printed file.
+fn additions(random: &mut StdRng) -> String {
+    const HOSTS: [&str; 7] = ["n1", "n2", "n1 n2", "n?", "*2", "n* !n1", "*"];
+    const OPTIONS: [&str; 14] = [
+        "Port 7",
+        "port=8 # other",
+        "HostName %h.invalid",
+        "HostName \"::1\"",
+        "ProxyJump gate",
+        "ProxyJump me@gate:2 # ours",
+        "ProxyJump=me@[::1]:2",
+        "ProxyJump me@example.org@gate",
+        "ProxyJump ssh://me%40example.org@gate:2",
+        "ProxyJump a@b@[::1]:2,outer,gate:3",
+        "ProxyJump None",
+        "ProxyCommand none",
+        "ProxyCommand nc %h %p",
+        "Compression yes",
+    ];
+    let mut lines = Vec::new();
+    for _ in 0..random.random_range(0..4) {
+        if random.random_bool(0.7) {
+            lines.push(format!("Host {}", HOSTS[random.random_range(0..HOSTS.len())]));
+        }
+        lines.push(OPTIONS[random.random_range(0..OPTIONS.len())].to_owned());
+    }
+    lines.join("\n")
+}
+
+/// The words that lead to a node, as `ssh -G` shows them.
+fn way(words: &[String]) -> String {
+    if words[0] != "ssh" {
+        return format!("proxycommand {}", words.join(" "));
+    }
+    let flag = |flag: &str, before: &str, after: &str| {
+        let pair = words.windows(2).find(|pair| pair[0] == flag);
+        pair.map(|pair| format!("{before}{}{after}", pair[1])).unwrap_or_default()
+    };
+    let host = words.last().unwrap().replace("::1", "[::1]");
+    format!("proxyjump {}{}{host}{}", flag("-J", "", ","), flag("-l", "", "@"), flag("-p", ":", ""))
+}
+
+/// Where `ssh` would go for this name; none if it refuses the file.
+fn place_by_ssh(config: &Path, name: &str) -> Option<Vec<String>> {
+    let output = Command::new("ssh").arg("-F").arg(config).args(["-G", name]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    let line = |start: &str| text.lines().find(|it| it.starts_with(start)).map(str::to_owned);
+    let lines = ["hostname ", "port ", "proxyjump ", "proxycommand "].into_iter().filter_map(line);
+    output.status.success().then(|| lines.collect())
+}
+
+#[test]
+fn generated_files_are_read_as_ssh_reads_them_or_refused_by_line() {
+    const FILES: u64 = 200;
+    let directory = tempfile::tempdir().unwrap();
+    let issuer = Issuer::open_or_init(&directory.path().join("keys"), "local", nobody).unwrap();
+    issuer.ensure_operator(SystemTime::now()).unwrap();
+    let path = issuer.write_ssh_config(&[target("n1", 7101), target("n2", 7102)]).unwrap();
+    let printed = std::fs::read_to_string(&path).unwrap();
+    let mut refused = 0;
+    for seed in 0..FILES {
+        let mut random = StdRng::seed_from_u64(seed);
+        let text = [additions(&mut random), printed.clone(), additions(&mut random)].join("\n");
+        std::fs::write(&path, &text).unwrap();
+        let config = match SshConfig::load(&path) {
+            Ok(config) => config,
+            Err(ConfigError::Line { line, .. }) => {
+                assert!(text.lines().nth(line - 1).unwrap().starts_with("ProxyJump"), "{text}");
+                // For ssh too, the bastion lies behind a bastion.
+                let place = place_by_ssh(&path, "gate");
+                assert!(place.is_none_or(|it| it.concat().contains("proxyjump")), "{text}");
+                refused += 1;
+                continue;
+            }
+            Err(error) => panic!("seed {seed}: {error}"),
+        };
+        assert_eq!(config.hosts.len(), 2, "seed {seed}:\n{text}");
+        for name in ["n1", "n2"] {
+            let found = config.node(name, None).unwrap().endpoint;
+            let mut ours = vec![format!("hostname {}", found.host), format!("port {}", found.port)];
+            ours.extend(found.by_way_of.as_deref().map(way));
+            assert_eq!(Some(ours), place_by_ssh(&path, name), "seed {seed}, {name}:\n{text}");
+        }
+    }
+    assert!((1..FILES / 2).contains(&refused), "{refused} files were refused");
+}
+
+#[test]
+fn a_block_that_serves_as_a_jump_is_no_node() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for way in ["ProxyJump a@b@gate:2", "ProxyJump gate,inner", "ProxyCommand ssh -W %h:%p me@gate"]
+    {
+        std::fs::write(&file, format!("Host gate\nHostKeyAlias gate\nHost n1\n{way}\n")).unwrap();
+        let hosts = SshConfig::load(file.path()).unwrap().hosts;
+        assert_eq!(
+            hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>(),
+            ["n1"],
+            "{way}"
+        );
+    }
 }

@@ -13,6 +13,7 @@
 use super::attempts::{self, Printer, Unused};
 use crate::cli::{exit, output};
 use crate::client::backoff::Backoff;
+use crate::client::dialling::failure_at_bastion;
 use crate::client::endpoint::{
     AskError, ChannelEvent, CommandStream, NodeEndpoint, OpenEndpoint, StreamInput,
 };
@@ -332,6 +333,9 @@ impl Trouble {
             return lost(&reasons, true);
         }
         if self.denied == endpoints.len() {
+            if let Some(failure) = failure_at_bastion(&reasons) {
+                return failure;
+            }
             if let [NodeEndpoint::Socket(_), ..] = endpoints {
                 return Failure::new(
                     Code::Denied,

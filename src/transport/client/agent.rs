@@ -8,6 +8,7 @@ use super::{DialError, USER, judge_outcome};
 use russh::client::Handle;
 use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
+use russh::keys::ssh_key::public::KeyData;
 use russh::keys::ssh_key::{Certificate, HashAlg, PublicKey};
 use russh::{AgentAuthError, Signer};
 use std::path::Path;
@@ -49,6 +50,13 @@ impl Signer for Agent {
     }
 }
 
+fn key_of(identity: &AgentIdentity) -> &KeyData {
+    match identity {
+        AgentIdentity::PublicKey { key, .. } => key.key_data(),
+        AgentIdentity::Certificate { certificate, .. } => certificate.public_key(),
+    }
+}
+
 /// Tries `certificate`, then `key`; without either, all that the agent holds.
 pub(crate) async fn authenticate(
     handle: &mut Handle<Callbacks>,
@@ -64,15 +72,13 @@ pub(crate) async fn authenticate(
     let client = AgentClient::connect_uds(socket).await.map_err(|e| trouble(e.to_string()))?;
     let mut agent = Agent { client, held: Vec::new() };
     agent.held = agent.client.request_identities().await.map_err(|e| trouble(e.to_string()))?;
-    let wanted = |held: &AgentIdentity| {
-        let data = match held {
-            AgentIdentity::PublicKey { key, .. } => key.key_data(),
-            AgentIdentity::Certificate { certificate, .. } => certificate.public_key(),
-        };
-        key.is_none_or(|key| key.key_data() == data)
-    };
-    let mut identities: Vec<_> = agent.held.iter().filter(|held| wanted(held)).cloned().collect();
-    if let Some(certificate) = certificate {
+    // No node accepts RSA, and each key that is offered uses up an attempt.
+    let usable = || agent.held.iter().filter(|held| !key_of(held).algorithm().is_rsa());
+    let wanted = usable().filter(|held| key.is_none_or(|key| key.key_data() == key_of(held)));
+    let mut identities: Vec<_> = wanted.cloned().collect();
+    if let Some(certificate) = certificate
+        && usable().any(|held| key_of(held) == certificate.public_key())
+    {
         let (certificate, comment) = (certificate.clone(), String::new());
         identities.insert(0, AgentIdentity::Certificate { certificate, comment });
     }
@@ -96,5 +102,5 @@ pub(crate) async fn authenticate(
             Err(error) => _ = first.get_or_insert(error),
         }
     }
-    Err(first.unwrap_or_else(|| trouble("it does not hold the key".to_string())))
+    Err(first.unwrap_or_else(|| trouble("it does not hold the key (Ed25519 or ECDSA)".to_string())))
 }

@@ -222,6 +222,32 @@ pub fn expand_variables(
     Ok(expanded)
 }
 
+/// Whether one of the patterns matches the name, and none that begins with `!` does.
+pub(crate) fn is_chosen(patterns: &[impl AsRef<str>], name: &str) -> bool {
+    let patterns = || patterns.iter().map(AsRef::<str>::as_ref);
+    patterns().any(|pattern| matches_host(pattern, name))
+        && !patterns().filter_map(|it| it.strip_prefix('!')).any(|it| matches_host(it, name))
+}
+
+/// `*` stands for any text, and `?` for one character.
+fn matches_host(pattern: &str, name: &str) -> bool {
+    let (mut pattern, mut name) = (pattern.as_bytes(), name.as_bytes());
+    let mut after_star: Option<(&[u8], &[u8])> = None;
+    loop {
+        match (pattern, name, after_star) {
+            ([], [], _) => return true,
+            ([b'*', rest @ ..], _, _) => (pattern, after_star) = (rest, Some((rest, name))),
+            ([wanted, rest @ ..], [found, more @ ..], _) if wanted == found || *wanted == b'?' => {
+                (pattern, name) = (rest, more);
+            }
+            (_, _, Some((rest, [_, more @ ..]))) => {
+                (pattern, name, after_star) = (rest, more, Some((rest, more)));
+            }
+            _ => return false,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,15 +5,19 @@
 //! refused, and only `@cert-authority` lines count. Bare host keys are not accepted here, so a
 //! known-hosts file without such a line for the host is an error and not an invitation to ask.
 
+use super::config_text::is_chosen;
 use super::{ClientIdentity, HostCheck};
 use crate::advice::Advise;
 use crate::transport::pki::checks::FORCE_COMMAND;
 use crate::transport::pki::keyfiles::{PrivateKeyFault, read_private_key};
-use russh::keys::ssh_key::{Certificate, PrivateKey, PublicKey};
+use russh::keys::ssh_key::{Algorithm, Certificate, PrivateKey, PublicKey};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// What a file must hold for this program to sign with it.
+const SIGNING_KEY: &str = "Ed25519 or ECDSA key";
 
 /// Why there is nothing to dial with.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +76,9 @@ impl Advise for CredentialsError {
     fn hint(&self) -> String {
         match self {
             Self::Read { .. } => "check the path in the ssh_config".into(),
+            Self::Malformed { what: SIGNING_KEY, .. } => {
+                "make one with ssh-keygen -t ed25519, or give a security key to ssh-add".into()
+            }
             Self::Malformed { .. } | Self::NoKey | Self::NoCa { .. } => {
                 ctl_hint!("print a new ssh_config with {}", "ssh-config")
             }
@@ -114,6 +121,15 @@ pub fn load_identity(
     }
     let loaded = load_private_key(path);
     match (loaded, agent) {
+        (Ok(key), Some(socket)) if is_on_token(&key.algorithm()) => {
+            let (socket, key) = (socket.to_owned(), Some(key.public_key().clone()));
+            Ok(ClientIdentity::Agent { socket, key, certificate })
+        }
+        (Ok(key), _)
+            if !matches!(key.algorithm(), Algorithm::Ed25519 | Algorithm::Ecdsa { .. }) =>
+        {
+            Err(malformed(SIGNING_KEY, path, &format!("it is {}", key.algorithm())))
+        }
         (Ok(key), _) => {
             let key = Arc::new(key);
             Ok(match certificate {
@@ -130,6 +146,37 @@ pub fn load_identity(
             with_agent(path, certificate, socket)
         }
         (Err(error), _) => Err(error),
+    }
+}
+
+fn is_on_token(algorithm: &Algorithm) -> bool {
+    matches!(algorithm, Algorithm::SkEd25519 | Algorithm::SkEcdsaSha2NistP256)
+}
+
+/// A key with each of the certificates that is for it, or else by itself. Without `key`, the same
+/// for whatever the agent holds.
+pub(crate) fn load_identities(
+    key: Option<&Path>,
+    certificates: &[PathBuf],
+    agent: Option<&Path>,
+) -> Vec<Result<ClientIdentity, CredentialsError>> {
+    let loaded = certificates.iter().map(|path| load_identity(key, Some(path), agent));
+    let mut fitting: Vec<_> = loaded.filter(|it| it.as_ref().is_ok_and(is_pair)).collect();
+    if fitting.is_empty() {
+        fitting.push(load_identity(key, None, agent));
+    }
+    fitting
+}
+
+fn is_pair(identity: &ClientIdentity) -> bool {
+    match identity {
+        ClientIdentity::Certificate { key, certificate } => {
+            key.public_key().key_data() == certificate.public_key()
+        }
+        ClientIdentity::Agent { key: Some(key), certificate: Some(certificate), .. } => {
+            key.key_data() == certificate.public_key()
+        }
+        ClientIdentity::Key(_) | ClientIdentity::Agent { .. } => true,
     }
 }
 
@@ -227,7 +274,7 @@ fn read_known_hosts(
             _ => continue,
         };
         let patterns = fields.next().unwrap_or_default();
-        if !patterns.split(',').any(|pattern| matches_host(pattern, host)) {
+        if !is_chosen(&patterns.split(',').collect::<Vec<_>>(), host) {
             continue;
         }
         let key = fields.collect::<Vec<_>>().join(" ");
@@ -236,19 +283,6 @@ fn read_known_hosts(
         list.push(key);
     }
     Ok(())
-}
-
-/// `*` stands for any text; nothing else is special. Enough for what `paxos-ctl ssh-config` writes.
-fn matches_host(pattern: &str, host: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == host,
-        Some((before, after)) => {
-            !after.contains('*')
-                && host.len() >= before.len() + after.len()
-                && host.starts_with(before)
-                && host.ends_with(after)
-        }
-    }
 }
 
 fn load_private_key(path: &Path) -> Result<PrivateKey, CredentialsError> {

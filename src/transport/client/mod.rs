@@ -40,6 +40,7 @@ pub(crate) use channel::DirectChannel;
 pub use channel::{
     ChannelEvent, ChannelGone, ChannelReceiver, ChannelSender, ExecChannel, INBOX_BYTES_MAX,
 };
+pub(crate) use proxy::LastWords;
 
 /// Bytes that may wait for the kernel on a client's connection. At least all that the server's
 /// windows allow on 32 channels: with this much room a client always goes on reading, and the
@@ -288,7 +289,7 @@ pub struct Connection {
 
 /// Which of the two kinds of dialler this is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialler {
+pub(crate) enum Dialler {
     Person,
     Peer,
 }
@@ -308,19 +309,36 @@ pub(super) async fn dial_as(
     identity: &ClientIdentity,
     settings: &Settings,
 ) -> Result<Connection, DialError> {
+    dial_with(dialler, endpoint, (identity, &[]), settings, &mut LastWords::default()).await
+}
+
+/// The identity to offer first, and those to offer if it does not get in.
+type Identities<'a> = (&'a ClientIdentity, &'a [ClientIdentity]);
+
+/// Leaves in `said` what the program that leads to the node complains about.
+pub(crate) async fn dial_with(
+    dialler: Dialler,
+    endpoint: &Endpoint,
+    identities: Identities<'_>,
+    settings: &Settings,
+    said: &mut LastWords,
+) -> Result<Connection, DialError> {
     let target = endpoint.to_string();
     let limit = settings.dial_timeout;
     let control = SocketControl::default();
     let deadline = tokio::time::Instant::now() + limit;
     let timeout = |stage| DialError::Timeout { target: target.clone(), stage, limit };
     let connecting = reach(endpoint, &target, limit);
-    let stream = tokio::time::timeout_at(deadline, connecting)
+    let mut stream = tokio::time::timeout_at(deadline, connecting)
         .await
         .map_err(|_| timeout("connecting"))??;
+    if let Stream::Through(through) = &mut stream {
+        *said = std::mem::take(&mut through.said);
+    }
     // russh's task for the connection goes on by itself unless its stream fails, also when this
     // future is dropped.
     let unfinished = control.cut_on_drop();
-    let secured = secure(dialler, stream, endpoint, identity, settings, &control);
+    let secured = secure(dialler, stream, endpoint, identities, settings, &control);
     let outcome = tokio::time::timeout_at(deadline, secured).await;
     let connection = outcome.map_err(|_| timeout("the ssh handshake"))??;
     unfinished.disarm();
@@ -331,7 +349,7 @@ async fn secure(
     dialler: Dialler,
     stream: Stream,
     endpoint: &Endpoint,
-    identity: &ClientIdentity,
+    (identity, others): Identities<'_>,
     settings: &Settings,
     control: &SocketControl,
 ) -> Result<Connection, DialError> {
@@ -365,20 +383,49 @@ async fn secure(
             });
         }
     };
-    let authenticated = authenticate(&mut handle, identity, &target).await;
-    match (authenticated, identity) {
-        (Ok(()), _) => {}
+    let mut outcome = offer(dialler, &mut handle, identity, &target).await;
+    for other in others {
+        let before = match outcome {
+            Err(error @ (DialError::Denied { .. } | DialError::Agent { .. })) => error,
+            Err(error) => return Err(error),
+            Ok(()) => break,
+        };
+        let next = offer(dialler, &mut handle, other, &target).await;
+        outcome = next.map_err(|error| both(before, error));
+    }
+    outcome?;
+    Ok(Connection { handle, shared, target, control: control.clone(), address })
+}
+
+/// Why two identities did not get in. A refusal says more than an agent that lacks a key.
+fn both(first: DialError, second: DialError) -> DialError {
+    match (first, second) {
+        (DialError::Denied { target, presented }, DialError::Denied { presented: next, .. })
+            if next != presented =>
+        {
+            DialError::Denied { target, presented: format!("{presented}, and {next}") }
+        }
+        (error @ DialError::Denied { .. }, _) | (_, error) => error,
+    }
+}
+
+async fn offer(
+    dialler: Dialler,
+    handle: &mut Handle<Callbacks>,
+    identity: &ClientIdentity,
+    target: &str,
+) -> Result<(), DialError> {
+    match (authenticate(handle, identity, target).await, identity) {
         // As `ssh` does: the key may be listed, whatever its certificate is worth here. And a
         // certificate that ran out by the other side's clock, if not by ours, is refused by russh
         // before the node can judge it; nodes accept the bare key of a member.
         (Err(denied @ DialError::Denied { .. }), ClientIdentity::Certificate { key, .. }) => {
             let plain = ClientIdentity::Key(key.clone());
-            let again = authenticate(&mut handle, &plain, &target).await;
-            again.map_err(|error| if dialler == Dialler::Peer { error } else { denied })?;
+            let again = authenticate(handle, &plain, target).await;
+            again.map_err(|error| if dialler == Dialler::Peer { error } else { denied })
         }
-        (Err(error), _) => return Err(error),
+        (outcome, _) => outcome,
     }
-    Ok(Connection { handle, shared, target, control: control.clone(), address })
 }
 
 async fn authenticate(

@@ -3,13 +3,16 @@
 //!
 //! A program is started without a shell, and ends with the connection.
 
+use crate::wire::show::escape::one_line;
 use std::io;
 use std::pin::Pin;
 use std::process::Stdio;
 use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::sync::watch;
 
 /// One or the other.
 pub(crate) enum Stream {
@@ -23,20 +26,57 @@ pub(crate) struct Through {
     _child: Child,
     input: ChildStdin,
     output: ChildStdout,
+    pub(super) said: LastWords,
+}
+
+/// How much of a program's standard error is kept: the end, where the reason follows any banner.
+const LAST_WORDS_BYTES_MAX: usize = 1024;
+
+/// How long its end is waited for. A process that the program has started may keep it open.
+const LAST_WORDS_WAIT: Duration = Duration::from_millis(200);
+
+/// The end of what a program wrote to standard error; nothing if none was started.
+#[derive(Default)]
+pub(crate) struct LastWords(Option<watch::Receiver<Vec<u8>>>);
+
+impl LastWords {
+    fn of(mut stderr: ChildStderr) -> LastWords {
+        let (kept, words) = watch::channel(Vec::new());
+        tokio::spawn(async move {
+            let mut piece = [0; LAST_WORDS_BYTES_MAX];
+            while let Ok(length @ 1..) = stderr.read(&mut piece).await {
+                kept.send_modify(|kept: &mut Vec<u8>| {
+                    kept.extend_from_slice(&piece[..length]);
+                    kept.drain(..kept.len().saturating_sub(LAST_WORDS_BYTES_MAX));
+                });
+            }
+        });
+        LastWords(Some(words))
+    }
+
+    /// On one line, escaped.
+    pub(crate) async fn text(self) -> String {
+        let Some(mut words) = self.0 else { return String::new() };
+        let end = async { while words.changed().await.is_ok() {} };
+        let _still_open = tokio::time::timeout(LAST_WORDS_WAIT, end).await;
+        let text = String::from_utf8_lossy(&words.borrow()).into_owned();
+        one_line(&text.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
 }
 
 impl Through {
     /// Starts the program, with the host for `%h` and the port for `%p`. What it complains about is
-    /// not shown: a link that is dialled again and again would fill a terminal.
+    /// kept and not shown: a link that is dialled again and again would fill a terminal.
     pub(crate) fn start(words: &[String], host: &str, port: u16) -> io::Result<Through> {
         let filled = |word: &String| fill(word, host, port);
         let mut words = words.iter().map(filled);
         let nothing = || io::Error::new(io::ErrorKind::InvalidInput, "no program is named");
         let mut command = Command::new(words.next().ok_or_else(nothing)?);
-        command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
+        let said = child.stderr.take().map(LastWords::of).unwrap_or_default();
         match (child.stdin.take(), child.stdout.take()) {
-            (Some(input), Some(output)) => Ok(Through { _child: child, input, output }),
+            (Some(input), Some(output)) => Ok(Through { _child: child, input, output, said }),
             _ => Err(io::Error::other("the program has no pipes")),
         }
     }
@@ -113,7 +153,7 @@ impl AsyncWrite for Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::AsyncWriteExt;
 
     #[test]
     fn words_are_filled_in_as_by_openssh() {

@@ -1,0 +1,71 @@
+//! Dials a node, and tells the caller's own faults from a node that cannot be reached.
+//!
+//! A bastion counts refused logins by address, and then shuts out everybody who shares it. So a
+//! refusal is remembered for the whole process, and for all nodes behind the same command.
+
+use super::endpoint::AskError;
+use super::ssh_config::Node;
+use crate::transport::client::{Connection, DialError, Dialler, LastWords, dial_with};
+use crate::transport::settings::Settings;
+use crate::wire::error::{Code, Failure};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// How long a refused login is not repeated: twice the penalty that sshd gives for one by default,
+/// so that penalties never add up.
+const REFUSAL_KEPT: Duration = Duration::from_secs(10);
+
+/// What `ssh` says when another attempt would end the same way.
+const FINAL_WORDS: [&str; 4] = [
+    "Permission denied (",
+    "Too many authentication failures",
+    "Host key verification failed",
+    "bad configuration options",
+];
+
+const NO_LOGIN: &str = "the login at the bastion failed";
+
+/// When each command was refused, and why.
+type Refusals = BTreeMap<Vec<String>, (Instant, String)>;
+
+fn recent_refusals() -> MutexGuard<'static, Refusals> {
+    static REFUSALS: Mutex<Refusals> = Mutex::new(BTreeMap::new());
+    let mut refusals = REFUSALS.lock().unwrap_or_else(PoisonError::into_inner);
+    refusals.retain(|_, (when, _)| when.elapsed() < REFUSAL_KEPT);
+    refusals
+}
+
+/// Connects and logs in.
+pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection, AskError> {
+    let way = node.endpoint.by_way_of.as_ref();
+    if let Some((_, reason)) = way.and_then(|way| recent_refusals().get(way).cloned()) {
+        return Err(AskError::Denied(reason));
+    }
+    let (identities, mut said) = ((&node.identity, &node.others[..]), LastWords::default());
+    let dialled = dial_with(Dialler::Person, &node.endpoint, identities, settings, &mut said);
+    let error = match dialled.await {
+        Ok(connection) => return Ok(connection),
+        Err(error @ (DialError::Denied { .. } | DialError::Agent { .. })) => {
+            return Err(AskError::Denied(error.to_string()));
+        }
+        Err(error) => error.to_string(),
+    };
+    let said = said.text().await;
+    Err(match way {
+        Some(way) if FINAL_WORDS.iter().any(|words| said.contains(words)) => {
+            let reason = format!("{NO_LOGIN}: {said}");
+            recent_refusals().insert(way.clone(), (Instant::now(), reason.clone()));
+            AskError::Denied(reason)
+        }
+        _ if said.is_empty() => AskError::Unreachable(error),
+        _ => AskError::Unreachable(format!("{error}; the program that leads there said: {said}")),
+    })
+}
+
+/// The failure for these reasons of [`AskError::Denied`], if a bastion is among them: another key
+/// for the cluster would not help.
+pub(crate) fn failure_at_bastion(reasons: &str) -> Option<Failure> {
+    let hint = "check User, IdentityFile and UserKnownHostsFile for the bastion in the ssh_config";
+    reasons.contains(NO_LOGIN).then(|| Failure::new(Code::Denied, reasons.to_owned(), hint))
+}

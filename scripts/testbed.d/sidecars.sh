@@ -85,7 +85,7 @@ sidecar_is_a_unit() {
 # Both a waiter and the active one are inactive after `systemctl stop`, not failed.
 standby_unit_stops_cleanly() {
     local unit name
-    unit=$(sed -n '/^\[Service\]/,/^```/p' docs/coordination.md | sed -e '$d' \
+    unit=$(manual_unit | sed \
         -e 's|PAXOS_SSH_CONFIG=.*|PAXOS_SOCKET=/run/paxos-sidecar/testbed/paxos.sock|' \
         -e 's|=paxos elect services/|=/opt/paxos-sidecar/testbed/paxos elect /service/|' \
         -e 's|\./serve|sh -c "touch /run/serves; exec sleep 600"|')

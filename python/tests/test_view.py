@@ -38,6 +38,14 @@ def test_an_empty_prefix_is_loaded(either: Client, key: str) -> None:
         assert rest.result(PATIENCE) == [] and not empty.items
 
 
+def test_a_change_needs_no_list(either: Client, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("paxos._view.UNMARKED_SECONDS", PATIENCE)
+    with either.view(key) as view:
+        next(view)
+        either.txn([], [Op.put(key + name, "v") for name in "ab"])
+        assert len(next(view).items) == 2 and view._cursor and view._cursor._has_marks
+
+
 def test_a_refusal_ends_it(client: Client) -> None:
     view = client.view("k" * 5000)
     with pytest.raises(paxos.Error, match="4096"):

@@ -405,7 +405,7 @@ impl Admission {
         commands.retain_mut(|command| {
             let Ok(proposal) = decode_command(command) else { return true };
             let Some(request) = proposal.operation.request() else { return true };
-            let tenant = proposal.requester.as_ref().map(Requester::tenant).unwrap_or_default();
+            let tenant = proposal.tenant();
             let lacks = |id| budget.lacks((&tenant, request, id), None, &self.ledger, node.time());
             if let Some(resource) = proposal.request_id.as_deref().and_then(lacks) {
                 Activity::of(&tenant).refused(resource);

@@ -74,7 +74,7 @@ impl Admission {
     ) {
         let Some(request) = command.operation.request() else { return };
         self.quotas.settle(request);
-        let (Some(client), now) = (&command.requester, store.time().0) else { return };
+        let now = store.time().0;
         let budget = self.pressed_limit.map(|limit| (IdBudget::new(store, limit), limit));
         if let Some(id) = &command.request_id {
             match ClientSequence::of(id, store.cluster_version()).filter(|it| it.sequence > 0) {
@@ -82,12 +82,15 @@ impl Admission {
                     if budget.as_ref().is_some_and(|(it, _)| it.has_many_outcomes())
                         && store.was_used(id) =>
                 {
-                    self.ledger.note_outcome(client.tenant(), numbers, now);
+                    self.ledger.note_outcome(command.tenant(), numbers, now);
                 }
-                None if client.tenant().user.is_some() => self.ledger.note_id(client.tenant(), now),
+                None if command.tenant().user.is_some() => {
+                    self.ledger.note_id(command.tenant(), now)
+                }
                 _ => {}
             }
         }
+        let Some(client) = &command.requester else { return };
         if budget.is_some_and(|(it, limit)| it.counted() > limit) && is_for_lock(request) {
             let bytes = growth(request, client, None);
             // A larger value may have been admitted while the key was still new.

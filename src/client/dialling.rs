@@ -9,6 +9,7 @@ use crate::transport::client::{Connection, DialError, Dialler, LastWords, dial_w
 use crate::transport::settings::Settings;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,9 @@ const FINAL_WORDS: [&str; 4] = [
 ];
 
 const NO_LOGIN: &str = "the login at the bastion failed";
+
+/// From then on a fault of the agent may pass, as in its restart, and must not cost a lease.
+static HAS_LOGGED_IN: AtomicBool = AtomicBool::new(false);
 
 /// When each command was refused, and why.
 type Refusals = BTreeMap<Vec<String>, (Instant, String)>;
@@ -45,7 +49,13 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     let (identities, mut said) = ((&node.identity, &node.others[..]), LastWords::default());
     let dialled = dial_with(Dialler::Person, &node.endpoint, identities, settings, &mut said);
     let error = match dialled.await {
-        Ok(connection) => return Ok(connection),
+        Ok(connection) => {
+            HAS_LOGGED_IN.store(true, Ordering::Relaxed);
+            return Ok(connection);
+        }
+        Err(error @ DialError::Agent { .. }) if HAS_LOGGED_IN.load(Ordering::Relaxed) => {
+            error.to_string()
+        }
         Err(error @ (DialError::Denied { .. } | DialError::Agent { .. })) => {
             return Err(AskError::Denied(error.to_string()));
         }

@@ -100,7 +100,14 @@ impl NodeEndpoint {
     /// Whether the node may run a certificate's forced command in place of any other.
     pub(crate) fn forces_command(&self) -> bool {
         let NodeEndpoint::Node(node) = self else { return false };
-        node.others.iter().chain([&node.identity]).any(ClientIdentity::may_force_command)
+        // An agent that comes later offers such a certificate only if the first identity may be one.
+        let is_known =
+            |it: &&ClientIdentity| !matches!(it, ClientIdentity::Agent { certificate: None, .. });
+        node.others
+            .iter()
+            .filter(is_known)
+            .chain([&node.identity])
+            .any(ClientIdentity::may_force_command)
     }
 
     /// A limit for reaching a node directly, extended by the start of a ProxyCommand.

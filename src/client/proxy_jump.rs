@@ -51,9 +51,11 @@ fn user_of_uri(text: &str) -> Option<String> {
     let mut parts = text.split(';').next()?.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
+        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(byte) => bytes.extend([byte].into_iter().chain(part[2..].bytes())),
+            // A token, such as `%r`.
+            None => bytes.extend(format!("%{part}").bytes()),
+        }
     }
     String::from_utf8(bytes).ok()
 }

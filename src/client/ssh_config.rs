@@ -14,7 +14,8 @@ use crate::transport::client::config_text::{
     ANY_NODE, arguments, escape_tokens, expand_tokens, expand_variables, is_chosen, split_line,
 };
 use crate::transport::client::credentials::{
-    CredentialsError, load_host_check, load_identities, load_identity, with_suffix,
+    CredentialsError, load_certificate, load_host_check, load_identities, load_identity,
+    with_suffix,
 };
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck, parse_address};
 use std::collections::BTreeSet;
@@ -115,6 +116,9 @@ impl Files {
     /// The first to offer, and the others. A useless key is an error only if all are.
     fn identities(&self) -> Result<(ClientIdentity, Vec<ClientIdentity>), CredentialsError> {
         let agent = self.agent.as_deref();
+        if let ([], [only]) = (&self.keys[..], &self.certificates[..]) {
+            load_certificate(only)?;
+        }
         let load = |key: Option<&Path>| load_identities(key, &self.certificates, agent);
         let mut all = if self.keys.is_empty() && agent.is_some() { load(None) } else { Vec::new() };
         match (&self.keys[..], &self.certificates[..]) {

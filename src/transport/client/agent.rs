@@ -5,6 +5,7 @@
 
 use super::callbacks::Callbacks;
 use super::{DialError, USER, judge_outcome};
+use crate::transport::pki::checks::FORCE_COMMAND;
 use russh::client::Handle;
 use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
@@ -63,6 +64,7 @@ pub(crate) async fn authenticate(
     socket: &Path,
     key: Option<&PublicKey>,
     certificate: Option<&Certificate>,
+    may_force_command: bool,
     target: &str,
 ) -> Result<(), DialError> {
     let trouble = |reason: String| {
@@ -76,6 +78,12 @@ pub(crate) async fn authenticate(
     let usable = || agent.held.iter().filter(|held| !key_of(held).algorithm().is_rsa());
     let wanted = usable().filter(|held| key.is_none_or(|key| key.key_data() == key_of(held)));
     let mut identities: Vec<_> = wanted.cloned().collect();
+    identities.retain(|held| match held {
+        AgentIdentity::Certificate { certificate, .. } => {
+            may_force_command || !certificate.critical_options().contains_key(FORCE_COMMAND)
+        }
+        AgentIdentity::PublicKey { .. } => true,
+    });
     if let Some(certificate) = certificate
         && usable().any(|held| key_of(held) == certificate.public_key())
     {

@@ -299,7 +299,7 @@ fn load_private_key(path: &Path) -> Result<PrivateKey, CredentialsError> {
     })
 }
 
-fn load_certificate(path: &Path) -> Result<Certificate, CredentialsError> {
+pub(crate) fn load_certificate(path: &Path) -> Result<Certificate, CredentialsError> {
     const WHAT: &str = "certificate";
     let text = read(WHAT, path)?;
     Certificate::from_openssh(text.trim()).map_err(|error| malformed(WHAT, path, &error))

@@ -390,7 +390,14 @@ async fn secure(
             Err(error) => return Err(error),
             Ok(()) => break,
         };
-        let next = offer(dialler, &mut handle, other, &target).await;
+        let next = match other {
+            ClientIdentity::Agent { socket, key, certificate: None } => {
+                let may_force = identity.may_force_command();
+                agent::authenticate(&mut handle, socket, key.as_ref(), None, may_force, &target)
+                    .await
+            }
+            _ => offer(dialler, &mut handle, other, &target).await,
+        };
         outcome = next.map_err(|error| both(before, error));
     }
     outcome?;
@@ -451,7 +458,7 @@ async fn authenticate(
         }
         ClientIdentity::Agent { socket, key, certificate } => {
             let (key, certificate) = (key.as_ref(), certificate.as_deref());
-            return agent::authenticate(handle, socket, key, certificate, target).await;
+            return agent::authenticate(handle, socket, key, certificate, true, target).await;
         }
     };
     judge_outcome(outcome, target, presented)

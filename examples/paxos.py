@@ -781,7 +781,8 @@ class SshConfig:
         names = [name for name in cluster if cluster[name] or name not in jumps]
         # An included file may be a person's own, with hosts and clusters of all kinds.
         chosen = [name for name in names if name in self._own] or names
-        ours = next(filter(None, map(cluster.get, chosen)), None)
+        plain = [name for name in chosen if name in self._plain]
+        ours = next(filter(None, map(cluster.get, plain + chosen)), None)
         if not ours:
             return chosen
         # A plain `Host NAME` may be a node that is reached through its host's own sshd.
@@ -1338,6 +1339,7 @@ class BaseClient(ProcessBound):
         self._mutex = threading.RLock()
         self._gate = Gate(OWN_CONNECTIONS_MAX)
         self._session = Session()
+        self._left: set[str] = set()
         self._links: dict[tuple[str, str], Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
@@ -1371,14 +1373,17 @@ class BaseClient(ProcessBound):
         return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
 
     def _seconds_to_connect(self, node: str) -> int:
-        return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN) if self._is_indirect(node)
-                         else self._seconds_per_node())
+        if self._is_indirect(node):
+            return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN))
+        # A dead node is left soon. If all were, the way may be slow.
+        return math.ceil(self._seconds_per_node()) if node in self._left else NODE_SECONDS_MIN
 
     def _leave(self, node: str) -> None:
         """Moves on from a node that failed: once, however many threads saw it fail."""
         with self._mutex:
             if self.nodes and self.nodes[0] == node:
                 self.nodes.rotate(-1)
+                self._left.add(node)
 
     def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
         with self._mutex:
@@ -2389,6 +2394,8 @@ async def close_client(calls: Calls) -> None:
 
 # The longest pause between failed attempts, and so about how late a key returns after an outage.
 BACKOFF_SECONDS_MAX = 2
+# A bastion shuts out an address whose logins it has to refuse more often.
+DENIED_SECONDS = 10
 
 # These do not keep a service from starting.
 PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
@@ -2473,7 +2480,7 @@ class BaseRegistration(ProcessBound):
                     self.error = error
                     self._stop_watching()
                     self._report_attempt()
-                    self._pause(backoff)
+                    self._pause(DENIED_SECONDS if isinstance(error, Denied) else backoff)
                     backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
         finally:
             self._report_attempt()

@@ -81,6 +81,7 @@ class BaseClient(ProcessBound):
         self._mutex = threading.RLock()
         self._gate = Gate(OWN_CONNECTIONS_MAX)
         self._session = Session()
+        self._left: set[str] = set()
         self._links: dict[tuple[str, str], Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
@@ -114,14 +115,17 @@ class BaseClient(ProcessBound):
         return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
 
     def _seconds_to_connect(self, node: str) -> int:
-        return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN) if self._is_indirect(node)
-                         else self._seconds_per_node())
+        if self._is_indirect(node):
+            return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN))
+        # A dead node is left soon. If all were, the way may be slow.
+        return math.ceil(self._seconds_per_node()) if node in self._left else NODE_SECONDS_MIN
 
     def _leave(self, node: str) -> None:
         """Moves on from a node that failed: once, however many threads saw it fail."""
         with self._mutex:
             if self.nodes and self.nodes[0] == node:
                 self.nodes.rotate(-1)
+                self._left.add(node)
 
     def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
         with self._mutex:

@@ -117,7 +117,8 @@ class SshConfig:
         names = [name for name in cluster if cluster[name] or name not in jumps]
         # An included file may be a person's own, with hosts and clusters of all kinds.
         chosen = [name for name in names if name in self._own] or names
-        ours = next(filter(None, map(cluster.get, chosen)), None)
+        plain = [name for name in chosen if name in self._plain]
+        ours = next(filter(None, map(cluster.get, plain + chosen)), None)
         if not ours:
             return chosen
         # A plain `Host NAME` may be a node that is reached through its host's own sshd.

@@ -8,7 +8,7 @@ from typing import Callable
 
 from ._calls import Calls
 from ._cluster import BaseClient
-from ._errors import Busy, Closed, Error, NoListener, NoQuorum, NotFound, UnknownOutcome
+from ._errors import Busy, Closed, Denied, Error, NoListener, NoQuorum, NotFound, UnknownOutcome
 from ._lease import RETRY_SECONDS, BaseLease
 from ._process import ProcessBound
 from ._txn import Compare, Op
@@ -18,6 +18,8 @@ from ._watch import BaseWatch, EventCursor
 
 # The longest pause between failed attempts, and so about how late a key returns after an outage.
 BACKOFF_SECONDS_MAX = 2
+# A bastion shuts out an address whose logins it has to refuse more often.
+DENIED_SECONDS = 10
 
 # These do not keep a service from starting.
 PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
@@ -102,7 +104,7 @@ class BaseRegistration(ProcessBound):
                     self.error = error
                     self._stop_watching()
                     self._report_attempt()
-                    self._pause(backoff)
+                    self._pause(DENIED_SECONDS if isinstance(error, Denied) else backoff)
                     backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
         finally:
             self._report_attempt()

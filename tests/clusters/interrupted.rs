@@ -84,7 +84,7 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
         child.0.kill().expect("it is our child");
         child.0.wait().expect("it is our child");
         let state = || fs::read_to_string(keys.join("state.yaml")).unwrap();
-        assert!(state().contains("raise_to: 5"), "turn {turn}: {}", state());
+        assert!(state().contains("raise_to: 6"), "turn {turn}: {}", state());
         ctl_now(&cluster, &keys, &[next, "--yes"]).expect(0);
         log_in_with(&cluster, &keys);
         for node in NODES {

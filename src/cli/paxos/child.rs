@@ -35,7 +35,7 @@ pub(super) fn pid(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())
 }
 
-/// What a terminal sends, the command has got too; only a hangup goes to the session's leader alone.
+/// What a terminal sends, the command has got too; a hangup goes to the session's leader alone.
 pub(super) fn pass_on(child: &Child, (signal, sender): (Signal, Sender)) {
     let is_shared = sender == Sender::Terminal
         && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));

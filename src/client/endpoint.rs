@@ -100,7 +100,7 @@ impl NodeEndpoint {
     /// Whether the node may run a certificate's forced command in place of any other.
     pub(crate) fn forces_command(&self) -> bool {
         let NodeEndpoint::Node(node) = self else { return false };
-        // An agent that comes later offers such a certificate only if the first identity may be one.
+        // A later agent offers such a certificate only if the first identity may be one.
         let is_known =
             |it: &&ClientIdentity| !matches!(it, ClientIdentity::Agent { certificate: None, .. });
         node.others

@@ -8,6 +8,7 @@ use super::locks::lock_of;
 use super::parts::limit;
 use super::range::KeyRange;
 use super::request::{Facts, Request};
+use super::tenant::Tenant;
 use super::txn::{Compare, Op, Target};
 use bytes::Bytes;
 
@@ -82,6 +83,12 @@ impl Operation {
 }
 
 impl Command {
+    /// A plain write from a node without a log has its user only in its request id.
+    pub(crate) fn tenant(&self) -> Tenant {
+        let by_id = || Some(Tenant::named(self.request_id.as_ref()?.split_once('\n')?.0));
+        self.requester.as_ref().map(Requester::tenant).or_else(by_id).unwrap_or_default()
+    }
+
     /// Checks every length. The decoder calls this, and the store relies on it.
     pub(crate) fn check_limits(&self, value_bytes_max: usize) -> Result<(), LimitError> {
         limit("principal's name", self.principal.len(), PRINCIPAL_BYTES_MAX)?;

@@ -1,7 +1,6 @@
 //! The name under which a client shares a cluster with others.
 
 use super::leases::scope::{LoginName, Requester};
-use super::operation::Command;
 use std::fmt;
 use std::sync::Arc;
 
@@ -60,14 +59,6 @@ impl Tenant {
 impl Requester {
     pub(crate) fn tenant(&self) -> Tenant {
         Tenant::of(&self.user, self.login.as_ref())
-    }
-}
-
-impl Command {
-    /// A plain write from a node without a log has its user only in its request id.
-    pub(crate) fn tenant(&self) -> Tenant {
-        let by_id = || Some(Tenant::named(self.request_id.as_ref()?.split_once('\n')?.0));
-        self.requester.as_ref().map(Requester::tenant).or_else(by_id).unwrap_or_default()
     }
 }
 

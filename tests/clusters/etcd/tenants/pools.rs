@@ -167,6 +167,12 @@ async fn prepare(rig: &Rig, setup: &Setup) {
             let lines = (0..).map_while(exported).collect::<Vec<_>>().join("\n");
             rig.cluster.ssh_input("node1", "paxos import", lines.as_bytes()).expect(0);
         }
-        Stalled => rig.cluster.signal("node2", Signal::STOP),
+        Stalled => {
+            rig.cluster.signal("node2", Signal::STOP);
+            // Until then a part of the load could be served, and the rest would not fill the pool.
+            poll_within(FILL_MAX, "no node leads", || {
+                rig.cluster.status("node1").filter(|status| status["leader"].is_null())
+            });
+        }
     }
 }

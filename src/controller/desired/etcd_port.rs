@@ -71,7 +71,7 @@ pub(crate) struct EtcdPort {
     pub(crate) listen: Option<String>,
     /// The networks that may use a port without TLS, with commas.
     pub(crate) trusted: Option<String>,
-    /// Whether the name in a certificate logs nobody in.
+    /// Whether a client certificate's common name is ignored, and not taken as the user.
     pub(crate) ignores_names: bool,
     pub(crate) advertised: Option<String>,
     /// The URLs of all sidecars that advertise; empty unless this one does.

@@ -50,8 +50,8 @@ async fn checks_users(source: &Source<'_>) -> bool {
         return enabled;
     }
     // etcd 3.4 lacks that method, and later ones keep it for root.
-    let nobody = AuthenticateRequest::default();
-    source.ask::<Done>(Method::Authenticate.grpc_path(), &nobody).await.err()
+    let empty_login = AuthenticateRequest::default();
+    source.ask::<Done>(Method::Authenticate.grpc_path(), &empty_login).await.err()
         != Some(Status::NO_AUTHENTICATION)
 }
 

@@ -122,7 +122,7 @@ impl Connection {
 }
 
 /// A call in progress. Its connection does not count as idle meanwhile, unless its client had
-/// shown no proof: such clients must keep nobody out.
+/// shown no proof: such clients must not block others.
 pub(super) struct InUse(pub(super) Arc<Connection>, bool);
 
 impl InUse {

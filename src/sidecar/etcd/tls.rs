@@ -136,7 +136,7 @@ const HANDSHAKES_MAX: usize = 256;
 const OF_SOURCE_MAX: usize = 128;
 
 /// The places of unfinished TLS handshakes. A new one always gets a place: that of the oldest
-/// handshake of the source that has most. So clients that never finish keep nobody out.
+/// handshake of the source that has most. So clients that never finish cannot block others.
 ///
 /// The oldest of each source is first. A token is cancelled when its handshake has ended, or must.
 #[derive(Default)]

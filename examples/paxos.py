@@ -1,6 +1,6 @@
 """A client for programs in Python: the standard library and the stock ssh, nothing else.
 
-Copy this file beside your program. docs/python.md is the manual.
+Copy this file beside your program. docs/use/python.md is the manual.
 
 python/bundle.py generates it from the modules in python/paxos: make changes there. The client
 for asyncio is only in that package.
@@ -57,11 +57,11 @@ HINT_WORDS = [
 
 
 class Error(Exception):
-    """A failed call. `code` is one of those in docs/cli.md, "local", "closed" or "cancelled"."""
+    """A failed call. `code` is one of those in docs/reference/cli.md, "local", "closed" or "cancelled"."""
 
     code = "internal"
 
-    def __init__(self, message: str, hint: str = "see docs/python.md",
+    def __init__(self, message: str, hint: str = "see docs/use/python.md",
                  revision: int | None = None) -> None:
         super().__init__(f"{message}; {hint}")
         self.revision = revision
@@ -1030,7 +1030,7 @@ class SocketChannel(Channel):
     def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
         super().__init__(path)
         if len(command) > PIECE_BYTES_MAX:
-            error = Error("the command is longer than 1 MiB", "see docs/limits.md")
+            error = Error("the command is longer than 1 MiB", "see docs/reference/limits.md")
             error.code = "too_large"
             raise error
         pieces = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]

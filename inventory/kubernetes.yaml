@@ -1,4 +1,4 @@
-# Three pods of a StatefulSet, which must run already (docs/kubernetes.md):
+# Three pods of a StatefulSet, which must run already (docs/start/kubernetes.md):
 #
 #   kubectl apply -n paxos -k k8s/base
 #   paxos-ctl deploy inventory/kubernetes.yaml

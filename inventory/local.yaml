@@ -2,7 +2,7 @@
 #
 #   paxos-ctl deploy inventory/local.yaml --yes
 #
-# This is an Ansible inventory in YAML. docs/inventory.md lists all variables. Data is stored in
+# This is an Ansible inventory in YAML. docs/reference/inventory.md lists all variables. Data is stored in
 # ~/.local/state/paxos/local/NODE/, keys in keys/local/ beside this file's folder.
 all:
   vars:

@@ -4,7 +4,7 @@
 #   paxos-ctl deploy inventory/three-hosts.yaml
 #
 # paxos-ctl logs in at each host's own sshd with the stock ssh; each host must be in known_hosts.
-# docs/inventory.md lists all variables.
+# docs/reference/inventory.md lists all variables.
 all:
   vars:
     paxos_cluster: three-hosts

@@ -3,7 +3,7 @@
 #   paxos-ctl deploy inventory/two-sites.yaml --yes
 #
 # For real hosts, replace ansible_connection and paxos_address by ansible_become: true, and leave
-# the ports out. See docs/two-sites.md.
+# the ports out. See docs/run/sites.md.
 all:
   vars:
     paxos_cluster: sites

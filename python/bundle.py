@@ -23,7 +23,7 @@ MODULES = ["_errors", "_values", "_txn", "_waiting", "_session", "_process", "_c
 HEADER = '''\
 """A client for programs in Python: the standard library and the stock ssh, nothing else.
 
-Copy this file beside your program. docs/python.md is the manual.
+Copy this file beside your program. docs/use/python.md is the manual.
 
 python/bundle.py generates it from the modules in python/paxos: make changes there. The client
 for asyncio is only in that package.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Draws the table beside etcd and ZooKeeper in docs/benchmarks.md as a bar chart.
+"""Draws the table beside etcd and ZooKeeper in docs/internals/benchmarks.md as a bar chart.
 
     scripts/chart.py            writes docs/images/peers.svg
     scripts/chart.py --check    exit status 1 if that file does not show the table
@@ -21,7 +21,8 @@ Row = Tuple[str, List[Tuple[int, str]]]
 
 def read_table() -> Tuple[List[str], List[Row]]:
     """The names of the three systems, and their requests per second for each kind of work."""
-    section = (DOCS / "benchmarks.md").read_text("utf-8").split("## Beside etcd and ZooKeeper")[1]
+    page = (DOCS / "internals" / "benchmarks.md").read_text("utf-8")
+    section = page.split("## Beside etcd and ZooKeeper")[1]
     lines = section[section.index("\n|") + 1 :].split("\n\n")[0].splitlines()
     head, _, *body = [[cell.strip() for cell in line.split("|")[1:5]] for line in lines]
     rows = [

@@ -5,7 +5,7 @@
 //!
 //! The rest of this page is their map. It says in which order to read the modules, which of them
 //! may import which, and what you will not find where. The protocol itself is explained in
-//! `docs/protocol.md`, and why things are as they are in `docs/decisions/`.
+//! `docs/internals/protocol.md`, and why things are as they are in `docs/decisions/`.
 //!
 //! # Reading order
 //!
@@ -83,7 +83,7 @@
 //!       ctrl_c        nothing        controller, cli
 //! ```
 //!
-//! `docs/architecture.md` follows a write through these modules, and says how to add a verb.
+//! `docs/internals/architecture.md` follows a write through these modules, and says how to add a verb.
 //!
 //! # What is absent
 //!

@@ -2,7 +2,7 @@
 #
 #   kubectl apply -k k8s/base
 #
-# docs/kubernetes.md has the whole way. For other names, ports or numbers of nodes, let
+# docs/start/kubernetes.md has the whole way. For other names, ports or numbers of nodes, let
 # `paxos-ctl k8s render` write the manifests from an inventory.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -25,7 +25,7 @@ controller:
   # Each gets a certificate in a Secret for its sidecar, NAME-paxos by default:
   #   shop: {rights: 'write:/shop/', secret: paxos-client}
   applications: {}
-  # SSH CAs whose people may log in, as paxos_user_cas in docs/logins.md:
+  # SSH CAs whose people may log in, as paxos_user_cas in docs/run/logins.md:
   #   company: {key: ssh-ed25519 AAAA…, principals: {sre: admin, dev: read}}
   userCAs: {}
 
@@ -40,7 +40,7 @@ backup:
   # A claim of your own, instead of RELEASE-backups.
   existingClaim: ''
 
-# Sidecars that serve etcd's API over TLS, on port 2379 of a Service; see docs/kubernetes.md.
+# Sidecars that serve etcd's API over TLS, on port 2379 of a Service; see docs/start/kubernetes.md.
 etcd:
   enabled: false
   replicas: 3
@@ -91,7 +91,7 @@ image:
   tag: ''
 imagePullSecrets: []
 
-# More settings for all nodes, or others than the chart's; see docs/settings.md. The ports stay 7022
+# More settings for all nodes, or others than the chart's; see docs/reference/settings.md. The ports stay 7022
 # and 7023. Quotas and rates go here too:
 # {quotas: {jobs/: 200MiB}, limits: {ci: {writes_per_second: 200}}}
 settings: {}

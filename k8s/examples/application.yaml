@@ -58,7 +58,7 @@ spec:
         - sidecar
         - --http
         - 0.0.0.0:7023
-        # etcd's API, for software in this pod: see docs/etcd.md. Leave it out if you need none.
+        # etcd's API, for software in this pod: see docs/use/etcd.md. Leave it out if you need none.
         - --etcd-socket
         - /run/paxos/etcd.sock
         env:
@@ -125,7 +125,7 @@ spec:
               sleep 5
           done
         env:
-        # For `paxos get app/greeting`, in an image that has the program: see docs/sidecar.md.
+        # For `paxos get app/greeting`, in an image that has the program: see docs/use/sidecar.md.
         - name: PAXOS_SOCKET
           value: /run/paxos/paxos.sock
         resources:

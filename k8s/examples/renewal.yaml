@@ -1,4 +1,4 @@
-# Renews the certificates of the pods and of an application every day; docs/keys.md says how to set
+# Renews the certificates of the pods and of an application every day; docs/run/keys.md says how to set
 # it up.
 #
 # It has a namespace of its own because of the keys of the CAs: anyone who can read Secrets or start

@@ -3,7 +3,7 @@
 #
 #   kubectl apply -n monitoring -k k8s/monitoring
 #
-# kube-prometheus-stack also needs the label `release` on the rules; see docs/monitoring.md.
+# kube-prometheus-stack also needs the label `release` on the rules; see docs/run/monitoring.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [prometheusrule.yaml]

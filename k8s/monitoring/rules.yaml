@@ -1,4 +1,4 @@
-# Recording rules and alerts for Prometheus. docs/monitoring.md says how to load them,
+# Recording rules and alerts for Prometheus. docs/run/monitoring.md says how to load them,
 # docs/runbooks.md what to do when an alert fires, and rules-test.yaml holds their tests.
 #
 # Every target needs the labels `cluster` and `node`, and a job with `paxos` in its name.

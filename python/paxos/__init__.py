@@ -3,7 +3,7 @@
     with paxos.Client("keys/local/ssh_config") as client:
         client.put("greeting", "hello")
 
-`paxos.aio` has the same for asyncio. docs/python.md is the manual.
+`paxos.aio` has the same for asyncio. docs/use/python.md is the manual.
 """
 
 from ._channel import NOT_SENT

@@ -204,7 +204,7 @@ class SocketChannel(Channel):
     def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
         super().__init__(path)
         if len(command) > PIECE_BYTES_MAX:
-            error = Error("the command is longer than 1 MiB", "see docs/limits.md")
+            error = Error("the command is longer than 1 MiB", "see docs/reference/limits.md")
             error.code = "too_large"
             raise error
         pieces = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]

@@ -21,11 +21,11 @@ HINT_WORDS = [
 
 
 class Error(Exception):
-    """A failed call. `code` is one of those in docs/cli.md, "local", "closed" or "cancelled"."""
+    """A failed call. `code` is one of those in docs/reference/cli.md, "local", "closed" or "cancelled"."""
 
     code = "internal"
 
-    def __init__(self, message: str, hint: str = "see docs/python.md",
+    def __init__(self, message: str, hint: str = "see docs/use/python.md",
                  revision: int | None = None) -> None:
         super().__init__(f"{message}; {hint}")
         self.revision = revision

@@ -24,7 +24,8 @@ class EvidenceTest(unittest.TestCase):
         self.env = {"PATH": f"{self.root}/target:{os.environ['PATH']}", "HOME": str(self.root)}
         shutil.copytree(HERE, self.root / "scripts/evidence.d")
         shutil.copy(HERE.with_name("evidence"), self.root / "scripts")
-        self.shell("git init -q; mkdir -p src docs target/sim/planted; echo target >.gitignore")
+        self.shell("git init -q; mkdir -p src target/sim/planted; echo target >.gitignore")
+        (self.root / PAGE).parent.mkdir(parents=True)
         for program in PROGRAMS:
             shutil.copy(HERE / "stand-in.sh", self.root / program)
         (self.root / PAGE).write_text(f"before\n{BEGIN}\n{END}\nafter\n")

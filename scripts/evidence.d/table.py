@@ -9,7 +9,7 @@ from pathlib import Path
 
 from parts import Part, Piece, counted
 
-PAGE = Path("docs/testing.md")
+PAGE = Path("docs/internals/testing.md")
 BEGIN, END = "<!-- begin of scripts/evidence -->", "<!-- end of scripts/evidence -->"
 
 

@@ -12,8 +12,8 @@ page() {
     PS4='$ ' timeout 900 bash -eux -o pipefail -c "$commands"
 }
 
-install() { page kubernetes "$@"; }
-operate() { page kubernetes-operations "$@"; }
+install() { page start/kubernetes "$@"; }
+operate() { page run/kubernetes-operations "$@"; }
 
 # refused TEXT COMMAND…: the command must fail, and say this.
 refused() {

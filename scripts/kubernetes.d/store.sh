@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # store.sh PAXOS PAXOS_CTL: three nodes and a sidecar in the current folder, as the store of the
-# control plane of cluster.sh. The rights are those that docs/etcd.md names.
+# control plane of cluster.sh. The rights are those that docs/use/etcd.md names.
 set -euo pipefail
 
 export PAXOS_KEYS_DIR=$PWD/store/keys PAXOS_INVENTORY=$PWD/store/inventory.yaml

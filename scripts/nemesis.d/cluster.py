@@ -18,7 +18,7 @@ INVENTORY = Path("inventory/nemesis.yaml")
 # A node's port is this plus its id: the founders are deployed on one host.
 PORT_BASE = 24800
 ALL_ROLES = {"proposer", "acceptor", "learner"}
-# Running clients need this long to learn of a new member: docs/operations.md, "Members".
+# Running clients need this long to learn of a new member: docs/run/operations.md, "Members".
 LEARNING_SECONDS = 60
 
 

@@ -4,7 +4,7 @@
 declare -rA ELF_MACHINE=([x86_64]='Advanced Micro Devices X86-64' [aarch64]=AArch64)
 readonly BUILD_STATIC='scripts/release without --programs builds static ones'
 
-# The lines in which a program describes itself; see docs/formats.md.
+# The lines in which a program describes itself; see docs/internals/formats.md.
 description() { grep -aoE 'paxos-(build|supports)/1 [a-z0-9 .=-]+;' "$1" | sort -u | xargs; }
 
 is_dynamic() { [[ $(readelf --program-headers --dynamic "$1") =~ INTERP|\(NEEDED\) ]]; }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# gunicorn under `paxos elect` on three hosts, with the unit of docs/coordination.md: reloaded on
+# gunicorn under `paxos elect` on three hosts, with the unit of docs/use/coordination.md: reloaded on
 # all of them, stopped, and cut off. Part of scripts/testbed.
 
 readonly SERVICE_PORT=8000
@@ -22,7 +22,7 @@ def application(request, respond):
 '
 
 # The first unit in the manual.
-manual_unit() { sed -n '/^\[Service\]/,$ { /^```/q; p; }' docs/coordination.md; }
+manual_unit() { sed -n '/^\[Service\]/,$ { /^```/q; p; }' docs/use/coordination.md; }
 
 # soon WHAT COMMAND…: waits until it succeeds.
 soon() {

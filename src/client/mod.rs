@@ -1,7 +1,7 @@
 //! The Rust client: how a program reaches a cluster's nodes.
 //!
 //! Programs use [`Client`], or [`blocking::Client`] without `async`: keys, transactions,
-//! watches, leases and locks. `docs/programs.md` is its manual. Below it:
+//! watches, leases and locks. `docs/use/programs.md` is its manual. Below it:
 //!
 //! * [`ssh_config`] reads which nodes there are, from the same file that the stock ssh uses.
 //! * [`endpoint`] is a node over SSH, or the socket of the node on this machine. It takes one

@@ -229,7 +229,7 @@ fn unknown(key: &str, shown: impl Fn(&Definition) -> String) -> String {
         Some(definition) => {
             format!("there is no setting \"{name}\"; did you mean {}?", shown(definition))
         }
-        None => format!("there is no setting \"{name}\"; docs/settings.md lists them"),
+        None => format!("there is no setting \"{name}\"; docs/reference/settings.md lists them"),
     }
 }
 

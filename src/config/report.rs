@@ -56,7 +56,7 @@ pub(crate) fn explain(key: &str) -> Result<SettingHelp, Failure> {
     let Some(definition) = named(key) else {
         let hint = match meant(key) {
             Some(definition) => format!("did you mean {}?", definition.key),
-            None => paxos_hint!("docs/settings.md and \"{}\" list them", "config show"),
+            None => paxos_hint!("docs/reference/settings.md and \"{}\" list them", "config show"),
         };
         let message = format!("there is no setting \"{}\"", key.escape_debug());
         return Err(Failure::new(Code::NotFound, message, hint));

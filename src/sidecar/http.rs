@@ -1,4 +1,4 @@
-//! The HTTP interface: keys and the cluster. `docs/sidecar.md` is its manual.
+//! The HTTP interface: keys and the cluster. `docs/use/sidecar.md` is its manual.
 //!
 //! A value is the body as it is. All other answers are JSON, as the verbs write it with `-o json`.
 

@@ -218,5 +218,8 @@ fn parameter_of(flag: &str) -> String {
 }
 
 fn missing(name: &str) -> Failure {
-    Failure::usage(format!("the parameter {name} is missing"), "docs/sidecar.md lists the routes")
+    Failure::usage(
+        format!("the parameter {name} is missing"),
+        "docs/use/sidecar.md lists the routes",
+    )
 }

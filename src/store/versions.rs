@@ -1,7 +1,7 @@
 //! The table of cluster versions: the first one at which each feature is on.
 //!
 //! The cluster version is part of the replicated state. A number here never changes, and a new
-//! feature takes a new one; see `docs/formats.md`.
+//! feature takes a new one; see `docs/internals/formats.md`.
 
 /// Request ids are kept by time.
 pub const TIMED_IDS_VERSION: u16 = 2;

@@ -1,4 +1,4 @@
-//! How tenants share a node or a sidecar. `docs/tenants.md` is the manual.
+//! How tenants share a node or a sidecar. `docs/repair/tenants.md` is the manual.
 //!
 //! Shares nest: by certificate first, and then by the users that it speaks for.
 //!

@@ -1,6 +1,6 @@
 //! Dashboards, rules and runbooks, compared with each other and with the metrics of a node.
 //!
-//! Metrics are those of `docs/metrics.md` and `docs/sidecar.md`, which other tests compare with the
+//! Metrics are those of `docs/reference/metrics.md` and `docs/use/sidecar.md`, which other tests compare with the
 //! code. Whether queries return data is tried by `scripts/monitoring`, against a real cluster.
 
 mod promql;
@@ -100,7 +100,7 @@ fn panels(dashboards: &[(String, Value)]) -> Vec<(String, &Value)> {
 
 /// Type and labels of each metric.
 fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
-    let page = read("docs/metrics.md");
+    let page = read("docs/reference/metrics.md");
     let rows = page.lines().filter(|line| line.starts_with("| `paxos_"));
     let mut metrics: BTreeMap<_, _> = rows
         .map(|row| {
@@ -112,7 +112,7 @@ fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
         .collect();
     assert!(metrics.len() > 80, "the metrics were not found");
     // That page does not say of which type they are; their names do.
-    let page = read("docs/sidecar.md");
+    let page = read("docs/use/sidecar.md");
     let names = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     metrics.extend(names.filter(|name| name.starts_with("paxos_sidecar_")).map(|name| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
@@ -320,9 +320,9 @@ fn every_recording_rule_is_used() {
 fn pages_name_dashboards_and_metrics_that_exist() {
     let (metrics, dashboards) = (metrics(), dashboards());
     let titles: BTreeSet<&str> = dashboards.iter().map(|(_, one)| text(one, "title")).collect();
-    let variables = read("docs/inventory.md");
+    let variables = read("docs/reference/inventory.md");
     let mut seen = 0;
-    for page in [RUNBOOKS, "docs/monitoring.md"] {
+    for page in [RUNBOOKS, "docs/run/monitoring.md"] {
         let content = read(page);
         for (at, _) in content.match_indices("*Paxos: ") {
             let title = content[at + 1..].split('*').next().unwrap_or_default();

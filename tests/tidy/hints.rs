@@ -4,7 +4,7 @@ use super::source::Source;
 use super::{QUOTES_COMMANDS, Violation, WITHOUT_HINTS};
 
 /// Its tables have a row for each command.
-const REFERENCE: &str = include_str!("../../docs/cli.md");
+const REFERENCE: &str = include_str!("../../docs/reference/cli.md");
 
 /// Where a text names a program with one of its verbs.
 fn commands(text: &str) -> impl Iterator<Item = usize> {

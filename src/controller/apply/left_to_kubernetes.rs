@@ -70,7 +70,7 @@ fn refusal(node: &str, pod: &Pod, task: Task) -> Failure {
             in_pod("its log cannot be read while its container runs, and not from outside"),
             ctl_hint!(
                 "save a survivor's data: {}; then restore it into new pods, as \
-                 docs/kubernetes-operations.md describes",
+                 docs/run/kubernetes-operations.md describes",
                 "backup rescued.snapshot --local"
             ),
         ),

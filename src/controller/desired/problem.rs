@@ -68,7 +68,7 @@ pub enum Fault {
     /// A variable that is spelled like ours and is not.
     #[error("unknown variable {}; {}", name.escape_debug(), match nearest {
         Some(nearest) => format!("did you mean {nearest}?"),
-        None => "paxos_* variables are listed in docs/inventory.md".to_owned(),
+        None => "paxos_* variables are listed in docs/reference/inventory.md".to_owned(),
     })]
     UnknownVariable { name: String, nearest: Option<String> },
     /// A group that is spelled like ours and is not.

@@ -1,4 +1,4 @@
-//! etcd's v3 API at the sidecar, as gRPC and as JSON. `docs/etcd.md` is its manual.
+//! etcd's v3 API at the sidecar, as gRPC and as JSON. `docs/use/etcd.md` is its manual.
 //!
 //! The sidecar only translates: the store has etcd's model, and no state here decides anything.
 //!

@@ -9,7 +9,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use std::cell::Cell;
 use std::fmt;
 
-const HINT: &str = "docs/coordination.md lists the fields";
+const HINT: &str = "docs/use/coordination.md lists the fields";
 
 /// Values of one text. A legal transaction has fewer: more than six bytes of text for each.
 const VALUES_MAX: usize = TXN_TEXT_BYTES_MAX / 6;

@@ -1,4 +1,4 @@
-//! A transaction as JSON. `docs/coordination.md` lists the fields.
+//! A transaction as JSON. `docs/use/coordination.md` lists the fields.
 
 use super::json::{Object, mistake, needed};
 use super::operands::{parse_key, parse_lease, parse_prefix, parse_value};

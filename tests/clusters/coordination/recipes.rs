@@ -1,4 +1,4 @@
-//! The commands of `docs/coordination.md`, as they stand there.
+//! The commands of `docs/use/coordination.md`, as they stand there.
 
 use super::{Running, sh, shell, until_count};
 use crate::beside_others;
@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::os::unix::process::CommandExt;
 
-const PAGE: &str = include_str!("../../../docs/coordination.md");
+const PAGE: &str = include_str!("../../../docs/use/coordination.md");
 
 /// The code blocks under a heading.
 fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {
@@ -107,8 +107,9 @@ fn the_tutorial_follows_a_key_and_registers_as_typed() {
     let _machine = beside_others();
     let cluster = &Cluster::found();
     std::os::unix::fs::symlink(cluster.ssh_config(), cluster.path("F")).unwrap();
-    let section =
-        include_str!("../../../docs/tutorial.md").split("\n## ").find(|it| it.starts_with("5. "));
+    let section = include_str!("../../../docs/start/tutorial.md")
+        .split("\n## ")
+        .find(|it| it.starts_with("5. "));
     let blocks =
         section.unwrap().split("```sh\n").skip(1).map(|it| it.split("```").next().unwrap());
     let said = sh(cluster, &format!("set -e\n{}", blocks.collect::<String>())).expect(0).out();

@@ -1,6 +1,6 @@
 //! Seeded random requests over a few keys and leases, so that they collide often.
 //!
-//! They leave out the accidents of etcd that `docs/etcd.md` lists, and nothing else.
+//! They leave out the accidents of etcd that `docs/use/etcd.md` lists, and nothing else.
 
 use super::ZERO;
 use super::api::messages::{

@@ -1,4 +1,4 @@
-//! What `docs/sidecar.md` promises: its example with its own right, and SIGHUP.
+//! What `docs/use/sidecar.md` promises: its example with its own right, and SIGHUP.
 
 use super::{Sidecar, one_node, swap_secret};
 use crate::beside_others;
@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use std::fs;
 use std::process::Command;
 
-const PAGE: &str = include_str!("../../../docs/sidecar.md");
+const PAGE: &str = include_str!("../../../docs/use/sidecar.md");
 const EXAMPLE: &str = include_str!("../../../k8s/examples/application.yaml");
 
 impl Sidecar {

@@ -1,4 +1,4 @@
-//! `docs/cli.md`, written from the code: the verbs of `paxos` from its grammar, those of
+//! `docs/reference/cli.md`, written from the code: the verbs of `paxos` from its grammar, those of
 //! `paxos-ctl` from clap's definitions, exit codes from their table, and the fields of JSON from
 //! the doc comments of the types that are serialised.
 

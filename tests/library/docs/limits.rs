@@ -1,4 +1,4 @@
-//! `docs/limits.md` against the constants that it tells of.
+//! `docs/reference/limits.md` against the constants that it tells of.
 
 use super::read;
 use paxos_ssh::api::local::CONNECTIONS_MAX;
@@ -29,7 +29,7 @@ fn grouped(number: usize) -> String {
 
 #[test]
 fn the_page_has_the_limits_of_the_code() {
-    let page = read("docs/limits.md");
+    let page = read("docs/reference/limits.md");
     let login = Settings::default();
     for (what, limits) in [
         ("key", vec![KEY_BYTES_MAX]),

@@ -1,4 +1,4 @@
-//! `docs/metrics.md` and the metrics of a node, in one form that can be compared.
+//! `docs/reference/metrics.md` and the metrics of a node, in one form that can be compared.
 
 use crate::keys::keyring::Scene;
 use paxos_ssh::api::health_http;

@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 
 const ENGLISH: &str = "README.md";
 const PORTUGUESE: &str = "README.pt-BR.md";
-const TUTORIALS: (&str, &str) = ("docs/tutorial.md", "docs/tutorial.pt-BR.md");
-const CLI_PAGE: &str = "docs/cli.md";
-const METRICS_PAGE: &str = "docs/metrics.md";
-const SETTINGS_PAGE: &str = "docs/settings.md";
-const SIDECAR_PAGE: &str = "docs/sidecar.md";
+const TUTORIALS: (&str, &str) = ("docs/start/tutorial.md", "docs/start/tutorial.pt-BR.md");
+const CLI_PAGE: &str = "docs/reference/cli.md";
+const METRICS_PAGE: &str = "docs/reference/metrics.md";
+const SETTINGS_PAGE: &str = "docs/reference/settings.md";
+const SIDECAR_PAGE: &str = "docs/use/sidecar.md";
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -105,8 +105,11 @@ fn every_metric_of_a_sidecar_is_described() {
 /// Pages of this project, with what is in them.
 fn pages() -> Vec<(PathBuf, String)> {
     let mut pages = Vec::new();
-    for folder in ["", "docs", "docs/decisions", "keys"] {
-        let entries = std::fs::read_dir(root().join(folder)).expect("the folder is there");
+    let manual = std::fs::read_dir(root().join("docs")).expect("the manual is there");
+    let parts = manual.map(|entry| entry.expect("the folder can be read").path());
+    let others = ["", "docs", "keys"].map(|folder| root().join(folder));
+    for folder in parts.filter(|path| path.is_dir()).chain(others) {
+        let entries = std::fs::read_dir(folder).expect("the folder is there");
         for entry in entries {
             let path = entry.expect("the folder can be read").path();
             if path.extension().is_some_and(|extension| extension == "md") {

@@ -1,4 +1,4 @@
-//! `docs/settings.md`, written from the definitions of the settings.
+//! `docs/reference/settings.md`, written from the definitions of the settings.
 
 use paxos_ssh::config::DEFINITIONS;
 use paxos_ssh::config::definitions::{Definition, Otherwise, VARIABLE_PREFIX};

@@ -2,7 +2,7 @@
 //!
 //! Each `v…` module declares the documented Rust client of a release, or what that release added,
 //! and the compiler checks it. Never change such a module to make it compile: keep the old item,
-//! as `docs/architecture.md` describes. A new release gets a module of its own.
+//! as `docs/internals/architecture.md` describes. A new release gets a module of its own.
 
 #![allow(dead_code, reason = "to compile it is the test")]
 

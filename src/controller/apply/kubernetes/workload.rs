@@ -45,7 +45,7 @@ pub enum Misfit {
 
 impl From<Misfit> for Failure {
     fn from(misfit: Misfit) -> Failure {
-        let hint = "inventory/kubernetes.yaml is an example; see docs/kubernetes.md";
+        let hint = "inventory/kubernetes.yaml is an example; see docs/start/kubernetes.md";
         Failure::new(Code::BadSettings, misfit.to_string(), hint)
     }
 }

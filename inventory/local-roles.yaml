@@ -4,7 +4,7 @@
 #
 # Once one of the groups paxos_proposers, paxos_acceptors, paxos_learners and paxos_clients exists, a
 # node has exactly the roles of its groups. Without these groups every node has all three roles. See
-# docs/run/roles.md.
+# docs/run/operations.md.
 all:
   vars:
     paxos_cluster: roles

@@ -25,7 +25,7 @@ controller:
   # Each gets a certificate in a Secret for its sidecar, NAME-paxos by default:
   #   shop: {rights: 'write:/shop/', secret: paxos-client}
   applications: {}
-  # SSH CAs whose people may log in, as paxos_user_cas in docs/run/logins.md:
+  # SSH CAs whose people may log in, as paxos_user_cas in docs/run/keys.md:
   #   company: {key: ssh-ed25519 AAAA…, principals: {sre: admin, dev: read}}
   userCAs: {}
 

@@ -1,5 +1,5 @@
 //! What a node answers over HTTP in each state that it may be in, as a table; the same table is in
-//! `docs/run/health.md`.
+//! `docs/run/monitoring.md`.
 
 use super::three_nodes::flood::Flood;
 use crate::beside_one;
@@ -325,12 +325,12 @@ fn every_state_has_its_answers() {
 /// The page has exactly these rows.
 #[track_caller]
 fn compare(rows: &[String]) {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/run/health.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/run/monitoring.md");
     let page = fs::read_to_string(page).expect("the page is there");
     let rows = rows.join("\n");
     assert!(
         page.contains(&format!("|---|---|---|---|---|\n{rows}\n\n")),
-        "docs/run/health.md:\n{rows}"
+        "docs/run/monitoring.md:\n{rows}"
     );
 }
 

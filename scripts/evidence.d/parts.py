@@ -235,7 +235,7 @@ class Soak(Part):
 
 
 class Nemesis(Part):
-    name, title, piece_size = "nemesis", "[faults in namespaces](nemesis.md)", 10
+    name, title, piece_size = "nemesis", "[faults in namespaces](#faults-in-namespaces)", 10
     patterns = {figure: rf"^right .* {figure}=(\d+)"
                 for figure in ("faults", "holders", "transfers", "events", "leases")}
     summary = ("{faults:,} faults; no violation in {holders:,} lock holders, "

@@ -2,8 +2,8 @@
 #
 #   paxos-ctl deploy inventory/local.yaml --yes
 #
-# This is an Ansible inventory in YAML. docs/reference/inventory.md lists all variables. Data is stored in
-# ~/.local/state/paxos/local/NODE/, keys in keys/local/ beside this file's folder.
+# This is an Ansible inventory in YAML. docs/reference/inventory.md lists all variables. Data is
+# stored in ~/.local/state/paxos/local/NODE/, keys in keys/local/ beside this file's folder.
 all:
   vars:
     # The cluster's name: part of every certificate and of the directories above.

@@ -9,8 +9,8 @@
                                        a log of an earlier release with a transaction that stops it
 
 The leader must stay, eight locks of another user must be kept, and memory must stay within the
-bound of docs/reference/limits.md. In a flood, `paxos users` must put the worst client first. Beside writes
-with a rate, another user's p99 must stay within three times that of the idle cluster.
+bound of docs/reference/limits.md. In a flood, `paxos users` must put the worst client first.
+Beside writes with a rate, another user's p99 must stay within three times that of the idle cluster.
 The programs are those in --programs, by default target/release.
 """
 

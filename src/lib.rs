@@ -83,7 +83,8 @@
 //!       ctrl_c        nothing        controller, cli
 //! ```
 //!
-//! `docs/internals/architecture.md` follows a write through these modules, and says how to add a verb.
+//! `docs/internals/architecture.md` follows a write through these modules, and says how to add a
+//! verb.
 //!
 //! # What is absent
 //!

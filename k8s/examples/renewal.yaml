@@ -1,5 +1,5 @@
-# Renews the certificates of the pods and of an application every day; docs/run/keys.md says how to set
-# it up.
+# Renews the certificates of the pods and of an application every day; docs/run/keys.md says how to
+# set it up.
 #
 # It has a namespace of its own because of the keys of the CAs: anyone who can read Secrets or start
 # pods there can become an administrator of the cluster. The cluster's namespace is for more people.

@@ -1,4 +1,5 @@
-# A shell beside the volume of the chart's backups, to fetch one: see docs/run/kubernetes-operations.md.
+# A shell beside the volume of the chart's backups, to fetch one: see
+# docs/run/kubernetes-operations.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

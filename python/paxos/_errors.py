@@ -21,7 +21,7 @@ HINT_WORDS = [
 
 
 class Error(Exception):
-    """A failed call. `code` is one of those in docs/reference/cli.md, "local", "closed" or "cancelled"."""
+    """A failed call. `code` is in docs/reference/cli.md, or "local", "closed" or "cancelled"."""
 
     code = "internal"
 

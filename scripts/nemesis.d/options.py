@@ -57,8 +57,8 @@ def parse(health_names: Callable[[], list[str]]) -> Options:
     add("--plant", choices=["renewal", "pinned-client"],
         help="make a mistake on purpose, which a check must report")
     add("--health", action="store_true",
-        help="judge faults that leave a node half alive; see docs/run/monitoring.md. Five nodes are two "
-             "sites and a witness, and --seconds is the length of the full load")
+        help="judge faults that leave a node half alive; see docs/run/monitoring.md. Five nodes "
+             "are two sites and a witness, and --seconds is the length of the full load")
     add("--etcd", action="store_true", help="with --health: then the same faults at etcd")
     add("--self-test", action="store_true", help="only test the checks; needs no root")
     given = parser.parse_args()

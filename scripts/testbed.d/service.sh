@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# gunicorn under `paxos elect` on three hosts, with the unit of docs/use/coordination.md: reloaded on
-# all of them, stopped, and cut off. Part of scripts/testbed.
+# gunicorn under `paxos elect` on three hosts, with the unit of docs/use/coordination.md: reloaded
+# on all of them, stopped, and cut off. Part of scripts/testbed.
 
 readonly SERVICE_PORT=8000
 

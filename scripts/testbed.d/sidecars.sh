@@ -81,8 +81,8 @@ sidecar_is_a_unit() {
     sidecars_serve "$FIRST" h1 h3
 }
 
-# standby_unit_stops_cleanly: the unit of docs/use/coordination.md on h1 and h3, through their sidecars.
-# Both a waiter and the active one are inactive after `systemctl stop`, not failed.
+# standby_unit_stops_cleanly: the unit of docs/use/coordination.md on h1 and h3, through their
+# sidecars. Both a waiter and the active one are inactive after `systemctl stop`, not failed.
 standby_unit_stops_cleanly() {
     local unit name
     unit=$(manual_unit | sed \

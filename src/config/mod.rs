@@ -1,8 +1,8 @@
 //! The settings of a node: their definitions, and where each value comes from.
 //!
 //! [`definitions`] is the one list of all settings. The reader of the file and of the environment,
-//! `paxos config`, and the page `docs/reference/settings.md` are made from it. `kind` has the types of
-//! values, `given` finds the values in a file and in the environment, `loaded` makes settings of
+//! `paxos config`, and the page `docs/reference/settings.md` are made from it. `kind` has the types
+//! of values, `given` finds the values in a file and in the environment, `loaded` makes settings of
 //! them, `memory` computes the store's default limit, `autopilot` has the autopilot's settings,
 //! [`tenants`] has quotas and rates, [`live`] replaces values while the node runs, and [`report`]
 //! shows them.

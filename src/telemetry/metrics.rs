@@ -7,8 +7,8 @@
 //! not as ages.
 //!
 //! The page is made from what was counted by then. It waits for no other thread, no disk and no
-//! peer, so it answers while any of them hangs. `docs/reference/metrics.md` describes every metric, and a
-//! test compares it with the page.
+//! peer, so it answers while any of them hangs. `docs/reference/metrics.md` describes every metric,
+//! and a test compares it with the page.
 
 pub use super::api_metrics::{ApiMetrics, VerbMetrics};
 pub use super::collected::{Levels, Totals};

@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 
 macro_rules! resources {
     ($($variant:ident $name:literal $of_node:literal $of_sidecar:literal,)*) => {
-        /// A pool, or another limit that a tenant can reach. `docs/repair/tenants.md` explains each.
+        /// A pool, or another limit that a tenant can reach. `docs/repair/tenants.md` explains
+        /// each.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub(crate) enum Resource { $($variant),* }
 

@@ -1,7 +1,8 @@
 //! Dashboards, rules and runbooks, compared with each other and with the metrics of a node.
 //!
-//! Metrics are those of `docs/reference/metrics.md` and `docs/use/sidecar.md`, which other tests compare with the
-//! code. Whether queries return data is tried by `scripts/monitoring`, against a real cluster.
+//! Metrics are those of `docs/reference/metrics.md` and `docs/use/sidecar.md`, which other tests
+//! compare with the code. Whether queries return data is tried by `scripts/monitoring`, against a
+//! real cluster.
 
 mod promql;
 

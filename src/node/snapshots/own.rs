@@ -267,7 +267,8 @@ impl OwnSnapshots {
 mod tests {
     use super::*;
 
-    /// `docs/reference/limits.md` allows four times the data, of which two snapshots take half, and 1 GB.
+    /// `docs/reference/limits.md` allows four times the data, of which two snapshots take half, and
+    /// 1 GB.
     #[test]
     fn the_log_beside_a_slow_reader_stays_within_the_documented_size() {
         for bytes in (1..100).map(|part| part * SNAPSHOT_AFTER / 4) {

@@ -1,10 +1,10 @@
 //! Acknowledged: a write whose success a client was told is never lost, a read that starts
 //! afterwards is not older than it, and a write that a client was told is not applied is not.
 //!
-//! Source: durability, as the service promises it (`docs/internals/protocol.md`, "What is agreed on"); the
-//! order of a read behind an acknowledged write is the real-time order of Herlihy and Wing,
-//! "Linearizability" (1990), §2. Revisions make this cheap to check for every key at once; values
-//! of a few keys are searched in `linearizable.rs`.
+//! Source: durability, as the service promises it (`docs/internals/protocol.md`, "What is agreed
+//! on"); the order of a read behind an acknowledged write is the real-time order of Herlihy and
+//! Wing, "Linearizability" (1990), §2. Revisions make this cheap to check for every key at once;
+//! values of a few keys are searched in `linearizable.rs`.
 
 use super::violated;
 use bytes::Bytes;

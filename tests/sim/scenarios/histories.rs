@@ -136,9 +136,10 @@ pub fn damage_to_every_copy_is_noticed(runner: &Runner) {
     assert!(total.seeds < 100 || is_hard, "hardly anything was damaged");
 }
 
-/// A directory that was copied and runs twice. What is promised of it is in `docs/internals/protocol.md`,
-/// "Genesis and lives": proposers with one id issue different ballots, so nothing goes wrong, and
-/// one of them notices. (Of a copied *acceptor* nothing can be promised.)
+/// A directory that was copied and runs twice. What is promised of it is in
+/// `docs/internals/protocol.md`, "Genesis and lives": proposers with one id issue different
+/// ballots, so nothing goes wrong, and one of them notices. (Of a copied *acceptor* nothing can be
+/// promised.)
 pub fn a_proposer_that_runs_twice_is_safe_and_noticed(runner: &Runner) {
     let began = Instant::now();
     let total = runner.add_up(FEWER_SEEDS, |seed, tape| {

@@ -1,4 +1,5 @@
-//! The situations in which etcd has broken its guarantees. `docs/internals/testing.md` lists the reports.
+//! The situations in which etcd has broken its guarantees. `docs/internals/testing.md` lists the
+//! reports.
 
 mod crashes;
 mod lagging;

@@ -202,21 +202,36 @@ fn anchor(heading: &str) -> String {
     kept.map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
+/// Whether the file of a link in `page` exists, and has the heading that the link names.
+fn leads_somewhere(page: &Path, target: &str) -> bool {
+    let (file, section) = target.split_once('#').unwrap_or((target, ""));
+    let folder = page.parent().expect("a page lies in a folder");
+    let path = if file.is_empty() { page.to_owned() } else { folder.join(file) };
+    let text = std::fs::read_to_string(&path).unwrap_or_default();
+    let is_named = |line: &str| line.starts_with('#') && anchor(line) == section;
+    path.exists() && (section.is_empty() || text.lines().any(is_named))
+}
+
+/// Released alerts, charts and messages stay in use, so a page that they name leaves a link behind
+/// when it moves. A release adds its new links to the list.
+#[test]
+fn released_links_lead_somewhere() {
+    let top = root().join(ENGLISH);
+    for link in include_str!("released_links.txt").lines() {
+        assert!(leads_somewhere(&top, link), "{link}");
+    }
+    for link in ["docs/absent.md", "docs/runbooks.md#absent"] {
+        assert!(!leads_somewhere(&top, link), "{link}");
+    }
+}
+
 #[test]
 fn links_between_pages_lead_somewhere() {
     let pages = pages();
     let mut broken = BTreeSet::new();
     for (page, text) in &pages {
         for target in text.lines().flat_map(targets).filter(|target| !target.contains("://")) {
-            let (file, section) = target.split_once('#').unwrap_or((&target, ""));
-            let folder = page.parent().expect("a page lies in a folder");
-            let path = if file.is_empty() { page.clone() } else { folder.join(file) };
-            let headings = || {
-                let text = std::fs::read_to_string(&path).unwrap_or_default();
-                let headings = text.lines().filter(|line| line.starts_with('#'));
-                headings.map(anchor).collect::<BTreeSet<_>>()
-            };
-            if !path.exists() || !(section.is_empty() || headings().contains(section)) {
+            if !leads_somewhere(page, &target) {
                 broken.insert(format!("{}: {target}", page.display()));
             }
         }

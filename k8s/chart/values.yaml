@@ -92,8 +92,8 @@ image:
 imagePullSecrets: []
 
 # More settings for all nodes, or others than the chart's; see docs/reference/settings.md. The ports
-# stay 7022 and 7023. Quotas and rates go here too: {quotas: {jobs/: 200MiB}, limits: {ci:
-# {writes_per_second: 200}}}
+# stay 7022 and 7023. Quotas and rates go here too:
+# {quotas: {jobs/: 200MiB}, limits: {ci: {writes_per_second: 200}}}
 settings: {}
 
 # All data is held in memory, so give it several times the size of your data.

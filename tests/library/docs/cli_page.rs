@@ -9,20 +9,16 @@ use paxos_ssh::wire::answer::render_failure;
 use paxos_ssh::wire::failure::Code;
 use paxos_ssh::wire::request::{self, Format};
 use paxos_ssh::wire::show::answer::{Page, Record};
-use paxos_ssh::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, VerbSpec, forms};
+use paxos_ssh::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, forms};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 const INTRODUCTION: &str = "\
 # Command reference
 
-This page is generated from the code. After a change of a command, rewrite it with \
-`UPDATE_GOLDEN=1 cargo test --test library docs`.
-
-- [`paxos`](#paxos): read and write keys, ask a node. Over ssh or as a local program.
-- [`paxos-ctl`](#paxos-ctl): deploy and operate clusters.
-- [Exit codes](#exit-codes)
-- [JSON](#json)
+This page is generated from the code. It lists the commands of [`paxos`](#paxos) and \
+[`paxos-ctl`](#paxos-ctl), their [exit codes](#exit-codes) and their [JSON](#json). With \
+`--help`, each command explains itself and its flags.
 ";
 
 const PAXOS: &str = "
@@ -88,32 +84,14 @@ fn head(page: &mut String, names: &[&str]) {
 }
 
 fn paxos(page: &mut String) {
-    head(page, &["command", "what it does"]);
+    head(page, &["command", "what it does", "flags"]);
     for spec in VERBS {
         let forms: Vec<String> = forms(spec).iter().map(|form| format!("`{form}`")).collect();
-        row(page, &[&forms.join("<br>"), spec.summary]);
+        let names: Vec<String> = spec.flags.iter().map(|flag| format!("`{}`", flag.long)).collect();
+        row(page, &[&forms.join("<br>"), spec.summary, &names.join(" ")]);
     }
     page.push_str("\n### Flags of every `paxos` command\n\n");
     flags(page, COMMON_FLAGS);
-    for spec in VERBS {
-        about(page, spec);
-    }
-}
-
-fn about(page: &mut String, spec: &VerbSpec) {
-    if spec.details.is_empty() && spec.flags.is_empty() {
-        return;
-    }
-    let _ = write!(page, "\n### `paxos {}`\n\n", spec.name);
-    if !spec.details.is_empty() {
-        let _ = writeln!(page, "{}", spec.details.replace('\n', " "));
-    }
-    if !spec.details.is_empty() && !spec.flags.is_empty() {
-        page.push('\n');
-    }
-    if !spec.flags.is_empty() {
-        flags(page, spec.flags);
-    }
 }
 
 fn flags(page: &mut String, specs: &[FlagSpec]) {
@@ -128,29 +106,15 @@ fn flags(page: &mut String, specs: &[FlagSpec]) {
 fn paxos_ctl(page: &mut String, controller: &Command) {
     let mut commands = Vec::new();
     leaves(controller, "paxos-ctl", &mut commands);
-    head(page, &["command", "what it does"]);
+    head(page, &["command", "what it does", "flags"]);
     for (name, command) in &commands {
         let operands: String = command.get_positionals().map(operand).collect();
-        row(page, &[&format!("`{name}{operands}`"), &text(command.get_about())]);
+        let longs = shown_flags(command).filter_map(Arg::get_long);
+        let names: Vec<String> = longs.map(|long| format!("`--{long}`")).collect();
+        row(page, &[&format!("`{name}{operands}`"), &text(command.get_about()), &names.join(" ")]);
     }
     page.push_str("\n### Flags of every `paxos-ctl` command\n\n");
     options(page, controller);
-    for (name, command) in &commands {
-        let details = text(command.get_long_about());
-        let has_flags = command.get_opts().chain(switches(command)).next().is_some();
-        if details.is_empty() && !has_flags {
-            continue;
-        }
-        let _ = write!(page, "\n### `{name}`\n\n");
-        // The first paragraph is the summary, which the table has.
-        let details = details.split_once("\n\n").map_or("", |(_, details)| details);
-        if !details.is_empty() {
-            let _ = writeln!(page, "{}{}", details.trim(), if has_flags { "\n" } else { "" });
-        }
-        if has_flags {
-            options(page, command);
-        }
-    }
 }
 
 /// The commands that do something, each with all its words.
@@ -185,14 +149,13 @@ fn operand(arg: &Arg) -> String {
     }
 }
 
-fn switches(command: &Command) -> impl Iterator<Item = &Arg> {
-    command.get_arguments().filter(|arg| !arg.is_positional() && !arg.get_action().takes_values())
+fn shown_flags(command: &Command) -> impl Iterator<Item = &Arg> {
+    command.get_arguments().filter(|arg| !arg.is_positional() && !arg.is_hide_set())
 }
 
 fn options(page: &mut String, command: &Command) {
     head(page, &["flag", "meaning"]);
-    let shown = |arg: &&Arg| !arg.is_positional() && !arg.is_hide_set();
-    for arg in command.get_arguments().filter(shown) {
+    for arg in shown_flags(command) {
         let short = arg.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
         let long = arg.get_long().unwrap_or_default();
         let mut name = format!("{short}--{long}");
@@ -307,9 +270,8 @@ fn json(page: &mut String) {
         ("paxos-ctl bench", "src/controller/tools/bench/report.rs", "BenchReport"),
     ] {
         let _ = write!(page, "\n### `{title} -o json`\n\n");
-        head(page, &["field", "type", "meaning"]);
         for field in fields::of(file, name) {
-            row(page, &[&format!("`{}`", field.name), &field.kind, &field.meaning]);
+            let _ = writeln!(page, "- `{}` ({}): {}", field.name, field.kind, field.meaning.trim());
         }
     }
     page.push_str("\n`paxos members -o json` has the list `members` of `paxos status`.\n");

@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 const INTRODUCTION: &str = "\
 # Settings of a node
 
-This page is generated from the code. After a change of a setting, rewrite it with \
-`UPDATE_GOLDEN=1 cargo test --test library docs`.
+This page is generated from the code. `paxos config explain KEY` adds the form of a value \
+and the reason for its bounds.
 
 A node reads one YAML file, `paxos node --config FILE`. `paxos-ctl deploy` writes the file from \
 the [inventory](inventory.md#variables-of-a-node), where `paxos_settings` holds what has no \
@@ -42,8 +42,7 @@ not as in Kubernetes |
 | `1.5GiB`, `1048576` | a fraction, and plain bytes |
 | `250ms`, `1.5s`, `1h 30m`, `2 minutes`, `PT30S` | durations, which need a unit |
 
-Letter case and a space before the unit do not matter. Older programs accept fewer forms, so \
-`paxos-ctl` converts the values of an inventory for them.
+Letter case and a space before the unit do not matter.
 
 ## Environment
 
@@ -61,21 +60,12 @@ ConfigMap), on SIGHUP, and on `paxos config reload`.
 - A file with any mistake is refused as a whole. The values before stay in force, and \
 `paxos status`, the log and `paxos_config_last_reload_successful` say so.
 - What holds only after a restart waits for it. `paxos config show` names these values.
-- Quorum sizes are those of the first deployment. Later the log's sizes are in force; \
-`paxos status` reports a difference.
 - Change `election_timeout.min` by a factor of two at most, and wait until all nodes have \
 reloaded it before you change it again. Heartbeats follow it at once, and after a larger step they \
 can come too rarely for a moment, so that the leader changes.
 
-## Commands
-
-| command | use |
-|---|---|
-| `paxos config show` | values in force, where each comes from, and what waits for a restart |
-| `paxos config explain ssh.dial_timeout` | one setting |
-| `paxos config check config.yaml` | judge a file without a node; exit code 78 if it has a mistake |
-| `paxos config diff` | what the node's file would change |
-| `paxos config reload` | take up the node's file |
+`paxos config check FILE` checks a file without a node, and `paxos config diff` shows what a \
+reload would change.
 ";
 
 /// The whole page.
@@ -99,7 +89,7 @@ fn row(definition: &Definition) -> String {
     };
     let mut meaning = definition.meaning.to_owned();
     match definition.kind.bounds() {
-        Some((least, most, why)) => _ = write!(meaning, " From {least} to {most}: {why}."),
+        Some((least, most, _)) => _ = write!(meaning, " From {least} to {most}."),
         None => _ = write!(meaning, " Takes {}.", definition.kind.wanted().replace('|', "\\|")),
     }
     let holds = match definition.reloads {

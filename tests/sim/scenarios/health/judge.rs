@@ -1,5 +1,5 @@
 //! One fault at one node, while clients work at all nodes. The seed draws the cluster, the fault,
-//! its place and the load. The rules are those of `docs/run/monitoring.md`.
+//! its place and the load. The rules are those of `docs/internals/testing.md`.
 
 use super::catalogue::{Fault, end_faults};
 use super::clients::{Clients, TTL};

@@ -4,6 +4,7 @@
 //! inputs, on stable and without cargo-fuzz. Each panics when something does not hold, and must do
 //! the same with the same bytes, or nobody could repeat what was found.
 
+pub mod call_back;
 pub mod certificate;
 pub mod etcd;
 pub mod frame;
@@ -24,7 +25,8 @@ pub mod snapshot;
 pub type Check = fn(&[u8]);
 
 /// Every target's name and check.
-pub const ALL: [(&str, Check); 11] = [
+pub const ALL: [(&str, Check); 12] = [
+    ("call_back", call_back::check),
     ("certificate", certificate::check),
     ("etcd", etcd::check),
     ("frame", frame::check),

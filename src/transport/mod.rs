@@ -7,6 +7,7 @@
 //!   has the receiving end of links, and the connections for gossip.
 //! * [`client`] dials, for peers and for people's programs, and reads ssh_config files.
 //! * [`pki`] makes, stores, checks and reloads keys, certificates and trust bundles.
+//! * `call_backs` joins server and links where a node cannot be dialled.
 //! * `client_threads` spreads the connections of clients over processors.
 //! * [`settings`] holds every limit and timeout, [`counters`] the metrics, and `socket` the TCP
 //!   socket below SSH.
@@ -14,8 +15,8 @@
 //! Invariants:
 //!
 //! * Frames flow from the dialler to the listener only, so no link carries bulk both ways (russh
-//!   would deadlock); small answers to gossip are the exception. No callback from russh ever waits,
-//!   so no slow reader stops a connection.
+//!   would deadlock); tickets and small answers to gossip are the exception. No callback from russh
+//!   ever waits, so no slow reader stops a connection.
 //! * A frame's sender is the id in the certificate of its connection. What a peer says about itself
 //!   is compared, never trusted.
 //! * Frames may be lost, repeated or reordered; the sender must tolerate that. Nothing here
@@ -24,6 +25,7 @@
 //! * A stranger learns nothing: all refusals look alike from outside; reasons are in our log and
 //!   counters.
 
+mod call_backs;
 pub mod client;
 pub(crate) mod client_threads;
 pub mod counters;

@@ -28,7 +28,7 @@ pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - VERSION_AND_KIND_BYTES;
 pub const FRAME_VERSION: u8 = 1;
 
 /// The oldest and the newest protocol between nodes that this code speaks; [`Hello`] carries both.
-pub const PROTOCOL_VERSIONS: (u16, u16) = (1, TENANTS_PROTOCOL);
+pub const PROTOCOL_VERSIONS: (u16, u16) = (1, CALL_BACKS_PROTOCOL);
 
 /// From this protocol on, nodes take part in gossip, and tell each other when they have little
 /// space left. Older ones would refuse both and log that, so they get neither.
@@ -42,6 +42,9 @@ pub(crate) const CONDITIONS_PROTOCOL: u16 = 4;
 
 /// From this protocol on, a question to a store names the user of a sidecar.
 pub(crate) const TENANTS_PROTOCOL: u16 = 5;
+
+/// From this protocol on, a node that cannot be dialled offers to call back.
+pub(crate) const CALL_BACKS_PROTOCOL: u16 = 6;
 
 /// Bytes before the body.
 pub const HEADER_BYTES: usize = 4 + VERSION_AND_KIND_BYTES;

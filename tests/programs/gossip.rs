@@ -34,10 +34,10 @@ async fn both_ends_of_an_exchange_use_one_connection() {
     assert!(one.events.frames().is_empty() && two.events.frames().is_empty());
 }
 
-/// A channel for gossip on which node 3 has greeted.
-async fn greeted(cluster: &Cluster, node: &TestNode) -> ExecChannel {
+/// A channel on which node 3 has greeted.
+pub(crate) async fn greeted(cluster: &Cluster, node: &TestNode, subsystem: &str) -> ExecChannel {
     let connection = node.dial_as(&cluster.peer(3)).await.unwrap();
-    let mut channel = connection.subsystem(GOSSIP_SUBSYSTEM).await.unwrap();
+    let mut channel = connection.subsystem(subsystem).await.unwrap();
     let hello = Hello {
         protocol: PROTOCOL_VERSIONS,
         cluster: "c1".to_owned(),
@@ -57,7 +57,7 @@ async fn greeted(cluster: &Cluster, node: &TestNode) -> ExecChannel {
 async fn a_flood_of_gossip_is_read_slowly_and_delays_nothing_else() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair(Settings::default()).await;
-    let channel = greeted(&cluster, &two).await;
+    let channel = greeted(&cluster, &two, GOSSIP_SUBSYSTEM).await;
     let mut piece = BytesMut::new();
     (0..50).for_each(|_| put_frame(&mut piece, FrameKind::Message, &[7; 140]));
     let piece = piece.freeze();
@@ -91,7 +91,7 @@ async fn a_flood_of_gossip_is_read_slowly_and_delays_nothing_else() {
 async fn a_message_that_is_too_long_ends_the_connection_before_it_is_there() {
     let cluster = Cluster::new();
     let node = cluster.node(2, Settings::default()).await;
-    let mut channel = greeted(&cluster, &node).await;
+    let mut channel = greeted(&cluster, &node, GOSSIP_SUBSYSTEM).await;
     let mut long = BytesMut::new();
     put_frame(&mut long, FrameKind::Message, &vec![0; 1 << 20]);
     channel.send(long.freeze().slice(..1000)).await.unwrap();

@@ -6,6 +6,7 @@ mod ansible;
 #[path = "../library/backend.rs"]
 mod backend;
 mod ca_keys;
+mod call_backs;
 mod cli;
 mod controller;
 mod disk_failure;

@@ -611,8 +611,10 @@ impl TestNode {
         let listen = vec![listen.to_string()];
         let (stop, stopped) = (CancellationToken::new(), CancellationToken::new());
         let (asked, done) = (stop.clone(), stopped.clone());
+        let links = Arc::clone(&peers);
         let binding = runtime.spawn(async move {
             let server = Server::bind(&listen, options).await.unwrap();
+            links.share_call_backs(&server);
             let address = server.addresses()[0];
             tokio::spawn(async move {
                 server.run(asked).await;

@@ -124,6 +124,7 @@ async fn bind(
     let listen = settings.listen.clone();
     let bound = runtime.spawn(async move { Server::bind(&listen, options).await }).await;
     let bound = bound.map_err(|error| internal("cannot start the SSH server", &error))?;
+    let bound = bound.inspect(|server| links.share_call_backs(server));
     bound.inspect(|_| links.keep_own_addresses(&settings.listen)).map_err(|error| {
         // The port may be released, or the address may come up later: the supervisor tries again.
         Failure::of(Code::Busy, &error)

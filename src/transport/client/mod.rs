@@ -10,6 +10,7 @@
 
 mod agent;
 mod callbacks;
+pub(super) mod called_back;
 pub(crate) mod channel;
 pub mod config_text;
 mod connect;
@@ -283,7 +284,7 @@ pub struct Connection {
     shared: Arc<Shared>,
     target: String,
     control: SocketControl,
-    /// Where it leads; none through a program.
+    /// Where it leads; none through a program, or for a call-back.
     pub(super) address: Option<SocketAddr>,
 }
 

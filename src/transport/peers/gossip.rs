@@ -8,7 +8,8 @@
 //! and a peer that sends more than gossip needs is read more slowly from then on.
 
 use super::PeerAddress;
-use super::link::{LinkContext, OpenLink, disowned};
+use super::call_back::Ways;
+use super::dial::{LinkContext, OpenLink, disowned};
 use crate::paxos::ballot::NodeId;
 use crate::transport::client::ChannelEvent;
 use crate::transport::client::channel::RawChannel;
@@ -101,24 +102,7 @@ pub(crate) struct GossipIntake {
 impl GossipIntake {
     /// Sends the greeting, and then the replies.
     pub(crate) fn start(write: ChannelWriteHalf<Msg>, greeting: Bytes) -> GossipIntake {
-        let (replies, mut queue) = mpsc::channel::<Bytes>(QUEUE_MAX);
-        let over = CancellationToken::new();
-        let open = over.clone().drop_guard();
-        let writing = async move {
-            write.data_bytes(greeting).await?;
-            // Ends when the channel is closed, with `over`.
-            while let Some(body) = queue.recv().await {
-                write.data_bytes(framed(&body)).await?;
-            }
-            Ok::<(), russh::Error>(())
-        };
-        tokio::spawn(async move {
-            // A writer that waits for the window of a closed channel is not woken.
-            tokio::select! {
-                _ended = writing => {}
-                () = over.cancelled() => {}
-            }
-        });
+        let (replies, open) = start_replies(write, greeting, QUEUE_MAX);
         GossipIntake { replies, pace: Pace::new(), is_flooded: false, _open: open }
     }
 
@@ -136,6 +120,34 @@ impl GossipIntake {
     pub(crate) fn pause(&self) -> Duration {
         if self.is_flooded { FLOOD_PAUSE } else { Duration::ZERO }
     }
+}
+
+/// Writes to the dialler of a channel: the greeting, and then each queued body, until the guard is
+/// dropped.
+pub(super) fn start_replies(
+    write: ChannelWriteHalf<Msg>,
+    greeting: Bytes,
+    queue_max: usize,
+) -> (mpsc::Sender<Bytes>, DropGuard) {
+    let (replies, mut queue) = mpsc::channel::<Bytes>(queue_max);
+    let over = CancellationToken::new();
+    let open = over.clone().drop_guard();
+    let writing = async move {
+        write.data_bytes(greeting).await?;
+        // Ends when the channel is closed, with `over`.
+        while let Some(body) = queue.recv().await {
+            write.data_bytes(framed(&body)).await?;
+        }
+        Ok::<(), russh::Error>(())
+    };
+    tokio::spawn(async move {
+        // A writer that waits for the window of a closed channel is not woken.
+        tokio::select! {
+            _ended = writing => {}
+            () = over.cancelled() => {}
+        }
+    });
+    (replies, open)
 }
 
 fn framed(body: &[u8]) -> Bytes {
@@ -195,8 +207,8 @@ impl GossipLink {
         let settings = context.settings.load_full();
         let settings = Settings { peer_keepalive: KEEPALIVE, ..Settings::clone(&settings) };
         let peer = self.to.name.clone();
-        let opened = context.open(&self.to, GOSSIP_SUBSYSTEM, &settings).await;
-        let OpenLink { connection, channel, changes } = match opened {
+        let opened = context.open(&self.to, Ways::Both, GOSSIP_SUBSYSTEM, &settings).await;
+        let OpenLink { connection, channel, changes, .. } = match opened {
             Ok(link) => link,
             // Nothing depends on this connection; another partner is drawn.
             Err(failure) => return debug!(peer, error = failure.text, "no connection for gossip"),

@@ -3,15 +3,18 @@
 //! Invalid input ends the link with a reason and has no other effect: the sender's next dial starts
 //! afresh, and the protocol tolerates the lost messages.
 
-use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection};
+use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection, start_replies};
 use crate::paxos::ballot::NodeId;
+use crate::transport::call_backs::{OfferIntake, PER_PEER_MAX};
 use crate::transport::server::context::GuestContext;
 use crate::transport::{Lane, LocalNode};
 use crate::wire::frame::{self, FrameDecoder, FrameKind, Hello};
+use crate::wire::peer::call_back::{decode_offer, is_offer};
 use bytes::BytesMut;
 use russh::ChannelWriteHalf;
 use russh::server::Msg;
 use std::time::Duration;
+use tokio_util::sync::DropGuard;
 
 /// Longest piece of a client's text that goes into our log.
 const LOGGED_CHARS_MAX: usize = 64;
@@ -31,6 +34,8 @@ pub(crate) struct Link {
     /// Held until the greeting is sent.
     write: Option<ChannelWriteHalf<Msg>>,
     gossip: Option<GossipIntake>,
+    /// On the consensus lane, with the guard of the task that writes tickets.
+    offers: Option<(OfferIntake, DropGuard)>,
 }
 
 impl Link {
@@ -39,7 +44,8 @@ impl Link {
         lane: Option<Lane>,
         write: Option<ChannelWriteHalf<Msg>>,
     ) -> Link {
-        Link { from, lane, decoder: FrameDecoder::new(), greeted: false, write, gossip: None }
+        let (decoder, gossip, offers) = (FrameDecoder::new(), None, None);
+        Link { from, lane, decoder, greeted: false, write, gossip, offers }
     }
 
     /// Its SSH subsystem.
@@ -60,6 +66,14 @@ impl Link {
         }
         while let Some(frame) = self.decoder.next(&mut data).map_err(|e| e.to_string())? {
             match frame.kind {
+                FrameKind::Message if self.offers.is_some() && is_offer(&frame.body) => {
+                    let offer = decode_offer(&frame.body).map_err(|e| e.to_string())?;
+                    if let Some((offers, _)) = &self.offers {
+                        offers.take(offer);
+                    }
+                    // A dial that failed for want of the offer can succeed now.
+                    context.peers.greeted(self.from, Lane::Consensus);
+                }
                 FrameKind::Message if self.greeted => {
                     context.counters.frames_received.increment();
                     match (self.lane, &mut self.gossip) {
@@ -89,8 +103,16 @@ impl Link {
         self.greeted = true;
         match (self.lane, self.write.take()) {
             (Some(lane), write) => {
-                if let Some(write) = write {
-                    tokio::spawn(async move { write.data_bytes(greeting).await });
+                match (write, context.call_backs.get().cloned()) {
+                    (Some(write), Some(call_backs)) if lane == Lane::Consensus => {
+                        let (replies, open) = start_replies(write, greeting, PER_PEER_MAX);
+                        let peer = self.from;
+                        self.offers = Some((OfferIntake { call_backs, peer, replies }, open));
+                    }
+                    (Some(write), _) => {
+                        tokio::spawn(async move { write.data_bytes(greeting).await });
+                    }
+                    (None, _) => {}
                 }
                 context.peers.greeted(self.from, lane);
             }

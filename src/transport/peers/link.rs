@@ -7,32 +7,23 @@
 //! **Evidence of death.** When a process dies, its kernel closes its connections and refuses new
 //! ones. So a link that breaks is dialled again at once, and a refusal is reported: the cluster
 //! need not wait for a timeout to elect anew. Connections may be closed a little before the
-//! listening socket, so a dial that breaks is repeated a few times within [`PROBES`].
+//! listening socket, so a dial that breaks is repeated a few times within [`PROBES`]. After a link by
+//! call-back no refusal is evidence: the peer was never reached at its address.
 
 use super::PeerAddress;
-use super::inbound::{check_hello, our_hello};
+use super::call_back::{Caller, Ways};
+use super::dial::{Failure, LinkContext, OpenLink, disowned};
 use super::outbox::Outbox;
-use super::routes::{Routes, at_source, until_at_source};
+use super::routes::{at_source, until_at_source};
 use super::writer::{UNUSED, Writer};
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
-use crate::transport::client::Request;
-use crate::transport::client::channel::RawChannel;
-use crate::transport::client::{
-    self, ChannelEvent, ClientIdentity, Connection, DialError, Dialler, Endpoint, HostCheck,
-};
-use crate::transport::counters::Counters;
-use crate::transport::pki::identity::{self, NodeKeys};
-use crate::transport::pki::live::{Changes, LiveTrust};
-use crate::transport::server::{LinkDown, PeerEvents};
-use crate::transport::settings::Settings;
-use crate::transport::{Lane, LocalNode};
-use crate::wire::frame::{self, FrameDecoder, FrameKind};
-use arc_swap::ArcSwap;
-use bytes::BytesMut;
+use crate::transport::Lane;
+use crate::transport::server::LinkDown;
+use crate::wire::peer::call_back::{Offer, encode_offer};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -61,6 +52,9 @@ const UNSTEADY_MAX: u32 = 3;
 /// it is given up.
 const LINK_TURN_MAX: Duration = Duration::from_secs(15);
 
+/// Between two offers on a link, so that many links that come up together cause few of them.
+const OFFER_PAUSE: Duration = Duration::from_millis(100);
+
 /// How a link's task is watched.
 pub(crate) fn watched(peer: &str, lane: Lane) -> Watched {
     let lane = match lane {
@@ -74,17 +68,6 @@ pub(crate) fn watched(peer: &str, lane: Lane) -> Watched {
         next: "look at that peer (`paxos status` there) and at the network to it; the link is \
                dialled anew by itself",
     }
-}
-
-/// What all links of a node share.
-pub(crate) struct LinkContext {
-    pub(crate) local: LocalNode,
-    pub(crate) settings: Arc<ArcSwap<Settings>>,
-    pub(crate) trust: Arc<LiveTrust>,
-    pub(crate) keys: Arc<ArcSwap<NodeKeys>>,
-    pub(crate) events: Arc<dyn PeerEvents>,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) routes: Routes,
 }
 
 /// One link's task.
@@ -101,43 +84,7 @@ pub(crate) struct LinkTask {
     pub(crate) context: Arc<LinkContext>,
     pub(crate) stop: CancellationToken,
     pub(crate) beat: Beat,
-}
-
-pub(crate) struct OpenLink {
-    pub(crate) connection: Connection,
-    pub(crate) channel: RawChannel,
-    /// Changes of the trust since before the peer was verified.
-    pub(crate) changes: Changes,
-}
-
-/// Why there is no link.
-pub(crate) struct Failure {
-    /// The addresses that were tried, if all of them refused.
-    refused_at: Vec<SocketAddr>,
-    pub(crate) text: String,
-}
-
-impl Failure {
-    fn other(text: String) -> Failure {
-        Failure { refused_at: Vec::new(), text }
-    }
-
-    fn of_dial(error: &DialError) -> Failure {
-        let attempts = match error {
-            DialError::Connect { attempts, .. } if error.is_refused() => &attempts[..],
-            _ => &[],
-        };
-        Failure {
-            refused_at: attempts.iter().map(|(at, _)| *at).collect(),
-            text: error.to_string(),
-        }
-    }
-
-    /// Whether the process at the end of a broken link is gone. Its name may by now stand for
-    /// another host, whose refusal says nothing.
-    fn shows_death(&self, of_link: Option<SocketAddr>) -> bool {
-        of_link.is_some_and(|address| self.refused_at.contains(&address))
-    }
+    pub(super) caller: Caller,
 }
 
 /// How the wait before the next dial ended.
@@ -172,9 +119,9 @@ impl LinkTask {
         self.note_linked(false);
     }
 
-    fn note_linked(&self, is_up: bool) {
+    fn note_linked(&self, is_dialled: bool) {
         if self.lane == Lane::Consensus {
-            let used = self.last.as_ref().filter(|_| is_up).map(|(_, used)| used.as_str());
+            let used = self.last.as_ref().filter(|_| is_dialled).map(|(_, used)| used.as_str());
             self.context.routes.set_linked(self.peer, used);
         }
     }
@@ -252,19 +199,23 @@ impl LinkTask {
     /// Sends queued messages until the link breaks. Returns why it broke.
     async fn pump(&mut self, link: OpenLink) -> String {
         let (peer, lane) = (self.peer, self.lane);
-        self.note_linked(true);
+        let call_back = link.is_call_back();
+        self.note_linked(!call_back);
         let settings = self.context.settings.load_full();
         self.outbox.set_bytes_max(settings.outbox_bytes_max);
         self.outbox.set_up(true);
         self.context.counters.links_up.increment();
-        info!(peer = %self.name(), ?lane, "link up");
+        info!(peer = %self.name(), ?lane, call_back, "link up");
         self.context.events.link_up(peer, lane);
-        let OpenLink { connection, channel, changes } = link;
+        let OpenLink { connection, channel, changes, takes_offers } = link;
+        let may_offer = takes_offers && lane == Lane::Consensus;
+        let call_at = connection.address.filter(|_| may_offer);
         let (beat, limit) = (&self.beat, settings.send_timeout);
         let writer = Writer::new(lane, &connection, &channel, &self.outbox);
         let why = tokio::select! {
             why = writer.run(limit, beat) => why,
-            why = broken(&channel) => why,
+            why = self.caller.listen(&channel, call_at, settings.dial_timeout) => why,
+            why = keep_offering(&self.context, &self.outbox, !call_back), if may_offer => why,
             why = disowned(&self.context, &connection, changes) => why,
             _changed = self.address.changed() => "the peer's address changed".to_string(),
         };
@@ -348,12 +299,16 @@ impl LinkTask {
             biased;
             outcome = known => match outcome {
                 Err(failure) if dial == Dial::First => {
-                    Box::pin(at_source(&context, &peer, lane)).await.ok_or(failure)?
+                    Box::pin(at_source(&context, &peer, lane, Ways::Both)).await.ok_or(failure)?
                 }
                 outcome => return outcome,
             },
             found = Box::pin(until_at_source(&context, &peer, lane)) => found,
         };
+        if link.is_call_back() {
+            self.last = None;
+            return Ok(link);
+        }
         info!(peer = %peer.name, ?lane, address, "found the peer where it logged in from");
         self.last = Some((peer.address, address));
         Ok(link)
@@ -411,7 +366,11 @@ impl LinkTask {
         let mut peer = self.address.borrow().clone();
         let own = std::mem::replace(&mut peer.address, address.to_owned());
         let settings = self.context.settings.load_full();
-        let link = self.context.open(&peer, self.lane.subsystem(), &settings).await?;
+        let link = self.context.open(&peer, Ways::Both, self.lane.subsystem(), &settings).await?;
+        if link.is_call_back() {
+            self.last = None;
+            return Ok(link);
+        }
         if own != address && self.lane == Lane::Consensus {
             warn!(peer = %peer.name, own, address, "found the peer at another address");
         }
@@ -420,127 +379,28 @@ impl LinkTask {
     }
 }
 
-impl LinkContext {
-    /// Dials a peer, checks its host certificate, and logs in.
-    pub(super) async fn log_in(
-        &self,
-        address: &PeerAddress,
-        settings: &Settings,
-    ) -> Result<(Connection, Endpoint), Failure> {
-        let (host, port) =
-            client::parse_address(&address.address).map_err(|e| Failure::other(e.to_string()))?;
-        let endpoint = Endpoint {
-            host,
-            port,
-            host_principal: identity::host_principal(&address.name, &self.local.cluster),
-            check: HostCheck::Trust(self.trust.clone()),
-            by_way_of: None,
-        };
-        let keys = self.keys.load_full();
-        // russh rejects an expired certificate before the other node's own checks see it. That node
-        // knows the bare key of a member, and decides whether to accept it.
-        let identity = if keys.peer_certificate_expired(SystemTime::now()) {
-            ClientIdentity::Key(keys.peer_key.clone())
-        } else {
-            ClientIdentity::Certificate {
-                key: keys.peer_key.clone(),
-                certificate: Box::new(keys.peer_certificate.clone()),
-            }
-        };
-        let connection = client::dial_as(Dialler::Peer, &endpoint, &identity, settings)
-            .await
-            .map_err(|error| Failure::of_dial(&error))?;
-        Ok((connection, endpoint))
-    }
-
-    /// Dials a peer, and opens this subsystem.
-    pub(crate) async fn open(
-        &self,
-        address: &PeerAddress,
-        subsystem: &'static str,
-        settings: &Settings,
-    ) -> Result<OpenLink, Failure> {
-        let changes = self.trust.changes();
-        let (connection, endpoint) = self.log_in(address, settings).await?;
-        connection.count(&self.counters, &address.name);
-        let greeting = self.greet(&connection, address.id, subsystem);
-        match tokio::time::timeout(settings.dial_timeout, greeting).await {
-            Ok(Ok(channel)) => Ok(OpenLink { connection, channel, changes }),
-            Ok(Err(text)) => {
-                connection.cut();
-                Err(Failure::other(format!("{endpoint}: {text}")))
-            }
-            Err(_) => {
-                connection.cut();
-                let text =
-                    "it let us in, but did not greet us in time; it is overloaded or stopped";
-                Err(Failure::other(format!("{endpoint}: {text}")))
-            }
+/// Tells the peer of this node's offer while it dials out, and of each change. Resolves when the
+/// setting is turned off: the end of the link withdraws the offer.
+async fn keep_offering(context: &LinkContext, outbox: &Outbox, calls_back: bool) -> String {
+    let mut dials_out = context.call_backs.dials_out.subscribe();
+    let _context_lives = dials_out.wait_for(|is_on| *is_on).await.is_ok();
+    let (mut offers, mut linked) =
+        (context.call_backs.offers.subscribe(), context.routes.linked.subscribe());
+    let mut sent = None;
+    while *dials_out.borrow_and_update() {
+        let offer = Offer { calls_back, dialled: context.dialled() };
+        if sent.as_ref() != Some(&offer) {
+            outbox.push(encode_offer(&offer));
+            sent = Some(offer);
+        }
+        tokio::time::sleep(OFFER_PAUSE).await;
+        tokio::select! {
+            _changed = dials_out.changed() => {}
+            _changed = offers.changed() => {}
+            _changed = linked.changed() => {}
         }
     }
-
-    /// Opens the subsystem and exchanges the first frames.
-    async fn greet(
-        &self,
-        connection: &Connection,
-        peer: NodeId,
-        subsystem: &'static str,
-    ) -> Result<RawChannel, String> {
-        let request = Request::Subsystem(subsystem);
-        let channel = connection.open(request).await.map_err(|e| e.to_string())?;
-        let ours = our_hello(&self.local);
-        let mut out = BytesMut::new();
-        frame::put_frame(&mut out, FrameKind::Hello, &frame::encode_hello(&ours));
-        channel.write.data_bytes(out.freeze()).await.map_err(|e| e.to_string())?;
-        let mut decoder = FrameDecoder::new();
-        loop {
-            match channel.next().await {
-                ChannelEvent::Stdout(bytes) => {
-                    let mut input = &bytes[..];
-                    let Some(first) = decoder.next(&mut input).map_err(|e| e.to_string())? else {
-                        continue;
-                    };
-                    if first.kind != FrameKind::Hello {
-                        return Err("its first frame is no hello".to_string());
-                    }
-                    let theirs = frame::decode_hello(&first.body).map_err(|e| e.to_string())?;
-                    check_hello(&ours, &theirs, peer)?;
-                    // A connection for gossip is not a link: it lasts only for as long as it is
-                    // used.
-                    if Lane::from_subsystem(subsystem).is_some()
-                        && let Some(protocol) = ours.common_protocol(&theirs)
-                    {
-                        self.events.speaks(peer, protocol);
-                    }
-                    return Ok(channel);
-                }
-                ChannelEvent::Closed(reason) => return Err(reason),
-                ChannelEvent::Stderr(_) | ChannelEvent::Exit(_) => {}
-            }
-        }
-    }
-}
-
-/// Resolves when the peer's host certificate is not accepted any more.
-pub(crate) async fn disowned(
-    context: &LinkContext,
-    connection: &Connection,
-    changes: Changes,
-) -> String {
-    // A handshake without a verified host key does not succeed.
-    let Some(host) = connection.host() else { return std::future::pending().await };
-    let why = context.trust.until_disowned(changes, host).await;
-    context.counters.disowned.increment();
-    format!("the peer is no longer trusted: {why}")
-}
-
-/// Resolves when the link is over. Nothing else comes from a listener after its greeting.
-async fn broken(channel: &RawChannel) -> String {
-    loop {
-        if let ChannelEvent::Closed(reason) = channel.next().await {
-            return reason;
-        }
-    }
+    "dials_out was turned off".to_owned()
 }
 
 #[cfg(test)]

@@ -6,8 +6,11 @@
 //!
 //! `link` keeps one outgoing connection up, `outbox` is its queue, `writer` empties that, and
 //! `routes` and `last_addresses` have the addresses to try. `inbound` is the receiving end of a
-//! link. `gossip` and `samples` have short-lived connections of their own.
+//! link. `gossip` and `samples` have short-lived connections of their own. `dial` makes each
+//! connection, with `call_back` if the peer cannot be dialled.
 
+mod call_back;
+mod dial;
 pub mod gossip;
 pub(crate) mod inbound;
 mod last_addresses;
@@ -18,7 +21,7 @@ pub(crate) mod samples;
 mod writer;
 
 use super::counters::Counters;
-use super::server::PeerEvents;
+use super::server::{PeerEvents, Server};
 use super::settings::Settings;
 use super::{Lane, LocalNode};
 use crate::paxos::ballot::NodeId;
@@ -29,8 +32,10 @@ use crate::transport::pki::live::LiveTrust;
 use crate::wire::frame::BODY_BYTES_MAX;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use call_back::Caller;
+use dial::LinkContext;
 use gossip::GossipLinks;
-use link::{LinkContext, LinkTask, watched};
+use link::{LinkTask, watched};
 use outbox::Outbox;
 use routes::{ADDRESSES, Reach, Routes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,8 +96,9 @@ impl Peers {
     pub fn start(options: PeersOptions, events: Arc<dyn PeerEvents>) -> Peers {
         let PeersOptions { local, settings, trust, keys, counters, watchdog } = options;
         let settings = Arc::new(ArcSwap::from_pointee(settings));
-        let routes = Routes::default();
-        let context = LinkContext { local, settings, trust, keys, events, counters, routes };
+        let (routes, call_backs) = (Routes::default(), Arc::default());
+        let context =
+            LinkContext { local, settings, trust, keys, events, counters, routes, call_backs };
         Peers {
             context: Arc::new(context),
             watchdog,
@@ -189,6 +195,17 @@ impl Peers {
         self.context.routes.set_listening(self.context.local.id, listen);
     }
 
+    /// Enables call-backs in both directions. Must be called before the node's server runs.
+    pub fn share_call_backs(&self, server: &Server) {
+        server.set_call_backs(Arc::clone(&self.context.call_backs));
+    }
+
+    /// Sets whether this node offers call-backs, because some peers cannot dial it.
+    pub fn set_dials_out(&self, dials_out: bool) {
+        let setting = &self.context.call_backs.dials_out;
+        setting.send_if_modified(|now| std::mem::replace(now, dials_out) != dials_out);
+    }
+
     /// Whether a node, which may be this one, answers at an address. Never waits.
     pub(crate) fn reach(&self, peer: &PeerAddress) -> Reach {
         routes::reach(&self.context, &self.runtime, peer)
@@ -253,6 +270,7 @@ impl Peers {
                 context: context.clone(),
                 stop: stop.clone(),
                 beat: self.watchdog.watch(watched(&name, lane)),
+                caller: Caller::new(Arc::clone(&context.call_backs)),
             };
             self.runtime.spawn(task.run());
             outbox

@@ -6,17 +6,19 @@
 //! controller wrote into [`ADDRESSES`], and the one from which the peer has just logged in.
 
 use super::PeerAddress;
+use super::call_back::Ways;
+use super::dial::{LinkContext, OpenLink};
 use super::last_addresses::LastAddresses;
-use super::link::{LinkContext, OpenLink};
 use crate::paxos::ballot::NodeId;
 use crate::transport::Lane;
 use crate::transport::client::parse_address;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// A file in the keys directory with `ID HOST:PORT` on each line. May be missing.
@@ -54,8 +56,10 @@ pub(crate) struct Routes {
     /// The peers of the settings, and the path of [`ADDRESSES`].
     hints: OnceLock<(Vec<PeerAddress>, PathBuf)>,
     last_addresses: OnceLock<Arc<LastAddresses>>,
-    /// The address of each consensus link that is up.
-    linked: Mutex<BTreeMap<NodeId, String>>,
+    /// The address of each consensus link that is up, unless it is a call-back.
+    pub(super) linked: watch::Sender<BTreeMap<NodeId, String>>,
+    /// The peers whose last login was on a call-back.
+    called_back: Mutex<BTreeSet<NodeId>>,
     /// When each trial ended, and whether it succeeded.
     trials: Mutex<Trials>,
     /// From where each peer logged in last, for each lane that has not tried it yet.
@@ -84,6 +88,20 @@ impl Routes {
     /// The peer is no longer a member.
     pub(super) fn forget(&self, peer: NodeId) {
         self.last_addresses.get().inspect(|last| last.forget(peer));
+        self.set_called_back(peer, false);
+    }
+
+    pub(super) fn was_called_back(&self, peer: NodeId) -> bool {
+        locked(&self.called_back).contains(&peer)
+    }
+
+    pub(super) fn set_called_back(&self, peer: NodeId, has_won: bool) {
+        let mut peers = locked(&self.called_back);
+        if has_won {
+            peers.insert(peer);
+        } else {
+            peers.remove(&peer);
+        }
     }
 
     /// The peer's fallback addresses. The file is read each time, so it needs no reload.
@@ -110,10 +128,10 @@ impl Routes {
         if let Some((last, address)) = self.last_addresses.get().zip(address) {
             last.found(peer, &[address]);
         }
-        match address {
-            Some(address) => locked(&self.linked).insert(peer, address.to_owned()),
-            None => locked(&self.linked).remove(&peer),
-        };
+        self.linked.send_modify(|linked| match address {
+            Some(address) => _ = linked.insert(peer, address.to_owned()),
+            None => _ = linked.remove(&peer),
+        });
     }
 }
 
@@ -123,6 +141,7 @@ pub(super) async fn at_source(
     context: &LinkContext,
     peer: &PeerAddress,
     lane: Lane,
+    ways: Ways,
 ) -> Option<(OpenLink, String)> {
     let sources = &context.routes.sources;
     let source = locked(sources).get(&peer.id)?[lane as usize]?;
@@ -131,7 +150,7 @@ pub(super) async fn at_source(
         return None;
     }
     let there = PeerAddress { address, ..peer.clone() };
-    let link = context.open(&there, lane.subsystem(), &context.settings.load_full()).await;
+    let link = context.open(&there, ways, lane.subsystem(), &context.settings.load_full()).await;
     // Not earlier, because this future may be dropped.
     if let Some(lanes) = locked(sources).get_mut(&peer.id) {
         lanes[lane as usize].take_if(|known| *known == source);
@@ -147,7 +166,7 @@ pub(super) async fn until_at_source(
 ) -> (OpenLink, String) {
     loop {
         tokio::time::sleep(SOURCE_AFTER).await;
-        if let Some(found) = at_source(context, peer, lane).await {
+        if let Some(found) = at_source(context, peer, lane, Ways::Direct).await {
             return found;
         }
     }
@@ -155,7 +174,7 @@ pub(super) async fn until_at_source(
 
 /// Whether a node answers at this address. Begins a trial login where no link shows it.
 pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAddress) -> Reach {
-    if locked(&context.routes.linked).get(&peer.id) == Some(&peer.address) {
+    if context.routes.linked.borrow().get(&peer.id) == Some(&peer.address) {
         return Reach::Reached;
     }
     let key = (peer.id, peer.address.clone());
@@ -170,7 +189,8 @@ pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAdd
     let (context, peer) = (Arc::clone(context), peer.clone());
     runtime.spawn(async move {
         let settings = context.settings.load_full();
-        let login = tokio::time::timeout(TRIAL_LIMIT, context.log_in(&peer, &settings)).await;
+        let login = context.log_in(&peer, Ways::Direct, &settings);
+        let login = tokio::time::timeout(TRIAL_LIMIT, login).await;
         let is_reached = login.is_ok_and(|login| login.map(|(link, _)| link.cut()).is_ok());
         locked(&context.routes.trials).insert(key, Some((Instant::now(), is_reached)));
     });

@@ -4,7 +4,8 @@
 //! subsystem [`SAMPLE_SUBSYSTEM`] with one JSON object.
 
 use super::PeerAddress;
-use super::link::LinkContext;
+use super::call_back::Ways;
+use super::dial::LinkContext;
 use crate::paxos::ballot::NodeId;
 use crate::transport::SAMPLE_SUBSYSTEM;
 use crate::transport::client::{ChannelError, ChannelEvent, Connection};
@@ -109,7 +110,7 @@ async fn ask(
     let connection = match connection {
         Some(connection) => connection,
         None => {
-            let logged_in = context.log_in(peer, &context.settings.load_full()).await;
+            let logged_in = context.log_in(peer, Ways::Both, &context.settings.load_full()).await;
             connection.insert(logged_in.map_err(|_| Unanswered::Broken)?.0)
         }
     };

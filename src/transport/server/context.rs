@@ -3,11 +3,12 @@
 use super::{PeerEvents, Sessions};
 use crate::tenants::holdings::Holdings;
 use crate::transport::LocalNode;
+use crate::transport::call_backs::CallBacks;
 use crate::transport::counters::Counters;
 use crate::transport::pki::live::LiveTrust;
 use crate::transport::settings::Settings;
 use arc_swap::ArcSwap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub(crate) struct GuestContext {
     pub(crate) local: LocalNode,
@@ -17,4 +18,6 @@ pub(crate) struct GuestContext {
     pub(crate) sessions: Arc<dyn Sessions>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) holdings: Arc<Holdings>,
+    /// Those of the node's links; without them, offers are ignored.
+    pub(in crate::transport) call_backs: OnceLock<Arc<CallBacks>>,
 }

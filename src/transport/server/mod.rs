@@ -18,8 +18,10 @@ mod probe;
 pub mod session;
 mod stdin;
 mod terminal;
+mod tickets;
 mod window_reserve;
 
+use super::call_backs::{Call, CallBacks};
 use super::client_threads::ClientThreads;
 use super::counters::Counters;
 use super::settings::{Settings, VERSION_LINE};
@@ -48,8 +50,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tickets::Opening;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::SetOnce;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -244,8 +248,17 @@ impl Server {
         }
         let settings = Arc::new(ArcSwap::from_pointee(settings));
         let admission = Admission::new(Arc::clone(&settings), possible);
-        let holdings = Arc::default();
-        let context = GuestContext { local, settings, trust, peers, sessions, counters, holdings };
+        let (holdings, call_backs) = Default::default();
+        let context = GuestContext {
+            local,
+            settings,
+            trust,
+            peers,
+            sessions,
+            counters,
+            holdings,
+            call_backs,
+        };
         let (farewell, threads) = (Farewell::default(), OnceLock::new());
         let shared = Shared { context: Arc::new(context), keys, admission, farewell, threads };
         Ok(Server { listeners, shared: Arc::new(shared), watchdog })
@@ -271,9 +284,14 @@ impl Server {
         let _set_already = self.shared.threads.set(threads);
     }
 
+    pub(super) fn set_call_backs(&self, call_backs: Arc<CallBacks>) {
+        let _set_already = self.shared.context.call_backs.set(call_backs);
+    }
+
     /// Accepts and serves until `stop`; then says goodbye to every connection and returns.
     pub async fn run(self, stop: CancellationToken) {
         let mut loops = JoinSet::new();
+        loops.spawn(serve_calls(self.shared.clone(), stop.clone()));
         for listener in self.listeners {
             let beat = self.watchdog.watch(watched(&listener));
             loops.spawn(accept(listener, self.shared.clone(), stop.clone(), beat));
@@ -378,9 +396,9 @@ fn admit(
             }
             let (shared, stop) = (shared.clone(), stop.clone());
             match shared.threads.get().cloned() {
-                None => connections.spawn(serve(stream, source, place, shared, stop)),
+                None => connections.spawn(serve_accepted(stream, source, place, shared, stop)),
                 Some(threads) => connections.spawn(serve_on(threads, stream, move |stream| {
-                    serve(stream, source, place, shared, stop)
+                    serve_accepted(stream, source, place, shared, stop)
                 })),
             };
         }
@@ -413,10 +431,61 @@ fn prepare(stream: &TcpStream, settings: &Settings) -> io::Result<()> {
     Ok(())
 }
 
+/// Serves the connections that this node makes for peers that cannot dial it.
+async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
+    let Some(call_backs) = shared.context.call_backs.get() else { return };
+    let ((sender, mut calls), mut connections) = (mpsc::channel(BACKLOG as usize), JoinSet::new());
+    let _set_already = call_backs.server.set(sender);
+    while let Some(Some(call)) = stop.run_until_cancelled(calls.recv()).await {
+        while connections.try_join_next().is_some() {}
+        let Call { stream, peer, runtime, unfinished } = call;
+        match shared.admission.enter(peer.ip()) {
+            Entry::Full => shared.context.counters.connections_refused.increment(),
+            Entry::ConnectionPermit { place, cut } => {
+                shared.context.counters.unauthenticated_cut.add(cut as u64);
+                let (shared, stop, call) = (shared.clone(), stop.clone(), Some(unfinished));
+                connections.spawn_on(serve(stream, peer, place, call, shared, stop), &runtime);
+            }
+        }
+    }
+    while connections.join_next().await.is_some() {}
+}
+
+/// Until its ticket is read, a call-back has the place of a stranger.
+async fn serve_accepted(
+    mut stream: TcpStream,
+    source: SocketAddr,
+    place: ConnectionPermit,
+    shared: Arc<Shared>,
+    stop: CancellationToken,
+) {
+    if let Some(call_backs) = shared.context.call_backs.get().filter(|it| it.is_awaited()) {
+        let limit = shared.context.settings.load().dial_timeout;
+        let opening = tokio::select! {
+            biased;
+            opening = tickets::open(stream, call_backs, limit) => opening,
+            () = place.cut().cancelled_owned() => Opening::Refused,
+            () = stop.cancelled() => return,
+        };
+        match opening {
+            Opening::Ssh(unread) => stream = unread,
+            Opening::Redeemed => return,
+            Opening::Refused => {
+                shared.context.counters.unauthenticated_ended.increment();
+                throttled!(info, %source, "connection closed: it sent no open ticket");
+                return;
+            }
+        }
+    }
+    serve(stream, source, place, None, shared, stop).await;
+}
+
+/// `call` is given if this node made the connection.
 async fn serve(
     stream: TcpStream,
     source: SocketAddr,
     place: ConnectionPermit,
+    call: Option<OwnedSemaphorePermit>,
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) {
@@ -458,7 +527,7 @@ async fn serve(
             control.cut();
             connection.await
         }
-        why = stranger_must_go(settings.login_grace, &crowded_out, &visitor) => {
+        why = stranger_must_go(&settings, call, &crowded_out, &visitor) => {
             if why == TOO_SLOW {
                 context.counters.unauthenticated_cut.increment();
             }
@@ -498,16 +567,19 @@ async fn say_goodbye(
 const TOO_SLOW: &str = "it did not authenticate in time";
 
 async fn stranger_must_go(
-    grace: Duration,
+    settings: &Settings,
+    call: Option<OwnedSemaphorePermit>,
     crowded_out: &CancellationToken,
     visitor: &SetOnce<Visitor>,
 ) -> &'static str {
+    let grace = if call.is_some() { settings.dial_timeout } else { settings.login_grace };
     tokio::select! {
         // No stranger any more.
-        _visitor = visitor.wait() => std::future::pending().await,
-        () = tokio::time::sleep(grace) => TOO_SLOW,
-        () = crowded_out.cancelled() => "there were too many",
+        _visitor = visitor.wait() => drop(call),
+        () = tokio::time::sleep(grace) => return TOO_SLOW,
+        () = crowded_out.cancelled() => return "there were too many",
     }
+    std::future::pending().await
 }
 
 /// Resolves when a client that logged in is no longer trusted, with the reason.

@@ -10,9 +10,11 @@
 //! * `snapshot_call` and `store_claim`: snapshots and the state of stores.
 //! * `member_call`: membership.
 //!
-//! `condition` has kinds of its own in such frames. `gossip` has connections of its own.
+//! `condition` and `call_back` have kinds of their own in such frames. `gossip` has connections of
+//! its own.
 
 pub mod body;
+pub mod call_back;
 pub mod condition;
 pub mod gossip;
 pub mod member_call;

@@ -67,6 +67,11 @@ fn frame() {
 }
 
 #[test]
+fn call_back() {
+    check_target("call_back");
+}
+
+#[test]
 fn gossip() {
     check_target("gossip");
 }

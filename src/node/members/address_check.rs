@@ -2,6 +2,10 @@
 //!
 //! A node counts as absent until the leader has reached it at its address there. It may answer over
 //! a link to an earlier address meanwhile, but a node that restarts no longer knows that one.
+//!
+//! A node that dials out needs no address to link to nodes that can be dialled. That two such nodes
+//! call the leader back does not show a way between them: one must have dialled the other, at its
+//! address in the next configuration.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -12,6 +16,35 @@ use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
 use crate::wire::error::{Code, Failure};
 use crate::wire::peer::member_call::ChangeProgress;
+
+/// A participant of the next configuration that answers the leader.
+struct Seen<'a> {
+    id: NodeId,
+    member: &'a Member,
+    /// By a dial of the leader, never by a call-back.
+    reach: Reach,
+    /// See [`Peers::dialled_by`].
+    dialled: Option<Vec<(NodeId, String)>>,
+}
+
+impl Seen<'_> {
+    fn is_present(&self) -> bool {
+        self.reach == Reach::Reached || self.dialled.is_some()
+    }
+
+    fn can_dial(&self, other: &Seen<'_>) -> bool {
+        let is_other = |(id, at): &(NodeId, String)| *id == other.id && *at == other.member.address;
+        other.dialled.is_none() || self.dialled.iter().flatten().any(is_other)
+    }
+
+    fn can_link(&self, other: &Seen<'_>) -> bool {
+        let has_way = self.id == other.id || self.can_dial(other) || other.can_dial(self);
+        self.is_present() && other.is_present() && has_way
+    }
+}
+
+/// What a cluster needs, how many of it, and which nodes count.
+type Need<'a> = (&'a str, usize, &'a dyn Fn(&Seen<'_>) -> bool);
 
 /// Why the change waits or is refused, if it does or is.
 pub(super) fn unreached(
@@ -28,46 +61,70 @@ pub(super) fn unreached(
         |id: NodeId| now.member(id).map(|m| &m.address) != next.member(id).map(|m| &m.address);
     // Not every host reaches itself at its address, so the leader tries that only if one changes.
     let any_moves = next.participants().any(moves);
-    let reach = |id: NodeId, member: &Member| {
-        if id == node.id() && !any_moves {
-            return Reach::Reached;
-        }
+    let see = |id: NodeId| {
+        let (member, dialled) = (next.member(id)?, network.dialled_by(id));
         let peer = PeerAddress { id, name: member.name.clone(), address: member.address.clone() };
-        network.reach(&peer).unwrap_or(if moves(id) { Reach::Unreached } else { Reach::Reached })
+        let reach = if dialled.is_some() && !moves(id) {
+            Reach::Unreached
+        } else if id == node.id() && !any_moves {
+            Reach::Reached
+        } else {
+            let untried = if moves(id) { Reach::Unreached } else { Reach::Reached };
+            network.reach(&peer).unwrap_or(untried)
+        };
+        Some(Seen { id, member, reach, dialled })
     };
     let answering =
         next.participants().filter(|id| *id == node.id() || network.answers(*id, node.now()));
-    let answering = answering.filter_map(|id| Some((id, next.member(id)?)));
-    let seen: Vec<(NodeId, &Member, Reach)> =
-        answering.map(|(id, member)| (id, member, reach(id, member))).collect();
+    let seen: Vec<Seen<'_>> = answering.filter_map(see).collect();
     // Such a change only corrects an address, however many others are wrong.
-    if seen.iter().any(|(id, _, reach)| moves(*id) && *reach == Reach::Reached) {
+    if seen.iter().any(|it| moves(it.id) && it.reach == Reach::Reached) {
         return None;
     }
-    let votes = |id: NodeId, member: &Member| {
-        let told =
-            network.outlook.peer(id).and_then(|peer| peer.votes_as).filter(|_| id != node.id());
-        member.roles.acceptor.is_some() && told.is_none_or(|told| told == member.roles.acceptor)
+    let votes = |it: &Seen<'_>| {
+        let told = network.outlook.peer(it.id).and_then(|peer| peer.votes_as);
+        let (told, acceptor) = (told.filter(|_| it.id != node.id()), it.member.roles.acceptor);
+        acceptor.is_some() && told.is_none_or(|told| told == acceptor)
     };
-    type Has<'a> = &'a dyn Fn(NodeId, &Member) -> bool;
-    let needs: [(&str, usize, Has<'_>); 3] = [
+    let needs: [Need<'_>; 3] = [
         ("quorum", next.quorums().campaign(), &votes),
-        ("proposer", 1, &|_, member| member.roles.proposer.is_some()),
-        ("learner", 1, &|_, member| member.roles.learner),
+        ("proposer", 1, &|it| it.member.roles.proposer.is_some()),
+        ("learner", 1, &|it| it.member.roles.learner),
     ];
-    needs.into_iter().find_map(|(what, needed, has)| {
-        let having = || seen.iter().filter(|(id, member, _)| has(*id, member));
-        let reached = having().filter(|(.., reach)| *reach == Reach::Reached).count();
-        // What is missing whatever the addresses are is judged elsewhere.
-        if reached >= needed || having().count() < needed {
-            return None;
-        }
-        if seen.iter().any(|(.., reach)| *reach == Reach::Trying) {
-            return Some(ChangeProgress::Waits("the leader tries the addresses".to_owned()));
-        }
-        let missing = having().filter(|(.., reach)| *reach == Reach::Unreached);
-        Some(ChangeProgress::Refused(refusal(what, missing.map(|(_, member, _)| *member))))
-    })
+    // What is missing whatever the addresses are is judged elsewhere.
+    let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, seen.iter())));
+    let failure = absent(&seen, &needs).or_else(|| unlinked(&seen, &needs))?;
+    if seen.iter().any(|it| it.reach == Reach::Trying) {
+        return Some(ChangeProgress::Waits("the leader tries the addresses".to_owned()));
+    }
+    Some(ChangeProgress::Refused(failure))
+}
+
+fn is_met<'a>((_, needed, has): &Need<'_>, by: impl Iterator<Item = &'a Seen<'a>>) -> bool {
+    by.filter(|it| has(it)).count() >= *needed
+}
+
+fn absent(seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
+    let present = || seen.iter().filter(|it| it.is_present());
+    let (what, _, has) = needs.iter().find(|need| !is_met(need, present()))?;
+    Some(refusal(what, seen.iter().filter(|it| has(it) && !it.is_present()).map(|it| it.member)))
+}
+
+/// Some proposer must be able to link to all that it needs to lead.
+fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
+    let lacks = |leader: &Seen<'_>| {
+        needs.iter().find(|need| !is_met(need, seen.iter().filter(|it| leader.can_link(it))))
+    };
+    let proposers = seen.iter().filter(|it| it.is_present() && it.member.roles.proposer.is_some());
+    let lacking: Vec<_> = proposers.map(|it| Some((it, lacks(it)?))).collect::<Option<_>>()?;
+    let (proposer, (what, _, has)) = *lacking.first()?;
+    let place = |it: &Seen<'_>| format!("{} at {}", it.member.name, it.member.address);
+    let apart = seen.iter().filter(|it| has(it) && !proposer.can_link(it));
+    let (own, apart) = (place(proposer), Vec::from_iter(apart.map(place)).join(", or "));
+    let message = format!("there would be no {what}: {own} has no link with {apart}");
+    let hint = "of two nodes that dial out, one must be able to dial the other: correct the \
+                addresses, or first add a node that both can dial";
+    Some(Failure::new(Code::ConditionFailed, message, hint))
 }
 
 fn refusal<'a>(what: &str, missing: impl Iterator<Item = &'a Member>) -> Failure {

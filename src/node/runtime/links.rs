@@ -236,6 +236,10 @@ impl Peers for Departures {
     fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
         Some(self.links.reach(peer))
     }
+
+    fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
+        self.links.dialled_by(node)
+    }
 }
 
 /// By which connection a message of this size goes. Chosen entries for a node that lags, what was

@@ -124,6 +124,11 @@ impl<P: Peers> Network<P> {
         self.links.reach(peer)
     }
 
+    /// See [`Peers::dialled_by`].
+    pub(crate) fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
+        self.links.dialled_by(node)
+    }
+
     /// This node's link to a peer stands. The peer learns what its acceptor was seen to pledge.
     pub(crate) fn link_up(&mut self, peer: NodeId, now: Duration) {
         self.outlook.link_up(peer, now);

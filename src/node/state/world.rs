@@ -91,4 +91,10 @@ pub trait Peers {
         let _ = peer;
         None
     }
+    /// If a node, which may be this one, dials out: the other such nodes that it has dialled and is
+    /// linked to, with the addresses.
+    fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
+        let _ = node;
+        None
+    }
 }

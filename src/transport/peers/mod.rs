@@ -211,6 +211,16 @@ impl Peers {
         routes::reach(&self.context, &self.runtime, peer)
     }
 
+    /// If a node dials out, the other such nodes that it has dialled, and where.
+    pub(crate) fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
+        let call_backs = &self.context.call_backs;
+        if node == self.context.local.id {
+            let dials_out = *call_backs.dials_out.borrow();
+            return dials_out.then(|| self.context.dialled());
+        }
+        call_backs.offers.borrow().get(&node).map(|(offer, _)| offer.dialled.clone())
+    }
+
     /// The limits and timeouts of links that are dialled from now on. They can be replaced.
     pub fn settings(&self) -> &Arc<ArcSwap<Settings>> {
         &self.context.settings

@@ -122,6 +122,14 @@ pub static DEFINITIONS: &[Definition] = &[
         meaning: "Where the SSH server listens, for clients and peers.",
     },
     Definition {
+        key: "dials_out",
+        kind: Kind::Switch(|s| &mut s.dials_out),
+        otherwise: Otherwise::Is("false"),
+        reloads: true,
+        meaning: "Some peers cannot dial this node, as behind NAT; it connects to them whenever \
+                  they ask.",
+    },
+    Definition {
         key: "http",
         kind: Kind::Http(|s| &mut s.http),
         otherwise: Otherwise::Follows(

@@ -50,6 +50,8 @@ pub enum Kind {
     Http(Field<Option<SocketAddr>>),
     /// A filter of log lines.
     LogLevel(Field<String>),
+    /// `true` or `false`.
+    Switch(Field<bool>),
     /// `off`, `dry_run` or `on`.
     Autopilot(Field<AutopilotMode>),
     /// A list of `NODE=ZONE`.
@@ -85,6 +87,7 @@ impl Kind {
             Kind::LogLevel(_) => {
                 "off, error, warn, info, debug or trace, or a filter as in RUST_LOG"
             }
+            Kind::Switch(_) => "true or false",
             Kind::Autopilot(_) => "off, dry_run or on",
             Kind::Quotas => "a mapping from prefixes to sizes, such as {jobs/: 200MiB}",
             Kind::Rates => {
@@ -159,6 +162,7 @@ impl Kind {
                 logging::check(text).map_err(|why| Some(format!("is {text:?}: {why}")))?;
                 *field(settings) = text.to_owned();
             }
+            Kind::Switch(field) => *field(settings) = yaml::truth(text).ok_or(None)?,
             Kind::Autopilot(field) => {
                 *field(settings) = AutopilotMode::read(text).ok_or(None)?;
             }
@@ -186,6 +190,7 @@ impl Kind {
                 field(settings).iter().map(node).collect::<Vec<_>>().join(", ")
             }
             Kind::Http(field) => field(settings).map_or("off".to_owned(), |at| at.to_string()),
+            Kind::Switch(field) => field(settings).to_string(),
             Kind::Autopilot(field) => field(settings).name().to_owned(),
             Kind::Quotas => settings.tenants.quotas_text(),
             Kind::Rates => settings.tenants.rates_text(),
@@ -234,6 +239,7 @@ impl Kind {
             Kind::Addresses(field) => field(to).clone_from(field(from)),
             Kind::Nodes(field) => field(to).clone_from(field(from)),
             Kind::Http(field) => *field(to) = *field(from),
+            Kind::Switch(field) => *field(to) = *field(from),
             Kind::Autopilot(field) => *field(to) = *field(from),
             Kind::Quotas => to.tenants.quotas.clone_from(&from.tenants.quotas),
             Kind::Rates => to.tenants.rates.clone_from(&from.tenants.rates),

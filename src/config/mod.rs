@@ -161,6 +161,8 @@ pub struct Settings {
     pub peers: Vec<PeerHint>,
     /// Addresses that its SSH server listens on.
     pub listen: Vec<String>,
+    /// Whether it calls back the peers that cannot dial it.
+    pub dials_out: bool,
     /// Where health and metrics are served over HTTP; none if they are not.
     pub http: Option<SocketAddr>,
     /// Holds `log/ keys/ paxos.log paxos.pid paxos.sock genesis.yaml`.
@@ -245,6 +247,7 @@ impl Settings {
             members: Vec::new(),
             peers: Vec::new(),
             listen: Vec::new(),
+            dials_out: false,
             http: None,
             data_dir: PathBuf::new(),
             keys_dir: PathBuf::new(),

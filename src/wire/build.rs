@@ -17,8 +17,8 @@ static MARK: &str =
     concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-6;");
 
 /// The second line: a word for each [`Capability`]. Readers ignore words that they do not know.
-static CAPABILITIES: &str =
-    "paxos-supports/1 live-settings store-limit autopilot history log-file history-keep limits;";
+static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history log-file history-keep limits \
+     dials-out;";
 
 /// The length of the second line's prefix, with its space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;
@@ -61,10 +61,12 @@ pub(crate) enum Capability {
     HistoryKeep,
     /// It accepts the settings `quotas` and `limits`.
     Limits,
+    /// It accepts the setting `dials_out`, and asks such nodes to call back.
+    DialsOut,
 }
 
 impl Capability {
-    const ALL: [Capability; 7] = [
+    const ALL: [Capability; 8] = [
         Self::LiveSettings,
         Self::StoreLimit,
         Self::Autopilot,
@@ -72,6 +74,7 @@ impl Capability {
         Self::LogFile,
         Self::HistoryKeep,
         Self::Limits,
+        Self::DialsOut,
     ];
 
     /// Its word in the second line. A released word never changes.
@@ -84,6 +87,7 @@ impl Capability {
             Self::LogFile => "log-file",
             Self::HistoryKeep => "history-keep",
             Self::Limits => "limits",
+            Self::DialsOut => "dials-out",
         }
     }
 
@@ -92,7 +96,9 @@ impl Capability {
         black_box(match self {
             Self::LiveSettings => Some(OLD_LIVE_SETTINGS),
             Self::StoreLimit | Self::Autopilot => Some(OLD_AUTOPILOT),
-            Self::History | Self::LogFile | Self::HistoryKeep | Self::Limits => None,
+            Self::History | Self::LogFile | Self::HistoryKeep | Self::Limits | Self::DialsOut => {
+                None
+            }
         })
     }
 }

@@ -49,17 +49,19 @@ impl Live {
         handle: &NodeHandle,
         runner: &Runner<DiskLog, Departures, SystemWorld>,
         server: &Server,
-        links: &Peers,
+        links: &Arc<Peers>,
         programs: &Arc<Connections>,
     ) {
         let (log, inbox) = (self.log.clone(), Arc::clone(&runner.inbox));
         let programs = Arc::clone(programs);
         let transports = [server.settings(), links.settings()].map(Arc::clone);
+        let links = Arc::downgrade(links);
         self.file.connect(runner.metrics.config.clone(), move |settings| {
             set_log_level(&log, settings);
             log_lines::set_file_bytes_max(settings.log_file_bytes_max as u64);
             let new = Arc::new(transport(settings));
             transports.iter().for_each(|in_force| in_force.store(Arc::clone(&new)));
+            links.upgrade().inspect(|links| links.set_dials_out(settings.dials_out));
             programs.set_max(settings.local_connections_max);
             inbox.push_news(Event::Timeouts(settings.timeouts()));
             inbox.push_news(Event::StoreLimit(settings.store_limit()));

@@ -57,13 +57,14 @@ use values::At;
 pub const PORT_DEFAULT: u16 = 7022;
 
 /// The variables of a node. Any other name that begins with `paxos_` is a mistake.
-const VARIABLES: [&str; 19] = [
+const VARIABLES: [&str; 20] = [
     "paxos_cluster",
     "paxos_id",
     "paxos_proposer_id",
     "paxos_address",
     "paxos_port",
     "paxos_listen",
+    tuning::DIALS_OUT.1,
     "paxos_data_dir",
     "paxos_binary",
     "paxos_zone",
@@ -134,6 +135,11 @@ impl NodeSpec {
     /// Names of its roles as in the status; none for a client.
     pub fn roles(&self) -> Vec<String> {
         role_names(self.role_set())
+    }
+
+    /// Whether some peers cannot dial it.
+    pub(crate) fn dials_out(&self) -> bool {
+        self.tuning.contains_key(tuning::DIALS_OUT.0)
     }
 
     pub(crate) fn role_set(&self) -> RoleSet {

@@ -34,16 +34,20 @@ const MAPPINGS: [(&str, &str); 2] = [("quotas", QUOTAS), ("limits", LIMITS)];
 /// A setting that has a variable of its own as well.
 const CONNECTIONS: &str = "connections_max";
 
+/// A setting and its variable. It is written only where it is true.
+pub(super) const DIALS_OUT: (&str, &str) = ("dials_out", "paxos_dials_out");
+
 /// Where nodes are, and the setting that needs it.
 const ZONES: &str = "autopilot.zones";
 const AUTOPILOT: &str = "autopilot.mode";
 
 /// Settings that are derived from the rest of the inventory, and what to set instead.
-const ELSEWHERE: [(&str, &str); 10] = [
+const ELSEWHERE: [(&str, &str); 11] = [
     ("cluster", "paxos_cluster"),
     ("node", "the host's name"),
     ("id", "paxos_id"),
     ("listen", "paxos_listen"),
+    DIALS_OUT,
     ("data_dir", "paxos_data_dir"),
     ("keys_dir", "paxos_data_dir"),
     ("peers", "paxos_address of each host"),
@@ -92,6 +96,13 @@ impl Checker {
     pub(super) fn tuning(&mut self, host: &Host) -> (Tuning, Option<u64>) {
         let mut tuning = self.settings(host);
         self.add_mappings(host, &mut tuning);
+        if let Some((scalar, at)) = self.single(host, DIALS_OUT.1) {
+            match scalar.truth() {
+                Some(true) => _ = tuning.insert(DIALS_OUT.0, true.to_string()),
+                Some(false) => {}
+                None => self.misfit(at, DIALS_OUT.1, scalar.text, "true or false"),
+            }
+        }
         let listed: Option<u64> = tuning.remove(CONNECTIONS).and_then(|text| text.parse().ok());
         let (variable, wanted) =
             ("paxos_connections_max", "a number of connections, 16 to 1000000");

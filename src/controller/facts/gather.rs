@@ -4,7 +4,9 @@
 use super::access::{Lists, look_up};
 use super::cluster::Cluster;
 use super::found::{Facts, MemberOptions, NodeFacts};
-use super::node_settings::{has_fixed_values, knows_settings, settings, settings_wait};
+use super::node_settings::{
+    has_fixed_values, knows_settings, lacks_call_backs, settings, settings_wait,
+};
 use super::observe::client::{ASK_LIMIT, NodeClient, leader};
 use super::observe::membership::{Membership, voteless};
 use super::placement::homes::{elsewhere, must_not_be_elsewhere};
@@ -137,6 +139,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     if let Some(keys) = keys.filter(|_| facts.operator) {
         ask_running_nodes(cluster, &keys, &mut facts)?;
     }
+    find_without_call_backs(cluster, &mut facts);
 
     Ok(facts)
 }
@@ -316,5 +319,17 @@ fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
                 build.version
             )
         });
+    }
+}
+
+/// Marks the nodes whose program could not link with a node that dials out.
+fn find_without_call_backs(cluster: &Cluster, facts: &mut Facts) {
+    let mut known = BTreeMap::new();
+    for node in cluster.topology.nodes.iter().filter(|node| node.layout != Layout::Image) {
+        let program = known.entry(cluster.executable(facts.state.as_ref(), node));
+        let why = program.or_insert_with_key(|program| lacks_call_backs(cluster, program));
+        if let Some(found) = facts.nodes.get_mut(&node.name) {
+            found.unfit = found.unfit.take().or_else(|| why.clone());
+        }
     }
 }

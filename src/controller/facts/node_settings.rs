@@ -37,6 +37,7 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
         "history_bytes_max" => program.has(Capability::History),
         "history_keep" => program.has(Capability::HistoryKeep),
         "quotas" | "limits" => program.has(Capability::Limits),
+        "dials_out" => program.has(Capability::DialsOut),
         "log_file_bytes_max" => program.has(Capability::LogFile),
         key if key.starts_with("autopilot.") => program.has(Capability::Autopilot),
         _ => true,
@@ -70,6 +71,14 @@ pub(crate) fn settings_wait(
 /// Whether a program knows more settings than the first release, and reloads them.
 pub(crate) fn knows_settings(cluster: &Cluster, executable: &Path) -> bool {
     capabilities(cluster, executable).has(Capability::LiveSettings)
+}
+
+/// Why no node of this cluster may run a program, if one dials out. That setting cannot wait like
+/// others: the node would be cut off.
+pub(crate) fn lacks_call_backs(cluster: &Cluster, executable: &Path) -> Option<String> {
+    let marked = &cluster.topology.nodes.iter().find(|node| node.dials_out())?.name;
+    let is_known = capabilities(cluster, executable).has(Capability::DialsOut);
+    (!is_known).then(|| format!("does not know paxos_dials_out, which is set for {marked}"))
 }
 
 /// Whether the settings on a node's host differ from these only in values that a node reloads.

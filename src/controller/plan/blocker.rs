@@ -40,7 +40,7 @@ pub enum Blocker {
     NoAddress { node: String, address: String },
     /// A node's host has something newer than the keys here.
     OldKeys(String, Newer),
-    /// The program that a node would get does not know the version that the cluster is at.
+    /// The program that a node would get does not know the cluster's version, or call-backs.
     Unfit(String, String),
     /// Nodes have logs of a cluster that the controller knows nothing of.
     FormedElsewhere(Vec<String>),

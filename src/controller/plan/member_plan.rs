@@ -217,11 +217,12 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
     substitutes.chain(left_out.filter_map(|member| note(&member.name))).collect()
 }
 
-/// The nodes whose addresses change, the leader last.
+/// The nodes whose addresses change, the leader last. Those that dial out follow even the leader:
+/// it may be unable to confirm their addresses, and then needs those of the others to be right.
 fn moves(nodes: &[&NodeSpec], facts: &Facts, now: &Membership) -> Vec<Step> {
     let moves = |node: &&&NodeSpec| is_moving(node, facts, now);
     let mut moving: Vec<&NodeSpec> = nodes.iter().filter(moves).copied().collect();
-    moving.sort_by_key(|node| facts.leader.as_ref() == Some(&node.name));
+    moving.sort_by_key(|node| (node.dials_out(), facts.leader.as_ref() == Some(&node.name)));
     moving.iter().map(|node| Step::of(Action::Move(node.address()), &node.name)).collect()
 }
 

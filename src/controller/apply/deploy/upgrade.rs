@@ -18,6 +18,7 @@ use super::raise::reported_or_stored_version;
 use super::replaced::{Fetched, to_copy};
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::Facts;
+use crate::controller::facts::node_settings::lacks_call_backs;
 use crate::controller::host::program::Program;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::host::{NodePaths, release};
@@ -50,6 +51,7 @@ impl ProgramChange {
         })?;
         let program = Program::of(&binary)?;
         must_run(cluster, &program)?;
+        must_link(cluster, &program, &binary)?;
         must_fit_hosts(cluster, &binary)?;
         Ok(ProgramChange { direction: Direction::Upgrade, program, binary, replaced: None })
     }
@@ -58,6 +60,7 @@ impl ProgramChange {
     pub(crate) fn rollback(cluster: &Cluster) -> Result<Self, Failure> {
         let program = previous(cluster)?;
         let binary = program.path(&cluster.keys_dir);
+        must_link(cluster, &program, &binary)?;
         must_fit_hosts(cluster, &binary)?;
         Ok(ProgramChange { direction: Direction::Rollback, program, binary, replaced: None })
     }
@@ -175,5 +178,13 @@ fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
     } else {
         "upgrade to a program in between first".to_owned()
     };
+    Err(Failure::new(Code::BadSettings, message, hint))
+}
+
+/// Refuses a program that would cut off the nodes that dial out.
+fn must_link(cluster: &Cluster, program: &Program, binary: &Path) -> Result<(), Failure> {
+    let Some(why) = lacks_call_backs(cluster, binary) else { return Ok(()) };
+    let message = format!("{} {why}; nothing was changed", program.name());
+    let hint = "first let all nodes dial each other, and take paxos_dials_out out of the inventory";
     Err(Failure::new(Code::BadSettings, message, hint))
 }

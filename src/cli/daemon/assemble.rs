@@ -13,6 +13,7 @@ use crate::node::observe::report::Identity;
 use crate::node::runtime::clock::SystemWorld;
 use crate::node::runtime::gossip::GossipTask;
 use crate::node::runtime::handle::NodeHandle;
+use crate::node::runtime::linking::keep_links;
 use crate::node::runtime::links::{Arrivals, Departures};
 use crate::node::runtime::runner::{self, Runner};
 use crate::node::snapshots::schedule::SNAPSHOT_AFTER;
@@ -61,12 +62,11 @@ pub(super) fn follow_members(
     links: Arc<Peers>,
     keyring: Arc<Keyring>,
 ) {
-    let first = contacts.borrow_and_update().links.clone();
-    links.set_members(if first.is_empty() { hints } else { first });
+    tokio::spawn(keep_links(contacts.clone(), hints, links));
+    contacts.mark_unchanged();
     tokio::spawn(async move {
         while contacts.changed().await.is_ok() {
-            let Contacts { links: peers, members } = contacts.borrow_and_update().clone();
-            links.set_members(peers);
+            let members = contacts.borrow_and_update().members.clone();
             let keyring = Arc::clone(&keyring);
             // This call blocks while the keyring reads files.
             let known = tokio::task::spawn_blocking(move || keyring.set_members(members));

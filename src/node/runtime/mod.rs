@@ -10,5 +10,6 @@ pub mod gossip;
 pub mod handle;
 pub mod inbox;
 mod key_reads;
+pub(crate) mod linking;
 pub mod links;
 pub mod runner;

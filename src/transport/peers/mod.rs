@@ -211,6 +211,20 @@ impl Peers {
         routes::reach(&self.context, &self.runtime, peer)
     }
 
+    /// The nodes with a role that the controller last named, if this node dials out.
+    pub(crate) async fn named_by_controller(&self) -> Vec<PeerAddress> {
+        let dials_out = *self.context.call_backs.dials_out.borrow();
+        if dials_out { self.context.routes.named().await } else { Vec::new() }
+    }
+
+    /// Reports the consensus link to a peer once more, if it is up.
+    pub(crate) fn report_link(&self, peer: NodeId) {
+        let outboxes = self.outboxes.load();
+        if outboxes.get(&peer).is_some_and(|lanes| lanes[Lane::Consensus as usize].is_up()) {
+            self.context.events.link_up(peer, Lane::Consensus);
+        }
+    }
+
     /// If a node dials out, the other such nodes that it has dialled, and where.
     pub(crate) fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         let call_backs = &self.context.call_backs;

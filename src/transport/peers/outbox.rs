@@ -123,6 +123,10 @@ impl Outbox {
         self.counters.frames_dropped_down.add(dropped as u64);
     }
 
+    pub(super) fn is_up(&self) -> bool {
+        self.lock().up
+    }
+
     /// Sets a new bound.
     pub(super) fn set_bytes_max(&self, bytes_max: usize) {
         self.bytes_max.store(bytes_max, Ordering::Relaxed);

@@ -12,6 +12,7 @@ use super::last_addresses::LastAddresses;
 use crate::paxos::ballot::NodeId;
 use crate::transport::Lane;
 use crate::transport::client::parse_address;
+use crate::transport::pki::keyfiles::read_optional;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -21,7 +22,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A file in the keys directory with `ID HOST:PORT` on each line. May be missing.
+/// A file in the keys directory with `ID HOST:PORT` for each node, and `name ID NAME` for those with
+/// a role. May be missing.
 pub(crate) const ADDRESSES: &str = "addresses";
 
 /// How long a trial login may take: less than a client waits by default, so that it gets the
@@ -70,6 +72,13 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The lines that begin with an id, each as the id and the rest.
+fn numbered<'a>(lines: impl Iterator<Item = &'a str>) -> impl Iterator<Item = (NodeId, &'a str)> {
+    lines
+        .filter_map(|line| line.split_once(' '))
+        .filter_map(|(id, rest)| Some((NodeId(id.parse().ok()?), rest)))
+}
+
 impl Routes {
     pub(super) fn set_hints(&self, peers: Vec<PeerAddress>, file: PathBuf) {
         let _set_already = self.hints.set((peers, file));
@@ -106,17 +115,35 @@ impl Routes {
 
     /// The peer's fallback addresses. The file is read each time, so it needs no reload.
     pub(super) async fn hints(&self, peer: NodeId) -> Vec<String> {
-        let Some((peers, file)) = self.hints.get() else { return Vec::new() };
-        let file = file.clone();
-        let text = tokio::task::spawn_blocking(move || {
-            crate::transport::pki::keyfiles::read_optional(&file)
-        })
-        .await;
-        let text = text.ok().and_then(Result::ok).unwrap_or_default();
-        let lines = text.lines().filter_map(|line| line.split_once(' '));
-        let written = lines.filter(|(id, _)| id.parse() == Ok(peer.0)).map(|(_, address)| address);
-        let set = peers.iter().filter(|hint| hint.id == peer).map(|hint| hint.address.as_str());
+        let text = self.read_addresses().await;
+        let written = numbered(text.lines()).filter(|(id, _)| *id == peer).map(|(_, at)| at);
+        let set = self.hints.get().into_iter().flat_map(|(peers, _)| peers);
+        let set = set.filter(|hint| hint.id == peer).map(|hint| hint.address.as_str());
         written.take(1).chain(set).map(str::to_owned).collect()
+    }
+
+    /// The nodes that [`ADDRESSES`] has with their names.
+    pub(super) async fn named(&self) -> Vec<PeerAddress> {
+        let text = self.read_addresses().await;
+        let addresses: BTreeMap<NodeId, &str> = numbered(text.lines()).collect();
+        let peer = |(id, name): (NodeId, &str)| {
+            Some(PeerAddress {
+                id,
+                name: name.to_owned(),
+                address: (*addresses.get(&id)?).to_owned(),
+            })
+        };
+        numbered(text.lines().filter_map(|line| line.strip_prefix("name ")))
+            .filter_map(peer)
+            .collect()
+    }
+
+    async fn read_addresses(&self) -> String {
+        let Some(file) = self.hints.get().map(|(_, file)| file.clone()) else {
+            return String::new();
+        };
+        let text = tokio::task::spawn_blocking(move || read_optional(&file)).await;
+        text.ok().and_then(Result::ok).unwrap_or_default()
     }
 
     pub(super) fn set_source(&self, peer: NodeId, source: IpAddr) {

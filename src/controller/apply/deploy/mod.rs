@@ -164,6 +164,7 @@ impl<'a> Deployer<'a> {
             }
             say(&step.to_string())?;
             if let Some(steps) = unprepared.take_if(|_| step.action.needs_links()) {
+                self.name_members(steps);
                 self.prepare_moves(steps)?;
             }
             for (node, failure) in self.take(&step, say)? {
@@ -171,6 +172,9 @@ impl<'a> Deployer<'a> {
                 self.failed.insert(node, failure);
                 say(&given_up)?;
             }
+        }
+        if let Some(steps) = unprepared {
+            self.name_members(steps);
         }
         self.note_version(self.facts.version)?;
         if self.facts.told.is_some() && self.facts.members_change() {

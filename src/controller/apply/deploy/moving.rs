@@ -26,7 +26,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) {
     let lines =
         cluster.topology.nodes.iter().map(|node| format!("{} {}\n", node.id.0, node.address()));
-    let text: String = lines.collect();
+    let with_role = cluster.topology.nodes.iter().filter(|node| !node.roles().is_empty());
+    let names = with_role.map(|node| format!("name {} {}\n", node.id.0, node.name));
+    let text: String = lines.chain(names).collect();
     in_parallel(nodes, |node| {
         let sent =
             cluster.host.receive(&NodePaths::of(node), &in_keys(ADDRESSES), 0o644, text.as_bytes());
@@ -49,6 +51,21 @@ impl NodeManager<'_> {
 }
 
 impl Deployer<'_> {
+    /// Tells the nodes that dial out where the members are, for new members cannot dial them. Each
+    /// deployment does, because a host may have been out of reach during the last one.
+    pub(super) fn name_members(&self, steps: &[Step]) {
+        let is_installed = |node: &NodeSpec| {
+            let installs = |step: &Step| {
+                matches!(step.action, Action::Install { .. }) && step.nodes.contains(&node.name)
+            };
+            let found = self.facts.nodes.get(&node.name);
+            found.is_some_and(|it| it.log && it.occupant.is_none()) || steps.iter().any(installs)
+        };
+        let nodes = self.cluster.topology.nodes.iter();
+        let nodes = Vec::from_iter(nodes.filter(|node| node.dials_out() && is_installed(node)));
+        send_addresses(self.cluster, &nodes);
+    }
+
     /// Lets the nodes find each other at the addresses that these steps give them.
     pub(super) fn prepare_moves(&mut self, steps: &[Step]) -> Result<(), Failure> {
         let (cluster, facts) = (self.cluster, self.facts);

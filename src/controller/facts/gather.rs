@@ -67,7 +67,7 @@ pub(crate) fn gather(
 fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
     let (address, (sender, answer)) = (node.address(), std::sync::mpsc::sync_channel(1));
     let is_known = members.member(&node.name).is_some_and(|member| member.address == address);
-    if is_known || node.connection.proxy_command().is_some() {
+    if is_known || node.dials_out() || node.connection.proxy_command().is_some() {
         return None;
     }
     std::thread::spawn(move || sender.send(crate::names::resolve_address(&address).err()));

@@ -15,6 +15,7 @@ use crate::controller::facts::observe::client::{
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::observe::starting::is_progress;
 use crate::controller::facts::placement::homes::must_be_here;
+use crate::controller::facts::placement::host_notes::noted_paths;
 use crate::controller::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::controller::host::{Layout, NodePaths, names, unit};
 use crate::wire::error::{Code, Failure};
@@ -179,8 +180,19 @@ impl<'a> NodeManager<'a> {
     ) -> Result<(Option<Membership>, BTreeMap<String, NodeAnswer>), Failure> {
         let state = self.cluster.state()?;
         let mut contacts = self.cluster.contacts();
-        let known = state.iter().flat_map(|state| state.known().members);
-        contacts.extend(known.filter_map(|node| Contact::at(&node.name, &node.address)));
+        for member in state.iter().flat_map(|state| state.known().members) {
+            let Some(direct) = Contact::at(&member.name, &member.address) else { continue };
+            let node = self.cluster.topology.node(&member.name);
+            // A node that has left the inventory may be one that cannot be dialled.
+            if node.is_none()
+                && let Some(paths) = noted_paths(self.cluster, &member.name)
+                && let Some(login) = paths.connection.login()
+            {
+                let by_way_of = Some(login.way_to_own_port(&paths.listen));
+                contacts.push(Contact { by_way_of, ..direct.clone() });
+            }
+            contacts.extend((!node.is_some_and(NodeSpec::dials_out)).then_some(direct));
+        }
         let mut answers = self.client.ask_all(&contacts, ASK_LIMIT);
         let membership = Membership::reported(&answers).or_else(|| state.as_ref().map(Into::into));
         let known = |name: &str| contacts.iter().any(|contact| contact.name == name);

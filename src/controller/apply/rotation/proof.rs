@@ -66,8 +66,10 @@ impl KeyManager<'_> {
         for (NodeSpec { name, .. }, outcome) in nodes.iter().zip(outcomes) {
             for dialled in outcome.map_err(|error| error.to_string())? {
                 let other = &dialled.node;
+                // The private address of a node that dials out may be a stranger's at this site.
+                let dials_out = self.cluster.topology.node(other).is_some_and(NodeSpec::dials_out);
                 match dialled.outcome {
-                    Outcome::Stranger(why) => {
+                    Outcome::Stranger(why) if !dials_out => {
                         return Err(format!("{name} does not recognise {other}: {why}"));
                     }
                     Outcome::Denied(why) => {

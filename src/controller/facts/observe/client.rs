@@ -42,7 +42,10 @@ pub struct Contact {
 
 impl Contact {
     pub fn of(node: &NodeSpec) -> Contact {
-        let by_way_of = node.connection.shared_proxy_command();
+        let by_way_of = match node.connection.login().filter(|_| node.dials_out()) {
+            Some(login) => Some(login.way_to_own_port(&node.listen)),
+            None => node.connection.shared_proxy_command(),
+        };
         Contact { name: node.name.clone(), host: node.host.clone(), port: node.port, by_way_of }
     }
 

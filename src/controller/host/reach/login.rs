@@ -121,6 +121,18 @@ impl Login {
         }
     }
 
+    /// Like [`Login::shared_proxy_command`], by loopback if the node listens there: its address may
+    /// be that of a router, which leads nowhere from inside.
+    pub(crate) fn way_to_own_port(&self, listen: &[String]) -> Vec<String> {
+        let mut words = self.shared_proxy_command();
+        if listen.iter().any(|address| address.starts_with("0.0.0.0:"))
+            && let Some(target) = words.iter_mut().find(|word| *word == "%h:%p")
+        {
+            "127.0.0.1:%p".clone_into(target);
+        }
+        words
+    }
+
     fn forwarding(&self, ours: &[&str]) -> Vec<String> {
         let words = self.words_with(ours);
         let words = words.iter().map(|word| escape_tokens(&word.to_string_lossy()));

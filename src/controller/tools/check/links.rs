@@ -31,6 +31,10 @@ pub fn judge_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
                     slowest = slowest.max(dialled.micros);
                 }
                 Outcome::Recognised => recognised.push(from),
+                _ if node.dials_out() && has_no_way(&dialled.outcome) => {
+                    let peer = nodes.iter().find(|peer| peer.name == from);
+                    rows.extend(peer.map(|peer| judge_call_back(node, peer, dialled, tried)));
+                }
                 _ => rows.push(judge_link(node, from, dialled)),
             }
         }
@@ -70,6 +74,38 @@ fn of<'a>(
         }
         Tried::Failed(_) | Tried::TooLate => None,
     })
+}
+
+/// Whether a dial did not come to the node at all.
+fn has_no_way(outcome: &Outcome) -> bool {
+    use Outcome::{Refused, Silent, Stranger, Unreachable, Unresolved};
+    matches!(outcome, Refused | Silent | Unresolved(_) | Unreachable(_) | Stranger(_))
+}
+
+/// `peer` cannot dial `node`, which dials out. Nothing is relayed, so the other direction decides.
+fn judge_call_back(
+    node: &NodeSpec,
+    peer: &NodeSpec,
+    dialled: &Dialled,
+    tried: &[(&str, Tried)],
+) -> Row {
+    let (name, from) = (&node.name, &peer.name);
+    if node.roles().is_empty() && peer.roles().is_empty() {
+        return Row::pass(name, "link", format!("{from} cannot dial it, and needs no link to it"));
+    }
+    match of(peer, tried).find(|(caller, _)| caller == name) {
+        Some((_, back)) if has_no_way(&back.outcome) => {
+            let row = judge_link(node, from, dialled);
+            let detail = format!("neither {from} nor {name} can dial the other: {}", row.detail);
+            Row { detail, ..row }
+        }
+        // Any other fault of that direction has a row of its own.
+        Some(_) => Row::pass(name, "link", format!("{from} cannot dial it, so it calls back")),
+        None => {
+            let detail = format!("{from} cannot dial it, and the other direction was not tried");
+            Row::new(Grade::Warn, name, "link", detail, "mend what failed, and check again")
+        }
+    }
 }
 
 fn judge_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {

@@ -17,8 +17,8 @@ static MARK: &str =
     concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-6;");
 
 /// The second line: a word for each [`Capability`]. Readers ignore words that they do not know.
-static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history log-file history-keep limits \
-     dials-out;";
+static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \
+                             log-file history-keep limits dials-out;";
 
 /// The length of the second line's prefix, with its space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;

@@ -7,8 +7,8 @@
 //! **Evidence of death.** When a process dies, its kernel closes its connections and refuses new
 //! ones. So a link that breaks is dialled again at once, and a refusal is reported: the cluster
 //! need not wait for a timeout to elect anew. Connections may be closed a little before the
-//! listening socket, so a dial that breaks is repeated a few times within [`PROBES`]. After a link by
-//! call-back no refusal is evidence: the peer was never reached at its address.
+//! listening socket, so a dial that breaks is repeated a few times within [`PROBES`]. After a link
+//! by call-back no refusal is evidence: the peer was never reached at its address.
 
 use super::PeerAddress;
 use super::call_back::{Caller, Ways};

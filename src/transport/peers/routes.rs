@@ -22,8 +22,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A file in the keys directory with `ID HOST:PORT` for each node, and `name ID NAME` for those with
-/// a role. May be missing.
+/// A file in the keys directory with `ID HOST:PORT` for each node, and `name ID NAME` for those
+/// with a role. May be missing.
 pub(crate) const ADDRESSES: &str = "addresses";
 
 /// How long a trial login may take: less than a client waits by default, so that it gets the

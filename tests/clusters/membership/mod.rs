@@ -3,6 +3,7 @@
 pub mod addresses;
 pub mod autopilot;
 pub mod clients;
+pub mod dials_out;
 pub mod joining;
 pub mod members;
 pub mod refused_plans;

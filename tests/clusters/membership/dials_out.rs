@@ -1,0 +1,60 @@
+//! What is refused where nodes dial out. `scripts/nemesis --nat` has them behind a real NAT.
+
+use crate::beside_others;
+use crate::harness::{ALL_ROLES, Cluster, Quorums, free_port, paxos_ctl};
+use std::fs;
+
+fn mark_all(cluster: &Cluster, value: &str) {
+    let marked = format!("vars:\n    paxos_dials_out: {value}\n");
+    cluster.edit_inventory(|text| text.replace("vars:\n", &marked));
+}
+
+#[test]
+fn a_program_without_call_backs_is_refused() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    let (older, mut bytes) = (cluster.path("older"), fs::read(paxos_ctl()).unwrap());
+    for at in Vec::from_iter(memchr::memmem::find_iter(&bytes, " dials-out")) {
+        bytes[at + 1] = b'x';
+    }
+    fs::copy(paxos_ctl(), &older).unwrap();
+    fs::write(&older, bytes).unwrap();
+    let upgrade = |program: &std::path::Path| {
+        cluster.ctl(&["upgrade", "--yes", "--binary", program.to_str().unwrap()])
+    };
+    upgrade(&older).expect(0);
+
+    mark_all(&cluster, "true");
+    let deployed = cluster.deploy();
+    upgrade(paxos_ctl()).expect(0);
+    for refused in [deployed, cluster.ctl(&["rollback", "--yes"]), upgrade(&older)] {
+        let said = refused.expect(78).said();
+        assert!(said.contains("does not know paxos_dials_out"), "{said}");
+    }
+
+    cluster.edit_inventory(|text| text.replace("dials_out: true", "dials_out: false"));
+    cluster.ctl(&["rollback", "--yes"]).expect(0);
+    let settings = fs::read_to_string(cluster.directory("node1").join("config.yaml")).unwrap();
+    assert!(!settings.contains("dials_out"), "{settings}");
+}
+
+#[test]
+fn a_call_back_confirms_no_address() {
+    let _share = beside_others();
+    let nodes = ["node1", "node2"];
+    let cluster = Cluster::found_with(&nodes.map(|node| (node, ALL_ROLES)), Quorums::Majority);
+    let pids = nodes.map(|node| cluster.pid(node));
+    mark_all(&cluster, "perhaps");
+    assert!(cluster.deploy().expect(78).said().contains("true or false"));
+    cluster.edit_inventory(|text| text.replace("perhaps", "yes"));
+    cluster.deploy().expect(0);
+    assert_eq!(nodes.map(|node| cluster.pid(node)), pids, "the setting needs no restart");
+
+    // One right address is enough for the pair.
+    let answers = nodes.map(|node| {
+        let words = format!("members address {node} 127.0.0.1:{} --timeout 20s", free_port());
+        cluster.ask("node1", &words).said()
+    });
+    assert!(answers.iter().any(|said| said.contains("has no link with")), "{answers:?}");
+    cluster.ask("node1", "put /k v").expect(0);
+}

@@ -16,7 +16,7 @@ from typing import Callable
 
 from cluster import PORT_BASE
 from faults import kill
-from health_systems import CALL_ERRORS, DISK_BYTES, NAME_SERVERS, System, enter, mount
+from health_systems import CALL_ERRORS, DISK_BYTES, NAME_SERVERS, Paxos, System, enter, mount
 from network import HUB, Undo, drop, inside
 from processes import Failure, in_thread, poll_until, spawn
 
@@ -35,13 +35,15 @@ def large_packets(system: System, node: str) -> list[Undo]:
 
 def lane_cut(system: System, node: str) -> list[Undo]:
     """Of the node's connections to each peer, only that with the smallest packets goes on."""
-    undo = []
+    # So do its two call-backs, which are the peer's lanes.
+    undo, count = [], 3 if isinstance(system, Paxos) and node == system.dials_out else 1
     for peer in peers(system, node):
         port = PORT_BASE + int(peer[1:])
         listed = subprocess.check_output(inside(node, "ss", "-tinHO", f"dport = :{port}")).decode()
         found = re.findall(r":(\d+) +\S+:\d+ .*bytes_sent:(\d+) .*data_segs_out:(\d+)", listed)
-        kept = min(found, key=lambda it: int(it[1]) / int(it[2]))[0]
-        undo.append(drop(peer, [node], f"tcp dport {port} tcp sport != {kept}"))
+        found.sort(key=lambda it: int(it[1]) / int(it[2]))
+        kept = ", ".join(it[0] for it in found[:count])
+        undo.append(drop(peer, [node], f"tcp dport {port} tcp sport != {{ {kept} }}"))
     return undo
 
 

@@ -92,6 +92,9 @@ def new_trial(system: System, victim: str) -> Trial:
 
 
 def try_fault(system: System, name: str, place: str) -> Trial:
+    if isinstance(system, Paxos) and system.dials_out:
+        leader(system)
+        system.lead_at(system.dials_out if place == "leader" else system.members[0])
     leads = leader(system)
     victim = leads if place == "leader" else [it for it in system.stores() if it != leads][-1]
     trial = new_trial(system, victim)
@@ -227,7 +230,7 @@ def perform(options: Options, reasons: list[str]) -> None:
         names, trials = ["restart-without-names"], SLICE
     network.make_hub()
     serve_names()
-    system = Paxos(has_sites=options.nodes == 5)
+    system = Paxos(has_sites=options.nodes == 5, has_nat=options.nat)
     system.found()
     for name, place in trials:
         trial, cause = try_fault(system, name, place), FAULTS[name].cause

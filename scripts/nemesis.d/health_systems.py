@@ -107,14 +107,28 @@ class System(Protocol):
 class Paxos(Cluster):
     """Three nodes, or two sites of two and a witness. They know each other by name."""
 
-    def __init__(self, has_sites: bool) -> None:
+    def __init__(self, has_sites: bool, has_nat: bool = False) -> None:
         super().__init__(5 if has_sites else 3)
+        # The node that no peer can dial.
+        self.dials_out = self.stores()[-1] if has_nat else None
         self._clients: dict[tuple[str, float], Any] = {}
 
     def found(self) -> None:
         for node in self.members:
             make_disk(directory(node))
         super().found()
+
+    def start(self, node: str) -> None:
+        if node == self.dials_out:
+            peers = ", ".join(map(address, self.members))
+            match = f"ip saddr {{ {peers} }} tcp dport {PORT_BASE + int(node[1:])}"
+            network.drop_matching(node, match, table="firewall")
+        super().start(node)
+
+    def lead_at(self, node: str) -> None:
+        command = self._command(node, "leader", "transfer", node)
+        if not poll_until(60, lambda: subprocess.run(command, capture_output=True).returncode == 0):
+            raise Failure(f"{node} does not take the lead")
 
     def stores(self) -> list[str]:
         return self.members[:4]
@@ -127,6 +141,8 @@ class Paxos(Cluster):
                         "paxos_port": PORT_BASE + number,
                         "paxos_http": f"127.0.0.1:{PORT_BASE + 1000 + number}"}
                  for number, node in enumerate(self.members, 1)}
+        if self.dials_out:
+            hosts[self.dials_out]["paxos_dials_out"] = True
         stores = {"hosts": dict.fromkeys(self.stores())}
         INVENTORY.parent.mkdir(exist_ok=True)
         INVENTORY.write_text(json.dumps({"all": {

@@ -47,7 +47,8 @@ def blocker(options: Options) -> str | None:
         return "pidfd_open needs Python 3.9 and Linux 5.3"
     etcd = {"etcd": "etcd-server, or see scripts/fetch-etcd"} if options.with_etcd else {}
     health = HEALTH_PACKAGES if options.health else {}
-    for tool, package in {**PACKAGES, **health, **etcd}.items():
+    sshd = {"sshd": "openssh-server"} if options.nat and not options.health else {}
+    for tool, package in {**PACKAGES, **health, **etcd, **sshd}.items():
         if not shutil.which(tool):
             return f"{tool} is missing; install {package}"
     for program in (options.paxos, options.ctl):
@@ -115,15 +116,16 @@ def remove(folder: Path) -> None:
         time.sleep(0.1)
 
 
-def health_names() -> list[str]:
-    """Their module loads the Python client, of which only a run has a copy beside it."""
+def names(of_health: bool) -> list[str]:
+    """Their modules load the Python client, of which only a run has a copy beside it."""
     sys.path.insert(1, str(ROOT / "examples"))
     from health_run import NAMES
-    return NAMES
+    from nat_run import STAGES
+    return NAMES if of_health else list(STAGES)
 
 
 def main() -> int:
-    options = parse(health_names)
+    options = parse(names)
     if options.self_test:
         tests = unittest.main(None, argv=["nemesis", *SELF_TESTS], exit=False)
         return RIGHT if tests.result.wasSuccessful() else WRONG

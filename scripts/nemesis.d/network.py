@@ -55,10 +55,14 @@ def nft(host: str, rules: str) -> None:
 
 def drop(host: str, senders: Sequence[str], match: str = "") -> Undo:
     """Makes a host drop the packets of these senders: all, or those that match."""
-    rule = f"ip saddr {{ {', '.join(map(address, senders))} }} {match} drop"
-    chain = f"chain input {{ type filter hook input priority 0; {rule}; }}"
-    nft(host, f"table ip faults {{ {chain}; }}")
-    return lambda: nft(host, "flush ruleset")
+    return drop_matching(host, f"ip saddr {{ {', '.join(map(address, senders))} }} {match}")
+
+
+def drop_matching(host: str, match: str, table: str = "faults") -> Undo:
+    """The undo ends all rules of that table."""
+    chain = f"chain input {{ type filter hook input priority 0; {match} drop; }}"
+    nft(host, f"table ip {table} {{ {chain}; }}")
+    return lambda: nft(host, f"flush table ip {table}")
 
 
 def cut(these: Sequence[str], those: Sequence[str]) -> list[Undo]:

@@ -113,6 +113,7 @@ class Options:
     self_test: bool
     health: bool = False
     with_etcd: bool = False
+    nat: bool = False
 
 
 class Parser(argparse.ArgumentParser):
@@ -121,7 +122,7 @@ class Parser(argparse.ArgumentParser):
         self.exit(USAGE, f"nemesis: {message}\n")
 
 
-def parse(health_names: Callable[[], list[str]]) -> Options:
+def parse(names: Callable[[bool], list[str]]) -> Options:
     parser = Parser(
         prog="scripts/nemesis",
         description="Runs locks, transfers, watches and leases under faults. Needs root.",
@@ -144,6 +145,9 @@ def parse(health_names: Callable[[], list[str]]) -> Options:
     add("--health", action="store_true",
         help="judge faults that leave a node half alive; see docs/internals/testing.md. Five "
              "nodes are two sites and a witness, and --seconds is the length of the full load")
+    add("--nat", action="store_true",
+        help="the life of two nodes behind NAT and one outside; --faults names its stages. With "
+             "--health: the faults hit a node that no peer can dial")
     add("--etcd", action="store_true", help="with --health: then the same faults at etcd")
     add("--self-test", action="store_true", help="only test the checks; needs no root")
     given = parser.parse_args()
@@ -151,14 +155,16 @@ def parse(health_names: Callable[[], list[str]]) -> Options:
         parser.error("--slice has its own faults; leave out --faults and --seconds")
     if given.etcd and not given.health:
         parser.error("--etcd needs --health")
-    known = health_names() if given.health else list(FAULTS)
+    if given.nat and not given.health and given.nodes == 5:
+        parser.error("--nat has three nodes, except with --health")
+    known = names(given.health) if given.health or given.nat else list(FAULTS)
     for name in given.faults:
         if name not in known:
             parser.error(f"no fault is named {name!r}; there are: {', '.join(known)}")
     return Options(
         seconds=60 if given.seconds is None else given.seconds,
         seed=given.seed,
-        nodes=given.nodes or (3 if given.seed % 2 else 5),
+        nodes=given.nodes or (3 if given.seed % 2 or given.nat else 5),
         faults=given.faults,
         is_slice=given.slice,
         paxos=Path(os.environ.get("PAXOS") or given.programs / "paxos").absolute(),
@@ -168,4 +174,5 @@ def parse(health_names: Callable[[], list[str]]) -> Options:
         self_test=given.self_test,
         health=given.health,
         with_etcd=given.etcd,
+        nat=given.nat,
     )

@@ -43,6 +43,9 @@ class Run:
             # It loads the run's copy of the Python client.
             import health_run
             return health_run.perform(self.options, self.seen.wrong)
+        if self.options.nat:
+            import nat_run
+            return nat_run.perform(self.options)
         self._set_up()
         # By the end, every client must have succeeded since the last change of the members.
         self._since_change = self.clients.progress()
@@ -164,7 +167,7 @@ def perform_and_report(run: Run) -> int:
     figures = {"seed": options.seed, "seconds": round(now() - STARTED), "nodes": options.nodes,
                "faults": len(run.seen.faults), "added": len(run.cluster.added),
                "removed": len(run.cluster.removed), **run.figures}
-    if options.health:
+    if options.health or options.nat:
         figures = {name: figures[name] for name in ("seconds", "nodes")}
     print("WRONG" if wrong else "right", *(f"{name}={value}" for name, value in figures.items()),
           flush=True)

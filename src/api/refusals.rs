@@ -107,7 +107,7 @@ impl Subject {
 
     fn too_new(&self, version: u16) -> Failure {
         match self.kind {
-            kind if self.has_large_value && kind != Kind::Txn => {
+            kind if self.has_large_value && !matches!(kind, Kind::Txn | Kind::Lease) => {
                 let message = format!(
                     "the value has more than {VALUE_BYTES_MAX} bytes, the limit of cluster version \
                      {version}"

@@ -103,6 +103,7 @@ impl Budget {
         let after_wait = || timeout.saturating_sub(started.elapsed()).max(timeout / 4);
         let most = match &asked.request {
             Request::Txn { txn, .. } if txn.may_write() => results_bytes_max(txn),
+            Request::Contend { contender, .. } => results_bytes_max(&contender.join()),
             _ => 0,
         };
         let (_results, left) = if most > SMALL_BYTES {

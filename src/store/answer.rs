@@ -147,6 +147,9 @@ impl<S: ReadEngine> View<S> {
             }
             Request::List(scan) => self.list_page(scan, meter),
             Request::Txn { txn, .. } => self.txn(txn, outcome, meter).map(Response::Txn),
+            Request::Contend { contender, .. } => {
+                self.txn(&contender.join(), outcome, meter).map(Response::Txn)
+            }
             Request::DeleteRange(_) => Ok(self.deleted(outcome)),
             Request::ShowLease { id, keys } => {
                 let mut info = self.lease(*id).ok_or(Refusal::NoLease)?;

@@ -9,6 +9,7 @@ use super::engine::{Engine, ReadEngine, Space};
 use super::history::check_revision;
 use super::import::Imported;
 use super::leases::holders::check_leases;
+use super::locks::Contender;
 use super::outcome::Outcome;
 use super::outcome::{Refusal, TxnOutcome};
 use super::range::{Item, KeyRange, LeaseId};
@@ -46,6 +47,10 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
         }
         Request::GrantLease { id, ttl_seconds, note: _ } => {
             digest.words([9, id.map_or(0, |id| id.0.cast_unsigned()), *ttl_seconds]);
+        }
+        Request::Contend { contender, ttl_seconds, note: _ } => {
+            digest.words([18, *ttl_seconds]);
+            digest.txn(&contender.join());
         }
         Request::RevokeLease(id) => digest.words([10, id.0.cast_unsigned()]),
         Request::Compact(revision) => digest.words([11, *revision]),
@@ -120,6 +125,9 @@ impl<E: Engine> Writer<'_, E> {
                 let granted = self.grant(*id, *ttl_seconds);
                 granted.inspect(|id| self.record_holder(*id, note)).map(Outcome::Granted)
             }
+            Request::Contend { contender, ttl_seconds, note } => {
+                self.contend(contender, *ttl_seconds, note).map(Outcome::Txn)
+            }
             Request::RevokeLease(id) => self.revoke(*id).map(written),
             Request::Compact(revision) => {
                 // As in etcd, each compaction must go further than the last.
@@ -145,6 +153,22 @@ impl<E: Engine> Writer<'_, E> {
             | Request::ListLeases => unreachable!("the decoder refuses reads"),
         };
         outcome.unwrap_or_else(Outcome::from)
+    }
+
+    fn contend(
+        &mut self,
+        contender: &Contender,
+        ttl_seconds: u64,
+        note: &str,
+    ) -> Result<TxnOutcome, Refusal> {
+        let id = contender.lease();
+        // A key that has outlived a lease of this id would pass for the contender's own.
+        if self.lives(id) || self.peek(Space::Keys, contender.key(), |_| ()).is_some() {
+            return Err(Refusal::LeaseExists);
+        }
+        self.grant(Some(id), ttl_seconds)?;
+        self.record_holder(id, note);
+        self.txn(&contender.join())
     }
 
     fn import(&mut self, part: &Imported) -> Outcome {

@@ -4,6 +4,7 @@
 //! order in which their keys were created. The key's create revision is the fencing token. A
 //! contender holds the lock only once a read has shown its own key among the first.
 
+use super::parts::{Part, put_parts};
 use super::range::{Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use super::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Txn, TxnResult};
 use bytes::Bytes;
@@ -96,6 +97,34 @@ impl Contender {
     /// Its key.
     pub fn key(&self) -> &Bytes {
         &self.key
+    }
+
+    pub(crate) fn lease(&self) -> LeaseId {
+        self.lease
+    }
+
+    /// The lock's name, the lease, the value and the number of holders.
+    pub(crate) fn fields(&self) -> (Bytes, LeaseId, Bytes, u64) {
+        (self.prefix.slice(..self.prefix.len() - 1), self.lease, self.value.clone(), self.holders)
+    }
+
+    /// The reverse. None if no lock has so many holders.
+    pub(crate) fn from_fields(
+        name: &[u8],
+        lease: LeaseId,
+        value: Bytes,
+        holders: u64,
+    ) -> Option<Contender> {
+        (1..=HOLDERS_MAX)
+            .contains(&holders)
+            .then(|| Contender { holders, ..Contender::new(name, lease, value) })
+    }
+
+    /// All that it touches when it joins under a new lease of so many seconds.
+    pub(super) fn parts<'a>(&'a self, seconds: u64, visit: &mut impl FnMut(Part<'a>)) {
+        put_parts(&self.key, &self.value, Attach::Ttl(seconds), visit);
+        visit(Part::Writes(KeyRange::Key(&self.key)));
+        visit(Part::Reads(KeyRange::Prefix(&self.prefix)));
     }
 
     fn reads(&self) -> Vec<Op> {

@@ -15,11 +15,12 @@ use super::import::{ImportStep, Imported};
 use super::leases::LeaseInfo;
 use super::leases::filter::{self, LeaseCount};
 use super::leases::holders::{LeaseHolder, NOTE_BYTES_MAX};
+use super::locks::Contender;
 use super::outcome::TxnOutcome;
 use super::parts::{PART_BYTES, limit, put_parts, read_parts, txn_parts};
 use super::range::{Detail, Item, KeyRange, KeyValue, LeaseId};
 use super::txn::{Attach, Op, OpResult, Txn, TxnResult};
-use super::versions::HISTORY_VERSION;
+use super::versions::{CONTEND_VERSION, HISTORY_VERSION};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -126,6 +127,16 @@ pub enum Request {
     Import(Arc<Imported>),
     /// Another step of an import.
     ImportStep(ImportStep),
+    /// Make the lease of a contender and join the queue of its lock, both or neither. The response
+    /// is that to [`Contender::join`].
+    Contend {
+        /// Its lease and its key must not exist.
+        contender: Box<Contender>,
+        /// As for [`Request::GrantLease`].
+        ttl_seconds: u64,
+        /// The same.
+        note: String,
+    },
 }
 
 /// What a request gets that succeeds.
@@ -277,9 +288,18 @@ impl Request {
         Request::GrantLease { id: None, ttl_seconds, note: String::new() }
     }
 
+    /// The lease of a contender, and its place in the queue.
+    pub fn contend(contender: Contender, ttl_seconds: u64, note: &str) -> Request {
+        Request::Contend { contender: Box::new(contender), ttl_seconds, note: note.to_owned() }
+    }
+
     /// The note of a grant; empty for all other requests.
     pub(crate) fn note(&self) -> &str {
-        if let Request::GrantLease { note, .. } = self { note } else { "" }
+        if let Request::GrantLease { note, .. } | Request::Contend { note, .. } = self {
+            note
+        } else {
+            ""
+        }
     }
 
     /// Whether only programs that know tenants can read it, whatever the cluster version is.
@@ -327,6 +347,7 @@ impl Request {
             }
             Request::Watch(poll) => (Kind::Watch, NEW, poll.keys.start(), Effect::Watch(poll)),
             Request::GrantLease { .. } => (Kind::Lease, NEW, &NO_KEY, computed),
+            Request::Contend { .. } => (Kind::Lease, CONTEND_VERSION, &NO_KEY, computed),
             Request::RenewLease(id) => (Kind::Lease, NEW, &NO_KEY, Effect::Renew(*id)),
             Request::RevokeLease(_) => (Kind::Lease, NEW, &NO_KEY, written),
             Request::ShowLease { .. }
@@ -375,6 +396,7 @@ impl Request {
             Request::Txn { txn, .. } => txn_parts(txn, visit),
             Request::Watch(poll) => visit(Part::Reads(poll.keys.borrowed())),
             Request::GrantLease { ttl_seconds, .. } => visit(Part::Grants(*ttl_seconds)),
+            Request::Contend { contender, ttl_seconds, .. } => contender.parts(*ttl_seconds, visit),
             Request::RenewLease(id) | Request::RevokeLease(id) => visit(Part::UsesLease(*id)),
             Request::ShowLease { .. } | Request::ListLeases => visit(Part::ReadsLeases),
             Request::FindEmptyLeases { .. } | Request::CountLeases => visit(Part::PrunesLeases),

@@ -36,5 +36,8 @@ pub(crate) const TENANTS_VERSION: u16 = 6;
 /// The record of an import says where its source was serving.
 pub(crate) const IMPORT_SOURCES_VERSION: u16 = 6;
 
+/// One command grants a lease and joins the queue of a lock under it.
+pub(crate) const CONTEND_VERSION: u16 = 6;
+
 /// The highest of them.
 pub(crate) const NEWEST: u16 = 6;

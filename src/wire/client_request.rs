@@ -93,7 +93,9 @@ fn check_newer(request: &Request) -> Result<(), Failure> {
     if let Request::Txn { txn, .. } = request {
         txn.check().map_err(refused_txn)?;
     }
-    if matches!(request, Request::GrantLease { id: Some(LeaseId(0)), .. }) {
+    if matches!(request, Request::GrantLease { id: Some(LeaseId(0)), .. })
+        || matches!(request, Request::Contend { contender, .. } if contender.lease().0 == 0)
+    {
         return Err(Failure::usage("0 is no id of a lease", "choose another, or let the cluster"));
     }
     let mut longest = 0;

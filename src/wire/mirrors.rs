@@ -13,6 +13,7 @@ use crate::store::import::{ImportSize, ImportStep, Imported};
 use crate::store::leases::LeaseInfo;
 use crate::store::leases::filter::{LeaseCount, LeaseFilter};
 use crate::store::leases::holders::LeaseHolder;
+use crate::store::locks::Contender;
 use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
 use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
@@ -90,6 +91,19 @@ impl Mirrored for (LeaseId, u64) {
 
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<(LeaseId, u64), D::Error> {
         Deserialize::deserialize(from).map(|(id, seconds)| (LeaseId(id), seconds))
+    }
+}
+
+impl Mirrored for Contender {
+    fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let (name, lease, value, holders) = self.fields();
+        (name, lease.0, value, holders).serialize(to)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Contender, D::Error> {
+        let (name, lease, value, holders): (Bytes, _, _, _) = Deserialize::deserialize(from)?;
+        Contender::from_fields(&name, LeaseId(lease), value, holders)
+            .ok_or_else(|| serde::de::Error::custom("no lock has so many holders"))
     }
 }
 
@@ -189,6 +203,11 @@ mirrors! {
         Begin,
         Import(#[serde(with = "via")] Arc<Imported>),
         ImportStep(#[serde(with = "via")] ImportStep),
+        Contend {
+            #[serde(with = "via")] contender: Box<Contender>,
+            ttl_seconds: u64,
+            note: String,
+        },
     }
 
     enum ImportStepMirror for ImportStep = "ImportStep" {

@@ -1,16 +1,22 @@
 //! What nodes store from cluster version 6 on: the user of a sidecar that was granted a lease,
-//! and the source of an import.
+//! the source of an import, and the command that grants a lease and joins a lock.
 //!
 //! Once that version is released, `cluster_version_6/` must never be written again.
 
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
 use crate::disk_fixture::owner;
 use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern, without_pattern};
+use paxos_ssh::client::LeaseId;
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::store::command::Operation;
 use paxos_ssh::store::import::ImportStep;
+use paxos_ssh::store::locks::Contender;
 use paxos_ssh::store::request::{Request, Response};
 use std::path::Path;
+
+fn contend() -> Request {
+    Request::contend(Contender::among(b"lock", LeaseId(77), 2), 900, "a note")
+}
 
 /// At versions 5 and 6, a lease for a user of a sidecar and one for a person on a node's host.
 fn write_sample(directory: &Path) {
@@ -24,6 +30,7 @@ fn write_sample(directory: &Path) {
     }
     let (prefix, source) = ("app/".into(), "192.0.2.1:2379".into());
     node.ask(Request::ImportStep(ImportStep::CompleteFrom { prefix, source }));
+    node.ask_as(&Caller::new("holder", None), contend(), Some("once")).unwrap();
     write_snapshot(directory, &node);
     node.ask(Request::Begin);
 }
@@ -36,8 +43,13 @@ fn the_users_of_leases_are_read_from_the_log_and_from_a_snapshot() {
         write_sample(fresh.path());
         copy(fresh.path(), &sample, without_pattern);
     }
-    let counts = [("local", None, 2), ("sidecar", None, 1), ("sidecar", Some("alice"), 1)]
-        .map(|(user, login, count)| (user.to_owned(), login.map(str::to_owned), count));
+    let counts = [
+        ("local", None, 2),
+        ("holder", None, 1),
+        ("sidecar", None, 1),
+        ("sidecar", Some("alice"), 1),
+    ]
+    .map(|(user, login, count)| (user.to_owned(), login.map(str::to_owned), count));
     let digests = [true, false].map(|has_snapshot| {
         let directory = tempfile::tempdir().unwrap();
         copy(&sample, directory.path(), |sample| with_pattern(&sample));
@@ -50,6 +62,9 @@ fn the_users_of_leases_are_read_from_the_log_and_from_a_snapshot() {
         let found = node.ask(Request::ImportStep(ImportStep::FindSources(None)));
         let Response::ImportSources { sources, .. } = found else { panic!("{found:?}") };
         assert_eq!(sources, ["192.0.2.1:2379"]);
+        let repeated =
+            node.with_new_session().ask_as(&Caller::new("holder", None), contend(), Some("once"));
+        assert!(matches!(&repeated, Ok(Response::Txn(joined)) if joined.succeeded), "{repeated:?}");
         digest
     });
     assert_eq!(digests[0], digests[1]);

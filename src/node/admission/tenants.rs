@@ -28,6 +28,9 @@ const LOCK_BYTES_MAX: u64 = 4096;
 
 /// The key of a contender under its own lease, if the request adds nothing else.
 fn contender(request: &Request) -> Option<&[u8]> {
+    if let Request::Contend { contender, .. } = request {
+        return Some(contender.key());
+    }
     let (mut added, mut key, mut lease) = (0, None, None);
     request.parts(&mut |part| match part {
         Part::Adds(it, _) => (added, key) = (added + 1, Some(it)),
@@ -37,7 +40,7 @@ fn contender(request: &Request) -> Option<&[u8]> {
     key.filter(|key| added == 1 && lock_of(key).is_some_and(|(_, id)| lease == Some(id)))
 }
 
-/// Whether it is one of the two steps of taking a lock.
+/// Whether it is one of the two steps of taking a lock, or both.
 fn is_for_lock(request: &Request) -> bool {
     (matches!(request, Request::GrantLease { .. }) || contender(request).is_some())
         && request.bytes() as u64 <= LOCK_BYTES_MAX
@@ -92,7 +95,17 @@ impl Admission {
         }
         let Some(client) = &command.requester else { return };
         if budget.is_some_and(|(it, limit)| it.counted() > limit) && is_for_lock(request) {
-            let bytes = growth(request, client, None);
+            let mut bytes = growth(request, client, None);
+            if let Request::Contend { contender, ttl_seconds, note } = request {
+                let Outcome::Txn(_) = outcome else { return };
+                // The lease and the key may end apart.
+                let grant =
+                    Request::GrantLease { id: None, ttl_seconds: *ttl_seconds, note: note.clone() };
+                let (row, of_lease) =
+                    (LockRow::Lease(contender.lease()), growth(&grant, client, None));
+                self.ledger.note_lock(client.tenant(), row, of_lease, now);
+                bytes = bytes.saturating_sub(of_lease);
+            }
             // A larger value may have been admitted while the key was still new.
             let takes_room = |key: &&[u8]| {
                 store.size_and_origin(key).is_some_and(|(_, created)| {

@@ -9,6 +9,7 @@ use crate::store::answer::{Answer, Question};
 use crate::store::command::SessionId;
 use crate::store::outcome::Refusal;
 use crate::store::outcome::code::OutcomeCode;
+use crate::store::versions::TENANTS_VERSION;
 use crate::wire::frame::{QUESTIONS_PROTOCOL, TENANTS_PROTOCOL};
 use crate::wire::show::answer::Record;
 use crate::wire::{DecodeError, decode, encode, split};
@@ -281,7 +282,9 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
         // In this form a program that does not know the request still answers.
         StoreCall::Ask { token, patience, question }
             if protocol < QUESTIONS_PROTOCOL
-                || (protocol < TENANTS_PROTOCOL && question.request.is_about_tenants()) =>
+                || (protocol < TENANTS_PROTOCOL
+                    && (question.request.is_about_tenants()
+                        || question.request.facts().cluster_version >= TENANTS_VERSION)) =>
         {
             let (token, patience, query) = (*token, *patience, store_question::as_list(question));
             let call = StoreCall::Read { token, page: 0, linearizable: true, patience, query };

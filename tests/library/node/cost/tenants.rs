@@ -241,3 +241,36 @@ fn a_key_that_is_deleted_and_written_again_keeps_its_room_in_a_quota() {
     let other = node.begin(&user, put("a/l", 60));
     assert_eq!(node.served(&[again, other]), 1);
 }
+
+fn contend(lease: i64) -> Request {
+    Request::contend(Contender::new(b"lock", LeaseId(lease), Bytes::new()), 600, "")
+}
+
+#[test]
+fn locks_of_one_command_share_the_reserve() {
+    for [noisy, quiet] in pairs() {
+        let mut node = Node::limited_to(4 << 20);
+        node.fill_up(&noisy);
+        let taken =
+            (1..500).take_while(|id| node.write(&noisy, contend(*id), None).is_ok()).count();
+        assert!((5..50).contains(&taken), "{taken}");
+        node.write(&quiet, contend(1_000), None).unwrap().unwrap();
+    }
+}
+
+#[test]
+fn a_refused_contender_leaves_neither_lease_nor_key() {
+    let caller = Caller::new("user", None);
+    let [mut old, mut limited, mut used] = [5, 6, 6].map(Node::at);
+    assert_eq!(old.write(&caller, contend(1), None).unwrap(), Err(Refusal::Version(5).into()));
+    limited.set("quotas: {lock/: 1KiB}");
+    limited.write(&caller, put("lock/x", 1_016), None).unwrap().unwrap();
+    assert!(matches!(limited.write(&caller, contend(1), None), Err(RequestError::NoSpace(_))));
+    used.write(&caller, put("lock/1", 0), None).unwrap().unwrap();
+    assert_eq!(used.write(&caller, contend(1), None).unwrap(), Err(Refusal::LeaseExists.into()));
+    for (mut node, keys) in [(old, 0), (limited, 1), (used, 1)] {
+        let leases = node.write(&caller, Request::ListLeases, None).unwrap();
+        assert!(matches!(leases, Ok(Response::Leases { count: 0, .. })), "{leases:?}");
+        assert_eq!(node.keys(), keys);
+    }
+}

@@ -7,7 +7,6 @@ use super::rpc::RpcClient;
 use super::ssh_config::Node;
 use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
 use crate::wire::error::Code;
-use crate::wire::rpc::Dialect;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -50,8 +49,8 @@ async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, Ask
         let mut said = String::new();
         loop {
             match stream.output.next().await {
-                ChannelEvent::Stdout(_greeting) => {
-                    return Ok(start(stream).speaking(Dialect::Second));
+                ChannelEvent::Stdout(greeting) => {
+                    return Ok(start(stream).greeted_by(&greeting));
                 }
                 ChannelEvent::Stderr(text) => said = String::from_utf8_lossy(&text).into_owned(),
                 ChannelEvent::Exit(exit) if exit == u32::from(Code::Busy.exit()) => {

@@ -27,7 +27,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -143,6 +143,8 @@ struct Shared {
     state: Mutex<RpcState>,
     shortcut: Option<Shortcut>,
     alarm_moved: Notify,
+    /// The cluster version in the server's greeting, once that has come.
+    greeted: watch::Sender<Option<u16>>,
     over: CancellationToken,
 }
 
@@ -297,9 +299,25 @@ impl RpcClient {
         client
     }
 
-    /// For a server that knows this dialect.
-    pub(super) fn speaking(self, dialect: Dialect) -> RpcClient {
-        RpcClient { dialect, ..self }
+    /// For a server of the second dialect, whose greeting the caller has read.
+    pub(super) fn greeted_by(self, greeting: &Bytes) -> RpcClient {
+        if let Err(reason) = answer(&mut FrameDecoder::new(), greeting, &self.shared) {
+            self.shared.finish(&reason);
+        }
+        RpcClient { dialect: Dialect::Second, ..self }
+    }
+
+    /// Whether the server reads the requests of a version that only a greeting can name.
+    async fn reads_version(&self, version: u16, limit: Duration) -> Result<bool, RpcError> {
+        if self.dialect == Dialect::First {
+            return Ok(false);
+        }
+        let mut greeted = self.shared.greeted.subscribe();
+        let waiting = async { *greeted.wait_for(Option::is_some).await.ok()? };
+        match tokio::time::timeout(limit, self.shared.over.run_until_cancelled(waiting)).await {
+            Ok(Some(Some(newest))) => Ok(version <= newest),
+            _ => Err(RpcError::NotSent("the node sent no greeting".to_owned())),
+        }
     }
 
     fn unconnected(shortcut: Option<Shortcut>) -> (RpcClient, mpsc::Receiver<Framed>) {
@@ -332,9 +350,14 @@ impl RpcClient {
         if self.dialect == Dialect::First && !asked.request.note().is_empty() {
             asked.to_mut().request.drop_note();
         }
-        if self.dialect == Dialect::First
-            && let Some(what) = too_new(&asked.request)
+        let mut unknown = too_new(&asked.request).filter(|_| self.dialect == Dialect::First);
+        let version = asked.request.facts().cluster_version;
+        if version > rpc::EMPTY_GREETING_VERSION
+            && !Box::pin(self.reads_version(version, timeout)).await?
         {
+            unknown.get_or_insert("such requests");
+        }
+        if let Some(what) = unknown {
             let message = format!("{what} need a newer program than this node or sidecar runs");
             let hint = ctl_hint!("upgrade the nodes: see {}", "upgrade --help");
             return Err(RpcError::Failed(Failure::new(Code::ConditionFailed, message, hint)));
@@ -477,7 +500,10 @@ fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<
     while let Some(frame) = decoder.next(&mut input).map_err(|error| error.to_string())? {
         match frame.kind {
             FrameKind::Answer => {}
-            FrameKind::Hello => continue,
+            FrameKind::Hello => {
+                shared.greeted.send_replace(Some(rpc::greeted_version(&frame.body)));
+                continue;
+            }
             other => return Err(format!("the node sent a frame of kind {other:?}")),
         }
         let (id, result) = rpc::decode_response(&frame.body).map_err(|error| error.to_string())?;

@@ -5,7 +5,9 @@
 
 use super::clock::Moment;
 use super::{Ask, is_passing, pause};
-use crate::wire::client_request::{LeaseId, NOTE_BYTES_MAX, Request, Response, trusted_millis};
+use crate::wire::client_request::{
+    Contender, LeaseId, LeaseInfo, NOTE_BYTES_MAX, Request, Response, TxnResult, trusted_millis,
+};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::ffi::OsStr;
@@ -41,6 +43,22 @@ impl Tenure {
     ) -> Result<Tenure, Failure> {
         let note = note.to_owned();
         Tenure::begin(cluster, Request::GrantLease { id: None, ttl_seconds, note }).await
+    }
+
+    /// Makes the lease of a contender, and joins the queue with it.
+    pub(super) async fn contend(
+        cluster: &impl Ask,
+        contender: Contender,
+        ttl_seconds: u64,
+        note: &str,
+    ) -> Result<(Tenure, TxnResult), Failure> {
+        let LeaseInfo { id, ttl_seconds, .. } = LeaseInfo::fresh(contender.lease(), ttl_seconds);
+        let sent = watch::Sender::new(Moment::now());
+        match cluster.ask(Request::contend(contender, ttl_seconds, note), cluster.timeout()).await?
+        {
+            Response::Txn(joined) => Ok((Tenure { id, ttl_seconds, sent }, joined)),
+            _ => Err(mismatch()),
+        }
     }
 
     /// Renews a lease that exists.

@@ -1,6 +1,7 @@
 //! Waits for a lock, holds it, and follows the leader of an election. The keys and the rules are
 //! those of [`Contender`].
 
+use super::arrival::{Arrival, PARTING_MAX};
 use super::clock::Moment;
 use super::lease::{Tenure, lost};
 use super::queue::{explained, intrusion};
@@ -18,6 +19,7 @@ use crate::wire::show::fields::Fields;
 use crate::wire::words::operands::whole_seconds;
 use crate::wire::words::recipe::LockPlan;
 use bytes::Bytes;
+use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -99,10 +101,7 @@ fn not_acquired(plan: &LockPlan) -> Failure {
 
 impl QueueEntry {
     pub(crate) fn new(plan: &LockPlan, lease: LeaseId) -> QueueEntry {
-        let contender = match &plan.value {
-            Some(value) => Contender::new(&plan.name, lease, value.clone()),
-            None => Contender::among(&plan.name, lease, plan.holders),
-        };
+        let contender = plan.contender(lease);
         let own = Follower::new(KeyRange::Key(contender.key().clone()), 0, false);
         QueueEntry { contender, lease, own, joined: None, token: 0 }
     }
@@ -301,7 +300,10 @@ impl HeldLock {
         note: &str,
         stop: impl Future<Output = ()>,
     ) -> Result<Option<HeldLock>, Failure> {
-        match HeldLock::contend(cluster, plan, ttl_seconds, note, stop).await {
+        let mut arrival = Arrival::new(plan, ttl_seconds, note);
+        let contended = HeldLock::contend(cluster, plan, &mut arrival, stop).await;
+        arrival.withdraw(cluster).await;
+        match contended {
             Err(failure) => Err(explained(cluster, plan, failure).await),
             acquired => acquired,
         }
@@ -310,26 +312,35 @@ impl HeldLock {
     async fn contend(
         cluster: &impl Ask,
         plan: &LockPlan,
-        ttl_seconds: u64,
-        note: &str,
+        arrival: &mut Arrival<'_>,
         stop: impl Future<Output = ()>,
     ) -> Result<Option<HeldLock>, Failure> {
         let until = plan.wait.map(|wait| Moment::now().plus(wait));
         let mut stop = std::pin::pin!(stop);
         loop {
-            let tenure = tokio::select! {
+            if stop.as_mut().now_or_never().is_some() {
+                return Ok(None);
+            }
+            let mut attempt = Box::pin(arrival.attempt(cluster));
+            let arrived = tokio::select! {
                 biased;
-                () = &mut stop => return Ok(None),
-                granted = Tenure::grant(cluster, ttl_seconds, note) => granted,
+                () = &mut stop => {
+                    // A revocation must not overtake the grant.
+                    if let Ok(Ok((tenure, _))) = tokio::time::timeout(PARTING_MAX, attempt).await {
+                        let _ends_by_its_ttl = tenure.revoke(cluster).await;
+                    }
+                    return Ok(None);
+                }
+                arrived = &mut attempt => arrived,
             };
-            let tenure = match tenure {
-                Ok(tenure) => tenure,
+            let (tenure, joined) = match arrived {
+                Ok(arrived) => arrived,
                 Err(failure) => {
                     retry_after(cluster, failure, until).await?;
                     continue;
                 }
             };
-            let mut place = QueueEntry::new(plan, tenure.id);
+            let mut place = QueueEntry { joined, ..QueueEntry::new(plan, tenure.id) };
             let waiting = async {
                 let holds = place.wait(cluster, plan, until).await?;
                 tenure.fresh().await;

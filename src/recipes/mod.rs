@@ -7,11 +7,13 @@
 //! * [`mirror`] keeps a whole copy of some keys, and [`register`] keeps one key present.
 //! * [`lease`] renews a lease, and knows by [`clock`] until when its holder may trust it.
 //! * [`lock`] waits for a lock, and says when it is lost. [`queue`] tells who holds it.
+//!   [`arrival`] is a contender's first step.
 //! * [`history`] lists past changes, [`undo`] reverses them, and [`deletion`] says that it can.
 //! * [`prune`] revokes leases without keys, or those of a tenant.
 //! * [`transfer`] has the lines of `export` and `import`, and [`from_etcd`] copies an etcd.
 //! * [`command`] runs them for a command, with its standard input and output.
 
+mod arrival;
 pub(crate) mod clock;
 pub(crate) mod command;
 mod deletion;

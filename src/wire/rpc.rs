@@ -4,8 +4,8 @@
 //! Only what programs do often is here: reading and writing keys. Everything else has words, and an
 //! exec channel on the same connection.
 //!
-//! On `paxos-rpc-2` the server begins with an empty frame of the kind `Hello`, and both speak the
-//! second [`Dialect`]. Clients ask for it first, and take `paxos-rpc` where it is not offered.
+//! On `paxos-rpc-2` the server begins with a frame of the kind `Hello`, and both speak the second
+//! [`Dialect`]. Clients ask for it first, and take `paxos-rpc` where it is not offered.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure, general};
@@ -16,6 +16,7 @@ use super::mirrors::{RequestMirror, ResponseMirror};
 use super::words::request::TIMEOUT_MAX;
 use super::{DecodeError, decode, encode, share, split};
 use crate::store::request::{Page, Record};
+use crate::store::versions::NEWEST;
 use crate::store::view::KeyValue;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -55,11 +56,23 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// What a server sends before its first answer.
+    /// What a server sends before its first answer: the newest cluster version whose requests it
+    /// can read. It ends the channel at any other request.
     pub(crate) fn greeting(self) -> Option<Bytes> {
-        (self == Dialect::Second)
-            .then(|| Bytes::copy_from_slice(&frame_header(FrameKind::Hello, 0)))
+        (self == Dialect::Second).then(|| {
+            let mut out = Vec::new();
+            put_frame(FrameKind::Hello, &mut out, |out| out.extend(NEWEST.to_be_bytes()));
+            out.into()
+        })
     }
+}
+
+/// The cluster version of the programs whose greeting is empty.
+pub(crate) const EMPTY_GREETING_VERSION: u16 = 5;
+
+/// The cluster version in the body of a greeting.
+pub(crate) fn greeted_version(body: &[u8]) -> u16 {
+    body.first_chunk().map_or(EMPTY_GREETING_VERSION, |bytes| u16::from_be_bytes(*bytes))
 }
 
 /// A request on its way.

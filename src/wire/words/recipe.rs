@@ -7,6 +7,7 @@ use crate::store::locks::HOLDERS_MAX;
 use crate::store::range::{KeyRange, LeaseId};
 use crate::store::request::LeaseFilter;
 use crate::store::request::Request;
+use crate::wire::client_request::Contender;
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -226,6 +227,13 @@ impl LockPlan {
     pub(crate) fn new(name: Bytes, value: Option<Bytes>) -> LockPlan {
         let conflict = Ending { exit: Code::NotAcquired.exit(), is_quiet: false };
         LockPlan { name, value, holders: 1, wait: None, explains_wait: false, conflict }
+    }
+
+    pub(crate) fn contender(&self, lease: LeaseId) -> Contender {
+        match &self.value {
+            Some(value) => Contender::new(&self.name, lease, value.clone()),
+            None => Contender::among(&self.name, lease, self.holders),
+        }
     }
 
     /// Refuses what no key can be made of, before a lease is granted for it.

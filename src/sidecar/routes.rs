@@ -54,6 +54,7 @@ enum Source {
 
 const WATCH: &[&str] = &["from_revision", "initial", "prev", "progress", "limit"];
 const HISTORY: &[&str] = &["since", "from_revision", "user", "values", "limit"];
+const GRANT: &[&str] = &["note", "id", "lock", "holders", "value"];
 const LEASES: &str = "/v1/lease";
 
 /// The match is exhaustive, so a new request does not compile without its route.
@@ -90,7 +91,7 @@ fn routes_of(kind: Kind) -> Vec<Route> {
         Kind::Undo => Vec::new(),
         Kind::Lease => vec![
             at("POST", LEASES, |parts| {
-                words(Kind::Lease, &[Word("grant"), Parameter("ttl")], &[], &["note"], parts)
+                words(Kind::Lease, &[Word("grant"), Parameter("ttl")], &[], GRANT, parts)
             }),
             at("GET", LEASES, |parts| lease(&[Word("list")], parts)),
             under("GET", LEASES, |parts| lease(&[Word("show"), Path], parts)),

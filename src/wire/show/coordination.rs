@@ -9,6 +9,7 @@ use crate::store::leases::holders::LeaseHolder;
 use crate::store::range::{Detail, Item};
 use crate::store::request::{Request, Response};
 use crate::store::txn::{Op, OpResult, Txn};
+use crate::wire::client_request::{Contender, Standing, TxnResult};
 use serde::Serialize;
 
 /// History, watches and leases at one node, for `status`.
@@ -201,6 +202,11 @@ fn result_rows(txn: &Txn, succeeded: bool, revision: u64, results: &[OpResult]) 
     rows.collect()
 }
 
+/// None unless its join has shown that the contender holds the lock.
+fn token(contender: &Contender, joined: &TxnResult) -> Option<u64> {
+    if let Standing::Holds(token) = contender.clone().judge(joined) { Some(token) } else { None }
+}
+
 /// The JSON form of a response of cluster version 4.
 pub(super) fn fields(request: &Request, response: &Response) -> Fields {
     let none = Fields::default();
@@ -217,6 +223,11 @@ pub(super) fn fields(request: &Request, response: &Response) -> Fields {
             none.with("succeeded", result.succeeded)
                 .with("revision", result.revision)
                 .with_some("results", results.map(|all| result_fields(txn, result.succeeded, all)))
+        }
+        (Request::Contend { contender, ttl_seconds, .. }, Response::Txn(joined)) => {
+            lease_fields(&LeaseInfo::fresh(contender.lease(), *ttl_seconds))
+                .with("key", contender.key().clone())
+                .with_some("token", token(contender, joined))
         }
         (Request::ShowLease { .. }, Response::Lease(lease)) => {
             let key = |key: &bytes::Bytes| Fields::default().with("key", key.clone());
@@ -247,6 +258,10 @@ pub(super) fn table(request: &Request, response: &Response) -> String {
             Some(results) => result_rows(txn, result.succeeded, result.revision, results),
             None => format!("applied at revision {}; its answers are compacted\n", result.revision),
         },
+        (Request::Contend { contender, .. }, Response::Txn(joined)) => {
+            let token = token(contender, joined).map(|token| format!("\t{token}"));
+            format!("{}{}\n", contender.lease(), token.unwrap_or_default())
+        }
         (Request::GrantLease { .. }, Response::Lease(lease)) => format!("{}\n", lease.id),
         (_, Response::Lease(lease)) => {
             let keys = lease.keys.iter().map(|key| format!("{}\n", visible(key)));

@@ -103,6 +103,10 @@ pub(super) const LEASE: VerbSpec = VerbSpec {
     ],
     summary: "grant, renew or revoke a lease; its keys are deleted when it ends",
     flags: &[
+        option("--id", "ID", "with grant: this unused ID, of up to 16 hexadecimal digits"),
+        option("--lock", "NAME", "with --id: also join the queue of this lock or election"),
+        option("--holders", "N", "with --lock: up to N holders at a time"),
+        option("--value", "VALUE", "with --lock: the value of a candidate"),
         switch("--keep", "with renew: keep renewing until interrupted"),
         switch("--yes", "with prune: revoke the leases, and do not only count them"),
         option("--user", "USER", "with prune: those of a certificate, or of via:CERTIFICATE/NAME"),
@@ -114,7 +118,8 @@ pub(super) const LEASE: VerbSpec = VerbSpec {
     details: "grant prints the ID. A lease lasts whole seconds, at least two. To renew or\n\
               revoke it takes the right to write its keys. Exit status 3 for an unknown one.\n\
               prune revokes all leases of that DURATION or USER without a key, and takes the\n\
-              right admin. An empty lease may be the idle session of a client.",
+              right admin. An empty lease may be the idle session of a client.\n\
+              grant --lock does not wait: it adds the token only if the lock was free.",
 };
 
 pub(super) const LOCK: VerbSpec = VerbSpec {
@@ -262,15 +267,13 @@ pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure
     if let Some(flag) = of_prune.filter(|_| word != b"prune") {
         return Err(Failure::usage(format!("{flag} is for lease prune"), "leave it out"));
     }
-    if given.has("--note") && word != b"grant" {
-        return Err(Failure::usage("--note is for lease grant", "leave it out"));
+    let of_grant = ["--note", "--id", "--lock", "--holders", "--value"];
+    if let Some(flag) = of_grant.into_iter().find(|flag| given.has(flag) && word != b"grant") {
+        return Err(Failure::usage(format!("{flag} is for lease grant"), "leave it out"));
     }
     let request = match (word, given.operands.get(1)) {
         (b"prune", ttl) if ttl.is_some() || given.has("--user") => return parse_prune(given),
-        (b"grant", Some(ttl)) => {
-            let note = parse_note(given)?.unwrap_or_default();
-            Request::GrantLease { id: None, ttl_seconds: parse_ttl(ttl, "a lease")?, note }
-        }
+        (b"grant", Some(ttl)) => parse_grant(given, parse_ttl(ttl, "a lease")?)?,
         (b"renew", Some(id)) if given.has("--keep") => {
             return Ok(Recipe::Keep(parse_lease(id)?).into());
         }
@@ -281,6 +284,25 @@ pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure
         _ => return Err(not_so(&LEASE, word)),
     };
     Ok(request.into())
+}
+
+fn parse_grant(given: &Arguments<'_>, ttl_seconds: u64) -> Result<Request, Failure> {
+    for (flag, needed) in [("--lock", "--id"), ("--holders", "--lock"), ("--value", "--lock")] {
+        if given.has(flag) && !given.has(needed) {
+            let [flag, needed] = [flag, needed].map(given.spelling);
+            return Err(Failure::usage(format!("{flag} is given without {needed}"), "give both"));
+        }
+    }
+    let note = parse_note(given)?.unwrap_or_default();
+    let id = given.value("--id").map(parse_lease).transpose()?;
+    let Some((name, lease)) = given.value("--lock").zip(id) else {
+        return Ok(Request::GrantLease { id, ttl_seconds, note });
+    };
+    let value = given.value("--value").map(parse_value).transpose()?;
+    let holders = given.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1);
+    let plan = LockPlan { holders, ..LockPlan::new(parse_key(name)?, value) };
+    plan.check()?;
+    Ok(Request::contend(plan.contender(lease), ttl_seconds, &note))
 }
 
 fn parse_prune(given: &Arguments<'_>) -> Result<Meaning, Failure> {

@@ -4,7 +4,7 @@ use super::access::Access;
 use super::executor::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::node::Backend;
-use super::{answer_failure, fail};
+use super::{answer_failure, fail, status};
 use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot, top};
 use crate::tenants::holdings::{ConnectionBudget, Reservation};
 use crate::tenants::memory::{Account, Charge, Intake};
@@ -34,7 +34,19 @@ pub(super) async fn serve<B: Backend>(
     access: Access,
     session: ExecSession,
 ) {
-    let ExecSession { request, stdin, output, pty, .. } = session;
+    let ExecSession { mut request, stdin, output, pty, .. } = session;
+    if let ExecRequest::Exec(command) = &mut request
+        && let Some(rest) = command.strip_prefix(line::IF_QUORUM)
+    {
+        let exit = Answer::Health(status::health_report(&executor.backend().status())).exit();
+        if exit == Code::NoQuorum.exit() {
+            return finish(output, exit).await;
+        }
+        *command = rest.to_vec();
+        if complain(&output, Bytes::from_static(line::HAS_QUORUM)).await.is_err() {
+            return;
+        }
+    }
     let request = forced(&session.principal).unwrap_or(request);
     if let ExecRequest::Subsystem(name) = &request
         && let Some(user) = Delegation::of_subsystem(name)

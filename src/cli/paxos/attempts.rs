@@ -3,9 +3,10 @@
 
 use crate::advice;
 use crate::cli::output::{self, Written};
-use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint, OpenEndpoint};
+use crate::client::endpoint::{AskError, ChannelEvent, CommandStream, OpenEndpoint, StreamOutput};
+use crate::transport::client::Connection;
 use crate::wire::error::{Code, Failure};
-use crate::wire::words::line::Line;
+use crate::wire::words::line::{HAS_QUORUM, IF_QUORUM, Line};
 use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -27,33 +28,58 @@ pub(super) enum Unused {
     NoQuorum,
 }
 
-/// Connects. With `needs_quorum`, a node that reports none counts as unusable.
-pub(super) async fn open(
-    endpoint: &NodeEndpoint,
+/// Sends the command. With `needs_quorum`, a node that reports none does not run it.
+pub(super) async fn ask(
+    opened: OpenEndpoint,
+    command: &[u8],
     limit: Duration,
     needs_quorum: bool,
-) -> Result<OpenEndpoint, Unused> {
-    let opened = endpoint.open(limit).await.map_err(Unused::Closed)?;
-    if let OpenEndpoint::Node(connection) = &opened
-        && needs_quorum
-        && !endpoint.forces_command()
-    {
-        let health = async {
-            let mut channel = connection.exec("paxos health").await.ok()?;
-            loop {
-                match channel.next().await {
-                    ChannelEvent::Exit(status) => return Some(status),
-                    ChannelEvent::Closed(_) => return None,
-                    ChannelEvent::Stdout(_) | ChannelEvent::Stderr(_) => {}
+    printer: &mut Printer,
+) -> Result<CommandStream, Unused> {
+    if !needs_quorum || matches!(opened, OpenEndpoint::Socket(..)) {
+        return opened.ask(command, limit).await.map_err(Unused::Closed);
+    }
+    let deadline = tokio::time::Instant::now() + limit;
+    let mut stream =
+        opened.ask(&[IF_QUORUM, command].concat(), limit).await.map_err(Unused::Closed)?;
+    let broken = |reason| Unused::Closed(AskError::Broken(reason));
+    let late = |_| broken(format!("it did not take the command within {limit:?}"));
+    let mut is_first = true;
+    let status = loop {
+        match tokio::time::timeout_at(deadline, stream.output.next()).await.map_err(late)? {
+            ChannelEvent::Stderr(said) if is_first && said.starts_with(HAS_QUORUM) => {
+                if said != HAS_QUORUM {
+                    printer.stderr(&said.slice(HAS_QUORUM.len()..));
                 }
+                return Ok(stream);
             }
-        };
-        let health = tokio::time::timeout(HEALTH_LIMIT.min(limit / 4), health).await;
-        if health == Ok(Some(Code::NoQuorum.exit().into())) {
-            return Err(Unused::NoQuorum);
+            ChannelEvent::Stdout(_) | ChannelEvent::Stderr(_) => is_first = false,
+            ChannelEvent::Exit(status) => break status,
+            ChannelEvent::Closed(reason) => return Err(broken(reason)),
+        }
+    };
+    // Any other status is that of an older node, which is asked for its health first.
+    let no_quorum = u32::from(Code::NoQuorum.exit());
+    let StreamOutput::Ssh(_, connection) = stream.output else { unreachable!("it is no socket") };
+    if status == no_quorum
+        || tokio::time::timeout(HEALTH_LIMIT.min(limit / 4), health(&connection)).await
+            == Ok(Some(no_quorum))
+    {
+        return Err(Unused::NoQuorum);
+    }
+    OpenEndpoint::Node(connection).ask(command, limit).await.map_err(Unused::Closed)
+}
+
+/// The exit status of `paxos health`.
+async fn health(connection: &Connection) -> Option<u32> {
+    let mut channel = connection.exec("paxos health").await.ok()?;
+    loop {
+        match channel.next().await {
+            ChannelEvent::Exit(status) => return Some(status),
+            ChannelEvent::Closed(_) => return None,
+            ChannelEvent::Stdout(_) | ChannelEvent::Stderr(_) => {}
         }
     }
-    Ok(opened)
 }
 
 /// Standard error of a node, with this program's flags in the hint of a failure.

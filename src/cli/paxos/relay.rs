@@ -98,9 +98,18 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
         let left = timeout.saturating_sub(search.started.elapsed());
         // A batch's timeout is each line's, and is not used up by finding a node.
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
-        let stream = match opened.ask(&request.to_line(), left.max(TAKEN_LIMIT_MIN)).await {
+        let mut printer =
+            Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
+        let (line, limit) = (request.to_line(), left.max(TAKEN_LIMIT_MIN));
+        let needs_quorum = search.wants_quorum && !endpoint.forces_command();
+        let stream = match attempts::ask(opened, &line, limit, needs_quorum, &mut printer).await {
             Ok(stream) => stream,
-            Err(error) => {
+            Err(why) => {
+                search.has_passed_over |= matches!(why, Unused::NoQuorum);
+                let error = match why {
+                    Unused::Closed(error) => error,
+                    Unused::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
+                };
                 search.trouble.note(endpoint, error, &request.verb)?;
                 continue;
             }
@@ -109,7 +118,6 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
         // What has no end by itself (a batch, a log that is followed) lasts as long as its input or
         // its reader: ssh tells when the node is gone, and the user can stop it.
         let limit = (!is_endless).then_some(left + ANSWER_GRACE);
-        let printer = Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
         let end = tokio::select! {
             end = converse(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
             () = output::unread(), if matches!(request.verb, Verb::Logs(_)) => End::Unread,
@@ -185,18 +193,13 @@ impl<'a> Search<'a> {
             if left.is_zero() {
                 return Ok(None);
             }
-            let ways = self.waiting.iter().map(|it| attempts::open(it, left, self.wants_quorum));
+            let ways = self.waiting.iter().map(|it| it.open(left));
             let Some(First { opened, closed }) = unless_interrupted(first(ways)).await else {
                 self.is_interrupted = true;
                 return Ok(None);
             };
             let mut tried: Vec<usize> = closed.iter().map(|(place, _)| *place).collect();
-            for (place, why) in closed {
-                self.has_passed_over |= matches!(why, Unused::NoQuorum);
-                let error = match why {
-                    Unused::Closed(error) => error,
-                    Unused::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
-                };
+            for (place, error) in closed {
                 self.trouble.note(self.waiting[place], error, verb)?;
             }
             if let Some((place, opened)) = opened {

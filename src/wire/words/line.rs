@@ -194,6 +194,13 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<Line, Failure> 
     Ok(request)
 }
 
+/// May stand before a command over SSH. A node without a quorum then exits with the status of
+/// `no_quorum`, at once and without output. Older nodes refuse the line.
+pub(crate) const IF_QUORUM: &[u8] = b"paxos-if-quorum ";
+
+/// What any other node writes to standard error before it runs that command.
+pub(crate) const HAS_QUORUM: &[u8] = b"\n";
+
 #[cfg(test)]
 mod tests {
     use super::*;

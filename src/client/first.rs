@@ -3,11 +3,15 @@
 //!
 //! An endpoint that is slow is not given up for that: on a machine that is busy, or by way of a
 //! bastion, every handshake takes long, and to begin another one elsewhere makes it take longer.
-//! The cost is a few unused handshakes.
+//! The cost is a few unused handshakes. A host that does not even accept the connection gets less
+//! time: see [`SILENCE`].
 
+use crate::transport::client::SILENCE;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The next endpoint is tried beside one that is not open after this time. Two handshakes, at a
 /// bastion and at the node, take less even on a busy machine; with five seconds, the usual timeout,
@@ -35,10 +39,12 @@ where
     let mut waiting = endpoints.into_iter().enumerate().peekable();
     let mut trying = FuturesUnordered::new();
     let mut closed = Vec::new();
+    let silence = Arc::new(Notify::new());
     loop {
         if trying.len() < AT_ONCE
             && let Some((place, endpoint)) = waiting.next()
         {
+            let endpoint = SILENCE.scope(Arc::clone(&silence), endpoint);
             trying.push(async move { (place, endpoint.await) });
         }
         if trying.is_empty() {
@@ -50,6 +56,7 @@ where
                 Ok(open) => return First { opened: Some((place, open)), closed },
                 Err(why) => closed.push((place, why)),
             },
+            () = silence.notified(), if has_next => {}
             () = tokio::time::sleep(NEXT_AFTER), if has_next => {}
         }
     }

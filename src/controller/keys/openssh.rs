@@ -4,6 +4,7 @@
 use super::files::read_key;
 use super::nodes::NODE_KEY;
 use super::{ClusterKeys, KNOWN_HOSTS, KeysError};
+use crate::transport::client::SILENT_AFTER;
 use crate::transport::client::config_text::{ANY_NODE, Subject, escape_tokens};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, PublicKey};
@@ -199,8 +200,6 @@ impl SshTarget {
     /// A command that succeeds if the node answers; none where its words would need quotes, which
     /// OpenSSH's versions read differently there.
     fn probe(&self, config: &str) -> Option<String> {
-        let is_plain =
-            |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "-._:/%~".contains(c));
         let SshTarget { name, host, port, proxy_command } = self;
         let command = match proxy_command {
             // Shows the key without a login, for which a person might have to touch a token.
@@ -214,30 +213,51 @@ impl SshTarget {
             ),
             _ => return None,
         };
-        Some(escape_tokens(&command))
+        Some(escape_tokens(&format!("sh -c '{command}'")))
     }
+
+    /// The same in two round trips, for a node that is dialled directly. It fails without bash, and
+    /// if the host does not accept the connection soon.
+    ///
+    /// The first `@` comes with the node's algorithms. One that is suspended or turns connections
+    /// away sends none.
+    fn quick_probe(&self) -> Option<String> {
+        let SshTarget { host, port, proxy_command, .. } = self;
+        let command = format!(
+            "bash --norc -c 'exec < <(exec 3<>/dev/tcp/{host}/{port} && echo && \
+             echo SSH-2.0-probe >&3 && read -rt {PROBE_LIMIT_S} -d @ <&3 && echo); \
+             if read -t {}; then read; else kill $! ; false; fi' 2>/dev/null",
+            SILENT_AFTER.as_secs_f32()
+        );
+        (proxy_command.is_none() && is_plain(host)).then(|| escape_tokens(&command))
+    }
+}
+
+fn is_plain(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphanumeric() || "-._:/%~".contains(c))
 }
 
 /// The part of the file that gives [`ANY_NODE`] the address of the first node that answers.
 ///
 /// Stock OpenSSH has no list of addresses for one name, and checks each node's certificate under
 /// the node's own name, so the node has to be chosen before the connection begins: `Match … exec`
-/// does that with nothing but OpenSSH's tools and `grep`. Once a `HostName` is chosen, `Match host
-/// any` holds no longer and no other node is asked. If none answers, ssh tries the first and says
-/// what is wrong with it.
+/// does that. Once a `HostName` is chosen, `Match host any` holds no longer and no other node is
+/// asked. Nodes that fail the quick probe get a second, patient one, which needs only OpenSSH's
+/// tools and `grep`. If none answers, ssh tries the first and says what is wrong with it.
 ///
 /// The keyword is in quotes because programs of older releases refuse a `Match`; these they skip.
 fn any_node(targets: &[SshTarget], places: &[String], common: &str, config: &str) -> String {
     let Some(first) = places.first() else { return String::new() };
     let mut text = format!("\n# Any node: ssh {ANY_NODE} goes to the first one that answers.\n");
+    let mut second_round = String::new();
     for (target, place) in targets.iter().zip(places) {
-        if let Some(probe) = target.probe(config) {
-            let direct = if target.proxy_command.is_none() { "  ProxyCommand none\n" } else { "" };
-            text.push_str(&format!(
-                "\"Match\" host {ANY_NODE} exec \"sh -c '{probe}'\"\n{place}{direct}"
-            ));
+        let direct = if target.proxy_command.is_none() { "  ProxyCommand none\n" } else { "" };
+        let probes = target.quick_probe().into_iter().chain(target.probe(config));
+        for (probe, round) in probes.zip([&mut text, &mut second_round]) {
+            round.push_str(&format!("\"Match\" host {ANY_NODE} exec \"{probe}\"\n{place}{direct}"));
         }
     }
+    text.push_str(&second_round);
     text.push_str(&format!("\"Match\" originalhost {ANY_NODE}\n{first}{common}"));
     text
 }

@@ -8,8 +8,10 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 
 /// When an address does not answer at once, the next one is tried beside it after this time.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
@@ -24,6 +26,15 @@ const SERVICE_LOOK_UP_MAX: Duration = Duration::from_millis(500);
 /// Between attempts to connect to a pod. kube-proxy updates its rules once a second.
 const NEXT_ATTEMPT_AFTER: Duration = Duration::from_millis(400);
 
+/// A client also tries the next node if a host has not accepted its connection after this time. A
+/// kernel does that however busy the node is, so the host is far away or its packets are dropped.
+pub(crate) const SILENT_AFTER: Duration = Duration::from_millis(200);
+
+tokio::task_local! {
+    /// A dial within its scope notifies it after [`SILENT_AFTER`], and goes on.
+    pub(crate) static SILENCE: Arc<Notify>;
+}
+
 /// Connects to the endpoint, or starts its program.
 pub(super) async fn reach(
     endpoint: &Endpoint,
@@ -31,19 +42,12 @@ pub(super) async fn reach(
     limit: Duration,
 ) -> Result<Stream, DialError> {
     let Some(words) = &endpoint.by_way_of else {
-        let (host, port) = (endpoint.host.as_str(), endpoint.port);
-        let stream = match service_of_pod(host).filter(|_| is_in_pod()) {
-            // A pod's last address is of no use: the next pod of its name has another.
-            Some(service) => {
-                let own = look_up(host, limit, names::look_up(host, port));
-                connect_to_pod((&service, port), own, target).await
-            }
-            None => {
-                let addresses = look_up(host, limit, names::look_up_or_last(host, port)).await?;
-                connect_any(addresses.into(), target).await
-            }
-        };
-        return stream.map(Stream::Dialled);
+        let mut connecting = std::pin::pin!(connect(&endpoint.host, endpoint.port, target, limit));
+        if let Ok(stream) = tokio::time::timeout(SILENT_AFTER, &mut connecting).await {
+            return stream.map(Stream::Dialled);
+        }
+        let _has_no_other_node = SILENCE.try_with(|silence| silence.notify_one());
+        return connecting.await.map(Stream::Dialled);
     };
     let through = Through::start(words, &endpoint.host, endpoint.port);
     let through = through.map_err(|source| {
@@ -51,6 +55,25 @@ pub(super) async fn reach(
         DialError::Program { target, program, source }
     })?;
     Ok(Stream::Through(Box::new(through)))
+}
+
+async fn connect(
+    host: &str,
+    port: u16,
+    target: &str,
+    limit: Duration,
+) -> Result<TcpStream, DialError> {
+    match service_of_pod(host).filter(|_| is_in_pod()) {
+        // A pod's last address is of no use: the next pod of its name has another.
+        Some(service) => {
+            let own = look_up(host, limit, names::look_up(host, port));
+            connect_to_pod((&service, port), own, target).await
+        }
+        None => {
+            let addresses = look_up(host, limit, names::look_up_or_last(host, port)).await?;
+            connect_any(addresses.into(), target).await
+        }
+    }
 }
 
 /// The name of the Service of one pod, for the name of a StatefulSet's pod: `paxos-0` for

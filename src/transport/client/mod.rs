@@ -41,6 +41,7 @@ pub(crate) use channel::DirectChannel;
 pub use channel::{
     ChannelEvent, ChannelGone, ChannelReceiver, ChannelSender, ExecChannel, INBOX_BYTES_MAX,
 };
+pub(crate) use connect::{SILENCE, SILENT_AFTER};
 pub(crate) use proxy::LastWords;
 
 /// Bytes that may wait for the kernel on a client's connection. At least all that the server's

@@ -1463,7 +1463,7 @@ OPERAND_BYTES_MAX = 8192
 class Request:
     """The words of a command. `data` is a last operand that may also be standard input."""
 
-    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[str] = (),
+    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
                  data: bytes | None = None) -> None:
         self.verb = verb.encode()
         # Operands come last, so a line that was cut between two words lacks one.
@@ -1508,7 +1508,7 @@ class Requests:
         self.waiting = waiting
 
     async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
-                    flags: Sequence[str] = (), data: bytes | None = None) -> Fields:
+                    flags: Sequence[Text] = (), data: bytes | None = None) -> Fields:
         """Gives the write a request id: with it, it may be sent again and is applied once."""
         session = self.client._session
         if session.is_over:
@@ -1536,7 +1536,7 @@ class Requests:
         return await self._write(verb, operands, request_id or random_id(), flags, data)
 
     async def _write(self, verb: str, operands: Sequence[Text], request_id: str,
-                     flags: Sequence[str], data: bytes | None) -> Fields:
+                     flags: Sequence[Text], data: bytes | None) -> Fields:
         request = Request(verb, operands, [*flags, f"--request-id={request_id}"], data)
         try:
             return await self.call(request, UnknownOutcome)
@@ -2136,6 +2136,8 @@ class BaseView(ProcessBound):
 # Leases and locks: their grant, their renewals, and the moment at which a holder must stop.
 
 NOTE_BYTES_MAX = 200
+# The lease of a lock has a random id, far above those that the cluster picks.
+OWN_IDS_FROM = 1 << 62
 RETRY_SECONDS = 0.2
 # Timers stand still while a machine is suspended, so the clocks are read at least this often.
 CHECK_SECONDS = 0.5
@@ -2225,13 +2227,37 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._changed.set()
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
-        client, operands = self._client, ["grant", str(ttl)]
+        operands = ["grant", str(ttl)]
         try:
             granted = await calls.write("lease", operands, None, [f"--note={holder_note()}"])
         except Error as error:
             if error.code != "usage":
                 raise
             granted = await calls.write("lease", operands, None)  # An older node has no notes.
+        self._start(granted)
+
+    async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
+                       holders: int | None) -> Fields | None:
+        """The grant and the place in the queue in one write. None below cluster version 6."""
+        self.id = f"{int.from_bytes(os.urandom(8), 'big') >> 2 | OWN_IDS_FROM:016x}"
+        flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
+        flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
+        flags += [] if holders is None else [f"--holders={holders}"]
+        try:
+            joined = await calls.write("lease", ["grant", str(ttl)], None, flags)
+            self._start(joined)
+            return joined
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            if not isinstance(error, Error) or isinstance(error, (UnknownOutcome, LocalError)):
+                await self._release(calls)  # Its key may be in the queue.
+            elif error.code in ("usage", "condition_failed"):
+                return None
+            raise
+
+    def _start(self, granted: Fields) -> None:
+        client = self._client
         self.id, self.ttl = granted["lease"], granted["ttl_seconds"]
         self._bind()
         client._link(RENEWALS, client._first_node())
@@ -2256,12 +2282,21 @@ class BaseLease(HasLeaseId, ProcessBound):
         return True
 
     async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
-                    deadline: float | None, cancel: Flag | None) -> None:
-        """Waits for a lock under this lease, which is released if that fails."""
+                    ttl: float, deadline: float | None, cancel: Flag | None) -> None:
+        """Gets this lease and waits for a lock under it. It is released if that fails."""
+        check_cancel(cancel)
+        joined = await self._contend(calls, ttl, operands, holders)
+        if not joined:
+            self._sent = clocks()
+            await self._grant(calls, ttl)
         flags = [f"--lease={self.id}", *([] if holders is None else [f"--holders={holders}"])]
         try:
             check_cancel(cancel)
-            held = await take_free_lock(calls, verb, operands, flags, holders or 1)
+            if joined:
+                # After a slow answer the first renewal gets the time of another look.
+                held = joined if "token" in joined and not self.is_lost() else None
+            else:
+                held = await take_free_lock(calls, verb, operands, flags, holders or 1)
             held = held or await wait_for_lock(calls, verb, operands, flags, deadline, cancel)
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")
@@ -2680,8 +2715,9 @@ class Client(BaseClient):
     def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
               wait: float | None, cancel: Flag | None) -> Lease:
         deadline = None if wait is None else time.monotonic() + wait
-        lease = Lease(self, ttl)
-        run_blocking(lease._hold(self._calls, verb, operands, holders, deadline, cancel))
+        lease = Lease.__new__(Lease)  # Its constructor would ask for a grant alone.
+        lease._prepare(self)
+        run_blocking(lease._hold(self._calls, verb, operands, holders, ttl, deadline, cancel))
         return lease
 
 
@@ -2750,10 +2786,13 @@ class Lease(BaseLease):
     """
 
     def __init__(self, client: Client, ttl: float) -> None:
+        self._prepare(client)
+        run_blocking(self._grant(client._calls, ttl))
+
+    def _prepare(self, client: Client) -> None:
         super().__init__(client)
         self.client = client
         self.lost_event = threading.Event()
-        run_blocking(self._grant(client._calls, ttl))
 
     def lost(self, timeout: float | None = None) -> bool:
         """Waits until it is lost or released. False if `timeout` seconds passed first."""

@@ -150,8 +150,9 @@ class Client(BaseClient):
     def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
               wait: float | None, cancel: Flag | None) -> Lease:
         deadline = None if wait is None else time.monotonic() + wait
-        lease = Lease(self, ttl)
-        run_blocking(lease._hold(self._calls, verb, operands, holders, deadline, cancel))
+        lease = Lease.__new__(Lease)  # Its constructor would ask for a grant alone.
+        lease._prepare(self)
+        run_blocking(lease._hold(self._calls, verb, operands, holders, ttl, deadline, cancel))
         return lease
 
 
@@ -220,10 +221,13 @@ class Lease(BaseLease):
     """
 
     def __init__(self, client: Client, ttl: float) -> None:
+        self._prepare(client)
+        run_blocking(self._grant(client._calls, ttl))
+
+    def _prepare(self, client: Client) -> None:
         super().__init__(client)
         self.client = client
         self.lost_event = threading.Event()
-        run_blocking(self._grant(client._calls, ttl))
 
     def lost(self, timeout: float | None = None) -> bool:
         """Waits until it is lost or released. False if `timeout` seconds passed first."""

@@ -12,14 +12,17 @@ from typing import Callable, Sequence
 
 from ._calls import Calls
 from ._cluster import RENEWALS, BaseClient
-from ._errors import Closed, Denied, Error, LocalError, Lost, NoQuorum, NotAcquired, NotFound
+from ._errors import (Closed, Denied, Error, LocalError, Lost, NoQuorum, NotAcquired, NotFound,
+                      UnknownOutcome)
 from ._process import ProcessBound
 from ._requests import RETRIED, Failover, Request
 from ._txn import Compare
-from ._values import Fields, HasLeaseId, Text, field
+from ._values import Fields, HasLeaseId, Text, as_bytes, field
 from ._waiting import BLOCKING, Flag, check_cancel, run_blocking, start_thread
 
 NOTE_BYTES_MAX = 200
+# The lease of a lock has a random id, far above those that the cluster picks.
+OWN_IDS_FROM = 1 << 62
 RETRY_SECONDS = 0.2
 # Timers stand still while a machine is suspended, so the clocks are read at least this often.
 CHECK_SECONDS = 0.5
@@ -109,13 +112,37 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._changed.set()
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
-        client, operands = self._client, ["grant", str(ttl)]
+        operands = ["grant", str(ttl)]
         try:
             granted = await calls.write("lease", operands, None, [f"--note={holder_note()}"])
         except Error as error:
             if error.code != "usage":
                 raise
             granted = await calls.write("lease", operands, None)  # An older node has no notes.
+        self._start(granted)
+
+    async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
+                       holders: int | None) -> Fields | None:
+        """The grant and the place in the queue in one write. None below cluster version 6."""
+        self.id = f"{int.from_bytes(os.urandom(8), 'big') >> 2 | OWN_IDS_FROM:016x}"
+        flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
+        flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
+        flags += [] if holders is None else [f"--holders={holders}"]
+        try:
+            joined = await calls.write("lease", ["grant", str(ttl)], None, flags)
+            self._start(joined)
+            return joined
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            if not isinstance(error, Error) or isinstance(error, (UnknownOutcome, LocalError)):
+                await self._release(calls)  # Its key may be in the queue.
+            elif error.code in ("usage", "condition_failed"):
+                return None
+            raise
+
+    def _start(self, granted: Fields) -> None:
+        client = self._client
         self.id, self.ttl = granted["lease"], granted["ttl_seconds"]
         self._bind()
         client._link(RENEWALS, client._first_node())
@@ -140,12 +167,21 @@ class BaseLease(HasLeaseId, ProcessBound):
         return True
 
     async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
-                    deadline: float | None, cancel: Flag | None) -> None:
-        """Waits for a lock under this lease, which is released if that fails."""
+                    ttl: float, deadline: float | None, cancel: Flag | None) -> None:
+        """Gets this lease and waits for a lock under it. It is released if that fails."""
+        check_cancel(cancel)
+        joined = await self._contend(calls, ttl, operands, holders)
+        if not joined:
+            self._sent = clocks()
+            await self._grant(calls, ttl)
         flags = [f"--lease={self.id}", *([] if holders is None else [f"--holders={holders}"])]
         try:
             check_cancel(cancel)
-            held = await take_free_lock(calls, verb, operands, flags, holders or 1)
+            if joined:
+                # After a slow answer the first renewal gets the time of another look.
+                held = joined if "token" in joined and not self.is_lost() else None
+            else:
+                held = await take_free_lock(calls, verb, operands, flags, holders or 1)
             held = held or await wait_for_lock(calls, verb, operands, flags, deadline, cancel)
             with self._mutex:
                 self.token, self.key = held["token"], field(held, "key")

@@ -25,7 +25,7 @@ OPERAND_BYTES_MAX = 8192
 class Request:
     """The words of a command. `data` is a last operand that may also be standard input."""
 
-    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[str] = (),
+    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
                  data: bytes | None = None) -> None:
         self.verb = verb.encode()
         # Operands come last, so a line that was cut between two words lacks one.
@@ -70,7 +70,7 @@ class Requests:
         self.waiting = waiting
 
     async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
-                    flags: Sequence[str] = (), data: bytes | None = None) -> Fields:
+                    flags: Sequence[Text] = (), data: bytes | None = None) -> Fields:
         """Gives the write a request id: with it, it may be sent again and is applied once."""
         session = self.client._session
         if session.is_over:
@@ -98,7 +98,7 @@ class Requests:
         return await self._write(verb, operands, request_id or random_id(), flags, data)
 
     async def _write(self, verb: str, operands: Sequence[Text], request_id: str,
-                     flags: Sequence[str], data: bytes | None) -> Fields:
+                     flags: Sequence[Text], data: bytes | None) -> Fields:
         request = Request(verb, operands, [*flags, f"--request-id={request_id}"], data)
         try:
             return await self.call(request, UnknownOutcome)

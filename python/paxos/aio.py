@@ -254,9 +254,10 @@ class Client(BaseClient):
                     on_lost: Callable[[Lease], object] | None, cancel: Flag | None = None) -> Lease:
         deadline = None if wait is None else time.monotonic() + wait
         lease = Lease(self)
-        await lease._grant(self._calls, ttl)
         if verb:
-            await lease._hold(self._calls, verb, operands, holders, deadline, cancel)
+            await lease._hold(self._calls, verb, operands, holders, ttl, deadline, cancel)
+        else:
+            await lease._grant(self._calls, ttl)
         if on_lost:
             lease.on_lost(on_lost)
         return lease

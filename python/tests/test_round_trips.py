@@ -1,0 +1,42 @@
+"""What costs time on a long line: the number of requests, and hosts that drop packets."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+import paxos
+from paxos._requests import Request, Requests
+
+
+def test_a_free_lock_is_one_request_and_so_is_its_release(
+        either: paxos.Client, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    call, verbs = Requests.call, []
+
+    def counted(self: Requests, request: Request, *rest: Any) -> Any:
+        verbs.append(request.verb)
+        return call(self, request, *rest)
+
+    monkeypatch.setattr(Requests, "call", counted)
+    with either.elect(key, b"a '\xff", ttl=600) as lock:
+        assert lock.key
+        entry = either.get(lock.key)
+    assert (entry.value, entry.revision) == (b"a '\xff", lock.token)
+    assert verbs == [b"lease", b"get", b"lease"]
+
+
+@pytest.mark.parametrize("flag", [b"--unknown=", b"--id="])
+def test_a_lock_is_taken_in_steps_if_the_single_write_is_refused(
+        client: paxos.Client, key: str, flag: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An older node answers as to an unknown flag, an older cluster as to an id in use."""
+    write, used = Requests.write, client.lease(600).id
+
+    def spoiled(self: Requests, verb: str, operands: Any, request_id: Any, flags: Any) -> Any:
+        flags = [flag + used.encode() if str(it).startswith("--id=") else it for it in flags]
+        return write(self, verb, operands, request_id, flags)
+
+    monkeypatch.setattr(Requests, "write", spoiled)
+    with client.lock(key, ttl=600) as lock:
+        assert lock.token and lock.id != used and client.count(key) == 1
+    assert client.count(key) == 0

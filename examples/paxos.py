@@ -713,6 +713,13 @@ class SshConfig:
         paths = [one.value for one in self._of(node, "certificatefile")] or keys
         return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
 
+    def address(self, node: str) -> tuple[str, int] | None:
+        """Where ssh connects to, if the way is direct and the file says so plainly."""
+        host, port = self._first(node, "hostname"), self._first(node, "port")
+        if node in self.indirect or not host or "%" in host.value:
+            return None
+        return (host.value, int(port.value)) if port and port.value.isdecimal() else None
+
     def _read(self, path: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
         self._stamps[path] = file_stamp(path)
         with open(path, encoding="utf-8-sig", errors="surrogateescape") as file:
@@ -1279,6 +1286,41 @@ class Link:
             wakeup.set()
 
 
+# ---- _probe.py ----
+# Finds the hosts that drop this client's packets. ssh would wait for them for whole seconds.
+
+# After this time without an answer the next node is tried too. A kernel accepts a connection
+# however busy the node is.
+SILENT_SECONDS = 0.2
+PROBE_SECONDS_MAX = 2
+PROBE_POLL_SECONDS = 0.005
+
+
+class Probe:
+    """One attempt to connect. All but silence counts as an answer, which ssh can then report."""
+
+    def __init__(self, address: tuple[str, int] | None) -> None:
+        self.has_answer = address is None
+        self._started = time.monotonic()
+        try:
+            if address:
+                start_thread("probe", self._connect, address)
+        except LocalError:
+            self.has_answer = True
+
+    def is_awaited(self) -> bool:
+        return time.monotonic() < self._started + SILENT_SECONDS
+
+    def _connect(self, address: tuple[str, int]) -> None:
+        try:
+            socket.create_connection(address, PROBE_SECONDS_MAX).close()
+        except socket.timeout:
+            return
+        except (OSError, ValueError, OverflowError):
+            pass
+        self.has_answer = True
+
+
 # ---- _cluster.py ----
 # The state of a client: its nodes, its connections, and what `close` has to end.
 
@@ -1340,6 +1382,8 @@ class BaseClient(ProcessBound):
         self._gate = Gate(OWN_CONNECTIONS_MAX)
         self._session = Session()
         self._left: set[str] = set()
+        self._probes: dict[str, Probe] = {}
+        self._chosen: str | None = None
         self._links: dict[tuple[str, str], Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
@@ -1354,6 +1398,24 @@ class BaseClient(ProcessBound):
         if not self.nodes:
             raise LocalError("the ssh_config has no Host", "use the one that paxos-ctl writes")
         return self.nodes[0]
+
+    def _reachable_node(self) -> str | None:
+        """The first node whose host answers, or the first of all. None while that is open."""
+        first = self._first_node()
+        if first == self._chosen or not self._config or len(self.nodes) == 1:
+            return first
+        with self._mutex:
+            nodes, probes = list(self.nodes), self._probes
+            for node in nodes:
+                if node not in probes:
+                    probes[node] = Probe(self._config.address(node))
+                if probes[node].has_answer:
+                    self.nodes.rotate(-nodes.index(node))
+                    break
+                if probes[node].is_awaited():
+                    return None
+            self._chosen, self._probes = self.nodes[0], {}
+            return self._chosen
 
     def _follow_config(self) -> None:
         """Adds and removes what the file did, and so keeps the order that `nodes` has."""
@@ -1507,6 +1569,16 @@ class Requests:
         self.client = client
         self.waiting = waiting
 
+    async def node(self, lane: str | None = None) -> str:
+        """The node to ask. The connection of the lane is begun while its host is probed."""
+        if node := self.client._reachable_node():
+            return node
+        if lane:
+            self.client._link(lane, self.client._first_node())
+        while not (node := self.client._reachable_node()):
+            await self.waiting.sleep(PROBE_POLL_SECONDS)
+        return node
+
     async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
                     flags: Sequence[Text] = (), data: bytes | None = None) -> Fields:
         """Gives the write a request id: with it, it may be sent again and is applied once."""
@@ -1554,7 +1626,7 @@ class Requests:
         while True:
             node = ""
             try:
-                node = client._first_node()
+                node = await self.node(lane)
                 limit = max(min(client._seconds_per_node(), deadline - now), 0.1)
                 return await self.ask(node, request, limit, deadline, lost, lane)
             except SessionExpired as error:
@@ -1644,7 +1716,7 @@ class Requests:
         while True:
             node, tries = "", tries - 1
             try:
-                node = self.client._first_node()
+                node = await self.node()
                 return await self.all_lines(node, request, stdin)
             except RETRIED as error:
                 if isinstance(error, UnknownOutcome):
@@ -1896,7 +1968,10 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     async def _read(self, waiting: Waiting, deadline: float) -> tuple[T] | None:
         client, channel = self._client, self._channel
-        node = channel.node if channel else client._first_node()
+        node = channel.node if channel else client._reachable_node()
+        if not node:
+            await waiting.sleep(PROBE_POLL_SECONDS)
+            return None
         try:
             if not channel:
                 self._channel = self._cursor.request().open(client, node, client.timeout)
@@ -2350,6 +2425,9 @@ class BaseLease(HasLeaseId, ProcessBound):
         calls, sent = Calls(self._client, BLOCKING), clocks()
         request, limit = Request("lease", ["renew", self.id]), max(self._client.timeout, 0.1)
         try:
+            first, node = node, run_blocking(calls.node())
+            if self._asked == first:
+                self._asked = node
             run_blocking(calls.ask(node, request, limit, 0, NoQuorum, RENEWALS))
         except (NotFound, Denied, Closed):
             self._end()
@@ -2398,7 +2476,7 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
         check_cancel(cancel)
         left = None if deadline is None else max(deadline - time.monotonic(), 0)
         wait = [] if left is None else [f"--wait={left:.3f}"]
-        node = calls.client._first_node()
+        node = await calls.node()
         try:
             request = Request(verb, operands, [*flags, *wait])
             for held in await calls.all_lines(node, request, cancel=cancel):

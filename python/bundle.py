@@ -17,8 +17,8 @@ TARGET = PACKAGE.parent.parent / "examples" / "paxos.py"
 
 # Each after those that it imports.
 MODULES = ["_errors", "_values", "_txn", "_waiting", "_session", "_process", "_config",
-           "_certificate", "_channel", "_link", "_cluster", "_requests", "_calls", "_watch",
-           "_view", "_lease", "_register", "_client", "__init__"]
+           "_certificate", "_channel", "_link", "_probe", "_cluster", "_requests", "_calls",
+           "_watch", "_view", "_lease", "_register", "_client", "__init__"]
 
 HEADER = '''\
 """A client for programs in Python: the standard library and the stock ssh, nothing else.

@@ -17,6 +17,7 @@ from ._channel import Channel, SocketChannel, SshChannel
 from ._config import SshConfig
 from ._errors import Closed, LocalError, NoHost
 from ._link import BATCH_COMMAND, Link
+from ._probe import Probe
 from ._process import EXITING, ProcessBound
 from ._session import Session
 from ._waiting import Gate
@@ -82,6 +83,8 @@ class BaseClient(ProcessBound):
         self._gate = Gate(OWN_CONNECTIONS_MAX)
         self._session = Session()
         self._left: set[str] = set()
+        self._probes: dict[str, Probe] = {}
+        self._chosen: str | None = None
         self._links: dict[tuple[str, str], Link] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
@@ -96,6 +99,24 @@ class BaseClient(ProcessBound):
         if not self.nodes:
             raise LocalError("the ssh_config has no Host", "use the one that paxos-ctl writes")
         return self.nodes[0]
+
+    def _reachable_node(self) -> str | None:
+        """The first node whose host answers, or the first of all. None while that is open."""
+        first = self._first_node()
+        if first == self._chosen or not self._config or len(self.nodes) == 1:
+            return first
+        with self._mutex:
+            nodes, probes = list(self.nodes), self._probes
+            for node in nodes:
+                if node not in probes:
+                    probes[node] = Probe(self._config.address(node))
+                if probes[node].has_answer:
+                    self.nodes.rotate(-nodes.index(node))
+                    break
+                if probes[node].is_awaited():
+                    return None
+            self._chosen, self._probes = self.nodes[0], {}
+            return self._chosen
 
     def _follow_config(self) -> None:
         """Adds and removes what the file did, and so keeps the order that `nodes` has."""

@@ -49,6 +49,13 @@ class SshConfig:
         paths = [one.value for one in self._of(node, "certificatefile")] or keys
         return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
 
+    def address(self, node: str) -> tuple[str, int] | None:
+        """Where ssh connects to, if the way is direct and the file says so plainly."""
+        host, port = self._first(node, "hostname"), self._first(node, "port")
+        if node in self.indirect or not host or "%" in host.value:
+            return None
+        return (host.value, int(port.value)) if port and port.value.isdecimal() else None
+
     def _read(self, path: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
         self._stamps[path] = file_stamp(path)
         with open(path, encoding="utf-8-sig", errors="surrogateescape") as file:

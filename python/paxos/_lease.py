@@ -235,6 +235,9 @@ class BaseLease(HasLeaseId, ProcessBound):
         calls, sent = Calls(self._client, BLOCKING), clocks()
         request, limit = Request("lease", ["renew", self.id]), max(self._client.timeout, 0.1)
         try:
+            first, node = node, run_blocking(calls.node())
+            if self._asked == first:
+                self._asked = node
             run_blocking(calls.ask(node, request, limit, 0, NoQuorum, RENEWALS))
         except (NotFound, Denied, Closed):
             self._end()
@@ -283,7 +286,7 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
         check_cancel(cancel)
         left = None if deadline is None else max(deadline - time.monotonic(), 0)
         wait = [] if left is None else [f"--wait={left:.3f}"]
-        node = calls.client._first_node()
+        node = await calls.node()
         try:
             request = Request(verb, operands, [*flags, *wait])
             for held in await calls.all_lines(node, request, cancel=cancel):

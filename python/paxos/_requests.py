@@ -11,6 +11,7 @@ from ._cluster import CALLS, INDIRECT_SECONDS_MIN, RENEWALS, BaseClient
 from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, NoHost, NoListener,
                       NoQuorum, NotFound, SessionExpired, SshError, UnknownOutcome)
 from ._link import BATCH_LINE_MAX, GRACE_SECONDS, Link
+from ._probe import PROBE_POLL_SECONDS
 from ._session import Session, random_id
 from ._values import Fields, Text, enclosed, parse_answer
 from ._waiting import FLAG_SECONDS, Flag, Waiting, check_cancel
@@ -69,6 +70,16 @@ class Requests:
         self.client = client
         self.waiting = waiting
 
+    async def node(self, lane: str | None = None) -> str:
+        """The node to ask. The connection of the lane is begun while its host is probed."""
+        if node := self.client._reachable_node():
+            return node
+        if lane:
+            self.client._link(lane, self.client._first_node())
+        while not (node := self.client._reachable_node()):
+            await self.waiting.sleep(PROBE_POLL_SECONDS)
+        return node
+
     async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
                     flags: Sequence[Text] = (), data: bytes | None = None) -> Fields:
         """Gives the write a request id: with it, it may be sent again and is applied once."""
@@ -116,7 +127,7 @@ class Requests:
         while True:
             node = ""
             try:
-                node = client._first_node()
+                node = await self.node(lane)
                 limit = max(min(client._seconds_per_node(), deadline - now), 0.1)
                 return await self.ask(node, request, limit, deadline, lost, lane)
             except SessionExpired as error:
@@ -206,7 +217,7 @@ class Requests:
         while True:
             node, tries = "", tries - 1
             try:
-                node = self.client._first_node()
+                node = await self.node()
                 return await self.all_lines(node, request, stdin)
             except RETRIED as error:
                 if isinstance(error, UnknownOutcome):

@@ -10,6 +10,7 @@ from typing import Generic, Optional
 from ._channel import Channel
 from ._cluster import BaseClient
 from ._errors import Closed, Error, NoQuorum
+from ._probe import PROBE_POLL_SECONDS
 from ._process import ProcessBound
 from ._requests import RETRIED, Failover, Request
 from ._values import Entry, Event, Fields, Text, field, parse_answer
@@ -150,7 +151,10 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     async def _read(self, waiting: Waiting, deadline: float) -> tuple[T] | None:
         client, channel = self._client, self._channel
-        node = channel.node if channel else client._first_node()
+        node = channel.node if channel else client._reachable_node()
+        if not node:
+            await waiting.sleep(PROBE_POLL_SECONDS)
+            return None
         try:
             if not channel:
                 self._channel = self._cursor.request().open(client, node, client.timeout)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import socket
+from pathlib import Path
 from typing import Any
 
 import pytest
+from harness import Cluster
 
 import paxos
 from paxos._requests import Request, Requests
@@ -40,3 +43,13 @@ def test_a_lock_is_taken_in_steps_if_the_single_write_is_refused(
     with client.lock(key, ttl=600) as lock:
         assert lock.token and lock.id != used and client.count(key) == 1
     assert client.count(key) == 0
+
+
+def test_a_host_that_drops_packets_costs_no_attempt(cluster: Cluster, tmp_path: Path) -> None:
+    # Linux drops the packets for a listener whose queue is full.
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as full:
+        config = tmp_path / "config"
+        config.write_text(f"Host n1\nPort {full.getsockname()[1]}\n{cluster.config.read_text()}")
+        with socket.create_connection(full.getsockname()), paxos.Client(config, 20) as client:
+            client.count("k")
+            assert client.nodes[0] != "n1" and "n1" not in client._left

@@ -456,7 +456,7 @@ async fn authenticate(
         ClientIdentity::Key(key) => {
             let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));
             let key = PrivateKeyWithHashAlg::new(key.clone(), None);
-            (handle.authenticate_publickey(USER, key).await.map_err(broken)?, presented)
+            (handle.authenticate_publickey_direct(USER, key).await.map_err(broken)?, presented)
         }
         ClientIdentity::Agent { socket, key, certificate } => {
             let (key, certificate) = (key.as_ref(), certificate.as_deref());

@@ -1,0 +1,25 @@
+"""One run, inside its namespaces. The current directory is its folder."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+import leaders
+import network
+import round_trips
+from processes import Failure
+
+if __name__ == "__main__":
+    name, minutes = json.loads(Path("run.json").read_text())
+    network.make_hub()
+    try:
+        if name in round_trips.SIZES:
+            round_trips.measure(round_trips.SIZES[name])
+        elif name == "move":
+            leaders.move()
+        else:
+            leaders.stay(name, minutes)
+    except Failure as failure:
+        sys.exit(f"{name}: FAILED: {failure}")

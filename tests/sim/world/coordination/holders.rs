@@ -11,6 +11,8 @@ use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
 
+const LOCK: &[u8] = b"x/m";
+
 /// A lease, and until when its holder trusts it, in real time.
 struct Held<'a> {
     desk: &'a Desk,
@@ -31,6 +33,27 @@ impl Held<'_> {
         let mut held = Held { desk, id, ttl_seconds, until: 0 };
         held.trust_from(sent.micros);
         held
+    }
+
+    /// The grant and the join in one command, once the cluster is at a version for that.
+    async fn contend(desk: &Desk, holders: u64) -> Option<(Held<'_>, TxnResult)> {
+        let (id, ttl_seconds) = (LeaseId(-desk.unique().cast_signed()), 2 + desk.below(3));
+        desk.checks().leases.asked(id, ttl_seconds);
+        let request = Request::contend(Contender::among(LOCK, id, holders), ttl_seconds, "");
+        let (request_id, sent) = (format!("w{}", desk.unique()), desk.sent());
+        let joined = loop {
+            match desk.try_once(&request, Some(&request_id)).await {
+                None => desk.sleep(20_000).await,
+                Some(Ok(Response::Txn(joined))) => break joined,
+                Some(Err(Refusal::Version(_))) => return None,
+                Some(other) => unexpected(&request, &other),
+            }
+        };
+        desk.checks().leases.acknowledged(id, sent);
+        desk.checks().count("joins with their grant", 1);
+        let mut held = Held { desk, id, ttl_seconds, until: 0 };
+        held.trust_from(sent.micros);
+        Some((held, joined))
     }
 
     /// Its clock is half a percent slower than the fastest of the cluster.
@@ -150,11 +173,16 @@ pub(super) async fn announce(desk: Rc<Desk>) {
 /// Takes one lock again and again, as one of `holders`.
 pub(super) async fn contend(desk: Rc<Desk>, holders: u64) {
     loop {
-        let mut held = Held::grant(&desk).await;
-        let mut contender = Contender::among(b"x/m", held.id, holders);
+        // Older clients take two steps at any version.
+        let at_once = if desk.per_mille(700) { Held::contend(&desk, holders).await } else { None };
+        let (mut held, joined) = match at_once {
+            Some((held, joined)) => (held, Some(joined)),
+            None => (Held::grant(&desk).await, None),
+        };
+        let mut contender = Contender::among(LOCK, held.id, holders);
         // Some stall while they wait, so that their leases end.
         let renews = desk.per_mille(800);
-        if let Some(token) = wait(&mut held, &mut contender, renews).await
+        if let Some(token) = wait(&mut held, &mut contender, joined, renews).await
             && held.is_trusted()
         {
             desk.checks().locks.acquired(token, holders, (desk.now.get(), held.until));
@@ -179,8 +207,17 @@ pub(super) async fn contend(desk: Rc<Desk>, holders: u64) {
 }
 
 /// The token; none if its key is gone.
-async fn wait(held: &mut Held<'_>, contender: &mut Contender, renews: bool) -> Option<u64> {
-    let (desk, mut result) = (held.desk, held.txn(contender.join()).await?);
+async fn wait(
+    held: &mut Held<'_>,
+    contender: &mut Contender,
+    joined: Option<TxnResult>,
+    renews: bool,
+) -> Option<u64> {
+    let desk = held.desk;
+    let mut result = match joined {
+        Some(joined) => joined,
+        None => held.txn(contender.join()).await?,
+    };
     loop {
         match contender.judge(&result) {
             Standing::Holds(token) => {

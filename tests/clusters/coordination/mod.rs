@@ -7,6 +7,7 @@ mod locks;
 mod processes;
 mod programs;
 mod recipes;
+mod round_trips;
 mod services;
 mod undo;
 mod words;

@@ -21,6 +21,8 @@ from options import Options
 from processes import Failure, in_thread, note, now, poll_until
 
 FAULT_SECONDS = 17
+# A node that gave way is slower to do so again, for this long: docs/decisions/0026-receipts.md.
+RELUCTANT_SECONDS = 60
 # Twice a second: three times what a thin line carries.
 LARGE_BYTES = 150_000
 LARGEST_BYTES = 3 << 19
@@ -232,7 +234,12 @@ def perform(options: Options, reasons: list[str]) -> None:
     serve_names()
     system = Paxos(has_sites=options.nodes == 5, has_nat=options.nat)
     system.found()
+    rested = now()
     for name, place in trials:
+        # With --nat the same node leads each time, and each fault is to be judged alone.
+        if options.nat and place == "leader":
+            time.sleep(max(0, rested - now()))
+            rested = now() + FAULT_SECONDS + RELUCTANT_SECONDS
         trial, cause = try_fault(system, name, place), FAULTS[name].cause
         note(f"{name} at the {place} {trial.victim}: {row(trial, cause)}")
         reasons += [f"{name} at the {place}: {why}" for why in wrong(trial, cause)]

@@ -1289,9 +1289,11 @@ class Link:
 # ---- _probe.py ----
 # Finds the hosts that drop this client's packets. ssh would wait for them for whole seconds.
 
-# After this time without an answer the next node is tried too. A kernel accepts a connection
+# After this time without an answer the next node is preferred. A kernel accepts a connection
 # however busy the node is.
 SILENT_SECONDS = 0.2
+# Its probe begins earlier, so that the answer is there by then.
+NEXT_PROBE_SECONDS = 0.04
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
 
@@ -1308,8 +1310,8 @@ class Probe:
         except LocalError:
             self.has_answer = True
 
-    def is_awaited(self) -> bool:
-        return time.monotonic() < self._started + SILENT_SECONDS
+    def age(self) -> float:
+        return time.monotonic() - self._started
 
     def _connect(self, address: tuple[str, int]) -> None:
         try:
@@ -1406,13 +1408,17 @@ class BaseClient(ProcessBound):
             return first
         with self._mutex:
             nodes, probes = list(self.nodes), self._probes
-            for node in nodes:
+            for place, node in enumerate(nodes):
                 if node not in probes:
                     probes[node] = Probe(self._config.address(node))
                 if probes[node].has_answer:
-                    self.nodes.rotate(-nodes.index(node))
+                    if place and probes[nodes[place - 1]].age() < SILENT_SECONDS:
+                        return None
+                    self.nodes.rotate(-place)
                     break
-                if probes[node].is_awaited():
+                # All may be far away, so the last one gets more time.
+                patience = 2 * SILENT_SECONDS if node == nodes[-1] else NEXT_PROBE_SECONDS
+                if probes[node].age() < patience:
                     return None
             self._chosen, self._probes = self.nodes[0], {}
             return self._chosen

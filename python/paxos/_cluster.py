@@ -17,7 +17,7 @@ from ._channel import Channel, SocketChannel, SshChannel
 from ._config import SshConfig
 from ._errors import Closed, LocalError, NoHost
 from ._link import BATCH_COMMAND, Link
-from ._probe import Probe
+from ._probe import NEXT_PROBE_SECONDS, SILENT_SECONDS, Probe
 from ._process import EXITING, ProcessBound
 from ._session import Session
 from ._waiting import Gate
@@ -107,13 +107,17 @@ class BaseClient(ProcessBound):
             return first
         with self._mutex:
             nodes, probes = list(self.nodes), self._probes
-            for node in nodes:
+            for place, node in enumerate(nodes):
                 if node not in probes:
                     probes[node] = Probe(self._config.address(node))
                 if probes[node].has_answer:
-                    self.nodes.rotate(-nodes.index(node))
+                    if place and probes[nodes[place - 1]].age() < SILENT_SECONDS:
+                        return None
+                    self.nodes.rotate(-place)
                     break
-                if probes[node].is_awaited():
+                # All may be far away, so the last one gets more time.
+                patience = 2 * SILENT_SECONDS if node == nodes[-1] else NEXT_PROBE_SECONDS
+                if probes[node].age() < patience:
                     return None
             self._chosen, self._probes = self.nodes[0], {}
             return self._chosen

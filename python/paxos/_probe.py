@@ -8,9 +8,11 @@ import time
 from ._errors import LocalError
 from ._waiting import start_thread
 
-# After this time without an answer the next node is tried too. A kernel accepts a connection
+# After this time without an answer the next node is preferred. A kernel accepts a connection
 # however busy the node is.
 SILENT_SECONDS = 0.2
+# Its probe begins earlier, so that the answer is there by then.
+NEXT_PROBE_SECONDS = 0.04
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
 
@@ -27,8 +29,8 @@ class Probe:
         except LocalError:
             self.has_answer = True
 
-    def is_awaited(self) -> bool:
-        return time.monotonic() < self._started + SILENT_SECONDS
+    def age(self) -> float:
+        return time.monotonic() - self._started
 
     def _connect(self, address: tuple[str, int]) -> None:
         try:

@@ -2240,6 +2240,10 @@ def holder_note() -> str:
     return note[:NOTE_BYTES_MAX].decode(errors="ignore")
 
 
+def closed_in_wait() -> Closed:
+    return Closed("the client was closed during the wait", "make a new one")
+
+
 class BaseLease(HasLeaseId, ProcessBound):
     """What the leases for threads and for asyncio share.
 
@@ -2324,6 +2328,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
         flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
         flags += [] if holders is None else [f"--holders={holders}"]
+        self._client._leases.add(self)  # So `close` revokes it before the answer has come, too.
         try:
             joined = await calls.write("lease", ["grant", str(ttl)], None, flags)
             self._start(joined)
@@ -2331,6 +2336,9 @@ class BaseLease(HasLeaseId, ProcessBound):
         except GeneratorExit:
             raise
         except BaseException as error:
+            self._client._leases.discard(self)
+            if self._released and isinstance(error, Error):
+                raise closed_in_wait() from None
             if not isinstance(error, Error) or isinstance(error, (UnknownOutcome, LocalError)):
                 await self._release(calls)  # Its key may be in the queue.
             elif error.code in ("usage", "condition_failed"):
@@ -2390,7 +2398,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             was_closed = self._released
             await self._release(calls)
             if was_closed and isinstance(error, Error):
-                raise Closed("the client was closed during the wait", "make a new one") from None
+                raise closed_in_wait() from None
             raise
 
     def _keep(self) -> None:

@@ -53,3 +53,18 @@ def test_a_host_that_drops_packets_costs_no_attempt(cluster: Cluster, tmp_path: 
         with socket.create_connection(full.getsockname()), paxos.Client(config, 20) as client:
             client.count("k")
             assert client.nodes[0] != "n1" and "n1" not in client._left
+
+
+def test_close_revokes_a_lease_whose_answer_is_on_its_way(
+        cluster: Cluster, client: paxos.Client, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    write, other = Requests.write, paxos.Client(cluster.config, 20)
+
+    async def overtaken(self: Requests, *words: Any) -> Any:
+        answer = await write(self, *words)
+        other.close()
+        return answer
+
+    monkeypatch.setattr(Requests, "write", overtaken)
+    with pytest.raises(paxos.Closed):
+        other.lock(key, ttl=600)
+    assert client.count(key) == 0

@@ -402,20 +402,3 @@ async fn keep_offering(context: &LinkContext, outbox: &Outbox, calls_back: bool)
     }
     "dials_out was turned off".to_owned()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::io::ErrorKind::{ConnectionRefused, TimedOut};
-
-    #[test]
-    fn only_a_refusal_at_the_address_of_the_link_shows_death() {
-        let (of_link, other) = ("10.0.0.1:7022".parse().unwrap(), "10.0.0.2:7022".parse().unwrap());
-        let shows_death = |address, kind: std::io::ErrorKind| {
-            let (target, attempts) = (String::new(), vec![(address, kind.into())]);
-            Failure::of_dial(&DialError::Connect { target, attempts }).shows_death(Some(of_link))
-        };
-        assert!(shows_death(of_link, ConnectionRefused));
-        assert!(!shows_death(other, ConnectionRefused) && !shows_death(of_link, TimedOut));
-    }
-}

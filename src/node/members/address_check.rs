@@ -5,7 +5,8 @@
 //!
 //! A node that dials out needs no address to link to nodes that can be dialled. That two such nodes
 //! call the leader back does not show a way between them: one must have dialled the other, at its
-//! address in the next configuration.
+//! address in the next configuration. Nor may a change leave the leader as the only node that can
+//! link to a quorum.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -18,6 +19,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::peer::member_call::ChangeProgress;
 
 /// A participant of the next configuration that answers the leader.
+#[derive(Clone)]
 struct Seen<'a> {
     id: NodeId,
     member: &'a Member,
@@ -93,7 +95,12 @@ pub(super) fn unreached(
     ];
     // What is missing whatever the addresses are is judged elsewhere.
     let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, seen.iter())));
-    let failure = absent(&seen, &needs).or_else(|| unlinked(&seen, &needs))?;
+    // Other changes take no link away, and may be the repair of a missing one.
+    let leaves = |id| network.answers(id, node.now()) && next.acceptors().all(|stays| stays != id);
+    let may_unlink = any_moves || now.acceptors().any(leaves);
+    let failure = absent(&seen, &needs)
+        .or_else(|| unlinked(&seen, &needs, ""))
+        .or_else(|| unlinked_without(node.id(), &seen, &needs).filter(|_| may_unlink))?;
     if seen.iter().any(|it| it.reach == Reach::Trying) {
         return Some(ChangeProgress::Waits("the leader tries the addresses".to_owned()));
     }
@@ -111,7 +118,7 @@ fn absent(seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
 }
 
 /// Some proposer must be able to link to all that it needs to lead.
-fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
+fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure> {
     let lacks = |leader: &Seen<'_>| {
         needs.iter().find(|need| !is_met(need, seen.iter().filter(|it| leader.can_link(it))))
     };
@@ -121,10 +128,18 @@ fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
     let place = |it: &Seen<'_>| format!("{} at {}", it.member.name, it.member.address);
     let apart = seen.iter().filter(|it| has(it) && !proposer.can_link(it));
     let (own, apart) = (place(proposer), Vec::from_iter(apart.map(place)).join(", or "));
-    let message = format!("there would be no {what}: {own} has no link with {apart}");
+    let message = format!("there would be no {what}{when}: {own} has no link with {apart}");
     let hint = "of two nodes that dial out, one must be able to dial the other: correct the \
                 addresses, or first add a node that both can dial";
     Some(Failure::new(Code::ConditionFailed, message, hint))
+}
+
+/// The same among the others, if they are enough to go on when the leader is lost.
+fn unlinked_without(leader: NodeId, seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
+    let others =
+        Vec::from_iter(seen.iter().filter(|it| it.id != leader && it.is_present()).cloned());
+    let are_enough = needs.iter().all(|need| is_met(need, others.iter()));
+    unlinked(&others, needs, " without the leader").filter(|_| are_enough)
 }
 
 fn refusal<'a>(what: &str, missing: impl Iterator<Item = &'a Member>) -> Failure {

@@ -50,11 +50,30 @@ fn a_call_back_confirms_no_address() {
     cluster.deploy().expect(0);
     assert_eq!(nodes.map(|node| cluster.pid(node)), pids, "the setting needs no restart");
 
-    // One right address is enough for the pair.
-    let answers = nodes.map(|node| {
+    assert_one_address_stays(&cluster, &nodes);
+}
+
+/// One right address is enough for a pair.
+fn assert_one_address_stays(cluster: &Cluster, pair: &[&str]) {
+    let answers = Vec::from_iter(pair.iter().map(|node| {
         let words = format!("members address {node} 127.0.0.1:{} --timeout 20s", free_port());
         cluster.ask("node1", &words).said()
-    });
+    }));
     assert!(answers.iter().any(|said| said.contains("has no link with")), "{answers:?}");
     cluster.ask("node1", "put /k v").expect(0);
+}
+
+#[test]
+fn followers_that_dial_out_must_link_without_the_leader() {
+    let _share = beside_others();
+    let (cluster, offices) = (Cluster::found(), ["node2", "node3"]);
+    for node in offices {
+        let start = format!("{node}: {{");
+        cluster.edit_inventory(|text| {
+            text.replace(&start, &format!("{start}paxos_dials_out: true, "))
+        });
+    }
+    cluster.deploy().expect(0);
+    cluster.ask("node1", "leader transfer node1 --timeout 20s").expect(0);
+    assert_one_address_stays(&cluster, &offices);
 }

@@ -77,3 +77,18 @@ fn followers_that_dial_out_must_link_without_the_leader() {
     cluster.ask("node1", "leader transfer node1 --timeout 20s").expect(0);
     assert_one_address_stays(&cluster, &offices);
 }
+
+#[test]
+fn a_deployment_reports_a_node_that_did_not_get_the_addresses() {
+    let _share = beside_others();
+    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let file = cluster.directory("node1").join("keys/addresses");
+    fs::create_dir(&file).unwrap();
+    mark_all(&cluster, "true");
+    let failed = cluster.deploy();
+    let said = failed.said();
+    assert!(failed.exit() != 0 && said.contains("may not find new members"), "{said}");
+    fs::remove_dir(&file).unwrap();
+    cluster.deploy().expect(0);
+    assert!(fs::read_to_string(file).unwrap().contains("name 1 node1"));
+}

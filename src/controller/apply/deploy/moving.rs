@@ -8,12 +8,13 @@ use super::{Deployer, install_settings};
 use crate::controller::apply::nodes::{NodeManager, takes_part};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
+use crate::controller::host::HostError;
 use crate::controller::host::wait::{comes_true, in_parallel};
 use crate::controller::host::{NodePaths, in_keys};
 use crate::controller::plan::step::{Action, Step};
 use crate::paxos::members::change::MemberChange;
 use crate::transport::peers::routes::ADDRESSES;
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// How long running nodes may take to find each other and a leader: a few pauses between dials.
@@ -21,19 +22,18 @@ const FIND_LIMIT: Duration = Duration::from_secs(10);
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Writes the addresses of the inventory to the hosts of these nodes. A host that cannot be reached
-/// is reported by the steps that need it.
-pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) {
+/// Writes the addresses of the inventory to the hosts of these nodes, and returns the errors.
+/// A host that cannot be reached is reported by the steps that need it.
+pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<HostError> {
     let lines =
         cluster.topology.nodes.iter().map(|node| format!("{} {}\n", node.id.0, node.address()));
     let with_role = cluster.topology.nodes.iter().filter(|node| !node.roles().is_empty());
     let names = with_role.map(|node| format!("name {} {}\n", node.id.0, node.name));
     let text: String = lines.chain(names).collect();
-    in_parallel(nodes, |node| {
-        let sent =
-            cluster.host.receive(&NodePaths::of(node), &in_keys(ADDRESSES), 0o644, text.as_bytes());
-        sent.is_ok()
+    let sent = in_parallel(nodes, |node| {
+        cluster.host.receive(&NodePaths::of(node), &in_keys(ADDRESSES), 0o644, text.as_bytes())
     });
+    sent.into_iter().filter_map(Result::err).collect()
 }
 
 impl NodeManager<'_> {
@@ -53,7 +53,7 @@ impl NodeManager<'_> {
 impl Deployer<'_> {
     /// Tells the nodes that dial out where the members are, for new members cannot dial them. Each
     /// deployment does, because a host may have been out of reach during the last one.
-    pub(super) fn name_members(&self, steps: &[Step]) {
+    pub(super) fn name_members(&mut self, steps: &[Step]) {
         let is_installed = |node: &NodeSpec| {
             let installs = |step: &Step| {
                 matches!(step.action, Action::Install { .. }) && step.nodes.contains(&node.name)
@@ -63,7 +63,12 @@ impl Deployer<'_> {
         };
         let nodes = self.cluster.topology.nodes.iter();
         let nodes = Vec::from_iter(nodes.filter(|node| node.dials_out() && is_installed(node)));
-        send_addresses(self.cluster, &nodes);
+        for error in send_addresses(self.cluster, &nodes) {
+            let message =
+                format!("{} dials out, and may not find new members: {error}", error.node);
+            let hint = ctl_hint!("mend that, and deploy again: {}", "deploy");
+            self.faults.push(Failure::new(Code::Internal, message, hint));
+        }
     }
 
     /// Lets the nodes find each other at the addresses that these steps give them.

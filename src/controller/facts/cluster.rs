@@ -134,6 +134,9 @@ impl Cluster {
     /// How the inventory's nodes are reached. A node whose address is about to change is also tried
     /// at its old one.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
+        // The first contact of such a node takes a login.
+        let marked = Vec::from_iter(self.topology.nodes.iter().filter(|node| node.dials_out()));
+        in_parallel(&marked, |node| Contact::of(node));
         let mut contacts: Vec<Contact> = self.topology.nodes.iter().map(Contact::of).collect();
         let state = self.state().ok().flatten();
         for member in state.into_iter().flat_map(|state| state.known().members) {

@@ -42,7 +42,8 @@ pub struct Contact {
 
 impl Contact {
     pub fn of(node: &NodeSpec) -> Contact {
-        let by_way_of = match node.connection.login().filter(|_| node.dials_out()) {
+        let login = node.connection.login().filter(|_| node.dials_out());
+        let by_way_of = match login.filter(|login| !login.forbids_forwarding(node.port)) {
             Some(login) => Some(login.way_to_own_port(&node.listen)),
             None => node.connection.shared_proxy_command(),
         };

@@ -13,7 +13,9 @@ use std::ffi::OsString;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use std::sync::{LazyLock, Mutex};
+use std::process::Stdio;
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, mpsc};
+use std::time::Duration;
 
 /// The program; found on the PATH.
 pub const SSH: &str = "ssh";
@@ -39,6 +41,9 @@ const ALWAYS: [&str; 10] = [
 /// Gives up on a host that is gone. It comes after the inventory's own options, which may allow
 /// more time, for a long way or a busy bastion.
 const PATIENCE: &str = "ConnectTimeout=5";
+
+/// For a login and the answer to a forwarding. A suspended node would keep it open for ever.
+const FORWARDING_TRIAL_LIMIT: Duration = Duration::from_secs(5);
 
 /// How to reach a host's own sshd.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -131,6 +136,31 @@ impl Login {
             "127.0.0.1:%p".clone_into(target);
         }
         words
+    }
+
+    /// Whether the host's sshd refuses to forward to this port of its own. Asks once in the life of
+    /// this program, by a login of its own: over a shared one, ssh does not print the reason.
+    pub(crate) fn forbids_forwarding(&self, port: u16) -> bool {
+        type Answers = HashMap<(Login, u16), Arc<OnceLock<bool>>>;
+        static KNOWN: LazyLock<Mutex<Answers>> = LazyLock::new(Mutex::default);
+        let mut known = KNOWN.lock().expect("no holder of this lock panics");
+        let answer = Arc::clone(known.entry((self.clone(), port)).or_default());
+        drop(known);
+        let is_refusal = |said: String| said.contains("administratively prohibited");
+        *answer.get_or_init(|| self.try_forwarding(port).is_some_and(is_refusal))
+    }
+
+    /// What ssh complains about, if it ends in time.
+    fn try_forwarding(&self, port: u16) -> Option<String> {
+        let mut ssh = deaf(SSH);
+        ssh.args(["-W", &format!("127.0.0.1:{port}"), "-S", "none", "-o", "LogLevel=INFO"]);
+        ssh.args(self.words()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut child = ssh.spawn().ok()?;
+        let (stderr, (sender, said)) = (child.stderr.take(), mpsc::sync_channel(1));
+        std::thread::spawn(move || sender.send(stderr.map(std::io::read_to_string)));
+        let said = said.recv_timeout(FORWARDING_TRIAL_LIMIT);
+        let _ended_already = (child.kill(), child.wait());
+        said.ok()??.ok()
     }
 
     fn forwarding(&self, ours: &[&str]) -> Vec<String> {

@@ -10,6 +10,7 @@ mod answer_budget;
 pub(crate) mod compaction;
 pub(crate) mod downstream;
 pub(crate) mod job;
+mod late_writes;
 pub(crate) mod leadership_transfer;
 pub(crate) mod pools;
 pub(crate) mod questions;

@@ -1,5 +1,6 @@
 //! Handing requests out to the leader, again and again, until they have their outcome.
 
+use super::late_writes::LateWrites;
 use super::removal;
 use super::session::NodeSession;
 use super::waiting::{Requests, overloaded};
@@ -52,6 +53,7 @@ fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
 pub(crate) struct Handout {
     pub(crate) requests: Requests,
     session: NodeSession,
+    late: LateWrites,
     /// The leadership under which requests were last handed out.
     leadership: Option<(NodeId, Ballot)>,
     /// Writes that have their outcome, to be answered once the view shows it.
@@ -64,6 +66,7 @@ impl Handout {
         Handout {
             requests: Requests::new(base),
             session: NodeSession::new(principal),
+            late: LateWrites::default(),
             leadership: None,
             answers: Vec::new(),
         }
@@ -232,6 +235,7 @@ impl Handout {
         let request_id = waiting.write.scoped_id();
         // Older programs would take the time for a part of the command.
         let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
+        let left = left.map(|left| if has_left { left } else { self.late.shorten(left) });
         let (requester, operation) =
             (requester_in_log(&waiting.write, node), operation_in_log(&waiting.write, node));
         let goes_alone =
@@ -405,7 +409,9 @@ impl Handout {
         if self.session.id() != Some(session) {
             return;
         }
-        let Some(token) = self.requests.by_sequence(sequence) else { return };
+        let Some(token) = self.requests.by_sequence(sequence) else {
+            return self.late.applied(sequence);
+        };
         match outcome {
             Outcome::SessionUnknown => self.on_session_lost(node),
             Outcome::WindowFull => self.requests.refused(token),
@@ -451,6 +457,7 @@ impl Handout {
         for waiting in self.requests.overdue_writes(now) {
             if let Some(sequence) = waiting.sequence {
                 self.session.settle(sequence);
+                self.late.give_up(sequence, waiting.timeout());
             }
             let limit = if waiting.write.deadline <= now {
                 "before its deadline"

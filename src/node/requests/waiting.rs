@@ -66,7 +66,7 @@ impl WaitingWrite {
         self.entered.is_none()
     }
 
-    fn timeout(&self) -> Duration {
+    pub(super) fn timeout(&self) -> Duration {
         self.write.deadline.saturating_sub(self.arrived)
     }
 

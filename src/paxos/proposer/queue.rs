@@ -2,9 +2,9 @@
 //!
 //! The queue is bounded in entries, in bytes and in time. A command whose client will have given up
 //! before it is chosen is dropped unproposed: its slot goes to a client that still waits. From then
-//! on until the queue is empty, a command that has waited for half of its spare time is passed by
-//! those that have waited less than that. Otherwise a lasting overload would serve each command at
-//! its last moment, and a slow clock or a long way back would make every answer late.
+//! on until the queue is empty, a command that has waited for a quarter of its spare time is passed
+//! by those that have waited less than that. Otherwise a lasting overload would serve each command
+//! at its last moment, and a slow clock or a long way back would make every answer late.
 //!
 //! Of the commands that [go alone](Value::goes_alone), one at a time is proposed and not applied.
 //! The others wait here and are passed, so that a renewal need not wait for all of them.
@@ -30,6 +30,10 @@ const URGENT_BYTES_MAX: usize = 4 << 20;
 /// A command needs the time that the last batch took, and one part in so many more for the way
 /// back to its client.
 const RETURN_PART: u64 = 4;
+
+/// Under overload a command is passed after one part in so many of its spare time. Answers are
+/// then in time even if this node takes the client's time for twice of what it is.
+const PASSED_AFTER_PART: u64 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Waiting<V> {
@@ -172,9 +176,14 @@ impl<V: Value> CommandQueue<V> {
     /// Passing is to shorten the wait. A command that is in time only because of a longer timeout
     /// does not pass, or such clients would starve all others.
     fn goes_before_passed(&self, next: &Waiting<V>) -> bool {
-        let Some((came, ends)) = self.passed.back().and_then(|it| it.ticks) else { return true };
-        let wait_max = (ends - came).saturating_sub(self.time_needed()) / 2;
+        let Some(ticks) = self.passed.back().and_then(|it| it.ticks) else { return true };
+        let wait_max = self.passed_after(ticks);
         !next.is_ordinary() || next.ticks.is_some_and(|(since, _)| self.now - since <= wait_max)
+    }
+
+    /// The wait after which a command may be passed, by the ticks of its arrival and its deadline.
+    fn passed_after(&self, (came, ends): (u64, u64)) -> u64 {
+        (ends - came).saturating_sub(self.time_needed()) / PASSED_AFTER_PART
     }
 
     /// Ticks from a proposal until its client has the answer.
@@ -190,10 +199,12 @@ impl<V: Value> CommandQueue<V> {
             return Standing::InTime;
         };
         let may_be_passed = self.is_overloaded && waiting.is_ordinary();
-        match ends.checked_sub(self.now + self.time_needed()) {
-            None => Standing::Late,
-            Some(spare) if may_be_passed && spare < self.now - came => Standing::Passed,
-            Some(_) => Standing::InTime,
+        if ends < self.now + self.time_needed() {
+            Standing::Late
+        } else if may_be_passed && self.now - came > self.passed_after((came, ends)) {
+            Standing::Passed
+        } else {
+            Standing::InTime
         }
     }
 
@@ -334,16 +345,16 @@ mod tests {
     }
 
     #[test]
-    fn under_overload_a_command_is_passed_after_half_of_its_time_unless_it_is_urgent() {
-        assert_eq!(proposed("47..8.."), "478");
-        assert_eq!(proposed("347..8.."), "847");
-        assert_eq!(proposed("715..8.."), "587");
-        assert_eq!(proposed("3....,47..8.."), "478");
+    fn under_overload_a_command_is_passed_after_a_quarter_of_its_time_unless_it_is_urgent() {
+        assert_eq!(proposed("47...8."), "478");
+        assert_eq!(proposed("347...8."), "847");
+        assert_eq!(proposed("715...8."), "587");
+        assert_eq!(proposed("3....,47...8."), "478");
     }
 
     #[test]
     fn a_longer_timeout_does_not_let_a_command_pass() {
-        assert_eq!(proposed("3699...."), "699");
+        assert_eq!(proposed("1499.."), "499");
         assert_eq!(proposed("36a...."), "6a");
     }
 

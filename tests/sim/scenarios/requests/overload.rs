@@ -117,9 +117,6 @@ pub fn at_all_nodes(seed: u64, tape: &Tape) {
 }
 
 /// The same with clocks that disagree: the leader may take a client to have more time than it has.
-///
-/// Nodes assume clocks within 0.5 %. A few seeds beyond this scenario's own fail, such as 159:
-/// a node's clock runs about twice as fast as the leader's, which cannot tell who has given up.
 fn with_drifting_clocks(seed: u64, tape: &Tape) {
     let shape = Shape { drift_per_mille: 400, window: 4, ..Shape::calm(7) };
     let (mut world, leader, others) = cluster(seed, shape, tape);

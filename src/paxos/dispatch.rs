@@ -16,7 +16,6 @@ use super::outbox::Outbox;
 use super::proposer::reads::Reader;
 use super::proposer::{Phase, Proposer};
 use super::replica::Replica;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Parts that a promise may come in: α slots of the largest values, and to spare.
@@ -317,13 +316,19 @@ impl<V: Value> Replica<V> {
         let hears = self.hears().filter(|heard| *heard > ballot);
         let known = self.learner.chosen();
         let may_count = self.may_vote_count(first, Slot(last));
+        let learners = self.vote_counters(from, Slot(last));
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
         if let Some(acceptor) = self.acceptor.as_mut().filter(|_| may_count) {
             let batch = ProposedBatch { ballot, first, entries };
-            let governing = self.configurations.governing(Slot(last));
-            let mut learners: BTreeSet<NodeId> = governing.counting_learners().collect();
-            learners.insert(from);
             let accepted = acceptor.on_accept(learners, &batch, known, window, &mut out)?;
+            if planted!(FollowerVoteBeforeDurable)
+                && accepted
+                && from != self.id
+                && self.are_lines_long
+            {
+                let (voter, slots) = ((self.id, acceptor.generation()), (first, Slot(last)));
+                self.learner.on_votes(voter, ballot, slots, &self.configurations);
+            }
             if !accepted && acceptor.promised() > ballot {
                 let refusal = acceptor.refusal(ballot, hears);
                 out.say(from, refusal);

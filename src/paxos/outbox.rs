@@ -11,9 +11,8 @@ use super::message::{Message, Pledge, Statement};
 use super::record::{LogPosition, Record};
 use std::collections::VecDeque;
 
-/// Pledges of a node to itself that wait for its disk. While that hangs, each repetition of a
-/// proposal is pledged anew. Several times what the longest promise and all batches in flight take;
-/// what comes then is lost, as on the network, and comes again.
+/// Pledges of a node to itself that wait for its disk. Several times what the longest promise and
+/// all batches in flight take; what comes then is lost, as on the network, and comes again.
 const HELD_MAX: usize = 16 * 1024;
 
 /// Messages of a node to itself.
@@ -45,7 +44,7 @@ pub(crate) struct Outbox<'a, V> {
     pub(super) effects: &'a mut Effects<V>,
 }
 
-impl<V: Clone> Outbox<'_, V> {
+impl<V: Clone + PartialEq> Outbox<'_, V> {
     pub(super) fn append(&mut self, record: Record<V>) {
         self.effects.append(record);
     }
@@ -79,7 +78,8 @@ impl<V: Clone> Outbox<'_, V> {
             if planted!(OwnVoteBeforeDurable) {
                 after = LogPosition(0);
             }
-            if self.loopback.held.len() < HELD_MAX {
+            let is_new = || self.loopback.held.iter().all(|(_, held)| *held != pledge);
+            if self.loopback.held.len() < HELD_MAX && is_new() {
                 self.loopback.held.push_back((after, pledge.clone()));
             }
         }

@@ -24,7 +24,7 @@ use super::follower::forward::FORWARD_ENTRIES_MAX;
 use super::lanes::Lanes;
 use super::leadership_transfer::Relief;
 use super::learner::Learner;
-use super::message::{DiskHealth, Message, Payload, Statement, Value};
+use super::message::{DiskHealth, Message, Payload, Pledge, Statement, Value};
 use super::outbox::{Loopback, Outbox};
 use super::proposer::candidate::GivenUp;
 use super::proposer::flight::flight_ticks;
@@ -89,6 +89,8 @@ pub struct Replica<V> {
     pub(super) reads: Reads,
     /// See `direct_read`.
     pub(super) has_direct_reads: bool,
+    /// See `shared_votes`.
+    pub(super) are_lines_long: bool,
     pub(super) loopback: Loopback<V>,
     pub(super) catch_up: CatchUp,
     pub(super) disk: DiskHealth,
@@ -143,6 +145,7 @@ impl<V: Value> Replica<V> {
             election: Election::new(start.timing, start.seed),
             reads: Reads::default(),
             has_direct_reads: false,
+            are_lines_long: false,
             loopback: Loopback::default(),
             catch_up: CatchUp::default(),
             disk: DiskHealth::Healthy,
@@ -190,7 +193,11 @@ impl<V: Value> Replica<V> {
                 break;
             }
             let (_, pledge) = self.loopback.held.pop_front().expect("the front is there");
-            effects.note(Note::of_own(&pledge));
+            let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
+            // A follower's vote is sent as well, and recorded then.
+            if self.configurations.is_proposer(self.id, ballot.number.proposer()) {
+                effects.note(Note::of_own(&pledge));
+            }
             self.loopback.now.push_back(pledge.into());
         }
         self.settle(effects);

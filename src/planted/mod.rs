@@ -95,6 +95,8 @@ mod switch {
         FirstUnchosenTooHigh = "first-unchosen-too-high",
         /// A node counts its own pledges before they are durable.
         OwnVoteBeforeDurable = "own-vote-before-durable",
+        /// A follower counts its vote with the leader's before it is durable.
+        FollowerVoteBeforeDurable = "follower-vote-before-durable",
         /// A pledge leaves before its record is durable.
         SaidBeforeDurable = "said-before-durable",
         /// A vote leaves before its record is durable.
@@ -141,6 +143,8 @@ mod switch {
         ReadBeforeFirstNoop = "read-before-first-noop",
         /// A read waits only for what the leader knows chosen, not for what it proposed.
         ReadAtLearnedEnd = "read-at-learned-end",
+        /// The same for a read without a round.
+        DirectReadAtLearnedEnd = "direct-read-at-learned-end",
         /// A read is confirmed by a round of heartbeats that began before it.
         ReadJoinsRound = "read-joins-round",
         /// A node answers a read before it applied the slot that the read waits for.

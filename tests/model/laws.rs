@@ -8,7 +8,7 @@ use super::votes::{Quorums, Votes, pledged};
 use super::world::{Cluster, World};
 use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh::paxos::configuration::Configuration;
-use paxos_ssh::paxos::message::Payload;
+use paxos_ssh::paxos::message::{Message, Payload, Statement};
 use stateright::Property;
 
 /// What the messages that were sent so far amount to.
@@ -21,6 +21,8 @@ pub struct Seen {
     /// Whether the next members are chosen, and have chosen something.
     pub changed: bool,
     pub goes_on: bool,
+    /// Whether a follower has learned a slot before any leader.
+    pub follower_first: bool,
 }
 
 type Law = fn(&Fault) -> bool;
@@ -145,6 +147,20 @@ impl Cluster {
             fault = fault.or(broken);
         }
         fault.or_else(|| self.learned_falsely(now, &made.learned))
+    }
+
+    /// Whether a node that never campaigned learns a slot that no leader has called chosen.
+    pub fn learns_first(&self, (node, made): (NodeId, &Move), sent: &[EnvelopeNumber]) -> bool {
+        let Some((slot, _)) = made.learned.last() else { return false };
+        let mut is_first = true;
+        self.atlas().for_each(sent, |_, envelope| match &envelope.message {
+            Message::Statement(Statement::Prepare { .. }) => is_first &= envelope.from != node,
+            Message::Statement(
+                Statement::Chosen { chosen, .. } | Statement::Accept { chosen, .. },
+            ) => is_first &= chosen < slot,
+            _ => {}
+        });
+        is_first
     }
 
     /// What a node took for chosen, when there are no votes for it.

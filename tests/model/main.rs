@@ -47,6 +47,7 @@ const TOGETHER: Bounds = Bounds {
     learning: true,
     refusals: false,
     change: None,
+    long_lines: false,
 };
 
 /// The same on nodes that vote and others that propose, of which none finds out what is chosen.
@@ -161,6 +162,26 @@ const CHANGES: &[(&str, Bounds)] = &[
     ("quorum sizes change", Bounds { change: Some(Change::Quorums), ..CHANGING }),
 ];
 
+/// Followers count the leader's votes and their own.
+const FAR: Bounds = Bounds { long_lines: true, ..TOGETHER };
+const FAR_CHANGING: Bounds = Bounds { long_lines: true, ..CHANGING };
+
+/// Runs in which a follower may learn a slot before the leader. The shortest schedules come first.
+const LONG_LINES: &[(&str, Bounds)] = &[
+    ("long lines, the leader changes", FAR),
+    ("long lines, a crash", Bounds { crashes: (1, 0), campaigns: [1, 0], ..FAR }),
+    ("long lines, an acceptor is replaced", FAR_CHANGING),
+    ("long lines, quorums grow", Bounds { change: Some(Change::Quorums), ..FAR_CHANGING }),
+    (
+        "long lines, the leader's generation changes",
+        Bounds { change: Some(Change::Generation(1)), ..FAR_CHANGING },
+    ),
+    (
+        "long lines, a follower's generation changes",
+        Bounds { change: Some(Change::Generation(2)), ..FAR_CHANGING },
+    ),
+];
+
 /// Transitions of each of these, which take some seconds; `deep` goes further.
 const TRANSITIONS_MAX: usize = 1_000_000;
 
@@ -204,9 +225,15 @@ fn changing_members() {
     check(CHANGES, Some(TRANSITIONS_MAX));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn followers_that_learn_first() {
+    check(LONG_LINES, Some(TRANSITIONS_MAX));
+}
+
 #[cfg_attr(not(feature = "planted"), test, ignore = "it takes minutes, and gigabytes of memory")]
 fn deep() {
     check(DEEP, None);
+    check(LONG_LINES, Some(DEEP_TRANSITIONS_MAX));
     check(CHANGES, Some(DEEP_TRANSITIONS_MAX));
     check(DEEP_CHANGES, Some(DEEP_TRANSITIONS_MAX));
 }

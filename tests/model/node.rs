@@ -99,6 +99,8 @@ pub struct Node {
     held: Vec<PendingPledge<u64>>,
     /// Processes that this node was so far; counted only where an incarnation matters.
     lives: u64,
+    /// Whether it shares and counts votes as on long lines.
+    long_lines: bool,
 }
 
 /// What one input brought about so far.
@@ -110,11 +112,11 @@ struct Turn {
 
 impl Node {
     /// A node that never ran.
-    pub fn new(id: NodeId, genesis: &Genesis) -> Node {
+    pub fn new(id: NodeId, genesis: &Genesis, long_lines: bool) -> Node {
         let recovered = replay(id, genesis, &[]).expect("a genesis alone is no contradiction");
-        let replica = start(id, 1, recovered);
+        let replica = start(id, 1, recovered, long_lines);
         let (durable, unsynced) = (Vec::new(), Vec::new());
-        Node { id, replica, durable, unsynced, held: Vec::new(), lives: 1 }
+        Node { id, replica, durable, unsynced, held: Vec::new(), lives: 1, long_lines }
     }
 
     /// The highest ballot that it promised, durable or not, if it votes.
@@ -277,7 +279,7 @@ impl Node {
             Ok(recovered) => {
                 let proposes = super::roles::proposes(genesis, self.id);
                 self.lives += u64::from(proposes && !is_wrong("incarnation-reused"));
-                self.replica = start(self.id, self.lives, recovered);
+                self.replica = start(self.id, self.lives, recovered, self.long_lines);
                 self.replica.reseed(SEED);
                 learned.extend(chosen_in(&self.durable));
             }
@@ -311,10 +313,12 @@ fn replay(
     Ok(recovered)
 }
 
-fn start(id: NodeId, life: u64, recovered: Recovered<u64>) -> Replica<u64> {
+fn start(id: NodeId, life: u64, recovered: Recovered<u64>, long_lines: bool) -> Replica<u64> {
     let incarnation = Incarnation(life);
     let start = Start { id, incarnation, seed: SEED, timing: TIMING, recovered };
-    Replica::new(start).expect("the log has a genesis")
+    let mut replica = Replica::new(start).expect("the log has a genesis");
+    replica.expect_long_lines(long_lines);
+    replica
 }
 
 /// The value of each slot that these records say is chosen.

@@ -7,7 +7,7 @@
 //! It costs all small runs once, and as much again for each bug that is missed. `MODEL_PLANTED`
 //! names the bugs to hunt, with commas between them; all are hunted without it.
 
-use super::{CHANGES, CRASHES, Explored, FLEXIBLE, MAJORITIES, explore};
+use super::{CHANGES, CRASHES, Explored, FLEXIBLE, LONG_LINES, MAJORITIES, explore};
 use paxos_ssh::planted::{Bug, plant};
 
 /// A wrong core may have no end of states. The largest small run of the sound one has 1.3 million
@@ -36,28 +36,29 @@ const FOUND: &[Bug] = &[
     Bug::PhaseOneOnce,
     Bug::AnyVoteCounts,
     Bug::OldQuorumAfterChange,
+    Bug::FollowerVoteBeforeDurable,
+    Bug::VotesOfAllBallots,
+    Bug::DirectReadAtLearnedEnd,
 ];
 
 /// What it has words for, and misses within these bounds; the simulator finds all of them.
 const MISSED: &[(Bug, &str)] = &[
     (Bug::GapsClosed, "slots are filled together, so none stays empty below another"),
-    (
-        Bug::VotesOfAllBallots,
-        "among three, whoever knows the newer value votes for it: a quorum anyway",
-    ),
     (Bug::LearnedNotLogged, "whoever learns a value has voted for it; only a fetch is otherwise"),
 ];
 
 /// The first run that finds something, and what.
 fn finding() -> Option<String> {
-    CHANGES.iter().chain(MAJORITIES).chain(CRASHES).chain(FLEXIBLE).find_map(|(name, bounds)| {
+    let runs = LONG_LINES.iter().chain(CHANGES).chain(MAJORITIES).chain(CRASHES);
+    let found = runs.chain(FLEXIBLE).find_map(|(name, bounds)| {
         let Explored { finding, .. } = explore(name, *bounds, Some(TRANSITIONS_MAX));
         let finding = finding?;
         let first = finding.lines().next().unwrap_or_default();
         let told = finding.find("Panicked(").map_or("", |at| &finding[at..]);
         let told: String = told.chars().take(80).take_while(|c| *c != '\n').collect();
         Some(format!("{first} ({name}) {told}").trim_end().to_owned())
-    })
+    });
+    found.or_else(|| crate::reads::is_stale_on_long_lines().then(|| "a read is stale".to_owned()))
 }
 
 #[test]

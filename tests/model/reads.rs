@@ -4,6 +4,9 @@
 //! and one follower reads, all at any time. Any message ever sent may come at any time, again or
 //! never. Rounds never end here, so only the two promises can confirm the read. Its index must
 //! reach every slot that a node had learned when it began.
+//!
+//! On long lines node 1 may also propose a value, which its followers can learn before it does.
+//! No node crashes there.
 
 use super::node::{Envelope, Input, Node};
 use super::roles::{ACCEPTORS, Layout};
@@ -27,6 +30,7 @@ struct World {
     sent: BTreeMap<u64, Arc<Envelope>>,
     has_campaigned: bool,
     has_crashed: bool,
+    has_proposed: bool,
     /// The highest slot that any node has learned.
     learned: Slot,
     /// The same when the read began.
@@ -40,6 +44,7 @@ enum Action {
     Hear(NodeId, Arc<Envelope>),
     Campaign(NodeId),
     Crash(NodeId),
+    Propose(NodeId),
     Read(NodeId),
 }
 
@@ -48,6 +53,7 @@ struct Reads {
     reader: NodeId,
     /// The network erases the promise in questions.
     hides_promise: bool,
+    long_lines: bool,
 }
 
 impl Reads {
@@ -57,6 +63,7 @@ impl Reads {
             genesis: Layout::Together.genesis(quorums, 2),
             reader: NodeId(reader),
             hides_promise,
+            long_lines: false,
         }
     }
 
@@ -84,12 +91,14 @@ impl Model for Reads {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        let nodes = (1..=ACCEPTORS).map(|id| Arc::new(Node::new(NodeId(id), &self.genesis)));
+        let nodes = (1..=ACCEPTORS)
+            .map(|id| Arc::new(Node::new(NodeId(id), &self.genesis, self.long_lines)));
         let mut world = World {
             nodes: nodes.collect(),
             sent: BTreeMap::new(),
             has_campaigned: false,
             has_crashed: false,
+            has_proposed: false,
             learned: Slot(0),
             needed: None,
             index: None,
@@ -117,7 +126,11 @@ impl Model for Reads {
             actions.extend(envelope.to.iter().map(|to| Action::Hear(*to, Arc::clone(envelope))));
         }
         actions.extend((!world.has_campaigned).then_some(Action::Campaign(NodeId(2))));
-        actions.extend((!world.has_crashed).then_some(Action::Crash(NodeId(3))));
+        if self.long_lines {
+            actions.extend((!world.has_proposed).then_some(Action::Propose(NodeId(1))));
+        } else {
+            actions.extend((!world.has_crashed).then_some(Action::Crash(NodeId(3))));
+        }
         actions.extend(world.needed.is_none().then_some(Action::Read(self.reader)));
     }
 
@@ -132,6 +145,10 @@ impl Model for Reads {
             Action::Crash(id) => {
                 next.has_crashed = true;
                 (id, Input::Crash { kept: 0 })
+            }
+            Action::Propose(id) => {
+                next.has_proposed = true;
+                (id, Input::Propose(1))
             }
             Action::Read(id) => {
                 next.needed = Some(world.learned);
@@ -182,4 +199,19 @@ fn reads_without_a_round_are_current() {
 #[cfg_attr(not(feature = "planted"), test)]
 fn without_the_followers_promise_a_read_is_stale() {
     Reads::new((2, 2), 3, true).checker().spawn_bfs().join().assert_any_discovery(IS_CURRENT);
+}
+
+/// Whether some read on long lines misses a slot that a follower has learned.
+pub fn is_stale_on_long_lines() -> bool {
+    [2, 3].into_iter().any(|reader| {
+        let model = Reads { long_lines: true, ..Reads::new((2, 2), reader, false) };
+        let checker = model.checker().spawn_bfs().join();
+        println!("long lines, n{reader} reads: {} states", checker.unique_state_count());
+        checker.discovery(IS_CURRENT).is_some()
+    })
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn reads_see_what_only_a_follower_has_learned() {
+    assert!(!is_stale_on_long_lines());
 }

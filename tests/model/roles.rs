@@ -28,6 +28,8 @@ pub enum Change {
     Acceptor,
     /// Phase 1 takes one acceptor, and phase 2 all three.
     Quorums,
+    /// Another life of this node's log is to vote, and the present one runs on.
+    Generation(u64),
 }
 
 impl Change {
@@ -40,6 +42,10 @@ impl Change {
                 for (id, acceptor) in [(3, None), (4, Some(generation(NodeId(4))))] {
                     members.get_mut(&NodeId(id)).expect("a member").roles.acceptor = acceptor;
                 }
+            }
+            Change::Generation(id) => {
+                let roles = &mut members.get_mut(&NodeId(id)).expect("a member").roles;
+                roles.acceptor = Some(VoterGeneration(u64::MAX));
             }
             Change::Quorums => {
                 let sizes = QuorumSystem::flexible(ACCEPTORS as u16, 1, ACCEPTORS as u16);

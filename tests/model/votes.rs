@@ -5,6 +5,7 @@
 //! the nodes since ("Paxos Made Simple" §2.2: a value is chosen once a majority has accepted it).
 
 use super::node::{Envelope, Value};
+use super::roles::generation;
 use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh::paxos::configuration::{Configuration, Genesis};
 use paxos_ssh::paxos::message::{Message, Payload, Pledge, Statement};
@@ -19,7 +20,8 @@ struct Quorum {
 
 impl Quorum {
     fn of(configuration: &Configuration) -> Quorum {
-        let acceptors = configuration.acceptors().map(|id| 1 << id.0).sum();
+        let living = configuration.voters().filter(|(id, life)| *life == generation(*id));
+        let acceptors = living.map(|(id, _)| 1 << id.0).sum();
         Quorum { acceptors, phase2: configuration.quorums().phase2() }
     }
 

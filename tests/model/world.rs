@@ -56,6 +56,8 @@ pub struct Bounds {
     /// What the first proposer may change of the members, once. A configuration then governs from
     /// the next slot on, and only proposers count votes.
     pub change: Option<Change>,
+    /// Whether followers count the leader's votes and their own.
+    pub long_lines: bool,
 }
 
 /// What was used up of the bounds.
@@ -325,7 +327,9 @@ impl Model for Cluster {
 
     fn init_states(&self) -> Vec<World> {
         let members = self.genesis.configuration.members();
-        let nodes = members.keys().map(|id| self.atlas.add_node(Node::new(*id, &self.genesis)));
+        let nodes = members
+            .keys()
+            .map(|id| self.atlas.add_node(Node::new(*id, &self.genesis, self.bounds.long_lines)));
         let (spent, seen) = (Spent::default(), Seen::default());
         let mut world =
             World { nodes: nodes.collect(), sent: Vec::new(), spent, seen, fault: None };
@@ -364,11 +368,19 @@ impl Model for Cluster {
         let id = NodeId(node as u64 + 1);
         let fault = self.judge((id, &made), (&world.sent, &next.sent), &mut next.seen);
         next.fault = fault.map(Box::new);
+        next.seen.follower_first = world.seen.follower_first
+            || (self.bounds.long_lines && self.learns_first((id, &made), &next.sent));
         Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Cluster>> {
         let rivals = self.bounds.campaigns.iter().all(|campaigns| *campaigns > 0);
-        laws::properties(rivals, self.bounds.crashes.0 > 0, self.bounds.change.is_some())
+        let mut properties =
+            laws::properties(rivals, self.bounds.crashes.0 > 0, self.bounds.change.is_some());
+        if self.bounds.long_lines {
+            let sees = |_: &Cluster, world: &World| world.seen.follower_first;
+            properties.push(Property::sometimes("a follower learns first", sees));
+        }
+        properties
     }
 }

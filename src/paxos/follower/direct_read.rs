@@ -72,6 +72,11 @@ impl<V: Value> Replica<V> {
         let is_settled = has_begun && (!is_changing || planted!(ReadsDuringChange));
         let still_leads =
             promised.max(self.promised()) <= leading.ballot || planted!(ReadIgnoresPromise);
-        (are_witnesses && is_settled && still_leads).then(|| proposer.last_proposed())
+        let index = if planted!(DirectReadAtLearnedEnd) {
+            self.learner.chosen()
+        } else {
+            proposer.last_proposed()
+        };
+        (are_witnesses && is_settled && still_leads).then_some(index)
     }
 }

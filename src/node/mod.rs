@@ -6,7 +6,7 @@
 //! Each part of the state has a file of its own, and is changed nowhere else. [`state`] has the
 //! roles, the store, the log and the peers; [`requests`] what clients wait for; [`snapshots`] and
 //! [`members`] what their names say. [`start`] begins a log, and [`observe`] reports. `admission`
-//! judges writes before they are proposed.
+//! judges writes before they are proposed, and `sites` is for nodes that are far apart.
 
 mod admission;
 pub mod driver;
@@ -14,6 +14,7 @@ pub mod members;
 pub mod observe;
 pub mod requests;
 pub mod runtime;
+mod sites;
 pub mod snapshots;
 pub mod start;
 pub mod state;

@@ -176,6 +176,7 @@ impl Event {
             | new::Event::HistoryKeep(_)
             | new::Event::TenantLimits(_)
             | new::Event::Condition(..)
+            | new::Event::Sites(..)
             | new::Event::Resume => {
                 event.refuse(newer_than_adapter);
                 return None;

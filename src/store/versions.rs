@@ -30,6 +30,9 @@ pub(crate) const IMPORT_STEPS_VERSION: u16 = 5;
 /// Every node can read sparse segments of the log.
 pub(crate) const SPARSE_SEGMENTS_VERSION: u16 = 5;
 
+/// Nodes measure the lines between them, and tell the leader.
+pub(crate) const SITES_VERSION: u16 = 6;
+
 /// A lease records the user of a sidecar that was granted it.
 pub(crate) const TENANTS_VERSION: u16 = 6;
 

@@ -1,7 +1,7 @@
 //! Everything that can be run, by name. To add a scenario, write a function and list it here.
 
 use crate::runner::Runner;
-use crate::scenarios::{elections, health, histories, links, members, requests, storage};
+use crate::scenarios::{elections, health, histories, links, members, requests, sites, storage};
 use crate::{checks, command_line, finished, harness, runner, world};
 
 /// A function and its path. It panics if it finds something wrong.
@@ -89,6 +89,9 @@ pub const SCENARIOS: &[Scenario] = named![
     requests::worst_client::a_renewal_is_proposed_between_two_long_slots,
     requests::worst_client::abandoned_writes_do_not_pile_up,
     requests::worst_client::a_burst_of_costly_writes_delays_others_little,
+    sites::round_trips::a_write_takes_one_round_trip_where_two_votes_are_a_quorum,
+    sites::round_trips::a_read_sees_a_write_that_the_leader_does_not_know_chosen,
+    sites::round_trips::followers_that_learn_first_are_safe_under_faults,
     storage::damaged_memory::damaged_memory_never_outvotes_a_sound_store,
     storage::follower_disks::the_leader_reports_a_follower_whose_disk_hangs,
     storage::log_reads::a_leader_whose_disk_hangs_goes_on_ticking,

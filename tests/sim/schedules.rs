@@ -8,6 +8,7 @@ use crate::scenarios::members::{addresses, changes, survivors, voters};
 use crate::scenarios::requests::{
     coordination, lost_proposal, old_writes, overload, replicated_time, request_ids, worst_client,
 };
+use crate::scenarios::sites::round_trips;
 use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, stores};
 use crate::tape::Tape;
 use paxos_ssh::planted::Bug;
@@ -81,6 +82,10 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (worst_client::long_slot, &[Bug::StampsDuringPause]),
     (worst_client::burst, &[Bug::WindowIgnoresWork, Bug::HistoryUnbounded]),
     (coordination::undo_schedule, &[Bug::UndoWithoutCompare]),
+    (
+        round_trips::read_after_an_early_answer,
+        &[Bug::ReadAtLearnedEnd, Bug::DirectReadAtLearnedEnd, Bug::FollowerVoteBeforeDurable],
+    ),
     (log_reads::schedule, &[Bug::NodeThreadReads]),
     (bad_hub::schedule, &[Bug::TransfersInVain]),
     (lost_proposal::schedule, &[Bug::LostReadWaits]),

@@ -8,6 +8,7 @@
 
 mod health;
 mod questions;
+mod sites;
 mod slots;
 mod stores;
 mod writes;
@@ -35,6 +36,7 @@ use crate::node::requests::rest::Rest;
 use crate::node::requests::submit::Handout;
 use crate::node::requests::upkeep::UpkeepTimer;
 use crate::node::requests::upstream::Upstream;
+use crate::node::sites::survey::Survey;
 use crate::node::snapshots::NodeSnapshots;
 pub use crate::node::start::parts::Parts;
 use crate::node::state::acceptor_log::AcceptorLog;
@@ -94,6 +96,7 @@ pub struct Driver<L, P, W> {
     readiness: Readiness,
     condition: OwnCondition,
     line_test: LineTest,
+    survey: Survey,
     questions: Questions,
     history_limit: u64,
     /// `history_keep`.
@@ -148,6 +151,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             readiness: Readiness::new(),
             condition: OwnCondition::default(),
             line_test: LineTest::default(),
+            survey: Survey::default(),
             questions: Questions::default(),
             history_limit: HISTORY_BYTES_DEFAULT,
             history_keep: HISTORY_KEEP_DEFAULT,
@@ -311,6 +315,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::ChangeMembers(asked) => self.members.request(asked, node, network),
             Event::Members(from, message) => self.members.on_message(from, message, node, network),
             Event::Condition(from, condition) => self.on_condition(from, condition, now),
+            Event::Sites(from, message) => self.on_sites(from, message),
             Event::TakeSnapshot(taken) => (taken.reply)(Ok(node.applied.snapshot())),
             Event::Recall(recall) => (recall.reply)(Ok(recorder.recall(recall.since))),
             Event::Trace(trace) => self.traces.begin(trace, node, recorder, network),
@@ -403,6 +408,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn on_peer(&mut self, from: NodeId, mut message: Message<Bytes>, now: Duration) {
         self.network.heard(from, &message, now);
+        self.survey.heard(from, &message, now);
         if (self.log.is_full() || self.node.applied.backlog.is_full()) && fills_the_log(&message) {
             return;
         }
@@ -461,6 +467,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         backlogged.extend(replica.receiving_peers());
         self.network.repeat_late_heartbeats(&mut self.node);
         self.tick_upkeep();
+        self.tick_sites();
         self.transfers.repeat(self.network.election_timeout(), &mut self.node);
         self.node.tick(backlogged.clone());
         self.execute();

@@ -135,6 +135,14 @@ pub(crate) struct Requests {
     new_reads: Vec<Read>,
     read_groups: BTreeMap<u64, WaitingReads>,
     reads: usize,
+    pub(crate) arrived: Arrived,
+}
+
+/// How many requests came that need the leader, since these counts were taken last.
+#[derive(Default)]
+pub(crate) struct Arrived {
+    pub(crate) writes: u64,
+    pub(crate) reads: u64,
 }
 
 /// For a write that never left this node, or came back unproposed.
@@ -227,6 +235,7 @@ impl Requests {
             return None;
         }
         write.caller.activity().worked(demand.work);
+        self.arrived.writes += 1;
         self.write_bytes += demand.bytes;
         self.growth += demand.growth;
         let token = self.token();
@@ -296,6 +305,7 @@ impl Requests {
             return;
         }
         self.reads += 1;
+        self.arrived.reads += 1;
         self.new_reads.push(read);
     }
 

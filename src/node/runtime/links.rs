@@ -98,10 +98,7 @@ impl Arrivals {
 impl PeerEvents for Arrivals {
     fn frame(&self, from: NodeId, lane: Lane, body: Bytes) {
         let event = if is_report(&body) {
-            decode_report(&body).map(|report| match report {
-                Report::Condition(condition) => Some(Event::Condition(from, condition)),
-                Report::Padding(_) => None,
-            })
+            decode_report(&body).map(|report| Event::report(from, report))
         } else {
             decode_peer(&body).map(|message| Some(Event::message(from, message)))
         };

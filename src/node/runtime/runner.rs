@@ -70,6 +70,7 @@ fn work(event: &Event) -> Work {
         | Event::TraceMessage(..)
         | Event::SnapshotMessage(..)
         | Event::Condition(..)
+        | Event::Sites(..)
         | Event::Members(..) => Work::Message,
         Event::Write(_)
         | Event::Ask(_)

@@ -20,8 +20,9 @@ use crate::store::outcome::Outcome;
 use crate::store::request::{Request, Response};
 use crate::wire::error::Failure;
 use crate::wire::peer::body::PeerMessage;
-use crate::wire::peer::condition::Condition;
+use crate::wire::peer::condition::{Condition, Report};
 use crate::wire::peer::member_call::{MemberMessage, MembersChanged};
+use crate::wire::peer::sites::SiteMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use crate::wire::peer::trace_call::TraceMessage;
@@ -272,6 +273,8 @@ pub enum Event {
     Members(NodeId, MemberMessage),
     /// Another node tells of its own faults.
     Condition(NodeId, Condition),
+    /// Another node says something about the lines between nodes.
+    Sites(NodeId, SiteMessage),
     /// A client takes a snapshot of the store with it.
     TakeSnapshot(TakeSnapshot),
     /// A client reads what the recorder holds.
@@ -313,6 +316,15 @@ impl Event {
             PeerMessage::Trace(message) => Event::TraceMessage(from, message),
             PeerMessage::Snapshot(message) => Event::SnapshotMessage(from, message),
             PeerMessage::Members(message) => Event::Members(from, message),
+        }
+    }
+
+    /// A peer's report has arrived. Padding is no event.
+    pub fn report(from: NodeId, report: Report) -> Option<Event> {
+        match report {
+            Report::Condition(condition) => Some(Event::Condition(from, condition)),
+            Report::Sites(message) => Some(Event::Sites(from, message)),
+            Report::Padding(_) => None,
         }
     }
 

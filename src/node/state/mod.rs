@@ -7,6 +7,7 @@ pub(crate) mod applied;
 pub mod backlog;
 pub mod caller;
 mod cluster_clock;
+mod distance;
 pub mod event;
 mod late_heartbeats;
 pub(crate) mod line_test;

@@ -1,5 +1,6 @@
 //! What a node thinks of its peers, for people and for timeouts. Never input to safety.
 
+use super::distance::Distance;
 use super::timeouts::Smoothed;
 use crate::node::observe::status::PeerState;
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
@@ -53,6 +54,7 @@ pub(crate) struct Peer {
     /// Since when it owes this node an answer to a heartbeat or a pre-vote.
     asked: Option<Duration>,
     pub(crate) round_trip: Smoothed,
+    distance: Distance,
     /// The quickest round trip since this node came to lead.
     quickest: Option<Duration>,
     /// When the latest burst of acknowledgements began, and the quickest of them.
@@ -110,6 +112,7 @@ impl Peer {
     /// never elect a first leader, and only a leader measures anything else.
     fn answered(&mut self, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
+        self.distance.add(took, now);
         match &mut self.burst {
             Some((began, quickest)) if now.saturating_sub(*began) < BURST => {
                 *quickest = took.min(*quickest);
@@ -162,6 +165,18 @@ impl PeerTable {
     /// A peer said something beside the protocol: it is there.
     pub(crate) fn alive(&mut self, from: NodeId, now: Duration) {
         self.peers.entry(from).or_default().last_heard = Some(now);
+    }
+
+    /// A peer has answered the probe of that time.
+    pub(crate) fn echoed(&mut self, from: NodeId, sent: Duration, now: Duration) {
+        if let Some(took) = now.checked_sub(sent) {
+            self.peers.entry(from).or_default().distance.add(took, now);
+        }
+    }
+
+    /// See [`Distance`].
+    pub(crate) fn distance(&self, id: NodeId, now: Duration) -> Option<Duration> {
+        self.peer(id).filter(|peer| peer.linked != Some(false))?.distance.get(now)
     }
 
     /// A peer is there, and owes no answer.

@@ -3,6 +3,7 @@
 //! It goes only to peers whose greeting names protocol 4.
 
 use super::message::{disk_kind, disk_of};
+use super::sites::{FIRST_KIND, LAST_KIND, SiteMessage, decode_sites, encode_sites};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
 use crate::wire::{DecodeError, decode, encode, split};
@@ -56,6 +57,8 @@ pub enum Report {
     Condition(Condition),
     /// So many bytes that test the bulk lane, and mean nothing.
     Padding(usize),
+    /// About the distances between nodes.
+    Sites(SiteMessage),
 }
 
 /// The fields of [`Condition`], in order.
@@ -94,6 +97,7 @@ pub fn encode_report(report: &Report) -> Bytes {
             );
             encode(VERSION, CONDITION, &fields, &mut out);
         }
+        Report::Sites(message) => encode_sites(VERSION, message, &mut out),
         Report::Padding(bytes) => {
             encode(VERSION, PADDING, &(*bytes as u64), &mut out);
             out.resize(out.len() + bytes, 0);
@@ -104,7 +108,7 @@ pub fn encode_report(report: &Report) -> Bytes {
 
 /// Whether a frame's body is meant as a report.
 pub(crate) fn is_report(input: &[u8]) -> bool {
-    matches!(input.get(1), Some(&(CONDITION | PADDING)))
+    matches!(input.get(1), Some(&(CONDITION | PADDING | FIRST_KIND..=LAST_KIND)))
 }
 
 /// Reads a report back.
@@ -120,7 +124,7 @@ pub fn decode_report(input: &Bytes) -> Result<Report, DecodeError> {
             Ok(bytes) if bytes == rest.len() as u64 => Ok(Report::Padding(rest.len())),
             _ => Err(DecodeError::invalid(WHAT, "its padding has another length than it says")),
         },
-        (found, _) => Err(DecodeError::Kind { what: WHAT, found }),
+        (kind, fields) => decode_sites(kind, fields).map(Report::Sites),
     }
 }
 

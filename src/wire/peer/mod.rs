@@ -9,6 +9,7 @@
 //! * `trace_call`: recorded events about a slot.
 //! * `snapshot_call` and `store_claim`: snapshots and the state of stores.
 //! * `member_call`: membership.
+//! * `sites`: distances, and the leader's place.
 //!
 //! `condition` and `call_back` have kinds of their own in such frames. `gossip` has connections of
 //! its own.
@@ -20,6 +21,7 @@ pub mod gossip;
 pub mod member_call;
 pub mod message;
 mod rollback;
+pub mod sites;
 pub mod snapshot_call;
 pub mod store_call;
 pub(crate) mod store_claim;

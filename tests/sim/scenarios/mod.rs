@@ -7,4 +7,5 @@ pub mod histories;
 pub mod links;
 pub mod members;
 pub mod requests;
+pub mod sites;
 pub mod storage;

@@ -52,7 +52,7 @@ use paxos_ssh::paxos::record::Record;
 use paxos_ssh::store::command::Outcome;
 use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
 use paxos_ssh::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
-use paxos_ssh::wire::peer::condition::Condition;
+use paxos_ssh::wire::peer::condition::Report;
 use paxos_ssh::wire::show::event::Columns;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -97,7 +97,7 @@ pub enum Action {
     },
     Report {
         link: Link,
-        condition: Condition,
+        report: Report,
     },
     Write {
         machine: Machine,
@@ -721,7 +721,7 @@ impl World {
     fn act(&mut self, action: Action) {
         match action {
             Action::Deliver { to, from, message } => self.deliver(to, from, message),
-            Action::Report { link, condition } => self.deliver_report(link, condition),
+            Action::Report { link, report } => self.deliver_report(link, report),
             Action::Write { machine, life } => self.write_step(machine, life),
             Action::Read { machine, life } => self.read_step(machine, life),
             Action::Snapshot { machine, life } => self.snapshot_step(machine, life),

@@ -114,6 +114,8 @@ pub enum Fate {
 pub struct Network {
     /// By how many faults each link is cut.
     cuts: BTreeMap<Link, u32>,
+    /// Microseconds that a link takes for its length, whatever is healed.
+    distances: BTreeMap<Link, u64>,
     /// Microseconds that a link adds.
     slow: BTreeMap<Link, u64>,
     /// By how many faults each link is stalled, and what it holds back.
@@ -203,7 +205,8 @@ impl Network {
             (Lane::Bulk, None) => _ = self.pads_until.insert(link, now + sending),
             _ => {}
         }
-        let extra = sending + self.slow.get(&link).copied().unwrap_or(0);
+        let added = [&self.slow, &self.distances].into_iter().filter_map(|it| it.get(&link));
+        let extra = sending + added.sum::<u64>();
         let delays = (0..1 + u64::from(twice)).map(|_| {
             let micros = random.between(30, weather.delay_max_micros) + extra;
             if weather.reorders {
@@ -308,6 +311,11 @@ impl Network {
                 self.cuts.remove(&link);
             }
         }
+    }
+
+    /// Sets the round trip between two nodes.
+    pub fn set_distance(&mut self, (one, other): Link, millis: u64) {
+        self.distances.extend([((one, other), millis * 500), ((other, one), millis * 500)]);
     }
 
     pub fn slow(&mut self, link: Link, micros: u64) {

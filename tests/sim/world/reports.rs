@@ -5,7 +5,7 @@ use super::{Action, World};
 use crate::checks::Machine;
 use paxos_ssh::node::state::event::Event;
 use paxos_ssh::transport::Lane;
-use paxos_ssh::wire::peer::condition::{Condition, Report, decode_report, encode_report};
+use paxos_ssh::wire::peer::condition::{Report, decode_report, encode_report};
 
 impl World {
     pub(super) fn send_reports(&mut self, machine: Machine) {
@@ -16,21 +16,21 @@ impl World {
             assert_eq!(decode_report(&encoded).as_ref(), Ok(&report), "it changed on its way");
             let (link, mut parcel) =
                 ((id, peer), Parcel { message: None, bytes: encoded.len(), lane: Lane::Bulk });
-            let Report::Condition(condition) = report else {
+            if matches!(report, Report::Padding(_)) {
                 self.transmit(link, &parcel);
                 continue;
-            };
+            }
             parcel.lane = Lane::Consensus;
             for micros in self.transmit(link, &parcel) {
-                self.after(micros, Action::Report { link, condition: condition.clone() });
+                self.after(micros, Action::Report { link, report: report.clone() });
             }
         }
     }
 
-    pub(super) fn deliver_report(&mut self, (from, to): Link, condition: Condition) {
+    pub(super) fn deliver_report(&mut self, (from, to): Link, report: Report) {
         if !self.undialled.contains(&(from, to)) {
             let machine = self.machine_of(to);
-            self.event(machine, Event::Condition(from, condition));
+            self.event(machine, Event::report(from, report).expect("it is no padding"));
         }
     }
 }

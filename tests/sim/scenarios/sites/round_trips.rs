@@ -1,0 +1,117 @@
+//! What requests cost on long lines, and followers that learn a slot before the leader.
+
+use super::{MEASURED_AFTER, set_distances, spread};
+use crate::checks::{Machine, violated};
+use crate::random::Random;
+use crate::runner::Runner;
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::requests::{TIMEOUT, put};
+use crate::world::shape::{NEWEST, Shape};
+use paxos_ssh::paxos::ballot::Slot;
+use std::time::Duration;
+
+const ROUND_TRIP_MILLIS: u64 = 100;
+
+/// The round trips of the slowest write, where each node gets one after each pause.
+fn slowest_write(world: &mut World, nodes: &[Machine], pause: Duration) -> f64 {
+    // A node's first write opens its session.
+    for at in nodes {
+        world.write_at(*at, put("k", "")).expect("[liveness] the cluster is calm");
+    }
+    let (mut waiting, mut slowest) = (Vec::new(), Duration::ZERO);
+    for at in nodes.iter().cycle().take(100) {
+        waiting.push((world.now(), world.send_write(*at, put("k", ""), None, TIMEOUT)));
+        world.run(world.now() + pause, |world| {
+            slowest = waiting.iter().map(|(sent, _)| world.now() - *sent).fold(slowest, Ord::max);
+            waiting.retain(|(_, write)| write.take().map(Result::unwrap).is_none());
+            false
+        });
+    }
+    slowest.as_millis() as f64 / ROUND_TRIP_MILLIS as f64
+}
+
+pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner) {
+    runner.for_each_seed(3, |seed, tape| {
+        // Nodes, cluster version, milliseconds between writes, round trips.
+        for (count, version, pause, expected) in
+            [(3, NEWEST, 70, 1.0), (3, 5, 70, 2.0), (5, NEWEST, 70, 2.0)]
+        {
+            let shape = Shape { version, ..Shape::calm(count) };
+            let (mut world, nodes) = spread(seed, shape, tape, |_, _| ROUND_TRIP_MILLIS);
+            world.rest(MEASURED_AFTER);
+            let took = slowest_write(&mut world, &nodes, Duration::from_millis(pause));
+            let case = format!("{count} nodes at version {version}, a write each {pause} ms");
+            assert!((expected..expected + 0.15).contains(&took), "{case}: {took} round trips");
+        }
+    });
+}
+
+/// One follower has answered a write, and no vote for it gets to the leader. A read elsewhere must
+/// not be served without it.
+pub fn read_after_an_early_answer(seed: u64, tape: &Tape) {
+    for reader in [0, 2] {
+        let (mut world, nodes) = spread(seed, Shape::calm(3), tape, |_, _| ROUND_TRIP_MILLIS);
+        let (leader, writer, reader) = (nodes[0], nodes[1], nodes[reader]);
+        world.write_at(writer, put("k", "old")).expect("[liveness] the cluster is calm");
+        world.rest(MEASURED_AFTER);
+        world.shape.slow_disks.insert(nodes[2].0, 400_000);
+        let write = world.send_write(writer, put("k", "new"), None, TIMEOUT);
+        world.rest(Duration::from_millis(ROUND_TRIP_MILLIS / 2));
+        world.network.cut((writer, leader));
+        write.wait(&mut world).expect("[liveness] two votes are a quorum");
+        let written = world.applied(writer);
+        assert!(world.applied(leader) < written, "the follower did not learn first");
+        world.read_at(reader).expect("[liveness] a quorum answers the leader");
+        if world.applied(reader) < written {
+            violated("linearizable", &format!("{reader} serves a read before {written:?}"));
+        }
+    }
+}
+
+pub fn a_read_sees_a_write_that_the_leader_does_not_know_chosen(runner: &Runner) {
+    runner.for_each_seed(5, read_after_an_early_answer);
+}
+
+/// Whether a node with a vote knows more slots chosen than the leader that it follows.
+fn is_a_follower_ahead(world: &World) -> bool {
+    let replica = |id| world.nodes.get(&id)?.driver.as_ref()?.replica();
+    let Some(leader) = world.newest_leader().and_then(replica) else { return false };
+    let followers = leader.governing().acceptors().filter_map(replica).map(|it| it.status());
+    let leader = leader.status();
+    let known = followers.filter(|it| it.ballot == leader.ballot).map(|it| it.chosen).max();
+    known.unwrap_or(Slot(0)) > leader.chosen
+}
+
+/// Random faults on long lines. With every other seed, members or voter generations change.
+/// Answers whether a follower learned first, and whether the members changed after that.
+pub fn history(seed: u64, tape: &Tape) -> (bool, bool) {
+    let random = &mut Random::new(seed);
+    let fits = |it: &Shape| {
+        it.phase2 == 2
+            && it.version == NEWEST
+            && it.changes.is_some() == seed.is_multiple_of(2)
+            && it.roles.iter().filter(|mix| mix.proposes && mix.accepts && mix.learns).count() >= 2
+    };
+    let shape = std::iter::repeat_with(|| Shape::draw(random)).find(fits).expect("many fit");
+    let mut world = World::new(seed, Shape { raised_after_millis: 0, ..shape }, tape);
+    let nodes: Vec<Machine> = world.nodes.keys().copied().collect();
+    let millis: Vec<u64> = nodes.iter().map(|_| random.between(2, 15)).collect();
+    set_distances(&mut world, &nodes, |low, high| millis[low] + millis[high]);
+    let learned_first = world.run(Duration::from_secs(8), |world| is_a_follower_ahead(world));
+    let members = world.checks.members.newest().1.number;
+    if learned_first {
+        world.run_faults();
+    }
+    world.heal_and_check();
+    (learned_first, learned_first && world.checks.members.newest().1.number > members)
+}
+
+pub fn followers_that_learn_first_are_safe_under_faults(runner: &Runner) {
+    let all = runner.for_each_seed(100, history);
+    let first = all.iter().filter(|it| it.0).count();
+    let changed = all.iter().filter(|it| it.1).count();
+    println!("a follower learned first in {first} of {} histories", all.len());
+    println!("the members changed after that in {changed}");
+    assert!(all.len() < 100 || (first * 3 > all.len() && changed * 20 > all.len()), "too few");
+}

@@ -255,7 +255,7 @@ impl<V: Value> Replica<V> {
         if let Some(proposer) = &mut self.proposer {
             let clock = (self.stamps, self.election.timing());
             proposer.land(chosen, flight_ticks(self.election.timing(), self.stalled_max));
-            proposer.flush(chosen, clock, &self.configurations, &mut out);
+            proposer.flush(chosen, clock, self.are_lines_long, &self.configurations, &mut out);
             proposer.push_transfer(chosen, is_held_up, &self.configurations, &mut out);
         }
         self.start_read_round(effects);

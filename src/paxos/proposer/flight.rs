@@ -13,8 +13,12 @@ use crate::paxos::lanes::BULK_BYTES;
 use crate::paxos::message::{Payload, Value};
 use crate::paxos::timing::Timing;
 
-/// All places of the pipeline: as many for urgent commands as for any.
-pub(super) const PLACES_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
+/// On long lines, a small batch may leave in each tick until so many are in flight: enough for a
+/// round trip between continents. With few places, most writes would first wait for one.
+const LONG_LINE_BATCHES_MAX: usize = 32;
+
+/// All places of the pipeline, with those for urgent commands.
+pub(super) const PLACES_MAX: usize = LONG_LINE_BATCHES_MAX + BATCHES_IN_FLIGHT_MAX;
 
 /// The bound until a large batch has been measured.
 pub(super) const FIRST_BYTES_MAX: usize = BATCH_BYTES_MAX;
@@ -44,10 +48,14 @@ impl<V> Leading<V> {
     }
 
     /// The place for the next batch, if one is free.
-    pub(super) fn free_place(&self) -> Option<Capacity> {
+    pub(super) fn free_place(&self, are_lines_long: bool, now: u64) -> Option<Capacity> {
         let taken = self.batches.iter().filter(|batch| batch.place == Capacity::Any).count();
         let has_room = self.bytes_in_flight() < self.flight_bytes_max || planted!(FlightUnbounded);
-        if taken < BATCHES_IN_FLIGHT_MAX && has_room {
+        let may_add = are_lines_long
+            && self.bytes_in_flight() < BATCH_BYTES_MAX
+            && self.batches.back().is_some_and(|last| last.proposed < now);
+        let places = if may_add { LONG_LINE_BATCHES_MAX } else { BATCHES_IN_FLIGHT_MAX };
+        if taken < places && has_room {
             return Some(Capacity::Any);
         }
         let is_free = self.batches.len() - taken < BATCHES_IN_FLIGHT_MAX;

@@ -17,7 +17,7 @@
 //! Batches form by themselves: while [`BATCHES_IN_FLIGHT_MAX`] batches await their votes, whatever
 //! arrives waits and shares the next one. The cost is that a lone late-comer may wait for one round
 //! trip more. Where a round trip is shorter than a sync, a second batch would only wait at the
-//! disks, so few commands wait while any batch is in flight.
+//! disks, so few commands wait while any batch is in flight. On long lines, more are in flight.
 
 pub(crate) mod candidate;
 pub(super) mod flight;
@@ -224,6 +224,7 @@ impl<V: Value> Proposer<V> {
         &mut self,
         chosen: Slot,
         (stamps, timing): (Stamps, Timing),
+        are_lines_long: bool,
         configurations: &Configurations,
         out: &mut Outbox<'_, V>,
     ) {
@@ -241,7 +242,9 @@ impl<V: Value> Proposer<V> {
             let is_due = has_own || is_behind_values || self.queue.holds(WORTH_A_BATCH);
             let may_wait = !is_due && last.is_none();
             let waits = self.are_links_short && may_wait && !leading.batches.is_empty();
-            let Some(place) = leading.free_place().filter(|_| room > 0 && !waits) else { return };
+            let place =
+                leading.free_place(are_lines_long && !self.are_links_short, self.queue.now());
+            let Some(place) = place.filter(|_| room > 0 && !waits) else { return };
             let room = usize::try_from(room).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
             let (entries, commands) = match place {
                 Capacity::Any => self.next_batch(room, stamps, last.is_some(), out),

@@ -35,7 +35,7 @@ pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner
     runner.for_each_seed(3, |seed, tape| {
         // Nodes, cluster version, milliseconds between writes, round trips.
         for (count, version, pause, expected) in
-            [(3, NEWEST, 70, 1.0), (3, 5, 70, 2.0), (5, NEWEST, 70, 2.0)]
+            [(3, NEWEST, 70, 1.0), (3, 5, 70, 2.0), (5, NEWEST, 70, 2.0), (3, NEWEST, 7, 1.0)]
         {
             let shape = Shape { version, ..Shape::calm(count) };
             let (mut world, nodes) = spread(seed, shape, tape, |_, _| ROUND_TRIP_MILLIS);

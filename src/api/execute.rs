@@ -136,6 +136,7 @@ impl<B: Backend> Executor<B> {
                     report,
                     status::coordination(&self.coordination, is_admin),
                     backup,
+                    self.backend().placement().map(Box::new),
                 ))
             }
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),

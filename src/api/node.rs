@@ -22,6 +22,7 @@ use crate::wire::error::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
 use crate::wire::show::answer::Record;
+use crate::wire::show::placement::PlacementReport;
 use crate::wire::words::request::Consistency;
 use bytes::Bytes;
 use std::future::Future;
@@ -88,6 +89,11 @@ pub(crate) trait Backend: Clone + Send + Sync + 'static {
 
     /// Why reads would fail although a leader is known.
     fn unready(&self) -> Option<Unready> {
+        None
+    }
+
+    /// Why the leader is where it is.
+    fn placement(&self) -> Option<PlacementReport> {
         None
     }
 
@@ -214,6 +220,10 @@ impl Backend for NodeHandle {
 
     fn unready(&self) -> Option<Unready> {
         NodeHandle::unready(self)
+    }
+
+    fn placement(&self) -> Option<PlacementReport> {
+        NodeHandle::placement(self)
     }
 
     fn status(&self) -> Arc<NodeStatus> {

@@ -370,6 +370,21 @@ pub static DEFINITIONS: &[Definition] = &[
                   are not listed count as one zone.",
     },
     Definition {
+        key: "leader.moves",
+        kind: Kind::Switch(|s| &mut s.leader.moves),
+        otherwise: Otherwise::Is("true"),
+        reloads: true,
+        meaning: "Whether a leader hands over to a node at which requests are answered sooner, or \
+                  which is in leader.zone.",
+    },
+    Definition {
+        key: "leader.zone",
+        kind: Kind::Zone(|s| &mut s.leader.zone),
+        otherwise: Otherwise::Follows("none"),
+        reloads: true,
+        meaning: "The zone that leads while it has a healthy proposer, by autopilot.zones.",
+    },
+    Definition {
         key: "ssh.login_timeout",
         kind: Kind::Time(
             |s| &mut s.ssh.login_timeout,

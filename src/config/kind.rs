@@ -54,6 +54,8 @@ pub enum Kind {
     Switch(Field<bool>),
     /// `off`, `dry_run` or `on`.
     Autopilot(Field<AutopilotMode>),
+    /// The name of a zone.
+    Zone(Field<String>),
     /// A list of `NODE=ZONE`.
     Zones(Field<BTreeMap<String, String>>),
     /// A mapping from prefixes to sizes.
@@ -76,6 +78,7 @@ impl Kind {
     pub fn wanted(&self) -> &'static str {
         match self {
             Kind::Name(_) => NAME,
+            Kind::Zone(_) => "the name of a zone",
             Kind::Id(_) => "a whole number from 1 on",
             Kind::Path(_) => "a path",
             Kind::Time(..) => "a length of time with its unit, such as 250ms, 5s or 2m",
@@ -138,6 +141,8 @@ impl Kind {
     fn read_text(&self, text: &str, settings: &mut Settings) -> Result<(), Option<String>> {
         match self {
             Kind::Name(field) => *field(settings) = name(text).ok_or(None)?,
+            // As in a list of zones, which has commas between its items.
+            Kind::Zone(field) => *field(settings) = text.replace(',', " ").trim().to_owned(),
             Kind::Id(field) => *field(settings) = id(text).ok_or(None)?,
             Kind::Path(field) => *field(settings) = crate::files::home_path::resolved(text),
             Kind::Time(field, bounds) => {
@@ -176,7 +181,9 @@ impl Kind {
     /// The value as it can be written, except for lists of nodes, which are shown in short.
     pub fn show(&self, settings: &mut Settings) -> String {
         match self {
-            Kind::Name(field) | Kind::LogLevel(field) => field(settings).clone(),
+            Kind::Name(field) | Kind::Zone(field) | Kind::LogLevel(field) => {
+                field(settings).clone()
+            }
             Kind::Id(field) => field(settings).to_string(),
             Kind::Path(field) => field(settings).display().to_string(),
             Kind::Time(field, _) => time_text(*field(settings)),
@@ -207,7 +214,7 @@ impl Kind {
         let is_one_of = |words: &[&str]| words.iter().any(|w| written.eq_ignore_ascii_case(w));
         let is_portable = match self {
             // A number may be written as 1e+06.
-            Kind::Count(..) | Kind::Quotas | Kind::Rates => false,
+            Kind::Count(..) | Kind::Zone(_) | Kind::Quotas | Kind::Rates => false,
             Kind::Size(..) => {
                 let unit = written.trim_start_matches(|c: char| c.is_ascii_digit()).trim_start();
                 unit.is_empty() || UNITS.iter().any(|(name, _)| *name == unit || name[..2] == *unit)
@@ -231,7 +238,9 @@ impl Kind {
     /// Copies the value from other settings.
     pub(super) fn copy(&self, from: &mut Settings, to: &mut Settings) {
         match self {
-            Kind::Name(field) | Kind::LogLevel(field) => field(to).clone_from(field(from)),
+            Kind::Name(field) | Kind::Zone(field) | Kind::LogLevel(field) => {
+                field(to).clone_from(field(from))
+            }
             Kind::Id(field) => *field(to) = *field(from),
             Kind::Path(field) => field(to).clone_from(field(from)),
             Kind::Time(field, _) => *field(to) = *field(from),

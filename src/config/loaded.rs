@@ -325,7 +325,16 @@ impl Reader {
         let least_silence = s.ssh.client_keepalive * 2;
         let quorum = s.quorum;
         let http = s.http.filter(|http| s.listen.iter().any(|listen| overlaps(*http, listen)));
+        let (zone, zones) = (&s.leader.zone, &s.autopilot.zones);
+        // The settings of an inventory name no node, and get their zones later.
+        let knows_zone =
+            zone.is_empty() || s.node.is_empty() || zones.values().any(|it| it == zone);
         let rules = [
+            (
+                knows_zone,
+                ["leader.zone", "autopilot.zones"],
+                format!("is {zone:?}, but autopilot.zones has no node there; add NODE=ZONE to it"),
+            ),
             (
                 http.is_none(),
                 ["http", "listen"],

@@ -11,6 +11,7 @@ pub mod autopilot;
 pub mod definitions;
 mod given;
 pub mod kind;
+pub mod leader;
 pub mod live;
 mod loaded;
 pub(crate) mod memory;
@@ -199,6 +200,8 @@ pub struct Settings {
     pub tenants: tenants::TenantLimits,
     /// Replacing dead acceptors.
     pub autopilot: AutopilotSettings,
+    /// The leader's place.
+    pub leader: leader::LeaderSettings,
     /// The SSH server, and the links to peers.
     pub ssh: SshSettings,
 }
@@ -266,6 +269,7 @@ impl Settings {
             history_keep: Duration::ZERO,
             tenants: tenants::TenantLimits::default(),
             autopilot: AutopilotSettings::default(),
+            leader: leader::LeaderSettings::default(),
             ssh: SshSettings {
                 login_timeout: Duration::ZERO,
                 logins_max: 0,

@@ -36,7 +36,7 @@ const MESSAGE_ELECTIONS: u32 = 32;
 const SLOW_ELECTIONS: u32 = 4;
 
 /// Another node must be so many times as fast: both rates are rough.
-const FASTER_TIMES: u64 = 4;
+pub(crate) const FASTER_TIMES: u64 = 4;
 
 /// Doublings of the time after which a batch is stuck: half a minute on a fast network.
 const STUCK_DOUBLINGS_MAX: u32 = 4;
@@ -90,6 +90,8 @@ pub(crate) struct Reported {
     pub(crate) ailing: BTreeSet<NodeId>,
     /// Bytes in a tick that each has measured to a quorum without the leader.
     pub(crate) rates: BTreeMap<NodeId, u64>,
+    /// What each would cost as leader; the lowest is best placed. Empty within one site.
+    pub(crate) costs: BTreeMap<NodeId, u64>,
 }
 
 /// The progress of the lanes to the peers that have a role.

@@ -208,7 +208,7 @@ impl<V: Value> Replica<V> {
         self.configurations.from(self.learner.chosen().next()).all(proposes)
     }
 
-    /// The follower best placed to lead next: answered lately, sound, furthest ahead.
+    /// The follower best placed to lead next: answered lately, sound, nearest, furthest ahead.
     pub fn successor(&self) -> Option<NodeId> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         let election = self.election.timing().election;
@@ -221,7 +221,8 @@ impl<V: Value> Replica<V> {
                 let is_reached = self.stalled_for(**id).is_none();
                 let is_sound = !self.lanes.reported.ailing.contains(*id);
                 let fitness = (self.is_outpaced_by(**id), is_reached, is_sound);
-                (fitness, leading.positions.get(id), std::cmp::Reverse(**id))
+                let place = self.lanes.reported.costs.get(id).map(std::cmp::Reverse);
+                (fitness, place, leading.positions.get(id), std::cmp::Reverse(**id))
             })
             .map(|(id, _)| *id)
     }

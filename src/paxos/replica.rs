@@ -89,7 +89,7 @@ pub struct Replica<V> {
     pub(super) reads: Reads,
     /// See `direct_read`.
     pub(super) has_direct_reads: bool,
-    /// See `shared_votes`.
+    /// See `two_votes`.
     pub(super) are_lines_long: bool,
     pub(super) loopback: Loopback<V>,
     pub(super) catch_up: CatchUp,

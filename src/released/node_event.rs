@@ -177,6 +177,7 @@ impl Event {
             | new::Event::TenantLimits(_)
             | new::Event::Condition(..)
             | new::Event::Sites(..)
+            | new::Event::Leader(_)
             | new::Event::Resume => {
                 event.refuse(newer_than_adapter);
                 return None;

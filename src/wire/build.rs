@@ -18,7 +18,7 @@ static MARK: &str =
 
 /// The second line: a word for each [`Capability`]. Readers ignore words that they do not know.
 static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \
-                             log-file history-keep limits dials-out;";
+                             log-file history-keep leader limits dials-out;";
 
 /// The length of the second line's prefix, with its space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;
@@ -59,6 +59,8 @@ pub(crate) enum Capability {
     LogFile,
     /// It accepts the setting `history_keep`.
     HistoryKeep,
+    /// It accepts the settings under `leader`.
+    Leader,
     /// It accepts the settings `quotas` and `limits`.
     Limits,
     /// It accepts the setting `dials_out`, and asks such nodes to call back.
@@ -66,13 +68,14 @@ pub(crate) enum Capability {
 }
 
 impl Capability {
-    const ALL: [Capability; 8] = [
+    const ALL: [Capability; 9] = [
         Self::LiveSettings,
         Self::StoreLimit,
         Self::Autopilot,
         Self::History,
         Self::LogFile,
         Self::HistoryKeep,
+        Self::Leader,
         Self::Limits,
         Self::DialsOut,
     ];
@@ -86,6 +89,7 @@ impl Capability {
             Self::History => "history",
             Self::LogFile => "log-file",
             Self::HistoryKeep => "history-keep",
+            Self::Leader => "leader",
             Self::Limits => "limits",
             Self::DialsOut => "dials-out",
         }
@@ -96,9 +100,12 @@ impl Capability {
         black_box(match self {
             Self::LiveSettings => Some(OLD_LIVE_SETTINGS),
             Self::StoreLimit | Self::Autopilot => Some(OLD_AUTOPILOT),
-            Self::History | Self::LogFile | Self::HistoryKeep | Self::Limits | Self::DialsOut => {
-                None
-            }
+            Self::History
+            | Self::LogFile
+            | Self::HistoryKeep
+            | Self::Leader
+            | Self::Limits
+            | Self::DialsOut => None,
         })
     }
 }

@@ -40,6 +40,9 @@ pub(crate) const QUESTIONS_PROTOCOL: u16 = 3;
 /// From this protocol on, nodes tell each other of their own faults.
 pub(crate) const CONDITIONS_PROTOCOL: u16 = 4;
 
+/// The first protocol with messages about distances and the leader's place.
+pub(crate) const SITES_PROTOCOL: u16 = 6;
+
 /// From this protocol on, a question to a store names the user of a sidecar.
 pub(crate) const TENANTS_PROTOCOL: u16 = 5;
 

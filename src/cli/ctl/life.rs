@@ -15,18 +15,23 @@ use crate::controller::tools::status::{self, is_known};
 use crate::controller::tools::verify::streams::verify_running;
 use crate::controller::tools::verify::verdict::report;
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::escape::harmless;
 use crate::wire::words::request::Format;
 use serde_json::{Value, json};
 
 pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
-    let status::Status { overview, differences, last_backup } = status::gather(cluster)?;
+    let status::Status { overview, differences, notes } = status::gather(cluster)?;
     let mut json = json!(overview);
     json["ok"] = json!(true);
     json["differences"] = json!(differences);
     let mut text = overview.to_table()
         + &crate::controller::facts::observe::differences::to_table(&differences);
-    json["last_backup"] = json!(last_backup);
-    text.extend(last_backup.map(|backup| format!("\n{backup}\n")));
+    json["last_backup"] = json!(notes.last_backup);
+    if let Some(placement) = notes.placement {
+        text.push_str(&format!("\n{}\n", harmless(&placement.to_string())));
+        json["placement"] = json!(placement);
+    }
+    text.extend(notes.last_backup.map(|backup| format!("\n{backup}\n")));
     // The exit status stays that of the cluster.
     match status::sidecars::status(cluster) {
         Ok(all) if all.is_empty() => {}

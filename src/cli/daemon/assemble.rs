@@ -181,7 +181,7 @@ pub(super) async fn assemble(
     )
     .with_keyring(Arc::clone(&keyring))
     .with_http(http)
-    .with_readiness(driver.unready())
+    .with_verdicts(driver.unready(), driver.placement())
     .with_gossip(gossip.view());
     let (log_path, samples) = (settings.data_dir.join("paxos.log"), Some(links.sample_links()));
     let api = Arc::new(Api::with_peers(handle.clone(), Arc::clone(&metrics), log_path, samples));

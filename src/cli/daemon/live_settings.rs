@@ -68,6 +68,7 @@ impl Live {
             inbox.push_news(Event::HistoryLimit(settings.history_bytes_max as u64));
             inbox.push_news(Event::HistoryKeep(settings.history_keep));
             inbox.push_news(Event::TenantLimits(settings.tenants.clone()));
+            inbox.push_news(Event::Leader(settings.leader.clone()));
             inbox.push_news(Event::Autopilot(settings.autopilot.clone()));
         });
         handle.attach_settings(Arc::clone(&self.file));

@@ -296,6 +296,7 @@ impl Checker {
         }
         let mut nodes: Vec<NodeSpec> = placed.into_iter().map(|placed| placed.node).collect();
         tuning::add_zones(&mut nodes);
+        self.leader_zones(&ours, &nodes);
         let written = sizes.clone().map(|size| size.map(|(size, _)| size));
         let quorums = self.quorums(&nodes, sizes)?;
         let (file, people) = (self.file.clone(), self.people(&ours));

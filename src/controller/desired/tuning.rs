@@ -19,7 +19,7 @@ use super::{Checker, NodeSpec};
 use crate::config::{Location, read_some};
 use crate::files::yaml::{Entry, Node};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The variable that holds the settings.
@@ -37,9 +37,10 @@ const CONNECTIONS: &str = "connections_max";
 /// A setting and its variable. It is written only where it is true.
 pub(super) const DIALS_OUT: (&str, &str) = ("dials_out", "paxos_dials_out");
 
-/// Where nodes are, and the setting that needs it.
+/// Where nodes are, and the settings that need it.
 const ZONES: &str = "autopilot.zones";
 const AUTOPILOT: &str = "autopilot.mode";
+const LEADER_ZONE: &str = "leader.zone";
 
 /// Settings that are derived from the rest of the inventory, and what to set instead.
 const ELSEWHERE: [(&str, &str); 11] = [
@@ -74,24 +75,42 @@ pub fn put(tuning: &Tuning, tree: &mut serde_json::Value) {
     }
 }
 
-/// Tells the nodes that have an autopilot where all nodes are. Others do not need it, and may run
-/// programs that do not know the setting.
+/// A node's zone as a list of zones can hold it.
+fn zone_of(node: &NodeSpec) -> Option<String> {
+    Some(node.zone.as_ref()?.replace(',', " ").trim().to_owned()).filter(|zone| !zone.is_empty())
+}
+
+/// Tells the nodes with an autopilot or a preferred zone where all nodes are. Others do not need
+/// it, and may run programs that do not know the setting.
 pub(super) fn add_zones(nodes: &mut [NodeSpec]) {
-    let zone = |node: &NodeSpec| {
-        // A comma would end the zone.
-        let zone = node.zone.as_ref()?.replace(',', " ");
-        (!zone.trim().is_empty()).then(|| format!("{}={}", node.name, zone.trim()))
-    };
+    let zone = |node: &NodeSpec| Some(format!("{}={}", node.name, zone_of(node)?));
     let zones: Vec<String> = nodes.iter().filter_map(zone).collect();
     if zones.is_empty() {
         return;
     }
-    for node in nodes.iter_mut().filter(|node| node.tuning.contains_key(AUTOPILOT)) {
+    for node in nodes
+        .iter_mut()
+        .filter(|node| [AUTOPILOT, LEADER_ZONE].iter().any(|key| node.tuning.contains_key(key)))
+    {
         node.tuning.insert(ZONES, zones.join(", "));
     }
 }
 
 impl Checker {
+    /// A preferred zone must be that of a node. `nodes` are in the order of `hosts`.
+    pub(super) fn leader_zones(&mut self, hosts: &[&Host], nodes: &[NodeSpec]) {
+        let zones: BTreeSet<String> = nodes.iter().filter_map(zone_of).collect();
+        for (host, node) in hosts.iter().zip(nodes) {
+            if let Some(zone) = node.tuning.get(LEADER_ZONE).filter(|zone| !zones.contains(*zone))
+                && let Some(setting) = host.variables.get(SETTINGS)
+            {
+                let (variable, value) = (LEADER_ZONE.to_owned(), zone.clone());
+                let fault = Fault::Value { variable, value, wanted: "the paxos_zone of a node" };
+                self.once(&setting.file, setting.line, fault);
+            }
+        }
+    }
+
     /// The settings that a host is given, and its limit of connections, which is not among them.
     pub(super) fn tuning(&mut self, host: &Host) -> (Tuning, Option<u64>) {
         let mut tuning = self.settings(host);

@@ -39,6 +39,7 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
         "quotas" | "limits" => program.has(Capability::Limits),
         "dials_out" => program.has(Capability::DialsOut),
         "log_file_bytes_max" => program.has(Capability::LogFile),
+        key if key.starts_with("leader.") => program.has(Capability::Leader),
         key if key.starts_with("autopilot.") => program.has(Capability::Autopilot),
         _ => true,
     });

@@ -80,9 +80,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn tick_health(&mut self) {
         self.judge_readiness();
-        let line_rate = self.line_test.tick(&self.node, &mut self.network);
+        let may_return = self.survey.is_under_way(self.now());
+        let line_rate = self.line_test.tick(may_return, &self.node, &mut self.network);
         self.condition.tick(line_rate, &self.lag, &self.node, &mut self.network);
-        let reported = reported(self.node.id(), self.network.outlook.conditions(self.now()));
+        let mut reported = reported(self.node.id(), self.network.outlook.conditions(self.now()));
+        reported.costs = self.placement.costs.clone();
         if let Some((replica, _)) = self.node.protocol() {
             replica.set_reported(reported);
         }

@@ -36,6 +36,8 @@ use crate::node::requests::rest::Rest;
 use crate::node::requests::submit::Handout;
 use crate::node::requests::upkeep::UpkeepTimer;
 use crate::node::requests::upstream::Upstream;
+use crate::node::sites::placement::Placement;
+use crate::node::sites::reasons::Reasons;
 use crate::node::sites::survey::Survey;
 use crate::node::snapshots::NodeSnapshots;
 pub use crate::node::start::parts::Parts;
@@ -61,6 +63,7 @@ use crate::store::Store;
 use crate::transport::pki::identity::node_principal;
 use crate::transport::pki::succession::Published;
 use crate::wire::peer::body::PeerMessage;
+use crate::wire::peer::sites::Reason;
 use crate::wire::peer::store_call::StoreCall;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -97,6 +100,8 @@ pub struct Driver<L, P, W> {
     condition: OwnCondition,
     line_test: LineTest,
     survey: Survey,
+    placement: Placement,
+    reasons: Reasons,
     questions: Questions,
     history_limit: u64,
     /// `history_keep`.
@@ -152,6 +157,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             condition: OwnCondition::default(),
             line_test: LineTest::default(),
             survey: Survey::default(),
+            placement: Placement::default(),
+            reasons: Reasons::default(),
             questions: Questions::default(),
             history_limit: HISTORY_BYTES_DEFAULT,
             history_keep: HISTORY_KEEP_DEFAULT,
@@ -311,7 +318,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 network.outlook.alive(from, now);
                 self.upstream.on_answer(from, answer, node, handout, network);
             }
-            Event::Transfer(transfer) => self.transfers.request(transfer, node),
+            Event::Transfer(transfer) => self.transfers.request(transfer, Reason::Operator, node),
             Event::ChangeMembers(asked) => self.members.request(asked, node, network),
             Event::Members(from, message) => self.members.on_message(from, message, node, network),
             Event::Condition(from, condition) => self.on_condition(from, condition, now),
@@ -332,7 +339,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::StoreLimit(limit) => self.admission.set_limit(limit, node),
             Event::HistoryLimit(bytes) => self.set_history_limit(bytes),
             Event::HistoryKeep(keep) => self.history_keep = keep,
-            Event::Autopilot(settings) => self.autopilot.set(settings),
+            Event::Autopilot(settings) => {
+                self.placement.zones.clone_from(&settings.zones);
+                self.autopilot.set(settings);
+            }
+            Event::Leader(settings) => self.placement.settings = settings,
             Event::TenantLimits(limits) => self.set_tenant_limits(&limits),
             Event::Resume => {}
             Event::Tick => self.tick(now),

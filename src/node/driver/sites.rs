@@ -2,22 +2,65 @@
 
 use super::Driver;
 use crate::disk::Log;
+use crate::node::observe::faults::Evidence;
+use crate::node::sites::reasons::shown;
+use crate::node::state::event::Transfer;
 use crate::node::state::world::{Peers, World};
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::sites::SiteMessage;
+use crate::wire::show::placement::PlacementReport;
+use arc_swap::ArcSwapOption;
+use std::sync::Arc;
+
+/// A move is given up after so many election timeouts: time for all repetitions of the request.
+const MOVE_ELECTIONS: u32 = 16;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
+    /// Why the leader is where it is, for other threads.
+    pub(crate) fn placement(&self) -> Arc<ArcSwapOption<PlacementReport>> {
+        Arc::clone(&self.reasons.published)
+    }
+
+    /// The same as the status says it.
+    #[doc(hidden)]
+    pub fn placement_text(&self) -> Option<String> {
+        self.placement().load().as_ref().map(ToString::to_string)
+    }
+
     pub(super) fn on_sites(&mut self, from: NodeId, message: SiteMessage) {
         let Driver { node, network, handout, survey, .. } = self;
-        survey.on_message((from, message), &mut handout.requests.arrived, node, network);
+        match message {
+            _ if !node.is_member(from) => {}
+            SiteMessage::Placed(placed) => self.reasons.learn(from, placed, node),
+            _ => survey.on_message((from, message), &mut handout.requests.arrived, node, network),
+        }
     }
 
     pub(super) fn tick_sites(&mut self) {
         let Driver { node, network, handout, survey, .. } = self;
+        survey.is_wanted = !self.placement.settings.zone.is_empty();
+        survey.has_slow_lines = self.line_test.has_slow_lines;
         survey.tick(&mut handout.requests.arrived, node, network);
         let are_long = survey.are_lines_long(node.now());
         if let Some((replica, _)) = node.protocol() {
             replica.expect_long_lines(are_long);
+        }
+        if let Some(placed) = self.transfers.placed.take() {
+            self.reasons.learn(node.id(), placed, node);
+        }
+        self.reasons.tick(node, network);
+        self.move_leader();
+    }
+
+    fn move_leader(&mut self) {
+        let Driver { node, network, lag, condition, transfers, .. } = self;
+        let evidence = Evidence { node, network, lag, own: condition.get() };
+        let Some((to, reason)) = self.placement.tick(&self.survey, &evidence) else { return };
+        if transfers.depth().length == 0 && self.reasons.begin_move(node.now()) {
+            tracing::info!(to = %node.name(to), why = %shown(reason, node), "moves the leader");
+            let deadline = node.now() + network.election_timeout() * MOVE_ELECTIONS;
+            let transfer = Transfer { to: Some(to), deadline, reply: Box::new(drop) };
+            transfers.request(transfer, reason, node);
         }
     }
 }

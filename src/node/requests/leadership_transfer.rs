@@ -11,6 +11,7 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
 use crate::paxos::leadership_transfer::Stays;
+use crate::wire::peer::sites::{Placed, Reason};
 use std::time::Duration;
 
 /// Requests that may wait at one node. Each succeeds or fails within its deadline of seconds, and a
@@ -26,6 +27,8 @@ const REPEATS_MAX: u32 = 3;
 
 struct Waiting {
     transfer: Transfer,
+    /// Why that node, if one is named.
+    reason: Reason,
     /// The leader when it came.
     before: Option<NodeId>,
     asked_at: Duration,
@@ -46,6 +49,8 @@ impl Waits for Waiting {
 pub(crate) struct Transfers {
     waiting: Table<Waiting>,
     last_token: u64,
+    /// A node that was named leads now. The driver takes this.
+    pub(crate) placed: Option<Placed>,
 }
 
 impl Transfers {
@@ -54,8 +59,13 @@ impl Transfers {
         self.waiting.depth()
     }
 
-    /// A client, or the stop of this node, wants another leader.
-    pub(crate) fn request(&mut self, transfer: Transfer, node: &mut Node<impl World>) {
+    /// A client or this node itself wants another leader.
+    pub(crate) fn request(
+        &mut self,
+        transfer: Transfer,
+        reason: Reason,
+        node: &mut Node<impl World>,
+    ) {
         let Some(replica) = node.replica() else {
             (transfer.reply)(Err(RequestError::no_genesis()));
             return;
@@ -65,6 +75,8 @@ impl Transfers {
         self.waiting.rows_mut().for_each(|(_, older)| older.repeats = REPEATS_MAX);
         if let Some(to) = transfer.to {
             if leader == Some(to) {
+                self.placed =
+                    Some(Placed { ballot: replica.status().ballot, reason, age_seconds: 0 });
                 (transfer.reply)(Ok(to));
                 return;
             }
@@ -97,7 +109,7 @@ impl Transfers {
             Ok(()) | Err(Stays::NoLeader | Stays::NoSuccessor) => {
                 self.last_token += 1;
                 let waiting =
-                    Waiting { transfer, before: leader, asked_at: node.now(), repeats: 0 };
+                    Waiting { transfer, reason, before: leader, asked_at: node.now(), repeats: 0 };
                 self.waiting.insert(self.last_token, waiting);
             }
         }
@@ -110,7 +122,11 @@ impl Transfers {
         let is_done = |Waiting { transfer, before, .. }: &Waiting| {
             transfer.to.map_or(*before != Some(leader), |to| to == leader)
         };
-        for Waiting { transfer, .. } in self.waiting.take(is_done) {
+        for Waiting { transfer, reason, .. } in self.waiting.take(is_done) {
+            if transfer.to.is_some() {
+                self.placed =
+                    Some(Placed { ballot: replica.status().ballot, reason, age_seconds: 0 });
+            }
             (transfer.reply)(Ok(leader));
         }
     }

@@ -42,6 +42,7 @@ use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
+use crate::wire::show::placement::PlacementReport;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -70,6 +71,7 @@ pub struct NodeHandle {
     http: Arc<ArcSwapOption<HttpStatus>>,
     gossip: Arc<GossipView>,
     unready: Arc<ArcSwapOption<Unready>>,
+    placement: Arc<ArcSwapOption<PlacementReport>>,
     settings: Arc<OnceLock<Arc<LiveSettings>>>,
 }
 
@@ -99,6 +101,7 @@ impl NodeHandle {
             http: Arc::default(),
             gossip: Arc::default(),
             unready: Arc::default(),
+            placement: Arc::default(),
             settings: Arc::default(),
         }
     }
@@ -118,9 +121,17 @@ impl NodeHandle {
         NodeHandle { gossip, ..self }
     }
 
-    /// With the driver's verdict on reads.
-    pub(crate) fn with_readiness(self, unready: Arc<ArcSwapOption<Unready>>) -> NodeHandle {
-        NodeHandle { unready, ..self }
+    /// With the driver's verdict on reads, and its reason for the leader's place.
+    pub(crate) fn with_verdicts(
+        self,
+        unready: Arc<ArcSwapOption<Unready>>,
+        placement: Arc<ArcSwapOption<PlacementReport>>,
+    ) -> NodeHandle {
+        NodeHandle { unready, placement, ..self }
+    }
+
+    pub(crate) fn placement(&self) -> Option<PlacementReport> {
+        self.placement.load().as_deref().cloned()
     }
 
     /// Why reads would fail although a leader is known.

@@ -18,7 +18,9 @@ use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::peers::routes::Reach;
 use crate::transport::peers::{PeerAddress, Peers as SshLinks};
 use crate::transport::server::{LinkDown, PeerEvents};
-use crate::wire::frame::{CONDITIONS_PROTOCOL, GOSSIP_PROTOCOL, HEADER_BYTES, PROTOCOL_VERSIONS};
+use crate::wire::frame::{
+    CONDITIONS_PROTOCOL, GOSSIP_PROTOCOL, HEADER_BYTES, PROTOCOL_VERSIONS, SITES_PROTOCOL,
+};
 use crate::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
 use crate::wire::peer::condition::{Report, decode_report, encode_report, is_report};
 use crate::wire::peer::member_call::MemberMessage;
@@ -206,7 +208,9 @@ impl Peers for Departures {
     fn report(&mut self, to: &[NodeId], report: &Report) {
         let lane = if matches!(report, Report::Padding(_)) { Lane::Bulk } else { Lane::Consensus };
         let body = encode_report(report);
-        for peer in to.iter().filter(|id| self.takes_reports(**id)) {
+        let least =
+            if matches!(report, Report::Sites(_)) { SITES_PROTOCOL } else { CONDITIONS_PROTOCOL };
+        for peer in to.iter().filter(|id| self.arrivals.has_protocol(**id, least)) {
             self.links.send(*peer, lane, body.clone());
         }
     }

@@ -61,6 +61,7 @@ fn work(event: &Event) -> Work {
         | Event::HistoryKeep(_)
         | Event::TenantLimits(_)
         | Event::Autopilot(_)
+        | Event::Leader(_)
         | Event::Resume
         | Event::Tick => Work::News,
         Event::Peer(..)

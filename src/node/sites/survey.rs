@@ -40,6 +40,7 @@ pub(super) struct Site {
     pub(super) round_trips: BTreeMap<NodeId, Duration>,
     pub(super) writes: f64,
     pub(super) reads: f64,
+    pub(super) has_slow_lines: bool,
     answered: Duration,
 }
 
@@ -53,6 +54,10 @@ pub(crate) struct Survey {
     long_lines: Option<Duration>,
     /// When this node last took part in a survey.
     counted: Option<Duration>,
+    /// A leader surveys however short its lines are, for a zone is preferred.
+    pub(crate) is_wanted: bool,
+    /// For this node's [`Distances`].
+    pub(crate) has_slow_lines: bool,
 }
 
 pub(super) fn proposers(configuration: &Configuration) -> impl Iterator<Item = NodeId> {
@@ -81,6 +86,11 @@ impl Survey {
         is_recent(self.long_lines, now)
     }
 
+    /// Whether this node takes part in surveys.
+    pub(crate) fn is_under_way(&self, now: Duration) -> bool {
+        is_recent(self.counted, now)
+    }
+
     pub(crate) fn tick(
         &mut self,
         arrived: &mut Arrived,
@@ -105,7 +115,7 @@ impl Survey {
             .collect();
         let asked: Vec<NodeId> = asked.into_iter().filter(|id| *id != me).collect();
         let distance = |id: NodeId| network.outlook.distance(id, now);
-        if !asked.iter().any(|id| distance(*id) >= Some(LONG_LINE)) {
+        if !self.is_wanted && !asked.iter().any(|id| distance(*id) >= Some(LONG_LINE)) {
             self.long_lines = None;
             return;
         }
@@ -125,7 +135,7 @@ impl Survey {
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        let Some(replica) = node.replica().filter(|_| node.is_member(from)) else { return };
+        let Some(replica) = node.replica() else { return };
         let now = node.now();
         match message {
             SiteMessage::Survey { are_lines_long } if replica.status().leader == Some(from) => {
@@ -162,13 +172,19 @@ impl Survey {
         }
         let Arrived { writes, reads } = std::mem::take(arrived);
         let measured = to.iter().filter_map(|id| Some((*id, network.outlook.distance(*id, now)?)));
-        Distances { round_trips: measured.collect(), writes, reads }
+        Distances {
+            round_trips: measured.collect(),
+            writes,
+            reads,
+            has_slow_lines: self.has_slow_lines,
+        }
     }
 
     fn add(&mut self, of: NodeId, distances: Distances, now: Duration) {
         let site = self.sites.entry(of).or_default();
         site.writes = site.writes * LOAD_KEPT + distances.writes as f64;
         site.reads = site.reads * LOAD_KEPT + distances.reads as f64;
+        site.has_slow_lines = distances.has_slow_lines;
         (site.round_trips, site.answered) = (distances.round_trips, now);
     }
 }

@@ -5,6 +5,7 @@ use super::caller::Caller;
 use crate::config::StoreLimit;
 use crate::config::Timeouts;
 use crate::config::autopilot::AutopilotSettings;
+use crate::config::leader::LeaderSettings;
 use crate::config::tenants::TenantLimits;
 use crate::disk::ReadBack;
 use crate::disk::snapshots::{Snapshot, SnapshotEvent};
@@ -299,6 +300,8 @@ pub enum Event {
     TenantLimits(TenantLimits),
     /// The settings say this of the autopilot now.
     Autopilot(AutopilotSettings),
+    /// The settings say this of the leader's place now.
+    Leader(LeaderSettings),
     /// Work on another thread has ended.
     Resume,
     /// One tick passed.

@@ -3,12 +3,14 @@
 //! Followers send each other nothing, so only a test tells whether one of them would be a faster
 //! leader. It sends padding of doubling size until one round takes long. A slow line carries only
 //! the first round, and one that allows a short burst is not taken for fast.
+//!
+//! A node that has given way also tests, so that leadership can move back once its lines are good.
 
 use super::network::Network;
 use super::node::Node;
 use super::world::{Peers, TICK, World};
 use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::{BULK_BYTES, Reported};
+use crate::paxos::lanes::{BULK_BYTES, FASTER_TIMES, Reported};
 use crate::wire::peer::condition::{Condition, Report};
 use std::time::Duration;
 
@@ -27,6 +29,9 @@ const RESULT_COUNTS: Duration = Duration::from_secs(10);
 /// Between two tests for one leader. A test takes a line of 100 KB/s for a second or two.
 const TEST_EVERY: Duration = Duration::from_secs(30);
 
+/// Between two tests of a node that has given way: its lines may stay slow for good.
+const RETEST_EVERY: Duration = Duration::from_secs(120);
+
 struct Round {
     bytes: usize,
     began: Duration,
@@ -43,22 +48,28 @@ pub(crate) struct LineTest {
     last: Option<(NodeId, Duration)>,
     /// Bytes in a second, and when that was measured.
     result: Option<(u64, Duration)>,
+    /// The last rate at which this node, leading, held batches up.
+    slow_rate: u64,
+    /// It has given way, and no test has found its lines far faster than that since.
+    pub(crate) has_slow_lines: bool,
 }
 
 impl LineTest {
-    /// Gives the rate for this node's [`Condition`].
+    /// Gives the rate for this node's [`Condition`]. `may_return` if leadership could move here.
     pub(crate) fn tick(
         &mut self,
+        may_return: bool,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> Option<u64> {
         let (replica, now) = (node.replica()?, node.now());
+        self.has_slow_lines |= replica.has_given_way();
         let leader = replica.status().leader?;
         if leader == node.id() {
-            *self = LineTest::default();
-            return replica
-                .slow_rate()
-                .map(|in_a_tick| in_a_tick.saturating_mul(ticks_in_a_second()));
+            let rate = replica.slow_rate().map(|it| it.saturating_mul(ticks_in_a_second()));
+            (self.round, self.last, self.result) = (None, None, None);
+            self.slow_rate = rate.unwrap_or(self.slow_rate);
+            return rate;
         }
         if self.last.take_if(|(tested, _)| *tested != leader).is_some() {
             (self.round, self.result) = (None, None);
@@ -66,7 +77,9 @@ impl LineTest {
         let is_asked =
             network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
-        if is_asked && may_lead && self.last.is_none_or(|(_, when)| now >= when + TEST_EVERY) {
+        let retests = may_return && self.has_slow_lines && !replica.has_given_way();
+        let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
+        if may_lead && ((is_asked && is_due(TEST_EVERY)) || (retests && is_due(RETEST_EVERY))) {
             self.last = Some((leader, now));
             self.round = begin(BULK_BYTES, leader, node, network);
         }
@@ -93,7 +106,9 @@ impl LineTest {
             // As leader, this node would share its line among all nodes with a role.
             let all = node.replica().map_or(0, |it| it.configurations().participants().len());
             let share = peers.len() as f64 / all.saturating_sub(1).max(1) as f64;
-            self.result = Some(((bytes as f64 * share / took.as_secs_f64()) as u64, node.now()));
+            let rate = (bytes as f64 * share / took.as_secs_f64()) as u64;
+            self.has_slow_lines &= rate <= self.slow_rate.saturating_mul(FASTER_TIMES);
+            self.result = Some((rate, node.now()));
             self.round = None;
         }
     }

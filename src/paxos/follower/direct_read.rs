@@ -17,7 +17,7 @@ use crate::paxos::replica::Replica;
 const QUESTION: u64 = 1 << 63;
 
 /// The leader and the follower.
-const WITNESSES: usize = 2;
+pub(crate) const WITNESSES: usize = 2;
 
 /// The token, if an acknowledgement with this round is a question.
 pub(crate) fn token_in(round: u64) -> Option<u64> {

@@ -2,4 +2,4 @@
 
 pub(crate) mod direct_read;
 pub(super) mod forward;
-pub(crate) mod shared_votes;
+pub(crate) mod two_votes;

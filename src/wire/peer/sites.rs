@@ -1,6 +1,9 @@
-//! What nodes tell each other of the lines between them, from cluster version 6 on.
+//! What nodes tell each other of the lines between them and of the leader's place.
+//!
+//! It goes only to peers whose greeting names protocol 6.
 
-use crate::paxos::ballot::NodeId;
+use crate::paxos::ballot::{Ballot, NodeId};
+use crate::wire::log::entry::WireBallot;
 use crate::wire::{DecodeError, decode, encode};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +12,12 @@ const WHAT: &str = "message about sites";
 
 /// The kind byte is shared with all other messages between nodes.
 pub(super) const FIRST_KIND: u8 = SURVEY;
-pub(super) const LAST_KIND: u8 = DISTANCES;
+pub(super) const LAST_KIND: u8 = PLACED;
 const SURVEY: u8 = 84;
 const PROBE: u8 = 85;
 const ECHO: u8 = 86;
 const DISTANCES: u8 = 87;
+const PLACED: u8 = 88;
 
 /// Round trips in one message: one to each proposer.
 const ROUND_TRIPS_MAX: usize = 100;
@@ -33,6 +37,27 @@ pub enum SiteMessage {
     Echo(u64),
     /// The answer to a survey.
     Distances(Distances),
+    /// Why the leader is where it is.
+    Placed(Placed),
+}
+
+/// Why leadership was handed to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// `paxos leader transfer NODE`.
+    Operator,
+    /// `leader.zone`.
+    Zone { from: NodeId },
+    /// The mean time that requests spend on the lines, by the old leader's estimate.
+    Latency { from: NodeId, before: Duration, after: Duration },
+}
+
+/// The reason for a leadership. The node that asked for it tells the leader, which tells all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Placed {
+    pub(crate) ballot: Ballot,
+    pub(crate) reason: Reason,
+    pub(crate) age_seconds: u32,
 }
 
 /// How far a node is from the proposers, and how many requests it needs the leader for.
@@ -42,6 +67,8 @@ pub struct Distances {
     /// Writes and linearizable reads since its last answer.
     pub(crate) writes: u64,
     pub(crate) reads: u64,
+    /// It gave way as leader, and has not found its lines faster since.
+    pub(crate) has_slow_lines: bool,
 }
 
 fn micros(time: Duration) -> u32 {
@@ -59,7 +86,17 @@ pub(super) fn encode_sites(version: u8, message: &SiteMessage, out: &mut Vec<u8>
         SiteMessage::Echo(sent) => encode(version, ECHO, sent, out),
         SiteMessage::Distances(it) => {
             let times: Vec<_> = it.round_trips.iter().map(|(id, it)| (id.0, micros(*it))).collect();
-            encode(version, DISTANCES, &(times, it.writes, it.reads), out);
+            encode(version, DISTANCES, &(times, it.writes, it.reads, it.has_slow_lines), out);
+        }
+        SiteMessage::Placed(it) => {
+            let reason = match it.reason {
+                Reason::Operator => (0_u8, 0, 0, 0),
+                Reason::Zone { from } => (1, from.0, 0, 0),
+                Reason::Latency { from, before, after } => {
+                    (2, from.0, micros(before), micros(after))
+                }
+            };
+            encode(version, PLACED, &(WireBallot::from(it.ballot), reason, it.age_seconds), out);
         }
     }
 }
@@ -70,13 +107,54 @@ pub(super) fn decode_sites(kind: u8, fields: &[u8]) -> Result<SiteMessage, Decod
         PROBE => SiteMessage::Probe(decode(WHAT, fields)?),
         ECHO => SiteMessage::Echo(decode(WHAT, fields)?),
         DISTANCES => {
-            let (times, writes, reads): (Vec<(u64, u32)>, _, _) = decode(WHAT, fields)?;
+            let (times, writes, reads, has_slow_lines): (Vec<(u64, u32)>, _, _, _) =
+                decode(WHAT, fields)?;
             if times.len() > ROUND_TRIPS_MAX {
                 return Err(DecodeError::invalid(WHAT, "it names too many nodes"));
             }
             let round_trips = times.into_iter().map(|(id, it)| (NodeId(id), time(it))).collect();
-            SiteMessage::Distances(Distances { round_trips, writes, reads })
+            SiteMessage::Distances(Distances { round_trips, writes, reads, has_slow_lines })
+        }
+        PLACED => {
+            let (ballot, (reason, from, before, after), age_seconds) =
+                decode::<(WireBallot, (u8, u64, u32, u32), u32)>(WHAT, fields)?;
+            let (from, before, after) = (NodeId(from), time(before), time(after));
+            let reason = match reason {
+                0 => Reason::Operator,
+                1 => Reason::Zone { from },
+                2 => Reason::Latency { from, before, after },
+                _ => return Err(DecodeError::invalid(WHAT, "its reason is unknown")),
+            };
+            SiteMessage::Placed(Placed { ballot: ballot.into(), reason, age_seconds })
         }
         found => return Err(DecodeError::Kind { what: WHAT, found }),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::peer::condition::{Report, decode_report, encode_report, is_report};
+    use bytes::Bytes;
+
+    #[test]
+    fn messages_keep_their_layout() {
+        let round_trips = BTreeMap::from([(NodeId(2), time(9))]);
+        let distances = Distances { round_trips, writes: 3, reads: 4, has_slow_lines: true };
+        let reason = Reason::Latency { from: NodeId(2), before: time(9), after: time(3) };
+        let placed = Placed { ballot: Ballot::ZERO, reason, age_seconds: 5 };
+        let layouts: [(SiteMessage, &[u8]); 5] = [
+            (SiteMessage::Survey { are_lines_long: true }, b"\x01\x54\xc3"),
+            (SiteMessage::Probe(7), b"\x01\x55\x07"),
+            (SiteMessage::Echo(7), b"\x01\x56\x07"),
+            (SiteMessage::Distances(distances), b"\x01\x57\x94\x91\x92\x02\x09\x03\x04\xc3"),
+            (SiteMessage::Placed(placed), b"\x01\x58\x93\x92\0\0\x94\x02\x02\x09\x03\x05"),
+        ];
+        for (message, layout) in layouts {
+            let bytes = Bytes::from_static(layout);
+            assert!(is_report(layout) && decode_report(&bytes.slice(..2)).is_err());
+            assert_eq!(encode_report(&Report::Sites(message.clone())), bytes);
+            assert_eq!(decode_report(&bytes), Ok(Report::Sites(message)));
+        }
+    }
 }

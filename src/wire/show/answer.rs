@@ -8,6 +8,7 @@ use super::escape::{harmless, printable, visible, visible_value};
 use super::event::{Columns, ProtocolEvent};
 use super::fields::{Fields, write_bytes};
 use super::last_backup::LastBackupReport;
+use super::placement::PlacementReport;
 use super::probe::ProbeReport;
 use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, StatusReport};
 use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
@@ -27,7 +28,12 @@ use std::io::Write;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Answer {
     /// To `status`; from cluster version 4 on, also about history, watches and leases.
-    Status(Box<StatusReport>, Option<CoordinationReport>, Option<LastBackupReport>),
+    Status(
+        Box<StatusReport>,
+        Option<CoordinationReport>,
+        Option<LastBackupReport>,
+        Option<Box<PlacementReport>>,
+    ),
     /// To `users`.
     Users(UsersReport),
     /// To `health`.
@@ -149,9 +155,11 @@ impl Answer {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
-            Answer::Status(report, more, backup) => {
+            Answer::Status(report, more, backup, placement) => {
                 let backup = backup.map(|backup| ("backup", backup.to_string()));
-                report.table_with(more.iter().flat_map(|it| it.rows()).chain(backup).collect())
+                let placed = placement.as_ref().map(|it| ("placed", it.to_string()));
+                let rows = more.iter().flat_map(|it| it.rows()).chain(backup).chain(placed);
+                report.table_with(rows.collect())
             }
             Answer::Response(both) => return coordination::table(&both.0, &both.1).into(),
             Answer::Users(report) => report.to_table(),
@@ -276,9 +284,10 @@ fn write_answer<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     let node_id = if in_batch { "node_id" } else { "id" };
     match answer {
-        Answer::Status(report, more, backup) => {
+        Answer::Status(report, more, backup, placement) => {
             write_status(report, node_id, map)?;
             backup.iter().try_for_each(|backup| map.serialize_entry("last_backup", backup))?;
+            placement.iter().try_for_each(|it| map.serialize_entry("placement", it))?;
             more.iter().try_for_each(|more| map.serialize_entry("coordination", more))
         }
         Answer::Response(both) => coordination::fields(&both.0, &both.1).write(map),

@@ -15,6 +15,7 @@ pub(crate) mod fields;
 pub(crate) mod history;
 pub(crate) mod last_backup;
 mod members_table;
+pub(crate) mod placement;
 pub mod probe;
 pub(crate) mod redact;
 pub mod report;

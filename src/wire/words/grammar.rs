@@ -199,8 +199,8 @@ const LAST_VERBS: &[VerbSpec] = &[
         summary: "show the leader, or transfer leadership",
         flags: &[],
         operands: (0, 2),
-        details: "transfer and resign need the right admin; without NODE the most\n\
-                  up-to-date node is chosen.",
+        details: "transfer and resign need the right admin; without NODE the best-placed\n\
+                  node is chosen. A named node stays leader until the next election.",
     },
     VerbSpec {
         name: "metrics",

@@ -13,6 +13,7 @@ use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::host_principal;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::last_backup::LastBackupReport;
+use crate::wire::show::placement::PlacementReport;
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -154,31 +155,33 @@ impl NodeClient {
     /// Like [`NodeClient::ask`], for nodes that no inventory has to name. Of two contacts of one
     /// name that both answer, either's answer is kept; an answer counts more than none.
     pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeAnswer> {
-        self.ask_with_backup(contacts, limit).0
+        self.ask_with_notes(contacts, limit).0
     }
 
-    /// The same, and the newest backup that they know of.
-    pub(crate) fn ask_with_backup(
+    /// The same, and what they know of the whole cluster.
+    pub(crate) fn ask_with_notes(
         &self,
         contacts: &[Contact],
         limit: Duration,
-    ) -> (BTreeMap<String, NodeAnswer>, Option<LastBackupReport>) {
+    ) -> (BTreeMap<String, NodeAnswer>, ClusterNotes) {
         let ask = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
             async move {
                 let said = say(&endpoint, "paxos status -o json", limit).await;
-                (name, said.as_ref().ok().and_then(read_last_backup), said.and_then(read_status))
+                (name, said.as_ref().ok().and_then(read_notes), said.and_then(read_status))
             }
         };
         let asked = self.runtime.block_on(futures::future::join_all(contacts.iter().map(ask)));
-        let backup = LastBackupReport::newest(asked.iter().filter_map(|(_, backup, _)| *backup));
+        let all = || asked.iter().filter_map(|(_, notes, _)| notes.as_ref());
+        let last_backup = LastBackupReport::newest(all().filter_map(|it| it.last_backup));
+        let placement = all().find_map(|it| it.placement.clone());
         let mut answers = BTreeMap::new();
         for (name, _, answer) in asked {
             if answer.is_ok() || !answers.contains_key(&name) {
                 answers.insert(name, answer);
             }
         }
-        (answers, backup)
+        (answers, ClusterNotes { last_backup, placement })
     }
 
     /// Gives a node a command as an operator would.
@@ -192,12 +195,15 @@ impl NodeClient {
     }
 }
 
-fn read_last_backup(said: &CommandOutput) -> Option<LastBackupReport> {
-    #[derive(serde::Deserialize)]
-    struct Status {
-        last_backup: LastBackupReport,
-    }
-    serde_json::from_slice::<Status>(&said.stdout).ok().map(|status| status.last_backup)
+/// The parts of a status that are about the whole cluster. Older nodes have neither.
+#[derive(Default, serde::Deserialize)]
+pub(crate) struct ClusterNotes {
+    pub(crate) last_backup: Option<LastBackupReport>,
+    pub(crate) placement: Option<PlacementReport>,
+}
+
+fn read_notes(said: &CommandOutput) -> Option<ClusterNotes> {
+    serde_json::from_slice(&said.stdout).ok()
 }
 
 /// The exit status is not looked at: a node without a quorum answers, and exits with 69.

@@ -12,7 +12,7 @@ use super::status::advice::advise;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::observe::client::ASK_LIMIT;
+use crate::controller::facts::observe::client::{ASK_LIMIT, ClusterNotes};
 use crate::controller::facts::observe::differences;
 use crate::controller::facts::observe::differences::Difference;
 use crate::controller::facts::observe::membership::Membership;
@@ -25,7 +25,6 @@ use crate::controller::host::{HostState, NodePaths};
 use crate::controller::plan::planner::plan_nodes;
 use crate::controller::plan::scale::scaled;
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::last_backup::LastBackupReport;
 use overview::{Observed, Overview, overview};
 use std::collections::BTreeMap;
 
@@ -41,7 +40,7 @@ pub(crate) struct Status {
     pub(crate) overview: Overview,
     /// Where the cluster's members differ from the inventory.
     pub(crate) differences: Vec<Difference>,
-    pub(crate) last_backup: Option<LastBackupReport>,
+    pub(crate) notes: ClusterNotes,
 }
 
 /// How the hosts and nodes are, in five seconds at most. Works with everything down. Fails when the
@@ -51,9 +50,9 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let nodes = cluster.named_nodes(&[])?;
     let mut seen = Observed { found: look(cluster), ..Observed::default() };
     let client = cluster.node_client();
-    let mut last_backup = None;
+    let mut notes = ClusterNotes::default();
     if let Ok(client) = &client {
-        (seen.answers, last_backup) = client.ask_with_backup(&cluster.contacts(), ASK_LIMIT);
+        (seen.answers, notes) = client.ask_with_notes(&cluster.contacts(), ASK_LIMIT);
     }
     let found = nodes.iter().filter_map(|node| {
         let found = seen.found.get(&node.name)?.as_ref().ok()?;
@@ -101,7 +100,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     {
         overview.next = advice;
     }
-    Ok(Status { overview, differences, last_backup })
+    Ok(Status { overview, differences, notes })
 }
 
 /// Says so if every node's program supports a newer cluster version than the cluster is at.

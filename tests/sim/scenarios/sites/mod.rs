@@ -1,5 +1,6 @@
 //! Nodes that are far apart.
 
+pub mod placement;
 pub mod round_trips;
 
 use crate::checks::Machine;

@@ -1,0 +1,55 @@
+//! Estimates how long requests would spend on the lines if a given node led.
+
+use super::survey::Site;
+use crate::paxos::ballot::NodeId;
+use crate::paxos::configuration::Configuration;
+use crate::paxos::follower::direct_read::WITNESSES;
+use crate::paxos::follower::two_votes::SHARED_VOTES;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Writes that each node with a store is taken to get beyond those counted. They place the leader
+/// of an idle cluster, and keep a single request from moving it.
+const IDLE_WRITES: f64 = 1.0;
+
+/// The mean over all requests. None if too few acceptors for an election have measured that node,
+/// or a node with requests has not.
+pub(super) fn mean_latency(
+    leader: NodeId,
+    sites: &BTreeMap<NodeId, Site>,
+    configuration: &Configuration,
+) -> Option<Duration> {
+    let measured = |by: NodeId, to: NodeId| sites.get(&by)?.round_trips.get(&to).copied();
+    let to_leader = |id: NodeId| {
+        let own = (id == leader).then_some(Duration::ZERO);
+        [own, measured(id, leader), measured(leader, id)].into_iter().flatten().min()
+    };
+    let mut acceptors: Vec<Duration> = configuration.acceptors().filter_map(to_leader).collect();
+    acceptors.sort_unstable();
+    let quorums = configuration.quorums();
+    acceptors.get(quorums.campaign() - 1)?;
+    let votes = |id: NodeId| configuration.acceptors().any(|acceptor| acceptor == id);
+    let (mut seconds, mut requests) = (0.0, 0.0);
+    for (id, site) in sites {
+        let has_store = configuration.keeps_store(*id);
+        // A node that has just joined the survey has measured nothing.
+        let Some(way) = to_leader(*id) else {
+            if site.round_trips.is_empty() {
+                continue;
+            }
+            return None;
+        };
+        let is_pair = *id != leader && has_store && votes(*id) && votes(leader);
+        let time = |needed: usize, pair: usize| {
+            let more =
+                if is_pair && needed <= pair { Duration::ZERO } else { acceptors[needed - 1] };
+            (way + more).as_secs_f64()
+        };
+        let writes = site.writes + if has_store { IDLE_WRITES } else { 0.0 };
+        seconds += writes * time(quorums.phase2(), SHARED_VOTES);
+        seconds += site.reads * time(quorums.confirmation(), WITNESSES);
+        requests += writes + site.reads;
+    }
+    // The messages that carry it have whole microseconds.
+    (requests > 0.0).then(|| Duration::from_micros((seconds / requests * 1e6) as u64))
+}

@@ -1,0 +1,109 @@
+//! Moves the leader to where requests are answered soonest, or to the preferred zone.
+
+use super::latency::mean_latency;
+use super::survey::{SURVEY_EVERY, Survey, proposers};
+use crate::config::leader::LeaderSettings;
+use crate::node::observe::faults::Evidence;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::wire::peer::condition::Condition;
+use crate::wire::peer::sites::Reason;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A move must save one part in so many of the latency,
+const GAIN_PART: u32 = 3;
+
+/// and at least this, which no move within one site does.
+const GAIN_MIN: Duration = Duration::from_millis(5);
+
+/// For how long a node must have been better placed: bursts and detours pass sooner.
+const GAIN_LASTS: Duration = Duration::from_secs(60);
+
+/// Added to the cost of a node outside the preferred zone: more than any latency.
+const OTHER_ZONE_COST: u64 = 1 << 32;
+
+/// A node has caught up if it knows what was chosen so many surveys ago.
+const CAUGHT_UP_SURVEYS: usize = 3;
+
+#[derive(Default)]
+pub(crate) struct Placement {
+    pub(crate) settings: LeaderSettings,
+    /// By the names of the nodes.
+    pub(crate) zones: BTreeMap<String, String>,
+    /// What each node that is fit to lead would cost, for the choice of any successor.
+    pub(crate) costs: BTreeMap<NodeId, u64>,
+    /// Since when each has been better placed than this node, which leads.
+    better: BTreeMap<NodeId, Duration>,
+    looked: Duration,
+    /// The end of the chosen prefix at the last looks, the oldest first.
+    chosen: [Slot; CAUGHT_UP_SURVEYS],
+}
+
+impl Placement {
+    /// The node that should lead in this one's place, if any.
+    pub(crate) fn tick(
+        &mut self,
+        survey: &Survey,
+        evidence: &Evidence<'_, impl World, impl Peers>,
+    ) -> Option<(NodeId, Reason)> {
+        let node = evidence.node;
+        let (from, now) = (node.id(), node.now());
+        if now < self.looked + SURVEY_EVERY {
+            return None;
+        }
+        self.looked = now;
+        self.costs.clear();
+        let was_better = std::mem::take(&mut self.better);
+        let replica = node.replica().filter(|it| it.is_leading() && survey.is_under_way(now))?;
+        let caught_up = std::mem::replace(&mut self.chosen[0], replica.status().chosen);
+        self.chosen.rotate_left(1);
+        let latency = |id| mean_latency(id, &survey.sites, replica.governing());
+        let is_preferred = |id| self.zones.get(&node.name(id)) == Some(&self.settings.zone);
+        let (before, mut due) = (latency(from), Vec::new());
+        for to in proposers(replica.governing()).filter(|id| *id != from) {
+            let is_fit =
+                replica.position_of(to) >= Some(caught_up) && is_sound(to, survey, evidence);
+            let Some(after) = latency(to).filter(|_| is_fit) else { continue };
+            let cost =
+                after.as_millis() as u64 + if is_preferred(to) { 0 } else { OTHER_ZONE_COST };
+            self.costs.insert(to, cost);
+            let reason = match (is_preferred(from), is_preferred(to), before) {
+                (false, true, _) => Reason::Zone { from },
+                (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
+                    Reason::Latency { from, before, after }
+                }
+                _ => continue,
+            };
+            let since = was_better.get(&to).copied().unwrap_or(now);
+            self.better.insert(to, since);
+            due.push((cost, since, to, reason));
+        }
+        // The best one is waited for, unless it comes and goes.
+        let best = due.iter().map(|it| it.0).min()?;
+        due.retain(|(cost, since, ..)| {
+            now >= *since + GAIN_LASTS + if *cost == best { Duration::ZERO } else { GAIN_LASTS / 4 }
+        });
+        let (_, _, to, reason) = due.into_iter().min_by_key(|it| it.0)?;
+        (self.settings.moves && !replica.is_changing()).then_some((to, reason))
+    }
+}
+
+fn is_worth_a_move(before: Duration, after: Duration) -> bool {
+    before.saturating_sub(after) >= GAIN_MIN.max(before / GAIN_PART)
+}
+
+/// Whether a peer answers, reports no fault, and large messages get to it and from it.
+fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, impl Peers>) -> bool {
+    let (network, now) = (evidence.network, evidence.node.now());
+    let is_faultless = |it: &Condition| {
+        Condition { sync_millis: None, line_rate: None, ..it.clone() } == Condition::default()
+    };
+    let mut all = network.outlook.conditions(now).map(|(_, it)| it).chain([evidence.own]);
+    network.answers(id, now)
+        && evidence.node.replica().is_some_and(|it| it.followed_by().contains(&id))
+        && survey.sites.get(&id).is_some_and(|site| !site.has_slow_lines)
+        && network.outlook.condition(id, now).is_none_or(is_faultless)
+        && evidence.slow_sync(id).is_none()
+        && all.all(|it| !it.stalled_lanes.contains(&id))
+}

@@ -1,0 +1,131 @@
+//! Why the leader is where it is, and whether it may move on.
+//!
+//! Only the node that asked for a transfer knows its reason. It tells the new leader, which tells
+//! all nodes with a role for as long as it leads. Nothing is stored: an election ends the reason.
+
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::world::{Peers, World};
+use crate::paxos::ballot::NodeId;
+use crate::wire::peer::condition::Report;
+use crate::wire::peer::sites::{Placed, Reason, SiteMessage};
+use crate::wire::show::placement::{PlacementReason, PlacementReport};
+use arc_swap::ArcSwapOption;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Between two moves, or attempts at one. Each holds writes up for a few round trips.
+const MOVE_EVERY: Duration = Duration::from_secs(600);
+
+/// How often a reason is repeated, for messages are lost and nodes restart.
+const TELL_EVERY: Duration = Duration::from_secs(5);
+
+/// So often the node that asked tells the leader at most.
+const TELLS_MAX: u32 = 6;
+
+struct Known {
+    placed: Placed,
+    leader: NodeId,
+    /// When it had the age in `placed`.
+    heard: Duration,
+    told: Option<Duration>,
+    tells_left: u32,
+}
+
+#[derive(Default)]
+pub(crate) struct Reasons {
+    known: Option<Known>,
+    /// No move before this time, whichever node leads by then.
+    rests_until: Duration,
+    pub(crate) published: Arc<ArcSwapOption<PlacementReport>>,
+}
+
+impl Reasons {
+    fn is_pinned(&self) -> bool {
+        self.known.as_ref().is_some_and(|known| known.placed.reason == Reason::Operator)
+    }
+
+    /// Whether this node, leading, may begin a move now. If so, the move counts as made.
+    pub(crate) fn begin_move(&mut self, now: Duration) -> bool {
+        let may_move = now >= self.rests_until && !self.is_pinned();
+        if may_move {
+            self.rests_until = now + MOVE_EVERY;
+        }
+        may_move
+    }
+
+    /// A node, which may be this one, gives the reason for a leadership.
+    pub(crate) fn learn(&mut self, from: NodeId, placed: Placed, node: &Node<impl World>) {
+        self.follow_leader(node);
+        let status = node.replica().map(|it| it.status()).filter(|it| it.ballot == placed.ballot);
+        let Some(leader) = status.and_then(|it| it.leader) else { return };
+        let (now, age) = (node.now(), Duration::from_secs(placed.age_seconds.into()));
+        if placed.reason != Reason::Operator {
+            self.rests_until = self.rests_until.max(now + MOVE_EVERY.saturating_sub(age));
+            if self.is_pinned() {
+                return;
+            }
+        }
+        let tells_left = if from == node.id() { TELLS_MAX } else { 0 };
+        self.known = Some(Known { placed, leader, heard: now, told: None, tells_left });
+        self.publish(node);
+    }
+
+    /// A leader keeps its reason through a new ballot of its own, as after a change of members.
+    fn follow_leader(&mut self, node: &Node<impl World>) {
+        let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };
+        let status = replica.status();
+        let holds = if known.leader == node.id() {
+            known.placed.ballot = status.ballot;
+            status.leading.is_some() || status.campaigning
+        } else {
+            status.leader == Some(known.leader) && status.ballot == known.placed.ballot
+        };
+        if !holds {
+            self.known = None;
+            self.published.store(None);
+        }
+    }
+
+    pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+        self.follow_leader(node);
+        let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };
+        let (now, second) = (node.now(), Duration::from_secs(1));
+        let is_older = now >= known.heard + second;
+        if is_older {
+            known.heard += second;
+            known.placed.age_seconds = known.placed.age_seconds.saturating_add(1);
+        }
+        if known.told.is_none_or(|told| now >= told + TELL_EVERY) {
+            let is_told = |id: &NodeId| {
+                *id != node.id()
+                    && (replica.is_leading() || (*id == known.leader && known.tells_left > 0))
+            };
+            let to: Vec<NodeId> = replica.governing().participants().filter(is_told).collect();
+            network.report(&to, &Report::Sites(SiteMessage::Placed(known.placed)));
+            (known.told, known.tells_left) = (Some(now), known.tells_left.saturating_sub(1));
+        }
+        if is_older {
+            self.publish(node);
+        }
+    }
+
+    fn publish(&self, node: &Node<impl World>) {
+        let Some(Known { placed, leader, .. }) = &self.known else { return };
+        let (leader, age_seconds) = (node.name(*leader), placed.age_seconds);
+        let reason = shown(placed.reason, node);
+        self.published.store(Some(Arc::new(PlacementReport { leader, age_seconds, reason })));
+    }
+}
+
+pub(crate) fn shown(reason: Reason, node: &Node<impl World>) -> PlacementReason {
+    match reason {
+        Reason::Operator => PlacementReason::Operator,
+        Reason::Zone { from } => PlacementReason::Zone { from: node.name(from) },
+        Reason::Latency { from, before, after } => PlacementReason::Latency {
+            from: node.name(from),
+            before_seconds: before.as_secs_f64(),
+            after_seconds: after.as_secs_f64(),
+        },
+    }
+}

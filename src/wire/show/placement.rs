@@ -1,0 +1,42 @@
+//! Why the leader is where it is.
+
+use super::coordination::age;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A part of the status, unless the leader came by an election or an ordinary hand-over.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PlacementReport {
+    pub(crate) leader: String,
+    pub(crate) age_seconds: u32,
+    #[serde(flatten)]
+    pub(crate) reason: PlacementReason,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "reason", rename_all = "snake_case")]
+pub(crate) enum PlacementReason {
+    Operator,
+    Zone { from: String },
+    Latency { from: String, before_seconds: f64, after_seconds: f64 },
+}
+
+impl fmt::Display for PlacementReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Operator => f.write_str("an operator named it, so it stays until an election"),
+            Self::Zone { from } => write!(f, "it is in leader.zone, and {from} is not"),
+            Self::Latency { from, before_seconds, after_seconds } => {
+                let (before, after) = (before_seconds * 1e3, after_seconds * 1e3);
+                write!(f, "requests travel for {after:.0} ms, against {before:.0} ms under {from}")
+            }
+        }
+    }
+}
+
+impl fmt::Display for PlacementReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PlacementReport { leader, age_seconds, reason } = self;
+        write!(f, "{leader} was made leader {} ago: {reason}", age((*age_seconds).into()))
+    }
+}

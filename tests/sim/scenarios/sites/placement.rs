@@ -1,0 +1,167 @@
+//! When the leader moves by itself, and when it does not.
+
+use super::{MEASURED_AFTER, set_distances, spread};
+use crate::checks::Machine;
+use crate::runner::Runner;
+use crate::world::World;
+use crate::world::requests::{Pending, TIMEOUT, put};
+use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
+use paxos_ssh::config::autopilot::AutopilotSettings;
+use paxos_ssh::config::leader::LeaderSettings;
+use paxos_ssh::node::state::event::{Event, Transfer};
+use std::time::Duration;
+
+const SEEDS: u64 = 3;
+
+/// Round trips where the node at this place is far from all others.
+fn remote(place: usize) -> impl Fn(usize, usize) -> u64 {
+    move |low, high| if low == place || high == place { 150 } else { 20 }
+}
+
+/// Writes and reads at these nodes for so many seconds; no request may fail. Answers the leader.
+fn serve(world: &mut World, nodes: &[Machine], seconds: u64) -> Machine {
+    let end = world.now() + Duration::from_secs(seconds);
+    while world.now() < end {
+        for at in nodes {
+            world.write_at(*at, put("k", "")).expect("[liveness] no node has failed");
+            world.read_at(*at).expect("[liveness] no node has failed");
+        }
+        world.rest(Duration::from_millis(100));
+    }
+    world.newest_leader().expect("[liveness] no node has failed")
+}
+
+fn assert_all_say(world: &World, words: &str) {
+    for node in world.nodes.values() {
+        let said = node.driver.as_ref().unwrap().placement_text().unwrap_or_default();
+        assert!(said.contains(words), "{} says {said:?}, and not {words:?}", node.id);
+    }
+}
+
+fn transfer(world: &mut World, at: Machine, to: Option<Machine>) -> Machine {
+    let ((pending, reply), deadline) = (Pending::new(), world.in_time(at, TIMEOUT));
+    world.event(at, Event::Transfer(Transfer { to, deadline, reply }));
+    pending.wait(world).expect("[liveness] no node has failed")
+}
+
+/// Each node is a zone of its own.
+fn configure(world: &mut World, nodes: &[Machine], moves: bool, zone: Option<Machine>) {
+    let mut leader = LeaderSettings::default();
+    (leader.moves, leader.zone) = (moves, zone.map(|id| id.to_string()).unwrap_or_default());
+    for at in nodes {
+        let zones = nodes.iter().map(|id| (format!("node{}", id.0), id.to_string())).collect();
+        world.event(*at, Event::Autopilot(AutopilotSettings { zones, ..Default::default() }));
+        world.event(*at, Event::Leader(leader.clone()));
+    }
+}
+
+pub fn the_leader_leaves_the_worst_site_after_a_minute(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        // Nodes, how many of them get requests, and the jitter.
+        for (count, busy, delay_max_micros) in [(3, 3, 500), (3, 0, 500), (5, 2, 10_000)] {
+            let shape = Shape { delay_max_micros, ..Shape::calm(count) };
+            let (mut world, nodes) = spread(seed, shape, tape, remote(0));
+            let busy = &nodes[nodes.len() - busy..];
+            assert_eq!(serve(&mut world, busy, 59), nodes[0]);
+            assert_ne!(serve(&mut world, busy, 60), nodes[0]);
+            assert_all_say(&world, &format!("ms under node{}", nodes[0].0));
+        }
+    });
+}
+
+pub fn the_leader_follows_the_requests_once_in_ten_minutes(runner: &Runner) {
+    runner.for_each_seed(1, |seed, tape| {
+        let (mut world, nodes) = spread(seed, Shape::calm(5), tape, |_, _| 50);
+        assert_eq!(serve(&mut world, &nodes[1..2], 120), nodes[1]);
+        assert_eq!(serve(&mut world, &nodes[2..3], 530), nodes[1]);
+        assert_eq!(serve(&mut world, &nodes[2..3], 70), nodes[2]);
+    });
+}
+
+pub fn without_a_lasting_gain_the_leader_stays_for_half_an_hour(runner: &Runner) {
+    runner.for_each_seed(1, |seed, tape| {
+        // Jitter, equal sites, and one site whose leader is in its farthest corner.
+        for (count, delay_max_micros, far, near) in
+            [(3, 40_000, 10, 10), (5, 500, 100, 100), (3, 500, 4, 0)]
+        {
+            let shape = Shape { delay_max_micros, ..Shape::calm(count) };
+            let round_trip = |low, _| if low == 0 { far } else { near };
+            let (mut world, nodes) = spread(seed, shape, tape, round_trip);
+            let before = world.common_leader();
+            for _ in 0..3 {
+                serve(&mut world, &nodes, 570);
+                // A detour that ends in time.
+                set_distances(&mut world, &nodes, |low, high| {
+                    if low == 0 { 100 } else { round_trip(low, high) }
+                });
+                serve(&mut world, &nodes, 30);
+                set_distances(&mut world, &nodes, round_trip);
+            }
+            assert_eq!(world.common_leader(), before);
+        }
+    });
+}
+
+pub fn a_leader_that_an_operator_named_stays_until_the_next_election(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        let (mut world, nodes) = spread(seed, Shape::calm(3), tape, remote(1));
+        world.rest(MEASURED_AFTER);
+        transfer(&mut world, nodes[seed as usize % 3], Some(nodes[1]));
+        assert_eq!(serve(&mut world, &nodes, 150), nodes[1]);
+        assert_all_say(&world, "an operator named it");
+        let next = transfer(&mut world, nodes[1], None);
+        set_distances(&mut world, &nodes, remote(if next == nodes[0] { 0 } else { 2 }));
+        assert_ne!(serve(&mut world, &nodes, 120), next);
+    });
+}
+
+pub fn settings_keep_the_leader_or_bring_it_to_a_zone(runner: &Runner) {
+    runner.for_each_seed(1, |seed, tape| {
+        let (mut world, nodes) = spread(seed, Shape::calm(3), tape, remote(0));
+        configure(&mut world, &nodes, false, Some(nodes[1]));
+        assert_eq!(serve(&mut world, &nodes, 120), nodes[0]);
+        configure(&mut world, &nodes, true, Some(nodes[0]));
+        assert_eq!(serve(&mut world, &nodes, 120), nodes[0]);
+        set_distances(&mut world, &nodes, |_, _| 0);
+        configure(&mut world, &nodes, true, Some(nodes[2]));
+        assert_eq!(serve(&mut world, &nodes, 120), nodes[2]);
+        assert_all_say(&world, "leader.zone");
+    });
+}
+
+pub fn a_leader_that_resigns_picks_the_best_placed_node(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        for (far, near) in [(1, 2), (2, 1)] {
+            let (mut world, nodes) = spread(seed, Shape::calm(3), tape, remote(far));
+            world.rest(2 * MEASURED_AFTER);
+            assert_eq!(transfer(&mut world, nodes[0], None), nodes[near]);
+        }
+    });
+}
+
+pub fn the_leader_returns_to_a_node_that_gave_way_only_when_its_line_is_good(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        for is_thin in [false, true] {
+            let shape = Shape {
+                bytes_per_second: Some(100_000_000),
+                segment_bytes: BULKY_SEGMENT_BYTES,
+                ..Shape::calm(3)
+            };
+            let (mut world, nodes) = spread(seed, shape, tape, |_, _| 10);
+            configure(&mut world, &nodes, true, Some(nodes[0]));
+            if is_thin {
+                world.network.thin_uplinks.insert(nodes[0], 100_000);
+            } else {
+                world.network.loses_large_packets.extend(nodes.iter().map(|to| (nodes[0], *to)));
+            }
+            world.send_write(nodes[1], put("big", vec![7; 1 << 19]), None, 4 * TIMEOUT);
+            world.rest(4 * TIMEOUT);
+            for _ in 0..20 {
+                assert_ne!(serve(&mut world, &nodes[1..], 10), nodes[0], "thin: {is_thin}");
+            }
+            world.network.widen_lines();
+            world.network.loses_large_packets.clear();
+            assert_eq!(serve(&mut world, &nodes, 200), nodes[0], "thin: {is_thin}");
+        }
+    });
+}

@@ -33,7 +33,8 @@ fn the_page_has_the_limits_of_the_code() {
     let login = Settings::default();
     for (what, limits) in [
         ("key", vec![KEY_BYTES_MAX]),
-        ("value", vec![VALUE_BYTES_MAX]),
+        // The public constant is the limit of old cluster versions.
+        ("value", vec![VALUE_BYTES_MAX * 3 / 2]),
         (
             "compares of a transaction",
             vec![COMPARED_ROWS_MAX as usize, COMPARED_BYTES_MAX as usize],

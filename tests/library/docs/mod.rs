@@ -97,7 +97,8 @@ fn every_metric_of_a_sidecar_is_described() {
     let code = to_prometheus(&Metrics::default().render());
     let typed = code.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let page = read(SIDECAR_PAGE);
-    let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let section = page.lines().skip_while(|line| *line != "## Metrics");
+    let rows = section.filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let rows = rows.filter(|name| name.starts_with("paxos_sidecar_"));
     assert_eq!(rows.collect::<BTreeSet<_>>(), typed.collect::<BTreeSet<_>>());
 }

@@ -96,6 +96,7 @@ pub const SCENARIOS: &[Scenario] = named![
     sites::placement::settings_keep_the_leader_or_bring_it_to_a_zone,
     sites::placement::a_leader_that_resigns_picks_the_best_placed_node,
     sites::placement::the_leader_returns_to_a_node_that_gave_way_only_when_its_line_is_good,
+    sites::placement::writes_at_a_learner_beside_a_voter_move_no_leader,
     sites::round_trips::a_write_takes_one_round_trip_where_two_votes_are_a_quorum,
     sites::round_trips::a_read_sees_a_write_that_the_leader_does_not_know_chosen,
     sites::round_trips::followers_that_learn_first_are_safe_under_faults,

@@ -20,10 +20,11 @@ pub(super) fn mean_latency(
     configuration: &Configuration,
 ) -> Option<Duration> {
     let measured = |by: NodeId, to: NodeId| sites.get(&by)?.round_trips.get(&to).copied();
-    let to_leader = |id: NodeId| {
-        let own = (id == leader).then_some(Duration::ZERO);
-        [own, measured(id, leader), measured(leader, id)].into_iter().flatten().min()
+    let between = |one: NodeId, other: NodeId| {
+        let own = (one == other).then_some(Duration::ZERO);
+        [own, measured(one, other), measured(other, one)].into_iter().flatten().min()
     };
+    let to_leader = |id: NodeId| between(id, leader);
     let mut acceptors: Vec<Duration> = configuration.acceptors().filter_map(to_leader).collect();
     acceptors.sort_unstable();
     let quorums = configuration.quorums();
@@ -46,7 +47,18 @@ pub(super) fn mean_latency(
             (way + more).as_secs_f64()
         };
         let writes = site.writes + if has_store { IDLE_WRITES } else { 0.0 };
-        seconds += writes * time(quorums.phase2(), SHARED_VOTES);
+        // A node without a vote gets the outcome from the acceptors, not by way of the leader.
+        let by_way_of = |acceptor: NodeId| {
+            let onward = to_leader(acceptor)?;
+            Some((way + onward + between(acceptor, *id).unwrap_or(onward + way)) / 2)
+        };
+        let write = if votes(*id) {
+            time(quorums.phase2(), SHARED_VOTES)
+        } else {
+            let mut ways: Vec<Duration> = configuration.acceptors().filter_map(by_way_of).collect();
+            ways.select_nth_unstable(quorums.phase2() - 1).1.as_secs_f64()
+        };
+        seconds += writes * write;
         seconds += site.reads * time(quorums.confirmation(), WITNESSES);
         requests += writes + site.reads;
     }

@@ -5,7 +5,7 @@ use crate::checks::Machine;
 use crate::runner::Runner;
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
-use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
+use crate::world::shape::{BULKY_SEGMENT_BYTES, Mix, Shape};
 use paxos_ssh::config::autopilot::AutopilotSettings;
 use paxos_ssh::config::leader::LeaderSettings;
 use paxos_ssh::node::state::event::{Event, Transfer};
@@ -163,5 +163,19 @@ pub fn the_leader_returns_to_a_node_that_gave_way_only_when_its_line_is_good(run
             world.network.loses_large_packets.clear();
             assert_eq!(serve(&mut world, &nodes, 200), nodes[0], "thin: {is_thin}");
         }
+    });
+}
+
+/// The learner counts the votes of the leader and of its neighbour, whichever of the two leads.
+pub fn writes_at_a_learner_beside_a_voter_move_no_leader(runner: &Runner) {
+    runner.for_each_seed(1, |seed, tape| {
+        let shape =
+            Shape { roles: vec![Mix::ALL, Mix::ALL, Mix::ALL, Mix::LEARNER], ..Shape::calm(3) };
+        let round_trip = |low, high| if (low, high) == (1, 3) { 0 } else { 100 };
+        let (mut world, nodes) = spread(seed, shape, tape, round_trip);
+        while world.now() < Duration::from_secs(120) {
+            world.write_at(nodes[3], put("k", "")).expect("[liveness] no node has failed");
+        }
+        assert_eq!(world.newest_leader(), Some(nodes[0]));
     });
 }

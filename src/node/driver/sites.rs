@@ -54,6 +54,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn move_leader(&mut self) {
         let Driver { node, network, lag, condition, transfers, .. } = self;
+        transfers.keep_moves(|to| self.placement.wants(to) && !self.reasons.is_pinned());
         let evidence = Evidence { node, network, lag, own: condition.get() };
         let Some((to, reason)) = self.placement.tick(&self.survey, &evidence) else { return };
         if transfers.depth().length == 0 && self.reasons.begin_move(node.now()) {

@@ -146,6 +146,15 @@ impl Transfers {
         }
     }
 
+    /// Stops repeating this node's own moves, unless their target is still wanted.
+    pub(crate) fn keep_moves(&mut self, is_wanted: impl Fn(NodeId) -> bool) {
+        for (_, waiting) in self.waiting.rows_mut() {
+            if waiting.reason != Reason::Operator && !waiting.transfer.to.is_some_and(&is_wanted) {
+                waiting.repeats = REPEATS_MAX;
+            }
+        }
+    }
+
     /// Refuses the requests whose time is up.
     pub(crate) fn expire(&mut self, now: Duration, why: &str) {
         for Waiting { transfer, .. } in self.waiting.take_overdue(now) {

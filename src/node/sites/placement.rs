@@ -41,6 +41,11 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
+    /// Whether a move to this node is still of use.
+    pub(crate) fn wants(&self, to: NodeId) -> bool {
+        self.settings.moves && self.better.contains_key(&to)
+    }
+
     /// The node that should lead in this one's place, if any.
     pub(crate) fn tick(
         &mut self,

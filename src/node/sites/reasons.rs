@@ -41,7 +41,7 @@ pub(crate) struct Reasons {
 }
 
 impl Reasons {
-    fn is_pinned(&self) -> bool {
+    pub(crate) fn is_pinned(&self) -> bool {
         self.known.as_ref().is_some_and(|known| known.placed.reason == Reason::Operator)
     }
 

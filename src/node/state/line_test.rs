@@ -39,6 +39,8 @@ struct Round {
     peers: Vec<(NodeId, u64)>,
     /// So many of them must confirm it.
     needed: usize,
+    /// The leader, if its lines are in doubt.
+    left_out: Option<NodeId>,
 }
 
 #[derive(Default)]
@@ -81,19 +83,14 @@ impl LineTest {
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
         if may_lead && ((is_asked && is_due(TEST_EVERY)) || (retests && is_due(RETEST_EVERY))) {
             self.last = Some((leader, now));
-            self.round = begin(BULK_BYTES, leader, node, network);
+            self.round = begin(BULK_BYTES, is_asked.then_some(leader), node, network);
         }
-        self.follow_round(leader, node, network);
+        self.follow_round(node, network);
         self.result.filter(|(_, when)| now < *when + RESULT_COUNTS).map(|(rate, _)| rate)
     }
 
-    fn follow_round(
-        &mut self,
-        leader: NodeId,
-        node: &Node<impl World>,
-        network: &mut Network<impl Peers>,
-    ) {
-        let Some(Round { bytes, began, peers, needed }) = &self.round else { return };
+    fn follow_round(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+        let Some(Round { bytes, began, peers, needed, left_out }) = &self.round else { return };
         let has_confirmed = |(peer, before): &&(NodeId, u64)| {
             network.bulk_lane(*peer).is_some_and(|lane| lane.receipts > *before && !lane.is_waiting)
         };
@@ -101,30 +98,30 @@ impl LineTest {
         if peers.iter().filter(has_confirmed).count() < *needed {
             self.round.take_if(|_| took >= ROUND_MAX);
         } else if took < LONG_ROUND && bytes < ROUND_BYTES_MAX {
-            self.round = begin(2 * bytes, leader, node, network);
+            self.round = begin(2 * bytes, *left_out, node, network);
         } else {
             // As leader, this node would share its line among all nodes with a role.
             let all = node.replica().map_or(0, |it| it.configurations().participants().len());
             let share = peers.len() as f64 / all.saturating_sub(1).max(1) as f64;
             let rate = (bytes as f64 * share / took.as_secs_f64()) as u64;
             self.has_slow_lines &= rate <= self.slow_rate.saturating_mul(FASTER_TIMES);
-            self.result = Some((rate, node.now()));
+            self.result = left_out.map(|_| (rate, node.now()));
             self.round = None;
         }
     }
 }
 
-/// None if there is no quorum without the leader, or one that needs no line.
+/// None if there is no quorum without that node, or one that needs no line.
 fn begin(
     bytes: usize,
-    leader: NodeId,
+    left_out: Option<NodeId>,
     node: &Node<impl World>,
     network: &mut Network<impl Peers>,
 ) -> Option<Round> {
     let governing = node.replica()?.governing();
     let own_vote = governing.acceptors().filter(|id| *id == node.id()).count();
     let needed = governing.quorums().phase2() - own_vote;
-    let others = governing.acceptors().filter(|id| ![leader, node.id()].contains(id));
+    let others = governing.acceptors().filter(|id| *id != node.id() && Some(*id) != left_out);
     let linked =
         others.filter(|id| network.outlook.link(*id) != Some(false) && network.takes_reports(*id));
     let peers: Vec<_> =
@@ -134,7 +131,7 @@ fn begin(
     }
     let to: Vec<NodeId> = peers.iter().map(|(id, _)| *id).collect();
     network.report(&to, &Report::Padding(bytes));
-    Some(Round { bytes, began: node.now(), peers, needed })
+    Some(Round { bytes, began: node.now(), peers, needed, left_out })
 }
 
 fn ticks_in_a_second() -> u64 {

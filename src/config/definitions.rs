@@ -382,7 +382,7 @@ pub static DEFINITIONS: &[Definition] = &[
         kind: Kind::Zone(|s| &mut s.leader.zone),
         otherwise: Otherwise::Follows("none"),
         reloads: true,
-        meaning: "The zone that leads while it has a healthy proposer, by autopilot.zones.",
+        meaning: "The zone that leadership prefers, whatever the latency; see autopilot.zones.",
     },
     Definition {
         key: "ssh.login_timeout",

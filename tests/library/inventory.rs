@@ -283,6 +283,12 @@ fn each_mistake_is_reported_with_its_line() {
         ("relative directory", three("", ["      paxos_data_dir: p\n", "", ""]), 9, "an absolute"),
         ("port", three("", ["", "", "      paxos_zone: [a]\n"]), 15, "a single value"),
         ("no such zone", three("    paxos_settings: {leader: {zone: x}}\n", none), 5, "paxos_zone"),
+        (
+            "a zone that one node prefers",
+            three("", ["      paxos_settings: {leader: {zone: x}}\n      paxos_zone: x\n", "", ""]),
+            9,
+            "the same for all",
+        ),
         ("address with port", three("    paxos_address: a:1\n", none), 5, "the port goes into"),
         ("template", three("    paxos_address: '{{ x }}'\n", none), 5, "templates are not filled"),
         ("listen", three("    paxos_listen: [localhost]\n", none), 5, "an IP address"),

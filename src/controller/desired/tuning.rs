@@ -97,17 +97,24 @@ pub(super) fn add_zones(nodes: &mut [NodeSpec]) {
 }
 
 impl Checker {
-    /// A preferred zone must be that of a node. `nodes` are in the order of `hosts`.
+    /// All proposers must prefer one zone, or the leader would move back and forth. `nodes` are in
+    /// the order of `hosts`.
     pub(super) fn leader_zones(&mut self, hosts: &[&Host], nodes: &[NodeSpec]) {
-        let zones: BTreeSet<String> = nodes.iter().filter_map(zone_of).collect();
+        let proposers = || nodes.iter().filter(|node| node.proposer.is_some());
+        let zones: BTreeSet<String> = proposers().filter_map(zone_of).collect();
+        let preferred: BTreeSet<_> = proposers().map(|node| node.tuning.get(LEADER_ZONE)).collect();
         for (host, node) in hosts.iter().zip(nodes) {
-            if let Some(zone) = node.tuning.get(LEADER_ZONE).filter(|zone| !zones.contains(*zone))
-                && let Some(setting) = host.variables.get(SETTINGS)
-            {
-                let (variable, value) = (LEADER_ZONE.to_owned(), zone.clone());
-                let fault = Fault::Value { variable, value, wanted: "the paxos_zone of a node" };
-                self.once(&setting.file, setting.line, fault);
-            }
+            let given = node.tuning.get(LEADER_ZONE).zip(host.variables.get(SETTINGS));
+            let Some((zone, setting)) = given else { continue };
+            let wanted = if !zones.contains(zone) {
+                "the paxos_zone of a proposer"
+            } else if preferred.len() > 1 {
+                "the same for all proposers"
+            } else {
+                continue;
+            };
+            let (variable, value) = (LEADER_ZONE.to_owned(), zone.clone());
+            self.once(&setting.file, setting.line, Fault::Value { variable, value, wanted });
         }
     }
 

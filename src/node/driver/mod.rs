@@ -472,7 +472,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn tick(&mut self, now: Duration) {
         let Some((replica, _)) = self.node.protocol() else { return };
-        self.network.retime(replica);
+        self.network.retime(replica, now);
         self.network.observe_lanes(replica);
         let mut backlogged = self.network.backlogged();
         backlogged.extend(replica.receiving_peers());

@@ -183,12 +183,14 @@ impl<P: Peers> Network<P> {
     }
 
     /// Has the replica wait for as long as suits what is measured now.
-    pub(crate) fn retime(&mut self, replica: &mut Replica<Bytes>) {
+    pub(crate) fn retime(&mut self, replica: &mut Replica<Bytes>, now: Duration) {
         if replica.is_client() {
             // A client gets few heartbeats, so the time between them says nothing of the network.
             self.outlook.forget_gap();
         }
         let round_trip = self.outlook.slowest_round_trip(replica.configurations().newest());
+        let distance = self.outlook.election_distance(replica.configurations().newest(), now);
+        let round_trip = round_trip.at_distance(distance.unwrap_or_default());
         let measured = Measured { round_trip, gap: self.outlook.gap(), sync: self.sync_time };
         self.timing = timeouts::timing(&self.timeouts, &measured);
         replica.retime(self.timing);

@@ -401,7 +401,19 @@ impl PeerTable {
             .unwrap_or_default()
     }
 
-    /// The same without load: what the network itself takes.
+    /// The distance within which an acceptor finds the others that its election takes.
+    pub(super) fn election_distance(
+        &self,
+        configuration: &Configuration,
+        now: Duration,
+    ) -> Option<Duration> {
+        let mut all: Vec<Duration> =
+            configuration.acceptors().filter_map(|id| self.distance(id, now)).collect();
+        all.sort_unstable();
+        all.into_iter().take(configuration.quorums().campaign() - 1).next_back()
+    }
+
+    /// The slowest round trip without load: what the network itself takes.
     pub(super) fn longest_link(&self, configuration: &Configuration) -> Option<Duration> {
         let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));
         measured.filter(|peer| peer.linked != Some(false)).filter_map(Peer::link).max()

@@ -12,6 +12,9 @@ use std::time::Duration;
 /// Round trips that may go missing in a row before a leader is given up.
 const ROUND_TRIPS_PER_ELECTION: u32 = 10;
 
+/// Round trips to a quorum that an election timeout spans at least, so that a request has two.
+const DISTANCES_PER_ELECTION: u32 = 4;
+
 /// A disk hangs when it has made nothing durable for so many of its usual syncs and the time that a
 /// leader may be silent.
 const SYNCS_UNTIL_HUNG: u32 = 2;
@@ -55,6 +58,13 @@ impl Smoothed {
     /// A delay that was always this.
     pub fn steady(mean: Duration) -> Smoothed {
         Smoothed { mean, deviation: Duration::ZERO, samples: 1 }
+    }
+
+    /// Long enough for a quorum at this distance. A follower has no round trips of heartbeats, and
+    /// would otherwise give its campaign up before the answers could come.
+    pub(super) fn at_distance(self, distance: Duration) -> Smoothed {
+        let least = distance * DISTANCES_PER_ELECTION / ROUND_TRIPS_PER_ELECTION;
+        if self.bound() < least { Smoothed::steady(least) } else { self }
     }
 
     /// The mean, once anything was measured.

@@ -68,7 +68,9 @@ impl<'a> Arrival<'a> {
     /// Removes what an attempt with an unknown outcome may have left in the queue.
     pub(super) async fn withdraw(self, cluster: &impl Ask) {
         if let Some(id) = self.doubtful {
-            let _ends_by_its_ttl = cluster.ask(Request::RevokeLease(id), PARTING_MAX).await;
+            // The node may hold the grant back, so this must be able to wait there as long.
+            let revoked = cluster.ask(Request::RevokeLease(id), cluster.timeout());
+            let _ends_by_its_ttl = tokio::time::timeout(PARTING_MAX, revoked).await;
         }
     }
 }

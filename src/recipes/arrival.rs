@@ -44,7 +44,9 @@ impl<'a> Arrival<'a> {
             Err(failure) if failure.code == Code::UnknownOutcome => return Err(failure),
             Err(failure) => {
                 self.doubtful = earlier;
-                if failure.code != Code::ConditionFailed {
+                // A full store refuses a second key, also if the first is this contender's.
+                let may_exist = earlier.is_some() && failure.code == Code::NoSpace;
+                if failure.code != Code::ConditionFailed && !may_exist {
                     return Err(failure);
                 }
                 // The lease exists, or the cluster is too old for the command.

@@ -1294,6 +1294,8 @@ class Link:
 SILENT_SECONDS = 0.2
 # Its probe begins earlier, so that the answer is there by then.
 NEXT_PROBE_SECONDS = 0.04
+# A node that has failed before waits for the others this long: they may only be far away.
+DISTANT_SECONDS = 0.6
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
 
@@ -1412,7 +1414,8 @@ class BaseClient(ProcessBound):
                 if node not in probes:
                     probes[node] = Probe(self._config.address(node))
                 if probes[node].has_answer:
-                    if place and probes[nodes[place - 1]].age() < SILENT_SECONDS:
+                    wait = DISTANT_SECONDS if node in self._left else SILENT_SECONDS
+                    if place and probes[nodes[place - 1]].age() < wait:
                         return None
                     self.nodes.rotate(-place)
                     break

@@ -17,7 +17,7 @@ from ._channel import Channel, SocketChannel, SshChannel
 from ._config import SshConfig
 from ._errors import Closed, LocalError, NoHost
 from ._link import BATCH_COMMAND, Link
-from ._probe import NEXT_PROBE_SECONDS, SILENT_SECONDS, Probe
+from ._probe import DISTANT_SECONDS, NEXT_PROBE_SECONDS, SILENT_SECONDS, Probe
 from ._process import EXITING, ProcessBound
 from ._session import Session
 from ._waiting import Gate
@@ -111,7 +111,8 @@ class BaseClient(ProcessBound):
                 if node not in probes:
                     probes[node] = Probe(self._config.address(node))
                 if probes[node].has_answer:
-                    if place and probes[nodes[place - 1]].age() < SILENT_SECONDS:
+                    wait = DISTANT_SECONDS if node in self._left else SILENT_SECONDS
+                    if place and probes[nodes[place - 1]].age() < wait:
                         return None
                     self.nodes.rotate(-place)
                     break

@@ -13,6 +13,8 @@ from ._waiting import start_thread
 SILENT_SECONDS = 0.2
 # Its probe begins earlier, so that the answer is there by then.
 NEXT_PROBE_SECONDS = 0.04
+# A node that has failed before waits for the others this long: they may only be far away.
+DISTANT_SECONDS = 0.6
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
 

@@ -10,6 +10,7 @@ import pytest
 from harness import Cluster
 
 import paxos
+from paxos._probe import Probe
 from paxos._requests import Request, Requests
 
 
@@ -68,3 +69,16 @@ def test_close_revokes_a_lease_whose_answer_is_on_its_way(
     with pytest.raises(paxos.Closed):
         other.lock(key, ttl=600)
     assert client.count(key) == 0
+
+
+def test_a_distant_node_is_preferred_to_one_that_has_failed(
+        cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Probe, "age", lambda _: 0.25)
+    with paxos.Client(cluster.config) as client:
+        failed, silent, distant = client.nodes
+        client._leave(failed)
+        probes = client._probes = {node: Probe(None) for node in client.nodes}
+        probes[silent].has_answer = probes[distant].has_answer = False
+        assert client._reachable_node() is None
+        probes[distant].has_answer = True
+        assert client._reachable_node() == distant

@@ -11,7 +11,7 @@
 use super::backoff::Backoff;
 use super::dialling::{dial, failure_at_bastion};
 use super::endpoint::AskError;
-use super::first::{First, first};
+use super::first::{First, first_preferring};
 use super::rpc::{RpcClient, RpcError};
 use super::slow_renewals::SlowRenewals;
 use super::ssh_config::Node;
@@ -218,7 +218,9 @@ impl Link {
             (0..count).map(|at| (current.index + at) % count).collect()
         };
         let ways: Vec<_> = in_turn.iter().map(|at| nodes[*at].open(left)).collect();
-        let First { opened, closed } = Box::pin(first(ways)).await;
+        // After the first connection, the last node in turn is the one that was left.
+        let preferred = count - usize::from(self.current().generation > 1);
+        let First { opened, closed } = Box::pin(first_preferring(ways, preferred)).await;
         let mut current = self.current();
         let Some((place, open)) = opened else {
             current.index = (current.index + 1) % count;

@@ -36,6 +36,18 @@ pub async fn first<T, E, F>(endpoints: impl IntoIterator<Item = F>) -> First<T, 
 where
     F: Future<Output = Result<T, E>>,
 {
+    first_preferring(endpoints, usize::MAX).await
+}
+
+/// The same, where silence hastens only the turn of so many endpoints. The others have failed, and
+/// must not win only because the preferred ones are far away.
+pub(super) async fn first_preferring<T, E, F>(
+    endpoints: impl IntoIterator<Item = F>,
+    preferred: usize,
+) -> First<T, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
     let mut waiting = endpoints.into_iter().enumerate().peekable();
     let mut trying = FuturesUnordered::new();
     let mut closed = Vec::new();
@@ -51,12 +63,13 @@ where
             return First { opened: None, closed };
         }
         let has_next = waiting.peek().is_some() && trying.len() < AT_ONCE;
+        let is_preferred = waiting.peek().is_some_and(|(place, _)| *place < preferred);
         tokio::select! {
             Some((place, outcome)) = trying.next() => match outcome {
                 Ok(open) => return First { opened: Some((place, open)), closed },
                 Err(why) => closed.push((place, why)),
             },
-            () = silence.notified(), if has_next => {}
+            () = silence.notified(), if has_next && is_preferred => {}
             () = tokio::time::sleep(NEXT_AFTER), if has_next => {}
         }
     }

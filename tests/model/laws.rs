@@ -25,6 +25,8 @@ pub struct Seen {
     pub follower_first: bool,
 }
 
+pub const FOLLOWER_FIRST: &str = "a follower learns first";
+
 type Law = fn(&Fault) -> bool;
 
 /// Which faults break which law.

@@ -111,11 +111,14 @@ fn explore(name: &str, bounds: Bounds, most: Option<usize>) -> Explored {
         }
         return Explored { line, finding: Some(finding) };
     }
-    // Of a search that was cut short that says nothing.
+    // Of a search that was cut short that says nothing, unless it is what the run is for.
     let complete = most.is_none_or(|most| checker.state_count() < most);
-    let unseen = properties.iter().filter(|_| complete).find(|property| {
-        !property.expectation.discovery_is_failure() && checker.discovery(property.name).is_none()
-    });
+    let unseen = properties.iter().filter(|it| complete || it.name == laws::FOLLOWER_FIRST).find(
+        |property| {
+            !property.expectation.discovery_is_failure()
+                && checker.discovery(property.name).is_none()
+        },
+    );
     let finding = unseen.map(|property| format!("never seen: {}", property.name));
     Explored { line, finding }
 }

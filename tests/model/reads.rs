@@ -6,7 +6,7 @@
 //! reach every slot that a node had learned when it began.
 //!
 //! On long lines node 1 may also propose a value, which its followers can learn before it does.
-//! No node crashes there.
+//! No node campaigns or crashes there, for that would take millions of states.
 
 use super::node::{Envelope, Input, Node};
 use super::roles::{ACCEPTORS, Layout};
@@ -118,7 +118,7 @@ impl Model for Reads {
         let is_heartbeat =
             |said: &Message<u64>| matches!(said, Message::Statement(Statement::Heartbeat { .. }));
         world.sent.retain(|_, envelope| is_heartbeat(&envelope.message));
-        vec![World { has_campaigned: false, ..world }]
+        vec![World { has_campaigned: self.long_lines, ..world }]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {

@@ -379,7 +379,7 @@ impl Model for Cluster {
             laws::properties(rivals, self.bounds.crashes.0 > 0, self.bounds.change.is_some());
         if self.bounds.long_lines {
             let sees = |_: &Cluster, world: &World| world.seen.follower_first;
-            properties.push(Property::sometimes("a follower learns first", sees));
+            properties.push(Property::sometimes(laws::FOLLOWER_FIRST, sees));
         }
         properties
     }

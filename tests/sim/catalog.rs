@@ -99,7 +99,7 @@ pub const SCENARIOS: &[Scenario] = named![
     sites::placement::writes_at_a_learner_beside_a_voter_move_no_leader,
     sites::round_trips::a_write_takes_one_round_trip_where_two_votes_are_a_quorum,
     sites::round_trips::a_read_sees_a_write_that_the_leader_does_not_know_chosen,
-    sites::round_trips::followers_that_learn_first_are_safe_under_faults,
+    sites::round_trips::followers_learn_first_among_random_faults,
     storage::damaged_memory::damaged_memory_never_outvotes_a_sound_store,
     storage::follower_disks::the_leader_reports_a_follower_whose_disk_hangs,
     storage::log_reads::a_leader_whose_disk_hangs_goes_on_ticking,

@@ -107,7 +107,7 @@ pub fn history(seed: u64, tape: &Tape) -> (bool, bool) {
     (learned_first, learned_first && world.checks.members.newest().1.number > members)
 }
 
-pub fn followers_that_learn_first_are_safe_under_faults(runner: &Runner) {
+pub fn followers_learn_first_among_random_faults(runner: &Runner) {
     let all = runner.for_each_seed(100, history);
     let first = all.iter().filter(|it| it.0).count();
     let changed = all.iter().filter(|it| it.1).count();

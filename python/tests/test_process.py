@@ -86,6 +86,8 @@ def test_no_ssh_outlives_its_program(cluster: Cluster, key: str, end: str) -> No
         {end}
     """) as program:
         next_line(program)
+        # The waiter starts its ssh after its key is in the queue.
+        until(lambda: len(ssh_children(program.pid)) >= 4)
         its = ssh_children(program.pid)
         # Stopped, they can notice nothing by themselves.
         for pid in its:
@@ -109,7 +111,7 @@ def test_ctrl_c_reaches_the_program_and_not_its_ssh(cluster: Cluster, client: Cl
                 print(client.count("{key}"))
                 sys.stdin.read()
     """) as program:
-        until(lambda: client.count(key) == 2)
+        until(lambda: client.count(key) == 2 and len(ssh_children(program.pid)) >= 3)
         its = ssh_children(program.pid)
         os.killpg(program.pid, signal.SIGINT)
         assert next_line(program) == "1" and len(running(its)) == 2

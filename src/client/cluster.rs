@@ -1,5 +1,5 @@
 //! Calls to a cluster: on one node's connection while that works, on another's when it does not;
-//! on that of the [first] that can be reached.
+//! on that of the first that can be reached.
 //!
 //! A call is repeated only if that cannot do harm: reads and writes with a request id always, other
 //! writes only when they were certainly not applied. Waits in between grow and are jittered;

@@ -1,7 +1,7 @@
 //! What nodes store from cluster version 6 on: the user of a sidecar that was granted a lease,
 //! the source of an import, and the command that grants a lease and joins a lock.
 //!
-//! Once that version is released, `cluster_version_6/` must never be written again.
+//! `cluster_version_6/` is what version 0.4.0 writes. It must never be written again.
 
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
 use crate::disk_fixture::owner;

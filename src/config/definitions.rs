@@ -483,7 +483,7 @@ pub static DEFINITIONS: &[Definition] = &[
         ),
         otherwise: Otherwise::Is("3"),
         reloads: true,
-        meaning: "Probes that a peer may leave unanswered before its link is dialled anew.",
+        meaning: "Probes that a peer may leave unanswered before its link is dialled again.",
     },
     Definition {
         key: "ssh.dial_timeout",
@@ -524,7 +524,7 @@ pub static DEFINITIONS: &[Definition] = &[
         otherwise: Otherwise::Is("30s"),
         reloads: true,
         meaning: "How long a peer may take nothing of what is sent before its link is dialled \
-                  anew.",
+                  again.",
     },
     Definition {
         key: "ssh.send_queue",

@@ -10,7 +10,7 @@
 //! with an unreadable entry is treated as a shorter list.
 
 use super::groups::{Host, Setting};
-use super::people::words;
+use super::people::agree;
 use super::problem::Fault;
 use super::values::{At, unusable};
 use super::yaml::{Entry, Value};
@@ -20,7 +20,7 @@ use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::is_person_name;
 use crate::transport::pki::logins::{CaPrincipal, NONE, is_own_principal, is_verifiable};
 use crate::transport::pki::rights::Rights;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const ACCOUNTS: &str = "paxos_accounts";
 pub(super) const USER_CAS: &str = "paxos_user_cas";
@@ -88,10 +88,9 @@ impl Checker {
                     host.name
                 ));
             }
-            let cas = |host: &Host| host.variables.get(USER_CAS).map(|setting| words(setting));
             match first {
                 None => (logins.user_cas, first) = (self.user_cas(host), Some(host)),
-                Some(first) if cas(first) != cas(host) => {
+                Some(first) if !agree(first, host, USER_CAS) => {
                     let (other_host, variable) = (first.name.clone(), USER_CAS);
                     let fault = Fault::Differs { host: host.name.clone(), variable, other_host };
                     self.problem((self.file.clone(), host.line), fault);
@@ -113,8 +112,9 @@ impl Checker {
                 &[]
             }
         };
-        for (place, entry) in entries.iter().enumerate() {
-            if entries[..place].iter().any(|before| before.key == entry.key) {
+        let mut seen = BTreeSet::new();
+        for entry in entries {
+            if !seen.insert(&entry.key) {
                 self.problem((at.0.clone(), entry.line), Fault::Twice(entry.key.clone()));
             }
         }

@@ -19,7 +19,9 @@ use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::{Entry, Node, Value};
 use crate::transport::pki::identity::ListedKey;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// A person or application that logs in with a plain key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,13 +40,10 @@ pub(super) const PEOPLE: &str = "paxos_people";
 impl Checker {
     /// The list, which is one for the cluster.
     pub(super) fn people(&mut self, ours: &[&Host]) -> Vec<PlainKey> {
-        let of = |host: &Host| host.variables.get(PEOPLE).map(|setting| (**setting).clone());
-        let first = ours.first().and_then(|host| of(host));
+        let first = ours.first().and_then(|host| host.variables.get(PEOPLE));
         for host in ours.iter().skip(1) {
-            let other = of(host);
-            // The same lines, or the same words on other lines.
-            if other.as_ref().map(words) != first.as_ref().map(words) {
-                let at = other.map(|setting| (setting.file, setting.line));
+            if !agree(ours[0], host, PEOPLE) {
+                let at = host.variables.get(PEOPLE).map(|it| (it.file.clone(), it.line));
                 let fault = Fault::Differs {
                     host: host.name.clone(),
                     variable: PEOPLE,
@@ -54,26 +53,28 @@ impl Checker {
                 return Vec::new();
             }
         }
-        let Some(Setting { file, line, value }) = first else { return Vec::new() };
-        let Value::Map(entries) = value else {
+        let Some(Setting { file, line, value }) = first.map(|it| (**it).clone()) else {
+            return Vec::new();
+        };
+        let Value::Map(_) = value else {
             self.shape((file, line), PEOPLE.to_owned(), &value, "a mapping from names to keys");
             return Vec::new();
         };
-        let mut people: Vec<PlainKey> = Vec::new();
-        for (place, entry) in entries.iter().enumerate() {
-            if entries[..place].iter().any(|before| before.key == entry.key) {
-                self.problem((file.clone(), entry.line), Fault::Twice(entry.key.clone()));
-            }
+        let (mut people, mut holders) = (Vec::new(), BTreeMap::new());
+        for entry in self.entries((file.clone(), line), PEOPLE, &value) {
             let Some(person) = self.person(&file, entry) else { continue };
-            let is_known = people.iter().find(|one| one.is_key_of(&person));
-            match is_known.map(|one| one.name.clone()) {
+            let key = person.bare_key();
+            match holders.get(&key) {
                 Some(other) => {
                     let wanted = "another key for each name: rights are found by the key";
                     let value = format!("the key of {other}");
                     let variable = format!("{PEOPLE}: {}", person.name);
                     self.misfit((file.clone(), entry.line), &variable, value, wanted);
                 }
-                None => people.push(person),
+                None => {
+                    holders.insert(key, &entry.key);
+                    people.push(person);
+                }
             }
         }
         people
@@ -134,9 +135,9 @@ impl Checker {
 }
 
 impl PlainKey {
-    /// Whether both are one key, whatever is written behind it.
-    fn is_key_of(&self, other: &PlainKey) -> bool {
-        self.key.split_whitespace().take(2).eq(other.key.split_whitespace().take(2))
+    /// The key without its comment.
+    fn bare_key(&self) -> Vec<String> {
+        self.key.split_whitespace().take(2).map(str::to_owned).collect()
     }
 
     /// The line of a node's file, checked as the node will check it.
@@ -177,8 +178,16 @@ fn scalar(node: &Node) -> Option<String> {
     }
 }
 
+/// Whether two hosts have a variable from the same lines, or with the same words.
+pub(super) fn agree(one: &Host, other: &Host, variable: &str) -> bool {
+    match [one, other].map(|host| host.variables.get(variable)) {
+        [Some(one), Some(other)] => Arc::ptr_eq(one, other) || words(one) == words(other),
+        [one, other] => one.is_none() && other.is_none(),
+    }
+}
+
 /// All that is said, without the lines it stands on.
-pub(super) fn words(setting: &Setting) -> String {
+fn words(setting: &Setting) -> String {
     fn of(value: &Value) -> String {
         match value {
             Value::Null => String::new(),

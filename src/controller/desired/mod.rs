@@ -211,9 +211,15 @@ impl Desired {
         let desired = if broken { None } else { checker.cluster(&tree) };
         let mut problems = checker.problems;
         problems.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
-        problems.dedup();
+        keep_first(&mut problems);
         desired.filter(|_| problems.is_empty()).ok_or(InventoryError { problems })
     }
+}
+
+/// Drops repetitions: the hosts of a group share its variables, and so their mistakes.
+fn keep_first(messages: &mut Vec<impl ToString>) {
+    let mut seen = BTreeSet::new();
+    messages.retain(|message| seen.insert(message.to_string()));
 }
 
 /// Where programs keep what must survive: `$XDG_STATE_HOME`, else `~/.local/state`.
@@ -247,12 +253,9 @@ impl Checker {
         self.problems.push(Problem { file, line, fault });
     }
 
-    /// Records a warning, only once however many hosts share it.
+    /// Records a warning. It is shown once, however many hosts share it.
     pub(super) fn note(&mut self, (file, line): At, warning: impl std::fmt::Display) {
-        let note = format!("{}:{line}: {warning}", file.display());
-        if !self.notes.contains(&note) {
-            self.notes.push(note);
-        }
+        self.notes.push(format!("{}:{line}: {warning}", file.display()));
     }
 
     /// Names that are nearly those of variables or groups that count here.
@@ -303,7 +306,8 @@ impl Checker {
         let logins = self.logins(&ours, &nodes);
         let specs = self.sidecars(tree, &cluster);
         let sidecars = specs.iter().map(|spec| spec.host.clone()).collect();
-        let notes = std::mem::take(&mut self.notes);
+        let mut notes = std::mem::take(&mut self.notes);
+        keep_first(&mut notes);
         let topology = Topology { file, cluster, nodes, sidecars, quorums, sizes: written, notes };
         Some(Desired { topology, sidecars: specs, logins, people })
     }

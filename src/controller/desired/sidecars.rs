@@ -73,7 +73,6 @@ pub(crate) fn key_name(host: &str) -> String {
 
 impl Checker {
     pub(super) fn sidecars(&mut self, tree: &Tree, cluster: &str) -> Vec<SidecarSpec> {
-        let known = self.problems.len();
         let mut system_wide = BTreeMap::new();
         let mut sidecars = Vec::new();
         for host in tree.hosts.iter().filter(|host| host.groups.contains(SIDECARS)) {
@@ -88,12 +87,6 @@ impl Checker {
             sidecars.push((host, sidecar));
         }
         self.list_members(&mut sidecars);
-        // A host may be a node as well, and hosts share the variables of their groups.
-        for problem in self.problems.split_off(known) {
-            if !self.problems.contains(&problem) {
-                self.problems.push(problem);
-            }
-        }
         sidecars.into_iter().map(|(_, sidecar)| sidecar).collect()
     }
 

@@ -12,7 +12,7 @@
 //! here, so that nothing can be given twice.
 
 use super::groups::{Host, Setting};
-use super::problem::{Fault, Problem};
+use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::Value;
 use super::{Checker, NodeSpec};
@@ -20,7 +20,6 @@ use crate::config::{Location, read_some};
 use crate::files::yaml::{Entry, Node};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 /// The variable that holds the settings.
 pub(super) const SETTINGS: &str = "paxos_settings";
@@ -114,7 +113,10 @@ impl Checker {
                 continue;
             };
             let (variable, value) = (LEADER_ZONE.to_owned(), zone.clone());
-            self.once(&setting.file, setting.line, Fault::Value { variable, value, wanted });
+            self.problem(
+                (setting.file.clone(), setting.line),
+                Fault::Value { variable, value, wanted },
+            );
         }
     }
 
@@ -161,7 +163,7 @@ impl Checker {
                     continue;
                 }
             };
-            self.once(file, *line, fault);
+            self.problem((file.clone(), *line), fault);
         }
     }
 
@@ -179,7 +181,7 @@ impl Checker {
                     wanted: "a mapping from settings to values",
                 };
                 let (line, fault) = for_ansible(SETTINGS, *line, other).unwrap_or((*line, shape));
-                self.once(file, line, fault);
+                self.problem((file.clone(), line), fault);
                 return Tuning::new();
             }
         };
@@ -189,9 +191,9 @@ impl Checker {
             let name = format!("{SETTINGS}: {}", entry.key);
             if let Some((_, instead)) = ELSEWHERE.into_iter().find(|(key, _)| *key == first) {
                 let fault = Fault::SetElsewhere { key: entry.key.clone(), instead };
-                self.once(file, entry.line, fault);
+                self.problem((file.clone(), entry.line), fault);
             } else if let Some((line, fault)) = for_ansible(&name, entry.line, &entry.node.value) {
-                self.once(file, line, fault);
+                self.problem((file.clone(), line), fault);
             } else {
                 usable.push(entry.clone());
             }
@@ -199,23 +201,18 @@ impl Checker {
         let read = read_some(&usable);
         if read.as_ref().is_ok_and(|tuning| tuning.contains_key(ZONES)) {
             let fault = Fault::SetElsewhere { key: ZONES.to_owned(), instead: "paxos_zone" };
-            self.once(file, *line, fault);
+            self.problem((file.clone(), *line), fault);
         }
         read.unwrap_or_else(|problems| {
             for problem in problems {
                 let at = if let Location::Line(line) = problem.place { line } else { *line };
-                self.once(file, at, Fault::Setting(format!("{SETTINGS}: {}", problem.what)));
+                self.problem(
+                    (file.clone(), at),
+                    Fault::Setting(format!("{SETTINGS}: {}", problem.what)),
+                );
             }
             Tuning::new()
         })
-    }
-
-    /// Reports what is wrong with a value once, however many hosts of a group share it.
-    fn once(&mut self, file: &Path, line: u64, fault: Fault) {
-        let problem = Problem { file: file.to_owned(), line, fault };
-        if !self.problems.contains(&problem) {
-            self.problems.push(problem);
-        }
     }
 }
 

@@ -324,12 +324,15 @@ const NODE_PARTS: [&str; 3] = ["name", "id", "address"];
 
 fn nodes(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<Vec<PeerHint>, String> {
     let mut found: Vec<PeerHint> = Vec::new();
-    for item in items(node) {
+    let (mut names, mut ids, mut addresses) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    for (at, item) in items(node).iter().enumerate() {
         let peer = peer(item, misfit)?;
-        let same = |other: &&PeerHint| {
-            other.name == peer.name || other.id == peer.id || other.address == peer.address
-        };
-        if let Some(other) = found.iter().find(same) {
+        let earlier = [
+            names.insert(peer.name.clone(), at),
+            ids.insert(peer.id, at),
+            addresses.insert(peer.address.clone(), at),
+        ];
+        if let Some(other) = earlier.into_iter().flatten().min().map(|at| &found[at]) {
             return Err(format!(
                 "has {} and {} with the same name, id or address; give each node its own",
                 other.name, peer.name

@@ -6,7 +6,7 @@ use super::memory::store_bytes_max;
 use super::{PeerHint, Settings, SettingsError, Timeouts, read_file};
 use crate::files::encoding;
 use crate::files::yaml::{Entry, Form, Node, Scalar, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
@@ -156,7 +156,7 @@ fn http_beside(settings: &Settings) -> SocketAddr {
     };
     let nodes = settings.members.iter().chain(&settings.peers).map(|node| &node.address);
     let port_of = |address: &String| address.rsplit_once(':')?.1.parse::<u16>().ok();
-    let of_ssh: Vec<u16> = listen.iter().chain(nodes).filter_map(port_of).collect();
+    let of_ssh: BTreeSet<u16> = listen.iter().chain(nodes).filter_map(port_of).collect();
     let free = (port..=u16::MAX).find(|port| !of_ssh.contains(port));
     (Ipv4Addr::LOCALHOST, free.unwrap_or(port)).into()
 }

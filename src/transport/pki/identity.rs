@@ -98,7 +98,7 @@ pub struct ListedKey {
 #[derive(Debug, Clone)]
 pub struct Trust {
     bundle: Bundle,
-    people: Vec<ListedKey>,
+    people: BTreeMap<KeyData, ListedKey>,
     accounts: Accounts,
     user_cas: Vec<CaPrincipal>,
     member_certificates: Vec<Certificate>,
@@ -159,9 +159,14 @@ pub fn accept_host(
 impl Trust {
     /// Builds trust from its parts; the bundle must have come from [`Bundle::verify`].
     pub fn new(bundle: Bundle, people: Vec<ListedKey>) -> Trust {
+        // Of two entries with one key, the first counts.
+        let mut by_key = BTreeMap::new();
+        for listed in people {
+            by_key.entry(listed.key.key_data().clone()).or_insert(listed);
+        }
         Trust {
             bundle,
-            people,
+            people: by_key,
             accounts: Accounts::default(),
             user_cas: Vec::new(),
             member_certificates: Vec::new(),
@@ -181,12 +186,13 @@ impl Trust {
 
     /// As [`Trust::load`], with a bundle from elsewhere.
     pub(super) fn load_around(bundle: Bundle, directory: &Path) -> Result<Trust, TrustError> {
-        let mut trust = Trust::new(bundle, Vec::new());
+        let mut people = Vec::new();
         let path = directory.join(PEOPLE);
         for line in read_optional(&path)?.lines() {
             let listed = ListedKey::parse(line).map_err(|e| TrustError::malformed(&path, e))?;
-            trust.people.extend(listed);
+            people.extend(listed);
         }
+        let mut trust = Trust::new(bundle, people);
         let path = directory.join(ACCOUNTS);
         let accounts = Accounts::parse(&read_optional(&path)?);
         trust.accounts = accounts.map_err(|error| TrustError::malformed(&path, error))?;
@@ -424,7 +430,7 @@ impl Trust {
         source: IpAddr,
         now: SystemTime,
     ) -> Result<Principal, Refusal> {
-        if let Some(listed) = self.people.iter().find(|l| l.key.key_data() == key.key_data()) {
+        if let Some(listed) = self.people.get(key.key_data()) {
             check_algorithm("the key", &key.algorithm(), PERSON_ALGORITHMS)?;
             self.check_key_revocation(key.key_data())?;
             return Ok(Principal::Person {

@@ -16,6 +16,7 @@ use crate::paxos::members::change::is_node_name;
 use crate::transport::pki::certify;
 use crate::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -79,11 +80,14 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
 impl Sidecar {
     /// Those of the inventory in its order, then those that it no longer names.
     pub(crate) fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
-        let mut records = records(cluster)?;
+        let mut records = Vec::from_iter(records(cluster)?.into_iter().map(Some));
+        let mut places = BTreeMap::new();
+        for (at, record) in records.iter().flatten().enumerate() {
+            places.entry(record.paths.name.clone()).or_insert(at);
+        }
         let mut all = Vec::new();
         for host in cluster.topology.sidecars.clone() {
-            let at = records.iter().position(|record| record.paths.name == host.name);
-            let record = at.map(|at| records.remove(at));
+            let record = places.get(&host.name).and_then(|at| records[*at].take());
             let wanted = || SidecarPaths {
                 name: host.name.clone(),
                 cluster: cluster.topology.cluster.clone(),
@@ -94,7 +98,7 @@ impl Sidecar {
             let connection = host.connection.clone();
             all.push(Sidecar { connection, paths, wanted: Some(host), record });
         }
-        all.extend(records.into_iter().map(|record| Sidecar {
+        all.extend(records.into_iter().flatten().map(|record| Sidecar {
             connection: record.connection.clone(),
             paths: record.paths.clone(),
             wanted: None,

@@ -190,3 +190,19 @@ impl Sidecar {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_records_are_read() {
+        let of_0_3_0 = "connection: local\nplace:\n  name: app1\n  cluster: c\n  directory: /d\n  \
+                        supervised: false\nowner: |\n  host app1 of cluster 1\ndelivered: ab\n";
+        let of_0_4_0 = format!("{of_0_3_0}has_copies: true\n");
+        for (text, has_copies) in [(of_0_3_0, None), (of_0_4_0.as_str(), Some(true))] {
+            let record: Record = serde_saphyr::from_str(text).unwrap();
+            assert_eq!((record.paths.name.as_str(), record.has_copies), ("app1", has_copies));
+        }
+    }
+}

@@ -55,6 +55,7 @@ def parse() -> argparse.Namespace:
     add("--threads", type=positive, metavar="N", help="of the simulator (default: all cores)")
     add("--without-deep", action="store_true", help="leave out the model checker's test `deep`")
     add("--without-disks", action="store_true", help="the soak fills no disk, and needs no root")
+    add("--with-witness", action="store_true", help="also judge the health of five nodes")
     add("--release", action="store_true", help="build the simulator as release, not as dist")
     add("--retry", action="store_true", help="repeat failed runs; the table counts them")
     add("--table", action="store_true", help="only write the table of the results so far")

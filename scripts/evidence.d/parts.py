@@ -241,10 +241,34 @@ class Nemesis(Part):
     summary = ("{faults:,} faults; no violation in {holders:,} lock holders, "
                "{transfers:,} transfers, {events:,} events and {leases:,} leases")
 
+    def flags(self, piece: Piece) -> list[str]:
+        return ["--seconds", str(60 * piece.size), "--seed", self.short_seed(piece)]
+
     def command(self, piece: Piece) -> list[str]:
         programs = f"{os.environ.get('CARGO_TARGET_DIR', 'target')}/release"
-        flags = ["--seconds", str(60 * piece.size), "--seed", self.short_seed(piece)]
-        return ["scripts/nemesis", *flags, "--programs", programs]
+        return ["scripts/nemesis", *self.flags(piece), "--programs", programs]
+
+
+class Health(Nemesis):
+    name, title, piece_size = "health", "[half-dead machines](#half-dead-machines)", 1
+    patterns = {"seconds": r"^right seconds=(\d+)", "locks": r"service, (\d+) locks lost"}
+    summary = "{locks} locks lost"
+
+    def flags(self, piece: Piece) -> list[str]:
+        return ["--health", "--nodes", "5" if piece.offset else "3"]
+
+    def read(self, status: int, output: str) -> dict[str, int]:
+        outages = re.findall(r": (\d+\.\d) s without service", output)
+        longest = round(1000 * max(map(float, outages), default=0))
+        return {**super().read(status, output), "faults": len(outages), "millis": longest}
+
+    def extent(self, done: list[Piece]) -> str:
+        return "3 and 5 nodes" if len(done) > 1 else "3 nodes"
+
+    def result(self, passed: list[Piece]) -> str:
+        faults = counted(sum(piece.figures["faults"] for piece in passed), "fault")
+        longest = max(piece.figures["millis"] for piece in passed) / 1000
+        return f"{faults}; at most {longest:.1f} s without service, {super().result(passed)}"
 
 
 class Differential(Part):
@@ -263,6 +287,6 @@ def all_parts(options: Namespace, first_seed: int) -> list[Part]:
     goals: dict[type[Part], int] = {
         Simulator: options.seeds, Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
         Model: 1 if options.without_deep else 2, Soak: options.minutes, Nemesis: options.minutes,
-        Differential: options.requests,
+        Health: 2 if options.with_witness else 1, Differential: options.requests,
     }
     return [part(options, first_seed, goal) for part, goal in goals.items()]

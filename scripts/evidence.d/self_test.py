@@ -56,9 +56,14 @@ class EvidenceTest(unittest.TestCase):
     def test_small_sizes_are_stated_and_can_be_extended(self) -> None:
         page = self.page_after("sim --seeds 30 --release model --without-deep")
         self.assertRegex(page, r"(?s)\| 30 seeds from .* but `deep`")
-        self.assertEqual((page.count("not run"), page.count("dist")), (5, 0))
+        self.assertEqual((page.count("not run"), page.count("dist")), (6, 0))
         self.assertRegex(self.page_after("sim --seeds 50"), "50 clean.*dist, release")
         self.assertRegex(self.calls, r"030\.\.\d+050 ")
+
+    def test_health_gives_its_longest_outage_and_needs_a_verdict(self) -> None:
+        self.assertIn("| 3 nodes | 2 faults; at most 5.1 s", self.page_after("health"))
+        self.page_after("health --with-witness", 1, "--nodes 5", "echo service, 0 locks lost; exit")
+        self.assertIn("3 and 5 nodes | 4 faults; at most 5.1 s", self.page_after("health --retry"))
 
     def test_a_kill_loses_only_one_piece(self) -> None:
         self.assertIn("| 4,000 clean", self.page_after("sim", -9, "04000..", "kill -9 $PPID"))
@@ -80,14 +85,14 @@ class EvidenceTest(unittest.TestCase):
 
     def test_a_part_that_cannot_run_is_not_run(self) -> None:
         self.page_after("soak", 69, "--no-run", "exit 101")
-        self.assertEqual(self.page_after("nemesis", 69, "nemesis", "exit 69").count("not run"), 7)
+        self.assertEqual(self.page_after("nemesis", 69, "nemesis", "exit 69").count("not run"), 8)
 
     def test_results_follow_the_code_and_seeds_follow_src(self) -> None:
         seeds = re.findall(r"from \d+", self.page_after("sim --seeds 1"))[0]
         self.commit("README.md")
         self.assertIn(seeds, self.page_after("--table"))
         self.commit("test.rs")
-        self.assertEqual(self.page_after("--table").count("not run"), 7)
+        self.assertEqual(self.page_after("--table").count("not run"), 8)
         self.assertIn(seeds, self.page_after("sim --seeds 1"))
         self.commit("src/lib.rs")
         self.assertNotIn(seeds, self.page_after("sim --seeds 1"))

@@ -21,6 +21,10 @@ soak*)
     printf '%s\n' "faults: 5" "writes: 11 acknowledged (3 of them" "lost: 0, applied twice: 0," \
         "histories: 2 keys with 20 operations, all linearizable" "disks: 1 were full"
     ;;
+nemesis*--health*)
+    printf ' 25.8 lane-cut at the leader n3: %s s without service, 0 locks lost,\n' 5.1 0.5
+    echo "right seconds=953 nodes=$3"
+    ;;
 nemesis*) echo "right seed=1 faults=4 holders=2 transfers=3 events=9 leases=6" ;;
 etcd*) echo "seed $2: $1 requests without a difference: {" ;;
 esac

@@ -90,6 +90,10 @@ class Part:
         totals = {name: sum(piece.figures[name] for piece in passed) for name in self.patterns}
         return self.summary.format(**totals)
 
+    def remark(self, done: list[Piece]) -> str:
+        """A paragraph below the table, or nothing."""
+        return ""
+
     def has_passed(self, done: list[Piece]) -> bool:
         return not any(piece.failure for piece in done)
 
@@ -128,6 +132,7 @@ class Simulator(Part):
 class Hunt(Simulator):
     name, title = "hunt", "[planted bugs](#planted-bugs), with special schedules"
     first_piece_size, piece_size = 25, 500
+    histories = "Special schedules"
 
     def prepare(self) -> None:
         build = [*self.script(), "--hunt", "all", "--build"]
@@ -174,11 +179,15 @@ class Hunt(Simulator):
         clauses = [f"{sum(bool(piece.figures) for piece in passed)} found"]
         missing = self.missing(passed)
         for seeds in sorted(set(missing.values()), reverse=True):
-            bugs = [f"`{bug}`" for bug in missing if missing[bug] == seeds]
+            count = list(missing.values()).count(seeds)
             what = f"missed in {counted(seeds, 'seed')}" if seeds else "not hunted"
-            names = f" ({', '.join(bugs)})" if len(bugs) <= 5 else ""
-            clauses.append(f"{len(bugs)} {what}{names}")
+            clauses.append(f"{count} {what}")
         return "; ".join(clauses)
+
+    def remark(self, done: list[Piece]) -> str:
+        missing = self.missing([piece for piece in done if not piece.failure])
+        names = ", ".join(f"`{bug}`" for bug in sorted(missing) if missing[bug])
+        return names and f"{self.histories} missed: {names}."
 
     def has_passed(self, done: list[Piece]) -> bool:
         return super().has_passed(done) and not self.missing(done)
@@ -186,6 +195,7 @@ class Hunt(Simulator):
 
 class OrdinaryHunt(Hunt):
     name, title = "ordinary", "planted bugs, ordinary histories only"
+    histories = "Ordinary histories"
 
     def command(self, piece: Piece) -> list[str]:
         return [*super().command(piece), "--ordinary"]

@@ -48,7 +48,7 @@ class EvidenceTest(unittest.TestCase):
     def test_all_parts_run_once_and_are_added_up(self) -> None:
         page = self.page_after("")
         for words in ["before\n", "20,000 clean: 7,000 ack", "| 2 bugs | 2 found | dist",
-                      "1 found; 1 missed in 1,000 seeds (`hard`)", "1,200 states", "3 full disks",
+                      "1 found; 1 missed in 1,000 seeds |", "1,200 states", "3 full disks",
                       "30 minutes in 3 runs | 12 faults", "in 100,000 requests", "\nafter\n"]:
             self.assertIn(words, page)
         self.assertEqual((self.page_after(""), self.calls), (page, ""))
@@ -64,6 +64,11 @@ class EvidenceTest(unittest.TestCase):
         self.assertIn("| 3 nodes | 2 faults; at most 5.1 s", self.page_after("health"))
         self.page_after("health --with-witness", 1, "--nodes 5", "echo service, 0 locks lost; exit")
         self.assertIn("3 and 5 nodes | 4 faults; at most 5.1 s", self.page_after("health --retry"))
+
+    def test_every_missed_bug_is_named_below_the_table(self) -> None:
+        page = self.page_after("ordinary --ordinary-seeds 1", 0, "--list", "seq -f 'bug hard%g' 6")
+        names = "".join(f", `hard{number}`" for number in range(1, 7))
+        self.assertIn(f"|\n\nOrdinary histories missed: `hard`{names}.\n\n{END}", page)
 
     def test_a_kill_loses_only_one_piece(self) -> None:
         self.assertIn("| 4,000 clean", self.page_after("sim", -9, "04000..", "kill -9 $PPID"))

@@ -49,6 +49,7 @@ def render(commit: str, source: str, results: dict[Part, list[Piece]]) -> str:
         "| check | extent | result | profile | minutes |",
         "|---|---|---|---|---|",
         *(row(part, done) for part, done in results.items()),
+        *(f"\n{remark}" for part, done in results.items() if (remark := part.remark(done))),
     ])
 
 

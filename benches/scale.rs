@@ -97,9 +97,7 @@ async fn values() {
 
 /// A number in a file of /proc.
 fn of_process(pid: u32, file: &str, name: &str) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).expect("it runs");
-    let line = text.lines().find_map(|line| line.strip_prefix(name));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).expect("the kernel tells it")
+    measure::of_process(pid, file, name).expect("the kernel tells it")
 }
 
 async fn nodes() {

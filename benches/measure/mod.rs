@@ -195,6 +195,13 @@ pub fn processor_time(pids: &[u32]) -> Duration {
     Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND)
 }
 
+/// A number in a file of /proc, while the process runs.
+pub fn of_process(pid: u32, file: &str, name: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    line.split_whitespace().next()?.parse().ok()
+}
+
 /// The processes of our nodes.
 pub fn pids(cluster: &Cluster) -> Vec<u32> {
     cluster.nodes.iter().map(|node| cluster.pid(node).expect("it runs")).collect()

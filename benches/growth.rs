@@ -1,0 +1,158 @@
+//! How processor time and memory grow with tenants, quotas and hosts. Each row has a size and a
+//! tenth of it, so a ratio well above ten means that a cost grows faster than the work.
+//!
+//! `cargo bench --bench growth`, or `cargo bench --bench growth -- people tenants quotas sidecars
+//! founders` for some of the parts. `PAXOS_BENCH_PERCENT` scales all sizes.
+//!
+//! Memory is the peak of the whole process. All hosts are this machine.
+
+#[allow(dead_code, reason = "the tests use more of it")]
+#[path = "../tests/clusters/harness.rs"]
+mod harness;
+#[allow(dead_code, reason = "other benches use more of it")]
+mod measure;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use harness::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
+use measure::{To, VALUE, connect, from_environment, of_process, pids, processor_time};
+use paxos_ssh::client::rpc::RpcClient;
+use paxos_ssh::wire::rpc::Call;
+use paxos_ssh::wire::words::request::Consistency;
+use russh::keys::PublicKey;
+use russh::keys::ssh_key::public::{Ed25519PublicKey, KeyData};
+use std::process::Stdio;
+use std::time::Duration;
+
+const PARTS: [(&str, u64, &str); 5] = [
+    ("people", 10_000, "`plan`: people with a key and a rate"),
+    ("tenants", 10_000, "a node: tenants with a rate and 10 puts, then `users`"),
+    ("quotas", 1_000, "a node: quotas with 100 puts, then `usage`"),
+    ("sidecars", 1_000, "`plan`: hosts with a sidecar"),
+    // The settings of each founder list all others, so these are a hundred times the bytes.
+    ("founders", 1_000, "`plan`: nodes that form a cluster"),
+];
+
+const NODE: &str = "node1";
+
+/// Tenants that write at the same time, and connections: one has too few channels in its life.
+const CHANNELS: usize = 8;
+
+/// What a put may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// No write waits for it.
+const RATE: &str = "{writes_per_second: 100000}";
+
+/// Of the nodes that are only planned.
+const FIRST_PORT: u16 = 20_000;
+
+struct Cost {
+    time: Duration,
+    kibibytes: u64,
+}
+
+#[tokio::main]
+async fn main() {
+    let named: Vec<String> = std::env::args().skip(1).filter(|word| word != "--bench").collect();
+    let all = PARTS.map(|(name, ..)| name);
+    for name in &named {
+        assert!(all.contains(&name.as_str()), "no part is named {name}; there are: {all:?}");
+    }
+    println!("| work | sizes | CPU s | ratio | MiB | ratio |\n|---|---|---|---|---|---|");
+    for (part, size, what) in PARTS {
+        if named.is_empty() || named.iter().any(|name| name == part) {
+            let size = size * from_environment("PAXOS_BENCH_PERCENT", 100) / 100;
+            let both = [cost(part, size / 10).await, cost(part, size).await];
+            let [short, long] = both.each_ref().map(|it| it.time.as_secs_f64());
+            let [small, large] = both.map(|it| it.kibibytes as f64 / 1024.0);
+            let time = format!("{short:.2}; {long:.2} | {:.1}", long / short);
+            let memory = format!("{small:.0}; {large:.0} | {:.1}", large / small);
+            println!("| {what} | {}; {size} | {time} | {memory} |", size / 10);
+        }
+    }
+}
+
+async fn cost(part: &str, size: u64) -> Cost {
+    match part {
+        "people" => {
+            let person = |at| format!("t{at}: {{rights: 'write:t{at}/', key: {}}}", public_key(at));
+            let rates = mapping("paxos_limits", size, |at| format!("t{at}: {RATE}"));
+            plan(&one_node(&(mapping("paxos_people", size, person) + &rates)))
+        }
+        "tenants" => {
+            let rates = mapping("paxos_limits", size, |at| format!("via:operator/t{at}: {RATE}"));
+            serve(&rates, size, 10, "users").await
+        }
+        "quotas" => {
+            let quotas = mapping("paxos_quotas", size, |at| format!("t{at}/: 1MiB"));
+            serve(&quotas, size, 100, "usage").await
+        }
+        "sidecars" => {
+            let host = |at| format!("app{at}: {{paxos_sidecar_rights: 'write:t{at}/'}}");
+            plan(&format!("{}paxos_sidecars:\n{}", one_node(""), mapping("hosts", size, host)))
+        }
+        _ => {
+            let names: Vec<String> = (0..size).map(|at| format!("n{at}")).collect();
+            let roles = [ALL_ROLES; 3].into_iter().chain(std::iter::repeat(""));
+            let nodes: Vec<_> = names.iter().map(String::as_str).zip(roles).collect();
+            let ports: Vec<u16> = (FIRST_PORT..).take(nodes.len()).collect();
+            plan(&inventory(&nodes, &ports, Quorums::Majority))
+        }
+    }
+}
+
+fn mapping(name: &str, size: u64, entry: impl Fn(u64) -> String) -> String {
+    let entries: Vec<String> = (0..size).map(entry).collect();
+    format!("    {name}:\n      {}\n", entries.join("\n      "))
+}
+
+fn one_node(variables: &str) -> String {
+    let text = inventory(&[(NODE, ALL_ROLES)], &[free_port()], Quorums::Majority);
+    text.replace("  hosts:\n", &format!("{variables}  hosts:\n"))
+}
+
+fn public_key(number: u64) -> String {
+    let mut bytes = [0; 32];
+    bytes[..8].copy_from_slice(&number.to_le_bytes());
+    PublicKey::from(KeyData::Ed25519(Ed25519PublicKey(bytes))).to_openssh().expect("it has a text")
+}
+
+/// What `paxos-ctl` needs to plan the first deployment.
+fn plan(inventory: &str) -> Cost {
+    let cluster = Cluster::planned(Vec::new());
+    std::fs::write(cluster.path("inventory.yaml"), inventory).expect("the directory is writable");
+    let mut child = cluster.ctl_command(&["plan"]).stdout(Stdio::null()).spawn().expect("it runs");
+    // A process that has ended has no memory, and shows its time until it is waited for.
+    let mut kibibytes = 0;
+    while let Some(peak) = of_process(child.id(), "status", "VmHWM:") {
+        kibibytes = peak;
+        harness::pause();
+    }
+    let time = processor_time(&[child.id()]);
+    assert_eq!(child.wait().expect("it was started").code(), Some(2), "changes are pending");
+    Cost { time, kibibytes }
+}
+
+/// What a node needs from its start, until each tenant has written under its own prefix and the
+/// command `report` has listed them. Tenants open their channels as the users of a sidecar do.
+async fn serve(variables: &str, tenants: u64, puts: u64, report: &str) -> Cost {
+    let cluster = Cluster::planned(vec![NODE]);
+    cluster.found_by(&one_node(variables));
+    let open = &connect(&cluster, CHANNELS, To::All, Consistency::Linearizable).await;
+    let write = |tenant: u64| async move {
+        let connection = &open[tenant as usize % CHANNELS].connection;
+        let channel = connection.subsystem(&format!("paxos-rpc-2-for write t{tenant}")).await;
+        let channel = channel.expect("the channel opens");
+        let client = RpcClient::start(channel.sender, channel.receiver);
+        let put = |at| Call::put(Bytes::from(format!("t{tenant}/{at}")), Bytes::from_static(VALUE));
+        let calls = (0..puts).map(|at| client.call(put(at), TIMEOUT));
+        futures::future::try_join_all(calls).await.expect("the puts are within the limits");
+    };
+    futures::stream::iter(0..tenants).for_each_concurrent(CHANNELS, write).await;
+    let listed = cluster.ask(NODE, report).expect(0).out();
+    assert!(report != "users" || listed.contains("via:operator/t"), "other tenants:\n{listed}");
+    let pids = pids(&cluster);
+    let kibibytes = of_process(pids[0], "status", "VmHWM:").expect("it runs");
+    Cost { time: processor_time(&pids), kibibytes }
+}

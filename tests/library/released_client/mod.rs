@@ -11,3 +11,4 @@ mod checks;
 mod python;
 mod v0_2_0;
 mod v0_3_0;
+mod v0_4_0;

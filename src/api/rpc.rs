@@ -462,6 +462,7 @@ impl<B: Backend> Calls<B> {
             if call.size.is_large() {
                 *large = Some(Box::pin(Arc::clone(self).encode_large(*call, result)));
             } else {
+                out.reserve(ANSWER_BYTES + call.size.shared);
                 rpc::put_response(call.id, result.as_ref(), self.dialect, &mut out);
             }
         }

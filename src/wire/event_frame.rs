@@ -1,19 +1,21 @@
 //! The layout of a page of events on `paxos-rpc`. Every change is sent to each of its watchers, so
 //! this layout names a key once, and neither side copies keys or values.
 
+use super::flat::flat_struct;
 use super::share;
 use crate::store::events::{Event, Events, Position};
 use crate::store::range::{Item, LeaseId};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::sync::Arc;
 
 /// id, the next revision and its offset, events.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct EventsFields<'a>(u64, u64, u64, #[serde(borrow)] Vec<EventFields<'a>>);
+flat_struct!(EventsFields<'a>: 0 1 2 3);
 
 /// key, revision, user, what the key holds, what it held.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct EventFields<'a>(
     #[serde(with = "serde_bytes")] &'a [u8],
     u64,
@@ -21,10 +23,12 @@ struct EventFields<'a>(
     #[serde(borrow)] Option<RowFields<'a>>,
     #[serde(borrow)] Option<RowFields<'a>>,
 );
+flat_struct!(EventFields<'a>: 0 1 2 3 4);
 
 /// value, revision, create revision, version, lease.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct RowFields<'a>(#[serde(with = "serde_bytes")] &'a [u8], u64, u64, u64, Option<i64>);
+flat_struct!(RowFields<'a>: 0 1 2 3 4);
 
 impl<'a> EventsFields<'a> {
     pub(super) fn of(id: u64, page: &'a Events) -> EventsFields<'a> {

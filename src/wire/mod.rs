@@ -18,6 +18,7 @@ pub mod build;
 pub(crate) mod client_request;
 pub mod error;
 mod event_frame;
+mod flat;
 pub mod frame;
 pub mod local;
 pub mod log;

@@ -10,6 +10,7 @@
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure, general};
 use super::event_frame::EventsFields;
+use super::flat::{self, flat_struct};
 use super::frame::{FrameKind, HEADER_BYTES, frame_header};
 use super::log::command::WireCondition;
 use super::mirrors::{RequestMirror, ResponseMirror};
@@ -98,7 +99,7 @@ struct AnyRequestFields<'a>(
 struct AnyResponseFields(u64, #[serde(with = "ResponseMirror")] Response);
 
 /// id, timeout in milliseconds, key, value, condition, request id.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct PutFields<'a>(
     u64,
     u32,
@@ -107,6 +108,7 @@ struct PutFields<'a>(
     #[serde(borrow)] WireCondition<'a>,
     Option<&'a str>,
 );
+flat_struct!(PutFields<'a>: 0 1 2 3 4 5);
 
 /// id, timeout in milliseconds, key, condition, request id.
 #[derive(Serialize, Deserialize)]
@@ -119,8 +121,9 @@ struct DeleteFields<'a>(
 );
 
 /// id, timeout in milliseconds, key, whether a local read will do.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct GetFields<'a>(u64, u32, #[serde(with = "serde_bytes")] &'a [u8], bool);
+flat_struct!(GetFields<'a>: 0 1 2 3);
 
 /// id, timeout in milliseconds, prefix, after (empty for none), limit, keys only, whether a local
 /// read will do.
@@ -136,12 +139,14 @@ struct ListFields<'a>(
 );
 
 /// id, revision.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct WrittenFields(u64, u64);
+flat_struct!(WrittenFields: 0 1);
 
 /// id, value, revision, create revision, version.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct ValueFields<'a>(u64, #[serde(with = "serde_bytes")] &'a [u8], u64, u64, u64);
+flat_struct!(ValueFields<'a>: 0 1 2 3 4);
 
 /// id, revision, whether there is more, items.
 #[derive(Serialize, Deserialize)]
@@ -205,7 +210,7 @@ pub(crate) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, o
     match &asked.request {
         Put { key, value, condition, lease: Attach::None } => {
             let fields = PutFields(id, timeout, key, value, condition.into(), request_id);
-            encode(RPC_VERSION, PUT, &fields, out);
+            flat::encode(RPC_VERSION, PUT, &fields, out);
         }
         Delete { key, condition } => {
             let fields = DeleteFields(id, timeout, key, condition.into(), request_id);
@@ -213,7 +218,7 @@ pub(crate) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, o
         }
         Get { key, consistency, at: At::Newest } => {
             let local = *consistency == Consistency::Local;
-            encode(RPC_VERSION, GET, &GetFields(id, timeout, key, local), out);
+            flat::encode(RPC_VERSION, GET, &GetFields(id, timeout, key, local), out);
         }
         List(Scan { prefix, after, limit, detail, consistency, at: At::Newest })
             if *detail != Detail::Count =>
@@ -238,7 +243,7 @@ pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
     let AnyRequestFields(id, timeout, request_id, request) = match kind {
         PUT => {
             let PutFields(id, timeout, key, value, condition, request_id) =
-                decode(REQUEST, fields)?;
+                flat::decode(REQUEST, fields)?;
             let condition = condition.check(body)?;
             let (key, value) = (share(body, key), share(body, value));
             AnyRequestFields(
@@ -254,7 +259,7 @@ pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
             AnyRequestFields(id, timeout, request_id, Delete { key, condition })
         }
         GET => {
-            let GetFields(id, timeout, key, local) = decode(REQUEST, fields)?;
+            let GetFields(id, timeout, key, local) = flat::decode(REQUEST, fields)?;
             let (key, consistency) = (share(body, key), consistency(local));
             AnyRequestFields(id, timeout, None, Get { key, consistency, at: At::Newest })
         }
@@ -288,18 +293,18 @@ pub(crate) fn encode_response(
 ) {
     match answer {
         Ok(Response::Written { revision }) => {
-            encode(RPC_VERSION, WRITTEN, &WrittenFields(id, *revision), out);
+            flat::encode(RPC_VERSION, WRITTEN, &WrittenFields(id, *revision), out);
         }
         Ok(Response::Value(KeyValue { value, create_revision, mod_revision, version })) => {
             let fields = ValueFields(id, value, *mod_revision, *create_revision, *version);
-            encode(RPC_VERSION, VALUE, &fields, out);
+            flat::encode(RPC_VERSION, VALUE, &fields, out);
         }
         Ok(Response::Listed(page)) => {
             let items = page.items.iter().map(item_fields).collect();
             encode(RPC_VERSION, LISTED, &ListedFields(id, page.revision, page.more, items), out);
         }
         Ok(Response::Events(page)) => {
-            encode(RPC_VERSION, EVENTS, &EventsFields::of(id, page), out);
+            flat::encode(RPC_VERSION, EVENTS, &EventsFields::of(id, page), out);
         }
         Err(Failure { code, message, hint, revision }) if dialect == Dialect::Second => {
             let fields = FailedFields(id, code.exact_name(), message, hint, *revision);
@@ -339,12 +344,12 @@ pub(crate) fn decode_response(
     let (kind, fields) = split(ANSWER, RPC_VERSION, body)?;
     match kind {
         WRITTEN => {
-            let WrittenFields(id, revision) = decode(ANSWER, fields)?;
+            let WrittenFields(id, revision) = flat::decode(ANSWER, fields)?;
             Ok((id, Ok(Response::Written { revision })))
         }
         VALUE => {
             let ValueFields(id, value, mod_revision, create_revision, version) =
-                decode(ANSWER, fields)?;
+                flat::decode(ANSWER, fields)?;
             let value = share(body, value);
             Ok((
                 id,
@@ -372,7 +377,7 @@ pub(crate) fn decode_response(
             Ok((id, Err(Failure { code, message, hint, revision })))
         }
         EVENTS => {
-            let (id, page) = decode::<EventsFields<'_>>(ANSWER, fields)?.into_page(body);
+            let (id, page) = flat::decode::<EventsFields<'_>>(ANSWER, fields)?.into_page(body);
             Ok((id, Ok(Response::Events(page))))
         }
         ANY_RESPONSE => decode(ANSWER, fields).map(|AnyResponseFields(id, found)| (id, Ok(found))),

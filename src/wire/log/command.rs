@@ -3,13 +3,13 @@
 //! The kind is the operation. A decoded command keeps every limit of `store::command`, so the store
 //! need not look again. All readers here look through the wrappers of [`super::marks`].
 
-use super::fields::Fields;
 use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
 use crate::store::leases::scope::{LoginName, Requester, Scope, Span};
 use crate::store::operation::{Command, Operation};
 use crate::store::request::Request;
 use crate::store::txn::Attach;
+use crate::wire::flat::{self, Flat, flat_struct};
 use crate::wire::mirrors::RequestMirror;
 use crate::wire::{DecodeError, decode, encode, share, split};
 use bytes::Bytes;
@@ -52,6 +52,7 @@ const OVERHEAD_BYTES: usize = 64;
 /// session, sequence, acknowledged below, principal, request id.
 #[derive(Serialize, Deserialize)]
 struct Envelope<'a>(u64, u64, u64, &'a str, Option<&'a str>);
+flat_struct!(Envelope<'a>: 0 1 2 3 4);
 
 impl Envelope<'_> {
     fn with(self, requester: Option<Requester>, operation: Operation) -> Command {
@@ -71,6 +72,7 @@ impl Envelope<'_> {
 /// kind, value to compare (else empty), revision to compare (else 0).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireCondition<'a>(u8, #[serde(with = "serde_bytes")] &'a [u8], u64);
+flat_struct!(WireCondition<'a>: 0 1 2);
 
 /// envelope, nonce (big-endian).
 #[derive(Serialize, Deserialize)]
@@ -102,24 +104,7 @@ struct WriteBy<'a>(
     #[serde(borrow)] WireCondition<'a>,
     &'a str,
 );
-
-impl<'a> WriteBy<'a> {
-    /// Every node reads every write, and serde takes four times as long for it. So the form that
-    /// [`encode_request`] writes is read directly, and serde judges all else.
-    fn read(fields: &'a [u8]) -> Result<WriteBy<'a>, DecodeError> {
-        WriteBy::read_directly(Fields(fields)).map_or_else(|| decode(COMMAND, fields), Ok)
-    }
-
-    fn read_directly(mut it: Fields<'a>) -> Option<WriteBy<'a>> {
-        it.array(5)?.array(5)?;
-        let numbers = (it.number()?, it.number()?, it.number()?);
-        let envelope = Envelope(numbers.0, numbers.1, numbers.2, it.text()?, it.optional_text()?);
-        let (key, value) = (it.bytes()?, it.bytes()?);
-        let condition =
-            WireCondition(it.array(3)?.number()?.try_into().ok()?, it.bytes()?, it.number()?);
-        Some(WriteBy(envelope, key, value, condition, it.text()?)).filter(|_| it.0.is_empty())
-    }
-}
+flat_struct!(WriteBy<'a>: 0 1 2 3 4);
 
 /// envelope, to which.
 #[derive(Serialize, Deserialize)]
@@ -214,11 +199,11 @@ fn encode_request(
     match request {
         Request::Put { key, value, condition, .. } if is_plain && is_new_cluster => {
             let fields = WriteBy(envelope, key, value, condition.into(), user);
-            encode(COMMAND_VERSION, PUT_BY, &fields, out);
+            flat::encode(COMMAND_VERSION, PUT_BY, &fields, out);
         }
         Request::Delete { key, condition } if is_plain && is_new_cluster => {
             let fields = WriteBy(envelope, key, &[], condition.into(), user);
-            encode(COMMAND_VERSION, DELETE_BY, &fields, out);
+            flat::encode(COMMAND_VERSION, DELETE_BY, &fields, out);
         }
         Request::Put { key, value, condition, .. } if is_plain => {
             encode(COMMAND_VERSION, PUT, &Put(envelope, key, value, condition.into()), out);
@@ -253,7 +238,9 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
     match split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()? {
         (PUT, fields) => decode(COMMAND, fields).ok().map(|Put(_, key, ..)| key),
         (DELETE, fields) => decode(COMMAND, fields).ok().map(|Delete(_, key, _)| key),
-        (PUT_BY | DELETE_BY, fields) => WriteBy::read(fields).ok().map(|WriteBy(_, key, ..)| key),
+        (PUT_BY | DELETE_BY, fields) => {
+            flat::decode(COMMAND, fields).ok().map(|WriteBy(_, key, ..)| key)
+        }
         _ => None,
     }
 }
@@ -274,9 +261,8 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
         _ => fields.get(1..)?,
     };
     let [ENVELOPE_MARKER, numbers @ ..] = envelope else { return None };
-    let mut numbers = rmp_serde::Deserializer::from_read_ref(numbers);
-    let session = u64::deserialize(&mut numbers).ok()?;
-    Some((session, u64::deserialize(&mut numbers).ok()?))
+    let mut numbers = numbers;
+    Some((u64::unpack(&mut numbers)?, u64::unpack(&mut numbers)?))
 }
 
 /// Reads a command back. Key and value stay slices of `input`.
@@ -304,7 +290,7 @@ pub(crate) fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
             (envelope, Operation::Request(Request::Delete { key: share(input, key), condition }))
         }
         PUT_BY | DELETE_BY => {
-            let WriteBy(envelope, key, value, condition, name) = WriteBy::read(fields)?;
+            let WriteBy(envelope, key, value, condition, name) = flat::decode(COMMAND, fields)?;
             let (key, condition) = (share(input, key), condition.check(input)?);
             requester = Some(Requester { user: name.into(), ..Requester::default() });
             let request = match kind {
@@ -405,28 +391,6 @@ mod tests {
         assert_eq!(request_number(&delete), Some((8, 2)));
         let get = decode_command(&with(b"\xa3Get\x93\xc4\x01k\xa5Local\xa6Newest"));
         assert_eq!(get, Err(DecodeError::invalid(COMMAND, "it holds a read")));
-    }
-
-    #[test]
-    fn what_is_read_directly_is_what_serde_reads() {
-        for id in [None, Some("id")] {
-            let (envelope, condition) =
-                (Envelope(1, 300, 1 << 40, "node", id), WireCondition(2, b"old", 0));
-            let sound =
-                rmp_serde::to_vec(&WriteBy(envelope, b"key", b"v", condition, "é")).unwrap();
-            assert!(WriteBy::read_directly(Fields(&sound)).is_some());
-            let changed = (0..sound.len() * 256).map(|nth| {
-                let mut bytes = sound.clone();
-                bytes[nth / 256] = nth as u8;
-                bytes
-            });
-            let packed = |write: WriteBy<'_>| rmp_serde::to_vec(&write).unwrap();
-            for bytes in changed.chain((0..sound.len()).map(|end| sound[..end].to_vec())) {
-                if let Some(direct) = WriteBy::read_directly(Fields(&bytes)) {
-                    assert_eq!(decode(COMMAND, &bytes).ok().map(packed), Some(packed(direct)));
-                }
-            }
-        }
     }
 
     #[test]

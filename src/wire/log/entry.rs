@@ -6,6 +6,7 @@
 use super::configuration::WireConfiguration;
 use crate::paxos::ballot::{Ballot, ClusterTime, Incarnation, ProposalNumber, Slot};
 use crate::paxos::message::{Entry, Payload, Vote};
+use crate::wire::flat::flat_struct;
 use crate::wire::{DecodeError, decode, share};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,15 +26,18 @@ const TRUNCATION_POINT: u8 = 3;
 /// number, incarnation.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireBallot(u64, u64);
+flat_struct!(WireBallot: 0 1);
 
 /// version, kind, stamp in nanoseconds, payload: nothing for a no-op, the command's bytes as they
 /// are, or the MessagePack of a configuration or a truncation point.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireEntry<'a>(u8, u8, u64, #[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>);
+flat_struct!(WireEntry<'a>: 0 1 2 3);
 
 /// slot, ballot, entry.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireVote<'a>(u64, WireBallot, #[serde(borrow)] WireEntry<'a>);
+flat_struct!(WireVote<'a>: 0 1 2);
 
 impl From<Ballot> for WireBallot {
     fn from(ballot: Ballot) -> WireBallot {
@@ -48,6 +52,7 @@ impl From<WireBallot> for Ballot {
 }
 
 impl<'a> From<&'a Entry<Bytes>> for WireEntry<'a> {
+    #[inline]
     fn from(entry: &'a Entry<Bytes>) -> WireEntry<'a> {
         let (kind, payload) = match &entry.payload {
             Payload::Noop => (NOOP, Cow::Borrowed(&[][..])),

@@ -16,13 +16,13 @@
 //!
 //! A wrapper holds its command as it is, so unwrapping copies nothing.
 
-use super::fields::Fields;
 use crate::paxos::ballot::{Ballot, Incarnation, NodeId, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::proposer::mark::{Leadership, Mark};
 use crate::store::leases::Renewal;
 use crate::store::range::LeaseId;
 use crate::store::upkeep::{HistoryLimit, Upkeep};
+use crate::wire::flat::{self, Flat, flat_struct};
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
 use std::time::Duration;
@@ -45,25 +45,32 @@ const TIMED_ALONE: u8 = 9;
 /// No wrapper is longer: layout, kind, an array of four numbers.
 pub(super) const WRAPPER_BYTES_MAX: usize = 2 + 1 + 4 * 9;
 
+/// configuration, ballot, incarnation, applied slot.
+struct WireMark(u64, u64, u64, u64);
+flat_struct!(WireMark: 0 1 2 3);
+
 /// The fields of a mark, and what it wraps.
-fn unwrap_mark(input: &[u8]) -> Option<([u64; 4], &[u8])> {
-    let mut it = Fields(input.strip_prefix(&[LAYOUT, MARKED])?);
-    Some(([it.array(4)?.number()?, it.number()?, it.number()?, it.number()?], it.0))
+#[inline]
+fn unwrap_mark(input: &[u8]) -> Option<(WireMark, &[u8])> {
+    let [LAYOUT, MARKED, rest @ ..] = input else { return None };
+    let mut rest = rest;
+    Some((WireMark::unpack(&mut rest)?, rest))
 }
 
 /// The command under a mark; without a command, a tick or a leader's first no-op.
 pub fn marked(mark: Mark, command: &[u8]) -> Bytes {
     let Mark { leadership: Leadership { configuration, ballot }, applied } = mark;
-    let fields = (configuration.0, ballot.number.value(), ballot.incarnation.0, applied.0);
+    let fields = WireMark(configuration.0, ballot.number.value(), ballot.incarnation.0, applied.0);
     let mut out = Vec::with_capacity(WRAPPER_BYTES_MAX + command.len());
-    encode(LAYOUT, MARKED, &fields, &mut out);
+    flat::encode(LAYOUT, MARKED, &fields, &mut out);
     out.extend_from_slice(command);
     Bytes::from(out)
 }
 
 /// The mark of what a slot holds, if it has one, and the command under it.
 pub fn split_mark(input: &[u8]) -> (Option<Mark>, &[u8]) {
-    let Some(([configuration, number, incarnation, applied], command)) = unwrap_mark(input) else {
+    let Some((WireMark(configuration, number, incarnation, applied), command)) = unwrap_mark(input)
+    else {
         return (None, input);
     };
     let (number, incarnation) = (ProposalNumber::from_raw(number), Incarnation(incarnation));
@@ -77,15 +84,15 @@ pub fn split_mark(input: &[u8]) -> (Option<Mark>, &[u8]) {
 
 /// Begins a command whose client waits for so long; the command follows in `out`.
 pub(super) fn begin_timed(left: Duration, out: &mut Vec<u8>) {
-    encode(LAYOUT, TIMED, &u64::try_from(left.as_micros()).unwrap_or(u64::MAX), out);
+    flat::encode(LAYOUT, TIMED, &u64::try_from(left.as_micros()).unwrap_or(u64::MAX), out);
 }
 
 /// How long the command's client still waits, if it says so, and the command itself.
 pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
     let [LAYOUT, TIMED | TIMED_ALONE, fields @ ..] = input else { return (None, input) };
-    let mut it = Fields(fields);
-    match it.number() {
-        Some(micros) => (Some(Duration::from_micros(micros)), it.0),
+    let mut rest = fields;
+    match u64::unpack(&mut rest) {
+        Some(micros) => (Some(Duration::from_micros(micros)), rest),
         None => (None, input),
     }
 }
@@ -108,7 +115,7 @@ pub(crate) fn goes_alone(input: &[u8]) -> bool {
 pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
     match input.get(1) {
         Some(&(TIMED | TIMED_ALONE)) => split_time_left(input).1,
-        _ => split_mark(input).1,
+        _ => unwrap_mark(input).map_or(input, |(_, command)| command),
     }
 }
 

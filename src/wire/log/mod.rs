@@ -7,7 +7,6 @@
 pub mod command;
 pub mod configuration;
 pub mod entry;
-mod fields;
 pub mod genesis;
 pub mod marks;
 mod members;

@@ -9,6 +9,7 @@ use crate::paxos::checkpoint::Checkpoint;
 use crate::paxos::configuration::Configuration;
 use crate::paxos::record::Record;
 use crate::paxos::snapshot::SnapshotPoint;
+use crate::wire::flat;
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -131,11 +132,11 @@ pub fn encode_record(record: &Record<Bytes>, out: &mut Vec<u8>) {
             encode(version, GENESIS, &fields, out);
         }
         Record::Promised(ballot) => encode(version, PROMISED, &WireBallot::from(*ballot), out),
-        Record::Accepted(vote) => encode(version, ACCEPTED, &WireVote::from(vote), out),
+        Record::Accepted(vote) => flat::encode(version, ACCEPTED, &WireVote::from(vote), out),
         Record::Learned { slot, entry } => {
             encode(version, LEARNED, &WireLearned(slot.0, WireEntry::from(&**entry)), out);
         }
-        Record::Chosen(slot) => encode(version, CHOSEN, &slot.0, out),
+        Record::Chosen(slot) => flat::encode(version, CHOSEN, &slot.0, out),
         Record::TruncationPoint(slot) => encode(version, TRUNCATION_POINT, &slot.0, out),
         Record::Installed(point) => encode(version, INSTALLED, &WirePoint::from(point), out),
         Record::Voter(generation) => encode(version, VOTER, &generation.0, out),
@@ -156,7 +157,7 @@ pub fn decode_record(input: &Bytes) -> Result<Record<Bytes>, DecodeError> {
             Ok(Record::Genesis { genesis: genesis.check()?, generation })
         }
         PROMISED => Ok(Record::Promised(decode::<WireBallot>(RECORD, fields)?.into())),
-        ACCEPTED => Ok(Record::Accepted(decode::<WireVote>(RECORD, fields)?.check(input)?)),
+        ACCEPTED => Ok(Record::Accepted(flat::decode::<WireVote>(RECORD, fields)?.check(input)?)),
         LEARNED => {
             let WireLearned(slot, entry) = decode(RECORD, fields)?;
             Ok(Record::Learned { slot: Slot(slot), entry: entry.check(input)? })

@@ -3,6 +3,7 @@
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::message::{DiskHealth, Entry, Message, Payload, Pledge, Statement, Vote};
+use crate::wire::flat::{self, Flat, flat_struct};
 use crate::wire::log::entry::{WireBallot, WireEntry, WireVote};
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -50,6 +51,22 @@ struct WirePromise<'a>(WireBallot, u64, u64, #[serde(borrow)] Vec<WireVote<'a>>,
 /// ballot, configuration, first, entries, chosen.
 #[derive(Deserialize)]
 struct WireAccept<'a>(WireBallot, u64, u64, #[serde(borrow)] WireEntries<'a>, u64);
+flat_struct!(WireAccept<'a>: 0 1 2 3 4);
+
+/// ballot, generation, first, last.
+#[derive(Deserialize)]
+struct WireAccepted(WireBallot, u64, u64, u64);
+flat_struct!(WireAccepted: 0 1 2 3);
+
+/// ballot, round, chosen, configuration.
+#[derive(Deserialize)]
+struct WireHeartbeat(WireBallot, u64, u64, u64);
+flat_struct!(WireHeartbeat: 0 1 2 3);
+
+/// origin, token, index.
+#[derive(Deserialize)]
+struct WireReadIndex(u64, u64, u64);
+flat_struct!(WireReadIndex: 0 1 2);
 
 /// first, entries, chosen, truncation_point, more.
 #[derive(Deserialize)]
@@ -57,11 +74,13 @@ struct WireFetched<'a>(u64, #[serde(borrow)] WireEntries<'a>, u64, u64, bool);
 
 /// commands, hops.
 #[derive(Deserialize)]
-struct WireForward<'a>(#[serde(borrow)] Vec<&'a serde_bytes::Bytes>, u8);
+struct WireForward<'a>(#[serde(borrow)] Vec<&'a [u8]>, u8);
+flat_struct!(WireForward<'a>: 0 1);
 
 /// ballot, round, generation, promised, hears, disk, chosen.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct WireHeartbeatAck(WireBallot, u64, Option<u64>, WireBallot, Option<WireBallot>, u8, u64);
+flat_struct!(WireHeartbeatAck: 0 1 2 3 4 5 6);
 
 /// round, generation, promised, hears, chosen.
 #[derive(Serialize, Deserialize)]
@@ -79,12 +98,6 @@ impl Serialize for List<'_, Arc<Entry<Bytes>>> {
 impl Serialize for List<'_, Vote<Bytes>> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.iter().map(WireVote::from))
-    }
-}
-
-impl Serialize for List<'_, Bytes> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(|command| serde_bytes::Bytes::new(command)))
     }
 }
 
@@ -123,7 +136,7 @@ fn encode_pledge(pledge: &Pledge<Bytes>, out: &mut Vec<u8>) {
             put.fields(PROMISE, &fields);
         }
         Pledge::Accepted { ballot, generation, first, last } => {
-            put.fields(ACCEPTED, &(wire(ballot), generation.0, first.0, last.0));
+            put.flat(ACCEPTED, &WireAccepted(wire(ballot), generation.0, first.0, last.0));
         }
     }
 }
@@ -135,15 +148,16 @@ fn encode_statement(statement: &Statement<Bytes>, out: &mut Vec<u8>) {
             put.fields(PREPARE, &(wire(ballot), configuration.0, first.0));
         }
         Statement::Accept { ballot, configuration, first, entries, chosen } => {
-            let fields = (wire(ballot), configuration.0, first.0, List(entries), chosen.0);
-            put.fields(ACCEPT, &fields);
+            let entries = entries.iter().map(|entry| WireEntry::from(&**entry)).collect();
+            let fields = WireAccept(wire(ballot), configuration.0, first.0, entries, chosen.0);
+            put.flat(ACCEPT, &fields);
         }
         Statement::Refused { ballot, promised, hears } => {
             put.fields(REFUSED, &(wire(ballot), wire(promised), hears.as_ref().map(wire)));
         }
         Statement::Chosen { ballot, chosen } => put.fields(CHOSEN, &(wire(ballot), chosen.0)),
         Statement::Heartbeat { ballot, round, chosen, configuration } => {
-            put.fields(HEARTBEAT, &(wire(ballot), round, chosen.0, configuration.0));
+            put.flat(HEARTBEAT, &WireHeartbeat(wire(ballot), *round, chosen.0, configuration.0));
         }
         Statement::HeartbeatAck { ballot, round, generation, promised, hears, disk, chosen } => {
             let fields = WireHeartbeatAck(
@@ -155,7 +169,7 @@ fn encode_statement(statement: &Statement<Bytes>, out: &mut Vec<u8>) {
                 disk_kind(*disk),
                 chosen.0,
             );
-            put.fields(HEARTBEAT_ACK, &fields);
+            put.flat(HEARTBEAT_ACK, &fields);
         }
         Statement::PreVoteRequest { round } => put.fields(PRE_VOTE_REQUEST, round),
         Statement::PreVoteAnswer { round, generation, promised, hears, chosen } => {
@@ -166,12 +180,14 @@ fn encode_statement(statement: &Statement<Bytes>, out: &mut Vec<u8>) {
         }
         Statement::TransferLeadership { ballot } => put.fields(TRANSFER_LEADERSHIP, &wire(ballot)),
         Statement::RequestTransfer { to } => put.fields(REQUEST_TRANSFER, &to.map(|to| to.0)),
-        Statement::Forward { commands, hops } => put.fields(FORWARD, &(List(commands), hops)),
+        Statement::Forward { commands, hops } => {
+            put.flat(FORWARD, &WireForward(commands.iter().map(|it| &it[..]).collect(), *hops));
+        }
         Statement::ReadIndexRequest { origin, token, hops } => {
             put.fields(READ_INDEX_REQUEST, &(origin.0, token, hops));
         }
         Statement::ReadIndex { origin, token, index } => {
-            put.fields(READ_INDEX, &(origin.0, token, index.0));
+            put.flat(READ_INDEX, &WireReadIndex(origin.0, *token, index.0));
         }
         Statement::Fetch { first } => put.fields(FETCH, &first.0),
         Statement::Fetched { first, entries, chosen, truncation_point, more } => {
@@ -183,6 +199,10 @@ fn encode_statement(statement: &Statement<Bytes>, out: &mut Vec<u8>) {
 struct Writer<'a>(&'a mut Vec<u8>);
 
 impl Writer<'_> {
+    fn flat<'a>(&mut self, kind: u8, fields: &impl Flat<'a>) {
+        flat::encode(MESSAGE_VERSION, kind, fields, self.0);
+    }
+
     fn fields(&mut self, kind: u8, fields: &impl Serialize) {
         encode(MESSAGE_VERSION, kind, fields, self.0);
     }
@@ -201,7 +221,7 @@ fn decode_pledge(kind: u8, fields: &[u8], input: &Bytes) -> Result<Pledge<Bytes>
             parts,
         });
     }
-    let (ballot, generation, first, last): (WireBallot, u64, u64, u64) = read(fields)?;
+    let WireAccepted(ballot, generation, first, last) = flat::decode(MESSAGE, fields)?;
     Ok(Pledge::Accepted {
         ballot: ballot.into(),
         generation: VoterGeneration(generation),
@@ -221,7 +241,7 @@ fn decode_statement(
             let configuration = ConfigurationNumber(configuration);
             Statement::Prepare { ballot: ballot.into(), configuration, first: Slot(first) }
         }
-        ACCEPT => read::<WireAccept<'_>>(fields)?.check(input)?,
+        ACCEPT => flat::decode::<WireAccept<'_>>(MESSAGE, fields)?.check(input)?,
         REFUSED => {
             let (ballot, promised, hears): (WireBallot, WireBallot, Option<WireBallot>) =
                 read(fields)?;
@@ -233,12 +253,13 @@ fn decode_statement(
             Statement::Chosen { ballot: ballot.into(), chosen: Slot(chosen) }
         }
         HEARTBEAT => {
-            let (ballot, round, chosen, configuration): (WireBallot, u64, u64, u64) = read(fields)?;
+            let WireHeartbeat(ballot, round, chosen, configuration) =
+                flat::decode(MESSAGE, fields)?;
             let configuration = ConfigurationNumber(configuration);
             let chosen = Slot(chosen);
             Statement::Heartbeat { ballot: ballot.into(), round, chosen, configuration }
         }
-        HEARTBEAT_ACK => read::<WireHeartbeatAck>(fields)?.check()?,
+        HEARTBEAT_ACK => flat::decode::<WireHeartbeatAck>(MESSAGE, fields)?.check()?,
         PRE_VOTE_REQUEST => Statement::PreVoteRequest { round: read(fields)? },
         PRE_VOTE_ANSWER => {
             let WireReport(round, generation, promised, hears, chosen) = read(fields)?;
@@ -257,7 +278,7 @@ fn decode_statement(
             Statement::RequestTransfer { to: read::<Option<u64>>(fields)?.map(NodeId) }
         }
         FORWARD => {
-            let WireForward(commands, hops) = read(fields)?;
+            let WireForward(commands, hops) = flat::decode(MESSAGE, fields)?;
             let commands = commands.into_iter().map(|command| crate::wire::share(input, command));
             Statement::Forward { commands: commands.collect(), hops }
         }
@@ -266,7 +287,7 @@ fn decode_statement(
             Statement::ReadIndexRequest { origin: NodeId(origin), token, hops }
         }
         READ_INDEX => {
-            let (origin, token, index) = read(fields)?;
+            let WireReadIndex(origin, token, index) = flat::decode(MESSAGE, fields)?;
             Statement::ReadIndex { origin: NodeId(origin), token, index: Slot(index) }
         }
         FETCH => Statement::Fetch { first: Slot(read(fields)?) },

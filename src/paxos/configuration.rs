@@ -298,7 +298,8 @@ impl Configurations {
     /// The configuration by which a proposal for `slot` is judged; the oldest one that is known for
     /// a slot before a snapshot.
     pub fn governing(&self, slot: Slot) -> &Configuration {
-        let found = self.by_first_slot.range(..=slot).next_back();
+        let newest = self.by_first_slot.last_key_value().filter(|(first, _)| **first <= slot);
+        let found = newest.or_else(|| self.by_first_slot.range(..=slot).next_back());
         let found = found.or_else(|| self.by_first_slot.first_key_value());
         found.expect("there is always the genesis or what a snapshot says").1
     }

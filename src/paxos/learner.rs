@@ -16,7 +16,7 @@ use super::configuration::{Configuration, Configurations};
 use super::depths::Depth;
 use super::message::{Entry, Value};
 use super::slot_map::SlotMap;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Chosen entries kept in memory for peers that lag: a second of heavy traffic.
@@ -40,18 +40,28 @@ const PROPOSAL_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Tally {
     ballot: Ballot,
-    /// Each life of an acceptor's log votes on its own.
-    voters: BTreeSet<(NodeId, VoterGeneration)>,
+    /// Sorted. Each life of an acceptor's log votes on its own.
+    voters: Vec<(NodeId, VoterGeneration)>,
 }
 
 impl Tally {
+    fn add(&mut self, voter: (NodeId, VoterGeneration)) {
+        if let Err(at) = self.voters.binary_search(&voter) {
+            self.voters.insert(at, voter);
+        }
+    }
+
     fn is_quorum(&self, governing: &Configuration) -> bool {
+        let needed = governing.quorums().phase2() - usize::from(planted!(Phase2OffByOne));
+        if self.voters.len() < needed {
+            return false;
+        }
         let is_any_life = planted!(VotesCountedByName) || planted!(StaleGenerationCounts);
         let counts = |voter: &(NodeId, VoterGeneration)| {
             if is_any_life {
                 self.voters.iter().any(|(id, _)| *id == voter.0)
             } else {
-                self.voters.contains(voter)
+                self.voters.binary_search(voter).is_ok()
             }
         };
         let counted = if planted!(AnyVoteCounts) {
@@ -59,7 +69,7 @@ impl Tally {
         } else {
             governing.voters().filter(counts).count()
         };
-        counted + usize::from(planted!(Phase2OffByOne)) >= governing.quorums().phase2()
+        counted >= needed
     }
 }
 
@@ -187,14 +197,14 @@ impl<V: Value> Learner<V> {
             let is_governed = self.is_governed(slot, configurations.window());
             let governing = deciding(configurations, slot);
             let tally =
-                self.tallies.get_or_insert_with(slot, || Tally { ballot, voters: BTreeSet::new() });
+                self.tallies.get_or_insert_with(slot, || Tally { ballot, voters: Vec::new() });
             if tally.ballot < ballot && planted!(VotesOfAllBallots) {
                 tally.ballot = ballot;
             } else if tally.ballot < ballot {
-                *tally = Tally { ballot, voters: BTreeSet::new() };
+                *tally = Tally { ballot, voters: Vec::new() };
             }
             if tally.ballot == ballot {
-                tally.voters.insert((from, generation));
+                tally.add((from, generation));
                 if tally.is_quorum(governing) {
                     match is_governed {
                         true => self.decide(slot, ballot, from),

@@ -21,6 +21,7 @@ impl<T> SlotMap<T> {
     }
 
     /// Where the slot is, or else where it belongs.
+    #[inline]
     fn find(&self, slot: Slot) -> Result<usize, usize> {
         let distance = self.first_slot().and_then(|first| slot.0.checked_sub(first.0));
         let Some(distance) = distance else { return Err(0) };
@@ -42,6 +43,7 @@ impl<T> SlotMap<T> {
         self.0.front().map(|(slot, _)| *slot)
     }
 
+    #[inline]
     pub(crate) fn get(&self, slot: Slot) -> Option<&T> {
         self.find(slot).ok().map(|at| &self.0[at].1)
     }
@@ -52,7 +54,7 @@ impl<T> SlotMap<T> {
 
     pub(crate) fn get_or_insert_with(&mut self, slot: Slot, new: impl FnOnce() -> T) -> &mut T {
         let at = self.find(slot).unwrap_or_else(|at| {
-            self.0.insert(at, (slot, new()));
+            self.insert_at(at, slot, new());
             at
         });
         &mut self.0[at].1
@@ -62,13 +64,28 @@ impl<T> SlotMap<T> {
     pub(crate) fn insert(&mut self, slot: Slot, value: T) -> Option<T> {
         match self.find(slot) {
             Ok(at) => return Some(std::mem::replace(&mut self.0[at].1, value)),
-            Err(at) => self.0.insert(at, (slot, value)),
+            Err(at) => self.insert_at(at, slot, value),
         }
         None
     }
 
+    #[inline]
+    fn insert_at(&mut self, at: usize, slot: Slot, value: T) {
+        if at == self.len() {
+            self.0.push_back((slot, value));
+        } else {
+            self.0.insert(at, (slot, value));
+        }
+    }
+
+    #[inline]
     pub(crate) fn remove(&mut self, slot: Slot) -> Option<T> {
-        self.0.remove(self.find(slot).ok()?).map(|(_, value)| value)
+        let row = if self.first_slot()? == slot {
+            self.0.pop_front()
+        } else {
+            self.0.remove(self.find(slot).ok()?)
+        };
+        row.map(|(_, value)| value)
     }
 
     /// Takes out the first value, unless its slot is above `last`.

@@ -418,8 +418,8 @@ impl Drop for DiskLog {
 /// The state that the node's thread and the writer share.
 pub(super) struct Books {
     pub index: SlotIndex<FrameLocation>,
-    /// Values of records that wait to be written, by position.
-    pub waiting: std::collections::BTreeMap<LogPosition, Arc<Entry<Bytes>>>,
+    /// Values of records that wait to be written, in the order in which they will be.
+    pub waiting: std::collections::VecDeque<(LogPosition, Arc<Entry<Bytes>>)>,
 }
 
 impl Books {
@@ -427,14 +427,14 @@ impl Books {
     pub(super) fn hand_over(&mut self, position: LogPosition, record: &Record<Bytes>) {
         let Books { index, waiting } = self;
         index.note(record, |entry| {
-            waiting.insert(position, entry.clone());
+            waiting.push_back((position, entry.clone()));
             FrameLocation::waiting(position)
         });
     }
 
     /// Notes that the record of `slot` at `position` is in a file now.
     pub(super) fn settle(&mut self, slot: Slot, position: LogPosition, place: FrameLocation) {
-        if self.waiting.remove(&position).is_none() {
+        if self.waiting.pop_front_if(|(first, _)| *first == position).is_none() {
             return;
         }
         // A later record of the slot may have taken its place meanwhile.
@@ -453,8 +453,9 @@ impl Books {
             let Some(place) = self.index.get_chosen(slot) else { break };
             found.push(match place.position() {
                 Some(position) => {
-                    let entry = self.waiting.get(&position);
-                    Found::Waiting(entry.expect("what is not in a file waits in memory").clone())
+                    let at = self.waiting.binary_search_by_key(&position, |(it, _)| *it);
+                    let at = at.expect("what is not in a file waits in memory");
+                    Found::Waiting(self.waiting[at].1.clone())
                 }
                 None => Found::OnDisk(*place),
             });

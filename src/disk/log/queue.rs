@@ -10,7 +10,7 @@ use crate::paxos::record::{LogPosition, Record};
 use crate::telemetry::metrics::LogMetrics;
 use crate::telemetry::watchdog::{Beat, Work};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
@@ -73,7 +73,7 @@ impl Written {
 
 impl Shared {
     pub(crate) fn new(index: SlotIndex<FrameLocation>, metrics: LogMetrics, beat: Beat) -> Shared {
-        let books = Books { index, waiting: BTreeMap::new() };
+        let books = Books { index, waiting: VecDeque::new() };
         let queue = VecDeque::new();
         let state = QueueState {
             queue,

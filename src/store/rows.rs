@@ -92,15 +92,11 @@ impl Default for Meta {
 
 impl Meta {
     pub(super) fn encode(&self) -> [u8; META_BYTES] {
-        let mut whole = [0; META_BYTES];
-        let mut row = &mut whole[..];
-        row.put_u8(ROWS_VERSION);
-        row.put_u64(self.applied.0);
-        row.put_u64(self.time.0);
-        for field in [self.revision, self.digest, self.keys, self.sessions, self.requests] {
-            row.put_u64(field);
-        }
-        row.put_u16(self.cluster_version);
+        let Meta { applied, time, revision, digest, keys, sessions, requests, .. } = *self;
+        let mut whole = [ROWS_VERSION; META_BYTES];
+        let [_, numbers @ .., high, low] = &mut whole;
+        put_numbers([applied.0, time.0, revision, digest, keys, sessions, requests], numbers);
+        [*high, *low] = self.cluster_version.to_be_bytes();
         whole
     }
 
@@ -154,6 +150,15 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
         Space::Requests => value.len() == OUTCOME_BYTES + 8 && is_outcome(&value[..OUTCOME_BYTES]),
         Space::RequestAges => key.len() == 8 || key.len() == 2 * 8,
         Space::Bundles => key.len() == 8 && value.len() >= 8,
+    }
+}
+
+/// Fills the start of a row.
+#[inline]
+fn put_numbers<const N: usize>(numbers: [u64; N], row: &mut [u8]) {
+    let words = &mut row.as_chunks_mut().0[..N];
+    for (at, number) in numbers.iter().enumerate() {
+        words[at] = number.to_be_bytes();
     }
 }
 
@@ -213,15 +218,13 @@ pub(super) fn encode_key_value(numbers: Revisions, value: &[u8]) -> Arc<[u8]> {
     let lease_bytes = lease.map_or(0, |_| 8);
     // Made in its final place: an iterator of known length takes one allocation.
     let length = KEY_VALUE_BYTES + lease_bytes + value.len();
-    let mut whole: Arc<[u8]> = (0..length).map(|_| 0).collect();
-    let mut row = Arc::get_mut(&mut whole).expect("it is new");
-    for field in [create_revision, mod_revision, version | lease.map_or(0, |_| HAS_LEASE)] {
-        row.put_u64(field);
-    }
+    let mut whole: Arc<[u8]> = std::iter::repeat_n(0, length).collect();
+    let row = Arc::get_mut(&mut whole).expect("it is new");
+    put_numbers([create_revision, mod_revision, version | lease.map_or(0, |_| HAS_LEASE)], row);
     if let Some(LeaseId(id)) = lease {
-        row.put_i64(id);
+        put_numbers([id.cast_unsigned()], &mut row[KEY_VALUE_BYTES..]);
     }
-    row.put_slice(value);
+    row[KEY_VALUE_BYTES + lease_bytes..].copy_from_slice(value);
     whole
 }
 
@@ -309,11 +312,9 @@ pub(super) fn decode_number(row: &[u8]) -> u64 {
 }
 
 /// Two numbers one after the other: session and sequence, time and session, or slot and time.
+#[inline]
 pub(super) fn pair(first: u64, second: u64) -> [u8; 16] {
-    let mut key = [0; 16];
-    key[..8].copy_from_slice(&first.to_be_bytes());
-    key[8..].copy_from_slice(&second.to_be_bytes());
-    key
+    (u128::from(first) << 64 | u128::from(second)).to_be_bytes()
 }
 
 pub(super) fn decode_pair(key: &[u8]) -> (u64, u64) {
@@ -342,7 +343,7 @@ pub(super) fn decode_request_time(age: &[u8]) -> Option<ClusterTime> {
 /// The outcome as its kind and one number.
 pub(super) fn encode_outcome(OutcomeCode { kind, number }: OutcomeCode) -> [u8; OUTCOME_BYTES] {
     let mut row = [kind; OUTCOME_BYTES];
-    row[1..].copy_from_slice(&number.to_be_bytes());
+    put_numbers([number], &mut row[1..]);
     row
 }
 

@@ -220,8 +220,10 @@ impl<'a, E: Engine> Writer<'a, E> {
     fn commit(mut self) -> ((Meta, LeaseTotals), HistoryEdits) {
         self.write_row(Space::Meta, &META_KEY, Some(&self.meta.encode()));
         let mut changes = Vec::new();
-        for (rows, space) in self.draft.into_iter().zip(Space::ALL) {
-            changes.extend(rows.into_iter().map(|(key, value)| Change { space, key, value }));
+        if !E::WRITES_IN_PLACE {
+            for (rows, space) in self.draft.into_iter().zip(Space::ALL) {
+                changes.extend(rows.into_iter().map(|(key, value)| Change { space, key, value }));
+            }
         }
         self.engine.commit(Batch { applied: self.meta.applied, changes });
         ((self.meta, self.leases), self.edits)

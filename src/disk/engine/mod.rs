@@ -127,10 +127,13 @@ impl ReadEngine for MemoryEngine {
     }
 
     fn peek_from<T>(&self, space: Space, from: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        let from = Bound::Included(from);
         match space {
-            Space::Outcomes => self.outcomes.range(from).next().map(|row| look(row.0)),
-            _ => self.space(space).range(from).next().map(|(key, _)| key.with_whole(look)),
+            Space::Outcomes => self.outcomes.first_from(from).map(look),
+            _ => self
+                .space(space)
+                .range(Bound::Included(from))
+                .next()
+                .map(|(key, _)| key.with_whole(look)),
         }
     }
 

@@ -29,14 +29,23 @@ fn ring_of(key: &[u8]) -> u64 {
     u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(filled))
 }
 
+/// Compares the keys of outcomes as numbers, without a call.
+#[inline]
+fn compare(left: &[u8], right: &[u8]) -> Ordering {
+    match (left.try_into(), right.try_into()) {
+        (Ok(left), Ok(right)) => u128::from_be_bytes(left).cmp(&u128::from_be_bytes(right)),
+        _ => left.cmp(right),
+    }
+}
+
 /// The index at which the key is or would be.
 fn search(ring: &Ring, key: &[u8]) -> Result<usize, usize> {
-    match ring.back().map(|(last, _)| last[..].cmp(key)) {
+    match ring.back().map(|(last, _)| compare(last, key)) {
         None | Some(Ordering::Less) => Err(ring.len()),
-        _ => match key.cmp(&ring[0].0) {
+        _ => match compare(key, &ring[0].0) {
             Ordering::Less => Err(0),
             Ordering::Equal => Ok(0),
-            Ordering::Greater => ring.binary_search_by(|(other, _)| other[..].cmp(key)),
+            Ordering::Greater => ring.binary_search_by(|(other, _)| compare(other, key)),
         },
     }
 }
@@ -47,6 +56,15 @@ impl Queues {
         search(ring, key).ok().map(|at| &ring[at].1[..])
     }
 
+    /// The smallest key from this one on.
+    pub(super) fn first_from(&self, key: &[u8]) -> Option<&[u8]> {
+        let ring = self.0.get(&ring_of(key));
+        match ring.and_then(|ring| ring.get(search(ring, key).unwrap_or_else(|at| at))) {
+            Some((found, _)) => Some(found),
+            None => self.range(Bound::Included(key)).next().map(|(found, _)| found),
+        }
+    }
+
     /// Returns the value that it replaces.
     pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<Short> {
         let ring = Arc::make_mut(Arc::make_mut(&mut self.0).entry(ring_of(key)).or_default());
@@ -54,7 +72,12 @@ impl Queues {
         match search(ring, key) {
             Ok(at) => Some(std::mem::replace(&mut ring[at].1, value)),
             Err(at) => {
-                ring.insert(at, (Short::from_slice(key), value));
+                let row = (Short::from_slice(key), value);
+                if at == ring.len() {
+                    ring.push_back(row);
+                } else {
+                    ring.insert(at, row);
+                }
                 None
             }
         }
@@ -65,7 +88,7 @@ impl Queues {
         let ring = rings.get_mut(&ring_of(key))?;
         let at = search(ring, key).ok()?;
         let ring = Arc::make_mut(ring);
-        let removed = ring.remove(at);
+        let removed = if at == 0 { ring.pop_front() } else { ring.remove(at) };
         if ring.is_empty() {
             rings.remove(&ring_of(key));
         } else if ring.capacity() > KEPT_CAPACITY.max(ring.len() * 4) {

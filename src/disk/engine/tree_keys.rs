@@ -92,13 +92,16 @@ impl<'a> KeysView<'a> {
     /// The index at which the key is or would be. The keys from index `first` on must be sorted.
     pub(super) fn search(self, first: usize, key: &[u8]) -> Result<usize, usize> {
         let prefix = self.prefix();
-        let Some(rest) = key.strip_prefix(prefix) else {
+        let Some((_, rest)) = key.split_at_checked(prefix.len()).filter(|it| it.0 == prefix) else {
             return Err(if key < prefix { first } else { self.len() });
         };
         let (wanted, marks) = (head(rest), self.marks.get(first + 1..).unwrap_or_default());
         let mut at = first + marks.partition_point(|mark| head_of(mark) < wanted);
         while self.marks.get(at + 1).is_some_and(|mark| head_of(mark) == wanted) {
-            match self.suffix(at).cmp(rest) {
+            let suffix = self.suffix(at);
+            // Of a short one, the mark has all bytes.
+            let is_short = suffix.len().min(rest.len()) <= size_of_val(&wanted);
+            match if is_short { suffix.len().cmp(&rest.len()) } else { suffix.cmp(rest) } {
                 Ordering::Less => at += 1,
                 Ordering::Equal => return Ok(at),
                 Ordering::Greater => break,

@@ -72,7 +72,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.applied() > before
     }
 
-    fn follow_slot(&mut self, Executed { slot, entry, command }: Executed) {
+    fn follow_slot(&mut self, Executed { slot, entry, contents, outcome }: Executed) {
         if let Some(rebuild) = self.snapshots.rebuild() {
             rebuild.applied(slot, &entry);
         }
@@ -82,14 +82,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if let Some(batch) = self.node.applied.renewed() {
             self.questions.renewals.applied(batch, &self.node);
         }
-        let Some((command, outcome)) = command else { return };
-        let Some(outcome) = outcome else { return self.handout.void(&command) };
-        if self.admission.follows(&command)
+        let Some(command) = contents.as_ref().and_then(|it| it.command.as_ref()) else { return };
+        let Some(outcome) = outcome else { return self.handout.void(command) };
+        if self.admission.follows(command)
             && let Some(store) = self.node.applied.store()
         {
-            self.admission.applied(&command, outcome, store);
+            self.admission.applied(command, outcome, store);
         }
-        self.downstreams.applied(&command, outcome, self.node.applied.cluster_version());
-        self.handout.applied(&command, outcome, &mut self.node);
+        self.downstreams.applied(command, outcome, self.node.applied.cluster_version());
+        self.handout.applied(command, outcome, &mut self.node);
     }
 }

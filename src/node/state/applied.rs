@@ -48,8 +48,10 @@ pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
 pub(crate) struct Executed {
     pub(crate) slot: Slot,
     pub(crate) entry: Arc<Entry<Bytes>>,
-    /// Its command, where there is a store to execute it, and its outcome unless it is void.
-    pub(crate) command: Option<(Command, Option<Outcome>)>,
+    /// What the entry holds, where there is a store to execute it.
+    pub(crate) contents: Option<Box<Contents>>,
+    /// That of its command, unless that is void.
+    pub(crate) outcome: Option<Outcome>,
 }
 
 /// Bytes of log read at once while a store is rebuilt.
@@ -275,7 +277,7 @@ impl Applied {
             if self.slot.0.is_multiple_of(PREFETCHED_MAX as u64) {
                 self.prefetch(self.backlog.entries().take(PREFETCHED_MAX));
             }
-            let contents = contents(entry, self.store.is_some());
+            let contents = Box::new(contents(entry, self.store.is_some()));
             let every = self.backlog.pacing.large_every;
             let is_large = |store: &&Store<_>| {
                 every.is_some_and(|every| self.slot.next().0.is_multiple_of(every))
@@ -317,11 +319,11 @@ impl Applied {
         {
             self.clock.set(self.time, now);
         }
-        let command = contents.command.filter(|_| self.store.is_some());
-        let parts =
-            command.as_ref().and_then(|it| it.operation.request()).map_or(0, |it| it.part_count());
+        let contents = self.store.is_some().then_some(contents);
+        let command = contents.as_ref().and_then(|it| it.command.as_ref());
+        let parts = command.and_then(|it| it.operation.request()).map_or(0, |it| it.part_count());
         self.backlog.count_work(parts);
-        Executed { slot, entry, command: command.map(|command| (command, outcome)) }
+        Executed { slot, entry, contents, outcome }
     }
 
     fn take_in(
@@ -527,14 +529,16 @@ impl Applied {
 fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     let Payload::Command(bytes) = &entry.payload else { return Contents::default() };
     let (mark, inner) = split_mark(bytes);
-    let inner = bytes.slice_ref(inner);
     // A command that this version cannot read is one that no version could write: the codec of its
     // origin checked it. It changes nothing, on any node alike.
-    let is_wanted = has_store || publishes_bundle(&inner);
-    let command = is_wanted.then(|| decode_command(&inner).ok()).flatten();
-    let upkeep = command.is_none().then(|| decode_upkeep(&inner).ok()).flatten();
-    let renewal = (has_store && command.is_none()).then(|| decode_renewal(&inner)).flatten();
-    Contents { mark, command, upkeep, renewal }
+    let inner = bytes.slice_ref(inner);
+    if (has_store || publishes_bundle(&inner))
+        && let Ok(command) = decode_command(&inner)
+    {
+        return Contents { mark, command: Some(command), upkeep: None, renewal: None };
+    }
+    let renewal = has_store.then(|| decode_renewal(&inner)).flatten();
+    Contents { mark, command: None, upkeep: decode_upkeep(&inner).ok(), renewal }
 }
 
 #[cfg(test)]

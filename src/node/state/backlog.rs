@@ -119,7 +119,8 @@ impl Backlog {
 
 /// The next slot, decoded, and perhaps applied already to a copy of the store.
 pub(crate) struct Prepared {
-    pub(super) contents: Contents,
+    /// Boxed, for it is passed on several times.
+    pub(super) contents: Box<Contents>,
     pub(super) applied: Option<Box<(Store<MemoryEngine>, Option<Outcome>)>>,
 }
 
@@ -131,7 +132,7 @@ impl LargeSlot {
     pub(super) fn new(
         store: &Store<MemoryEngine>,
         stamp: ClusterTime,
-        contents: Contents,
+        contents: Box<Contents>,
     ) -> (LargeSlot, SlotTask) {
         let (done, mut copy) = (Arc::default(), store.fork());
         let large = LargeSlot(Arc::clone(&done));

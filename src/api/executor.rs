@@ -17,7 +17,6 @@ use crate::tenants::loans::Loans;
 use crate::tenants::pool::Pool;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::words::request::Consistency;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,7 +46,7 @@ pub(super) struct Executor<B> {
     pub(super) workers: Workers,
     /// For large imports, which are in memory as a whole.
     pub(super) imports: Arc<Pool>,
-    verbs: BTreeMap<&'static str, VerbMetrics>,
+    verbs: Vec<(&'static str, VerbMetrics)>,
     pub(super) coordination: CoordinationMetrics,
     pub(super) last_backup: LastBackup,
     pub(super) samples: Arc<Samples>,
@@ -83,7 +82,7 @@ impl<B: Backend> Executor<B> {
 
     /// Counts an answer.
     pub(super) fn count(&self, verb: &'static str, started: Instant, failure: Option<&Failure>) {
-        if let Some(metrics) = self.verbs.get(verb) {
+        if let Some((_, metrics)) = self.verbs.iter().find(|(name, _)| *name == verb) {
             let code = failure.map_or(Ok(()), |failure| Err(failure.code.general().name()));
             metrics.answered(code, started.elapsed());
         }

@@ -55,7 +55,6 @@ use crate::wire::show::answer::render_failure;
 use crate::wire::words::grammar::VERBS;
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[doc(hidden)]
@@ -72,7 +71,7 @@ pub fn show_in(metrics: &Metrics) {
 }
 
 /// The numbers of each verb, which are on the page from now on.
-fn numbers(metrics: &ApiMetrics) -> BTreeMap<&'static str, VerbMetrics> {
+fn numbers(metrics: &ApiMetrics) -> Vec<(&'static str, VerbMetrics)> {
     let of = |verb| (verb, metrics.verb(verb, Code::GENERAL.map(Code::name)));
     VERBS.iter().map(|spec| of(spec.name)).collect()
 }

@@ -24,7 +24,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
@@ -134,6 +134,8 @@ pub(super) struct Socket<S> {
     held: Option<Reservation>,
     control: SocketControl,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// The task that `cut` will wake.
+    waiter: Option<Waker>,
     pause: Option<Pin<Box<Sleep>>>,
     closing: Option<Pin<Box<Sleep>>>,
     /// Runs since nothing more is sent.
@@ -155,6 +157,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             held: None,
             control,
             cut,
+            waiter: None,
             pause: None,
             closing: None,
             hung_up: None,
@@ -207,6 +210,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             if let Poll::Ready(result) = work(self, context) {
                 return Poll::Ready(result);
             }
+            if self.waiter.as_ref().is_some_and(|it| it.will_wake(context.waker())) {
+                return Poll::Pending;
+            }
+            self.waiter = Some(context.waker().clone());
             ready!(self.cut.as_mut().poll(context));
         }
         Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()))

@@ -77,7 +77,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             rebuild.applied(slot, &entry);
         }
         if let Some(store) = self.node.applied.store() {
-            self.questions.watches.follow(store);
+            self.questions.watches.follow_slot(store);
         }
         if let Some(batch) = self.node.applied.renewed() {
             self.questions.renewals.applied(batch, &self.node);

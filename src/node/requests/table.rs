@@ -18,8 +18,9 @@ pub(crate) trait Waits {
     fn is_over(&self, now: Duration) -> bool;
 }
 
-/// Requests by their tokens. It can be read as a map.
-pub(crate) struct Table<T>(BTreeMap<u64, T>);
+/// Requests by their tokens. It can be read as a map. They are boxed, because a tree moves
+/// the neighbours of each row that leaves.
+pub(crate) struct Table<T>(BTreeMap<u64, Box<T>>);
 
 impl<T> Default for Table<T> {
     fn default() -> Table<T> {
@@ -28,9 +29,9 @@ impl<T> Default for Table<T> {
 }
 
 impl<T> Deref for Table<T> {
-    type Target = BTreeMap<u64, T>;
+    type Target = BTreeMap<u64, Box<T>>;
 
-    fn deref(&self) -> &BTreeMap<u64, T> {
+    fn deref(&self) -> &BTreeMap<u64, Box<T>> {
         &self.0
     }
 }
@@ -48,19 +49,19 @@ impl<T: Waits> Table<T> {
     /// When it is full: the caller refuses the request then, in its own words.
     pub(crate) fn insert(&mut self, token: u64, request: T) {
         assert!(!self.is_full(), "there is no room for more {}", T::NAME);
-        self.0.insert(token, request);
+        self.0.insert(token, Box::new(request));
     }
 
     pub(crate) fn get_mut(&mut self, token: &u64) -> Option<&mut T> {
-        self.0.get_mut(token)
+        self.0.get_mut(token).map(|request| &mut **request)
     }
 
     pub(crate) fn rows_mut(&mut self) -> impl Iterator<Item = (&u64, &mut T)> {
-        self.0.iter_mut()
+        self.0.iter_mut().map(|(token, request)| (token, &mut **request))
     }
 
     pub(crate) fn remove(&mut self, token: &u64) -> Option<T> {
-        self.0.remove(token)
+        self.0.remove(token).map(|request| *request)
     }
 
     /// The tokens of the requests that fit, in order.
@@ -70,7 +71,7 @@ impl<T: Waits> Table<T> {
 
     /// Takes out the requests that fit; the caller answers them.
     pub(crate) fn take(&mut self, fits: impl Fn(&T) -> bool) -> Vec<T> {
-        self.0.extract_if(.., |_, request| fits(request)).map(|(_, request)| request).collect()
+        self.0.extract_if(.., |_, request| fits(request)).map(|(_, request)| *request).collect()
     }
 
     /// Takes out the requests whose time is up; the caller answers them.

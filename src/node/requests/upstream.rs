@@ -266,7 +266,7 @@ impl Upstream {
             waiting.page == 0 && waiting.asked.is_some_and(|asked| waited(asked.max(floor)))
         };
         self.unsettled.is_some_and(|since| waited(since.max(self.leaderless)))
-            || self.lookups.values().any(waits)
+            || self.lookups.values().any(|it| waits(it))
     }
 
     /// The next probe, if a read has waited for long.
@@ -274,7 +274,7 @@ impl Upstream {
         let is_slow = |waiting: &Waiting| {
             waiting.may_take_long() && waiting.asked.is_some_and(|at| now >= at + PROBE_EVERY)
         };
-        (self.probes.is_due(now) && self.lookups.values().any(is_slow)).then(|| {
+        (self.probes.is_due(now) && self.lookups.values().any(|it| is_slow(it))).then(|| {
             let (token, question) = self.probes.next(now);
             StoreCall::Ask { token: self.base.wrapping_add(token), patience: STUCK_AFTER, question }
         })
@@ -482,7 +482,7 @@ impl Upstream {
             self.probes.on_answer(token, now);
         }
         let is_question = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Answer { .. });
-        if self.lookups.get(&token).is_some_and(is_question)
+        if self.lookups.get(&token).is_some_and(|it| is_question(it))
             && let Some(Wanted::Answer { reply, .. }) =
                 self.lookups.remove(&token).map(|it| it.wanted)
         {

@@ -325,8 +325,15 @@ impl Watches {
         }
     }
 
-    /// Takes in the changes that are new. It comes after each slot, so before their compaction.
-    pub(crate) fn follow(&mut self, store: &Store<MemoryEngine>) {
+    /// Comes after each slot, so before the compaction of its changes.
+    pub(crate) fn follow_slot(&mut self, store: &Store<MemoryEngine>) {
+        if !self.cursors.is_empty() {
+            self.follow(store);
+        }
+    }
+
+    /// Takes in the changes that are new.
+    fn follow(&mut self, store: &Store<MemoryEngine>) {
         let (history, revision, seen) = (store.history(), store.revision(), self.matcher.seen());
         if revision == seen {
             return;

@@ -120,6 +120,9 @@ impl<L: Log> AcceptorLog<L> {
 
     /// Takes pledges in; they come out of [`AcceptorLog::next_due`].
     pub(crate) fn hold(&mut self, pledges: Vec<PendingPledge<Bytes>>) {
+        if pledges.is_empty() {
+            return;
+        }
         let room = PLEDGES_WAITING_MAX.saturating_sub(self.held.len());
         self.held.extend(pledges.into_iter().take(room));
     }

@@ -25,7 +25,7 @@ use crate::paxos::replica::Replica;
 use crate::store::Store;
 use crate::store::engine::Engine;
 use crate::store::machine::Contents;
-use crate::store::operation::{Command, Operation};
+use crate::store::operation::Operation;
 use crate::store::order::{Order, Verdict};
 use crate::store::outcome::Outcome;
 use crate::store::prefixes::Prefixes;
@@ -545,6 +545,7 @@ fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
 mod tests {
     use super::*;
     use crate::store::command::SessionId;
+    use crate::store::operation::Command;
     use crate::wire::log::command::encode_command;
 
     fn entry(operation: Operation) -> Entry<Bytes> {

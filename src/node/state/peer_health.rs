@@ -7,6 +7,7 @@ use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber};
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::Outgoing;
+use crate::paxos::follower::direct_read::token_in;
 use crate::paxos::message::{DiskHealth, Message, Statement};
 use crate::wire::peer::condition::Condition;
 use crate::wire::peer::member_call::{KnownMembers, MemberSpace};
@@ -205,8 +206,10 @@ impl PeerTable {
         match message {
             Message::Statement(Statement::HeartbeatAck { ballot, round, chosen, disk, .. }) => {
                 (peer.chosen, peer.disk) = (Some(*chosen), *disk);
-                let sent = self.heartbeats.iter().find(|(b, r, _)| b == ballot && r == round);
-                if let Some((_, _, sent)) = sent {
+                if token_in(*round).is_none()
+                    && let Some((_, _, sent)) =
+                        self.heartbeats.iter().rfind(|(b, r, _)| r == round && b == ballot)
+                {
                     peer.answered(*sent, now);
                 }
             }

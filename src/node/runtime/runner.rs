@@ -36,6 +36,10 @@ const MEMBERS_PER_TICK: usize = 64;
 /// While only heartbeats come, the status is published after so many ticks.
 const IDLE_TICKS: usize = 10;
 
+/// With so many requests under way, more usually reach the sockets after the driver is woken.
+/// Unless a tick is due they are read first, and share the turn and its messages.
+const BUSY_REQUESTS: usize = 4;
+
 /// How the node's thread is watched. It turns at each tick, so it is never idle.
 pub fn watched() -> Watched {
     Watched {
@@ -127,6 +131,9 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 biased;
                 () = self.inbox.arrived() => {}
                 () = &mut timer => {}
+            }
+            if self.driver.pending() >= BUSY_REQUESTS && self.driver.now() < next_tick {
+                tokio::task::yield_now().await;
             }
             let open = self.inbox.take_batch(&mut batch);
             // Before the events: a tick looks which links are backlogged, and links cannot send

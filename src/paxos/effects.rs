@@ -237,7 +237,7 @@ impl<V> Effects<V> {
 
     /// Records to append to the log, in order.
     pub fn take_records(&mut self) -> Vec<Record<V>> {
-        take(&mut self.records)
+        take_leaving_room(&mut self.records)
     }
 
     /// Messages that may leave now.
@@ -253,7 +253,7 @@ impl<V> Effects<V> {
     /// Newly chosen entries: contiguous, in slot order, each exactly once in the life of the
     /// process.
     pub fn take_chosen(&mut self) -> Vec<(Slot, Arc<Entry<V>>)> {
-        take(&mut self.chosen)
+        take_leaving_room(&mut self.chosen)
     }
 
     /// Proposals that were not taken up.
@@ -323,4 +323,15 @@ impl<V> Effects<V> {
     pub(super) fn note(&mut self, note: Note) {
         self.notes.push(note);
     }
+}
+
+/// Slots in a batch of a few dozen clients.
+const USUAL_BATCH: usize = 32;
+
+/// For lists with an item for each slot, which would otherwise grow in steps for each batch.
+fn take_leaving_room<T>(items: &mut Vec<T>) -> Vec<T> {
+    if items.is_empty() {
+        return Vec::new();
+    }
+    std::mem::replace(items, Vec::with_capacity(USUAL_BATCH))
 }

@@ -45,6 +45,10 @@ struct Tally {
 }
 
 impl Tally {
+    fn new(ballot: Ballot, governing: &Configuration) -> Tally {
+        Tally { ballot, voters: Vec::with_capacity(governing.quorums().phase2()) }
+    }
+
     fn add(&mut self, voter: (NodeId, VoterGeneration)) {
         if let Err(at) = self.voters.binary_search(&voter) {
             self.voters.insert(at, voter);
@@ -196,12 +200,11 @@ impl<V: Value> Learner<V> {
         while slot <= last && self.within_reach(slot, configurations.window()) {
             let is_governed = self.is_governed(slot, configurations.window());
             let governing = deciding(configurations, slot);
-            let tally =
-                self.tallies.get_or_insert_with(slot, || Tally { ballot, voters: Vec::new() });
+            let tally = self.tallies.get_or_insert_with(slot, || Tally::new(ballot, governing));
             if tally.ballot < ballot && planted!(VotesOfAllBallots) {
                 tally.ballot = ballot;
             } else if tally.ballot < ballot {
-                *tally = Tally { ballot, voters: Vec::new() };
+                *tally = Tally::new(ballot, governing);
             }
             if tally.ballot == ballot {
                 tally.add((from, generation));

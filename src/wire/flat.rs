@@ -1,8 +1,8 @@
 //! MessagePack without serde, for the layouts that every request passes through. Serde takes about
 //! four times as many instructions for them.
 //!
-//! Serde still defines each layout: the same bytes are written here, and input in any other form
-//! is left to it, to be read or refused. The markers are those of the
+//! Serde still defines each layout: the same bytes are written here, and [`decode`] leaves input
+//! in any other form to it. The markers are those of the
 //! [specification](https://github.com/msgpack/msgpack/blob/master/spec.md#formats).
 
 use super::DecodeError;

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub struct Ballots {
     issued: BTreeMap<Ballot, (Machine, u64)>,
+    incarnations: BTreeMap<u64, (Machine, u64)>,
     leaders: BTreeMap<Ballot, (Machine, u64)>,
     proposals: BTreeMap<(Ballot, Slot), EntryDigest>,
 }
@@ -21,6 +22,11 @@ impl Ballots {
     pub fn issued(&mut self, ballot: Ballot, machine: Machine, life: u64) {
         if let Some((other, _)) = self.issued.insert(ballot, (machine, life)) {
             violated("ballots", &format!("{ballot} was issued by {other} and now by {machine}"));
+        }
+        if *self.incarnations.entry(ballot.incarnation.0).or_insert((machine, life))
+            != (machine, life)
+        {
+            violated("ballots", &format!("{ballot} has the incarnation of another process"));
         }
     }
 

@@ -58,6 +58,11 @@ impl Chosen {
         }
     }
 
+    /// The highest slot that a quorum has voted for, whether or not any node knows.
+    pub fn highest(&self) -> Slot {
+        self.values.last_key_value().map_or(Slot(0), |(slot, _)| *slot)
+    }
+
     /// A proposal was seen, on its way or in a log.
     pub fn proposed(&mut self, slot: Slot, ballot: Ballot, entry: EntryDigest) {
         self.proposals.entry(slot).or_default().insert(ballot, entry);

@@ -84,6 +84,11 @@ impl Members {
         }
     }
 
+    /// Whether a log ever said durably that it is this voter's.
+    pub fn was_durable(&self, voter: Voter) -> bool {
+        self.voters.contains(&voter)
+    }
+
     /// As which voter the machine votes.
     pub fn voter(&self, machine: Machine) -> Option<Voter> {
         self.generations.get(&machine).map(|generation| (machine, *generation))

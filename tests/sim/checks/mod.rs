@@ -48,6 +48,10 @@
 //!   Source: ours; older programs would skip it.
 //! * `elections.rs`: once the network is well, ballots are few.
 //!   Source: statistics; progress cannot be promised (Fischer, Lynch, Paterson 1985).
+//! * `conduct/`: each step of a process keeps the rules of the protocol; in ordinary histories.
+//!   Source: ours.
+//! * `space.rs`: histories stay within their limit, and no request id is dropped young.
+//!   Source: ours.
 //! * `queues.rs`: every queue keeps within its bound.
 //!   Source: house rule: every queue is bounded.
 //!
@@ -59,6 +63,7 @@ pub mod acknowledged;
 pub mod agreement;
 pub mod ballots;
 pub mod chosen;
+pub mod conduct;
 pub mod coordination;
 pub mod copies;
 pub mod digests;
@@ -70,6 +75,7 @@ pub mod promises;
 pub mod queues;
 pub mod sessions;
 pub mod snapshots;
+pub mod space;
 pub mod time;
 pub mod validity;
 pub mod versions;
@@ -120,6 +126,7 @@ pub struct Checks {
     pub durability: durability::Durability,
     pub snapshots: snapshots::Snapshots,
     pub members: members::Members,
+    pub space: space::Space,
     pub time: time::Time,
     pub versions: versions::Versions,
 }
@@ -144,6 +151,7 @@ impl Checks {
             durability: Default::default(),
             snapshots: snapshots::Snapshots::new(shape.snapshot_after),
             members: Default::default(),
+            space: Default::default(),
             time: time::Time::new(shape.drift_per_mille),
             versions: Default::default(),
         }
@@ -215,7 +223,9 @@ impl Checks {
                         self.versions.learned(slot, &what);
                         self.snapshots.learned(slot, &what);
                         self.coordination.borrow_mut().leases.learned(slot, &what);
-                        self.time.learned(slot, entry, &what);
+                        if self.time.learned(slot, entry, &what) {
+                            self.space.learned(slot, &what);
+                        }
                     }
                 }
                 Record::Installed(point) => {

@@ -115,6 +115,12 @@ impl Promises {
         self.acceptors.get(&machine).is_some_and(|acceptor| acceptor.said > Ballot::ZERO)
     }
 
+    /// The highest ballot and the highest slot in the durable records of a machine.
+    pub fn highest(&self, machine: Machine) -> (Ballot, Slot) {
+        let Some(acceptor) = self.acceptors.get(&machine) else { return Default::default() };
+        (acceptor.durable, acceptor.votes.keys().next_back().copied().unwrap_or(acceptor.chosen))
+    }
+
     /// A vote is appended.
     pub fn accepts(&mut self, machine: Machine, ballot: Ballot) {
         let acceptor = self.acceptors.entry(machine).or_default();

@@ -56,10 +56,10 @@ impl Time {
         self.latest.is_some()
     }
 
-    /// A node learned that the slot holds this.
-    pub fn learned(&mut self, slot: Slot, digest: EntryDigest, entry: &Entry<Bytes>) {
+    /// A node learned that the slot holds this. Answers whether that is news, and not void.
+    pub fn learned(&mut self, slot: Slot, digest: EntryDigest, entry: &Entry<Bytes>) -> bool {
         if slot.0 != self.times.len() as u64 + 1 {
-            return;
+            return false;
         }
         let made = self.made.remove(&(slot, digest));
         let before = self.times.last().copied().unwrap_or_default();
@@ -73,7 +73,7 @@ impl Time {
         self.times.push(if is_void { before } else { before.max(entry.stamp) });
         // Without marks, an old leader's stamp may come back at any time.
         if is_void || leadership.is_none() || entry.stamp <= before {
-            return;
+            return !is_void;
         }
         let made = made.expect("what is chosen was proposed");
         let ahead = i128::from(entry.stamp.0) - i128::from(made * self.rate);
@@ -85,6 +85,7 @@ impl Time {
             Some((least, _)) if least <= ahead => {}
             _ => self.least_ahead = Some((ahead, slot)),
         }
+        true
     }
 
     /// A store has applied this slot, and shows this time.

@@ -29,6 +29,9 @@ pub fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
     let mut world = World::new(seed, shape, tape);
     world.run_faults();
     world.heal_and_check();
+    if world.shape.rots {
+        world.rot();
+    }
     let checks = &world.checks;
     let coordination = checks.coordination.borrow().counts.clone();
     Stats {

@@ -641,7 +641,22 @@ impl World {
             reply,
         };
         self.event(machine, Event::Write(write));
+        if let Some(Err(RequestError::NoSpace(why))) = &*answer.0.lock().unwrap()
+            && why.contains("store_bytes_max")
+        {
+            self.check_full(machine);
+        }
         Waiting::Write { request, answer }
+    }
+
+    /// A node says that its store is full. That must be because of data, and not of request ids.
+    fn check_full(&self, machine: Machine) {
+        let store = self.nodes[&machine].driver.as_ref().and_then(|driver| driver.store());
+        let Some((store, limit)) = store.zip(self.shape.store_limit) else { return };
+        let data = store.memory() - store.request_ids().1;
+        if data < limit - limit / 8 {
+            violated("space", &format!("{machine} is full with {data} bytes of data of {limit}"));
+        }
     }
 
     /// A register.

@@ -15,6 +15,7 @@
 //!
 //! The cost is a copy of everything that is overwritten, until the next sync.
 
+use crate::checks::violated;
 use crate::random::Random;
 use paxos_ssh::disk::files::{Handle, Storage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -222,6 +223,12 @@ impl State {
         }
     }
 
+    /// Whether a file has writes after its last sync, on a disk whose syncs work.
+    fn awaits_sync(&self, path: &Path) -> bool {
+        !self.lies
+            && self.names.get(path).is_some_and(|file| !self.files[*file].unsynced.is_empty())
+    }
+
     /// Whether there is room for a file to be so long.
     fn fits(&self, file: usize, length: usize) -> bool {
         let more = length.saturating_sub(self.files[file].cache.len());
@@ -395,7 +402,7 @@ impl SimDisk {
     /// A bit of the last byte of this file changes its value.
     pub fn flip_last_bit_of(&self, path: &Path) {
         let state = &mut *self.state();
-        let file = state.names[path];
+        let Some(&file) = state.names.get(path) else { return };
         *state.files[file].cache.last_mut().expect("it is not empty") ^= 1;
     }
 
@@ -505,6 +512,9 @@ impl Storage for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if to.extension().is_some_and(|it| it == "log") && self.state().awaits_sync(from) {
+            violated("durability", &format!("{} is named before it is synced", to.display()));
+        }
         let (from, to) = (from.to_owned(), to.to_owned());
         self.state().change(|state| {
             let missing = || io::Error::from(io::ErrorKind::NotFound);

@@ -4,7 +4,10 @@
 use crate::checks::Machine;
 use crate::world::requests::{Pending, put};
 use crate::world::{Action, World};
+use paxos_ssh::node::state::event::{Event, TakeSnapshot};
 use paxos_ssh::store::command::Outcome;
+use paxos_ssh::wire::peer::member_call::MemberMessage;
+use std::time::Duration;
 
 /// Longer than the two seconds that an outage may take from a lease.
 const OUTAGE_MICROS: (u64, u64) = (2_200_000, 4_500_000);
@@ -24,6 +27,16 @@ const DOWN_MICROS: (u64, u64) = (200_000, 900_000);
 /// The old leader can send at once, and receives from each peer within this time.
 const RECONNECT_MICROS: u64 = 200_000;
 
+/// The writers of a crowd, and how long they wait.
+const CROWD: (u64, u64) = (20, 200);
+const CROWD_MILLIS: (u64, u64) = (10, 300);
+
+/// Longer than a node may lag without saying so.
+const STARVATION_MICROS: u64 = 6_500_000;
+
+/// From half a promotion to the restart.
+const RESTART_MICROS: (u64, u64) = (3_000_000, 6_000_000);
+
 /// See the module's documentation.
 #[derive(Debug, Clone, Copy)]
 pub enum Episode {
@@ -32,6 +45,14 @@ pub enum Episode {
     /// The leader is frozen and cut off until its successor fails just after it answers a write. It
     /// returns with its old ballot to followers that have promised a higher one.
     Comeback,
+    /// Many clients write at one node at once, and give up soon.
+    Crowd,
+    /// The other threads of one node get no processor, so its store falls behind its log.
+    Starvation,
+    /// An operator takes a backup at each node.
+    Backups,
+    /// An operator begins to make this node a voter, and gives up. It restarts seconds later.
+    HalfPromotion(Machine),
 }
 
 /// What an episode does next.
@@ -50,6 +71,10 @@ impl World {
         match step {
             Step::Begin(Episode::Outage) => self.outage(),
             Step::Begin(Episode::Comeback) => self.freeze_leader(),
+            Step::Begin(Episode::Crowd) => self.crowd(),
+            Step::Begin(Episode::Starvation) => self.starve(),
+            Step::Begin(Episode::Backups) => self.take_backups(),
+            Step::Begin(Episode::HalfPromotion(machine)) => self.promote_halfway(machine),
             Step::AwaitSuccessor { old, looks: 0 } => self.come_back(old),
             Step::AwaitSuccessor { old, looks } => {
                 if let Some(new) = self.newest_leader().filter(|new| *new != old) {
@@ -94,6 +119,44 @@ impl World {
 
     fn peers_of(&self, machine: Machine) -> Vec<Machine> {
         self.nodes.keys().copied().filter(|peer| *peer != machine).collect()
+    }
+
+    fn crowd(&mut self) {
+        let machine = self.any_machine();
+        if !self.is_awake(machine) {
+            return;
+        }
+        self.note(&format!("a crowd writes at {machine}"));
+        let timeout = Duration::from_millis(self.random.between(CROWD_MILLIS.0, CROWD_MILLIS.1));
+        for _ in 0..self.random.between(CROWD.0, CROWD.1) {
+            self.send_write(machine, put("hot", ""), None, timeout);
+        }
+        *self.stats.faults.entry("crowd").or_default() += 1;
+    }
+
+    fn starve(&mut self) {
+        let machine = self.any_machine();
+        self.note(&format!("the threads of {machine} starve"));
+        self.starved.insert(machine, self.micros() + STARVATION_MICROS);
+        *self.stats.faults.entry("starved store").or_default() += 1;
+    }
+
+    fn take_backups(&mut self) {
+        for machine in self.nodes.keys().copied().collect::<Vec<_>>() {
+            let (backup, reply) = Pending::new();
+            self.event(machine, Event::TakeSnapshot(TakeSnapshot { reply }));
+            if let Some(Ok(Some(backup))) = backup.take() {
+                self.checks.members.installed(machine, &backup.head.point);
+            }
+        }
+    }
+
+    fn promote_halfway(&mut self, machine: Machine) {
+        let asker = self.any_machine();
+        self.note(&format!("{machine} is told to become a voter"));
+        self.event(machine, Event::Members(asker, MemberMessage::BecomeVoter));
+        let micros = self.random.between(RESTART_MICROS.0, RESTART_MICROS.1);
+        self.after(micros, Action::Crash { machine, length: DOWN_MICROS.0 });
     }
 
     fn outage(&mut self) {

@@ -16,13 +16,16 @@ pub mod losses;
 pub mod network;
 pub mod node;
 pub mod operators;
+mod ordinary;
 mod reports;
 pub mod requests;
+mod rot;
 pub mod shape;
 pub mod snapshots;
 pub mod tap;
 mod threads;
 
+use crate::checks::conduct::{Conduct, Input, Observed};
 use crate::checks::{Checks, Machine, violated};
 use crate::random::Random;
 use crate::scenarios::storage::damaged_memory::Memory;
@@ -50,6 +53,7 @@ use paxos_ssh::paxos::effects::Note;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::store::command::Outcome;
+use paxos_ssh::transport::Lane;
 use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
 use paxos_ssh::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
 use paxos_ssh::wire::peer::condition::Report;
@@ -87,6 +91,9 @@ const ASLEEP_MAX: usize = 5_000;
 
 /// Every so many events a process tells how deep its queues are.
 const DEPTHS_EVERY: u64 = 16;
+
+/// A larger message would delay heartbeats and votes on their lane.
+const URGENT_BYTES_MAX: usize = 64 << 10;
 
 /// What is due at some time.
 pub enum Action {
@@ -168,6 +175,8 @@ pub enum Action {
     Fault,
     Episode(Step),
     Operate,
+    /// An operator asks this node for any change of the members.
+    Change(Machine),
     Join,
     Client(u64),
     Actor(usize),
@@ -203,6 +212,7 @@ pub struct World {
     pub atlas: Atlas,
     pub memory: Memory,
     pub checks: Checks,
+    conduct: Conduct,
     pub stats: Stats,
     pub tape: Tape,
     /// Where to go on reading a process's recorder.
@@ -248,6 +258,7 @@ impl World {
             atlas: Atlas::new(&shape),
             memory: Memory::default(),
             checks: Checks::new(&shape),
+            conduct: Conduct::default(),
             stats: Stats::default(),
             tape: tape.clone(),
             recorders: BTreeMap::new(),
@@ -261,6 +272,11 @@ impl World {
             cuts_transfers: 0,
             shape,
         };
+        for (one, near) in (1..).zip(&world.shape.site_millis) {
+            for (other, far) in (1..one).zip(&world.shape.site_millis) {
+                world.network.set_distance((NodeId(one), NodeId(other)), near + far);
+            }
+        }
         world.form();
         for client in 0..world.shape.clients {
             world.add_client(client);
@@ -412,13 +428,14 @@ impl World {
         } else {
             self.checks.started(machine, &found);
         }
+        self.conduct.started(machine);
         self.find_snapshots(machine);
         self.recorders.insert(machine, (life, 0));
         if let Some(bytes) = self.shape.store_limit {
             self.event(machine, Event::StoreLimit(StoreLimit { bytes, is_default: false }));
         }
         if let Some(bytes) = self.shape.coordination.history_limit {
-            self.hand(machine, |driver| driver.set_history_limit(bytes));
+            self.hand(machine, &Input::Other, |driver| driver.set_history_limit(bytes));
         }
         self.connect(machine);
         self.tell_promise(machine);
@@ -795,6 +812,7 @@ impl World {
             Action::Fault => self.fault(),
             Action::Episode(step) => self.episode(step),
             Action::Operate => self.operate(),
+            Action::Change(machine) => self.ask_hastily(machine),
             Action::Join => self.join(),
             Action::Client(id) => self.client(id),
             Action::Actor(at) => self.actor(at),
@@ -837,17 +855,18 @@ impl World {
             }
             return;
         }
-        self.hand(machine, |driver| driver.take_in(event));
+        self.hand(machine, &Input::of(&event), |driver| driver.take_in(event));
     }
 
     /// Gives a process that is awake something to take in.
-    fn hand(&mut self, machine: Machine, give: impl FnOnce(&mut SimDriver)) {
+    fn hand(&mut self, machine: Machine, input: &Input, give: impl FnOnce(&mut SimDriver)) {
         self.set_clocks(machine);
         let node = self.nodes.get_mut(&machine).unwrap();
         let Some(driver) = &mut node.driver else { return };
         give(driver);
         let (life, gathers) = (node.life, std::mem::replace(&mut node.gathers, true));
         let notes = driver.take_notes();
+        self.judge_conduct(machine, input, &notes);
         self.observe(machine, notes);
         self.collect(machine);
         if gathers {
@@ -875,9 +894,39 @@ impl World {
         let Some(driver) = &mut node.driver else { return };
         driver.finish();
         let notes = driver.take_notes();
+        self.judge_conduct(machine, &Input::EndOfTurn, &notes);
         self.observe(machine, notes);
         self.collect(machine);
         self.spend_turn(machine);
+    }
+
+    /// Whether no disk and no store was ever damaged.
+    fn is_intact(&self) -> bool {
+        !self.atlas.has_damage() && self.memory.tainted.is_empty()
+    }
+
+    fn judge_conduct(&mut self, machine: Machine, input: &Input, notes: &[Note]) {
+        if !self.shape.judges_conduct {
+            return;
+        }
+        let node = &self.nodes[&machine];
+        if node.waited.load(Ordering::Relaxed) {
+            violated(
+                "conduct",
+                &format!("{machine} reads its log on the thread that serves peers"),
+            );
+        }
+        let seen = Observed {
+            id: node.id,
+            driver: node.driver.as_ref().expect("it has taken a step"),
+            input,
+            notes,
+            records: &node.appended.lock().unwrap(),
+            sent: &node.outbox.lock().unwrap(),
+            is_intact: self.is_intact(),
+            turn_work_max: self.shape.speed.turn_work_max,
+        };
+        self.conduct.judge(machine, seen, &self.checks);
     }
 
     /// Lets the checks see what a process did.
@@ -899,6 +948,7 @@ impl World {
             self.checks.copies.applied(machine, store.applied(), learned, store.cluster_version());
             self.checks.versions.applied(machine, store.applied(), store.cluster_version());
             self.stats.history_bytes_max = self.stats.history_bytes_max.max(store.history_memory());
+            self.checks.space.applied(store);
             self.checks.digests.applied(machine, store.applied(), store.digest());
             self.checks.time.applied(machine, store.applied(), store.time());
             self.checks.coordination.borrow_mut().applied(store, self.now_micros);
@@ -910,6 +960,9 @@ impl World {
         }
         for note in notes {
             self.checks.noted(machine, life, &note);
+            if self.shape.are_operators_hasty && matches!(note, Note::Leading(_)) {
+                self.hasten(machine);
+            }
             self.clashes += u64::from(matches!(note, Note::ProposerClash(_)));
             if matches!(note, Note::Fenced { .. }) {
                 if !self.atlas.is_forgetful(machine) {
@@ -1003,6 +1056,12 @@ impl World {
                 self.checks.sent(machine, message);
             }
             let (bytes, lane) = (encoded.len(), lane(&message, encoded.len()));
+            if lane == Lane::Consensus && bytes > URGENT_BYTES_MAX {
+                violated(
+                    "conduct",
+                    &format!("{machine} sends {bytes} bytes in front of its votes"),
+                );
+            }
             for peer in to {
                 for micros in
                     self.transmit((id, peer), &Parcel { message: Some(&message), bytes, lane })

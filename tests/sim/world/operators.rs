@@ -22,6 +22,9 @@ const MEMBERS_VERSION: u16 = 3;
 /// At so many looks in a thousand the members are to change.
 const CHANGE_PER_MILLE: u64 = 300;
 
+/// Hasty operators ask so many new leaders for a change, and follow so many requests with another.
+const HASTE_PER_MILLE: u64 = 500;
+
 /// At so many looks in a thousand a disk is lost, once in a history.
 const LOSS_PER_MILLE: u64 = 60;
 
@@ -115,6 +118,26 @@ impl World {
                 MemberChange::Quorums { phase1: phase1 as u16, phase2: phase2 as u16 }
             }
         }
+    }
+
+    /// Perhaps an operator asks this node for a change, within the time that a slot takes.
+    pub(super) fn hasten(&mut self, machine: Machine) {
+        if self.random.per_mille(HASTE_PER_MILLE) {
+            let micros =
+                self.random.below(2 * self.shape.delay_max_micros + self.shape.sync_max_micros);
+            self.after(micros, Action::Change(machine));
+        }
+    }
+
+    pub(super) fn ask_hastily(&mut self, machine: Machine) {
+        if !self.faulty || !self.is_up(machine) {
+            return;
+        }
+        let name = format!("node{}", self.any_machine().0);
+        let change =
+            if self.random.per_mille(500) { self.draw_address(name) } else { self.draw_change() };
+        self.ask_for(machine, change);
+        self.hasten(machine);
     }
 
     fn change_members(&mut self, change: MemberChange) {

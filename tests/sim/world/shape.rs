@@ -54,6 +54,8 @@ pub struct Load {
     pub readers: u64,
     /// They undo what the transactors write.
     pub undoers: u64,
+    /// They ask for what must be refused.
+    pub intruders: u64,
     pub lessees: u64,
     /// They put keys with a TTL.
     pub announcers: u64,
@@ -172,6 +174,14 @@ pub struct Shape {
     pub slow_disks: BTreeMap<u64, u64>,
     /// A node whose directory was copied to a second machine, and which runs there, too.
     pub cloned: Option<u64>,
+    /// The round trip from each node to a hub that all links pass; empty within one site.
+    pub site_millis: Vec<u64>,
+    /// Whether several operators ask for changes at once, and as soon as a node leads.
+    pub are_operators_hasty: bool,
+    /// Whether a file is damaged at the end: see `rot`.
+    pub rots: bool,
+    /// Whether each step of a process is checked: see `checks::conduct`.
+    pub judges_conduct: bool,
 }
 
 /// The first cluster version with transactions, watches and leases.
@@ -240,16 +250,6 @@ const NARROW_PER_MILLE: u64 = 150;
 const BYTES_PER_SECOND: (u64, u64) = (125_000, 125_000_000);
 const BULKY_BYTES_PER_SECOND_MIN: u64 = 3_750_000;
 
-/// Of ordinary histories from cluster version 4 on, so many have a client that replays, so many an
-/// outage, and so many leaders that come back.
-const REPLAY_PER_MILLE: u64 = 150;
-const OUTAGE_PER_MILLE: u64 = 150;
-const COMEBACK_PER_MILLE: u64 = 300;
-
-/// An episode needs a cluster that works, so other faults are rare in so many of its histories.
-const QUIET_PER_MILLE: u64 = 600;
-const QUIET_FAULT_EVERY_MILLIS: u64 = 2_000;
-
 /// Any size between these, small ones as often as large ones: each doubling is as likely as the
 /// next.
 fn draw_size((least, most): (u64, u64), random: &mut Random) -> u64 {
@@ -304,36 +304,6 @@ fn draw_kinds(random: &mut Random) -> Vec<Kind> {
 }
 
 impl Shape {
-    /// The ordinary history of a seed: that of the default scenario, and of hunts.
-    pub fn ordinary(seed: u64) -> Shape {
-        let random = &mut Random::new(seed);
-        let mut shape = Shape::draw(random);
-        if shape.version < COORDINATION {
-            return shape;
-        }
-        let (load, raised) = (&mut shape.coordination, shape.raised_after_millis);
-        if random.per_mille(REPLAY_PER_MILLE) {
-            (load.replayers, load.transactors) = (1, load.transactors.max(1));
-        }
-        if random.per_mille(OUTAGE_PER_MILLE) {
-            load.lessees = 3;
-            shape.episodes.push((random.between(raised + 1_000, 5_500), Episode::Outage));
-        }
-        let proposers = shape.roles.iter().filter(|mix| mix.proposes).count();
-        let acceptors = shape.roles.iter().filter(|mix| mix.accepts).count();
-        let has_successor = proposers > 1 && acceptors > shape.phase1.max(shape.phase2).into();
-        if has_successor && random.per_mille(COMEBACK_PER_MILLE) {
-            (load.readers, load.transactors) = (3, load.transactors.max(1));
-            for millis in (raised + 1_000..7_000).step_by(1_500) {
-                shape.episodes.push((millis + random.below(500), Episode::Comeback));
-            }
-        }
-        if !shape.episodes.is_empty() && random.per_mille(QUIET_PER_MILLE) {
-            shape.fault_every_millis = QUIET_FAULT_EVERY_MILLIS;
-        }
-        shape
-    }
-
     /// What ordinary histories share with the scenarios that change a drawn shape.
     pub fn draw(random: &mut Random) -> Shape {
         let roles = draw_roles(random);
@@ -371,6 +341,10 @@ impl Shape {
             bytes_per_second: None,
             slow_disks: BTreeMap::new(),
             cloned: None,
+            site_millis: Vec::new(),
+            are_operators_hasty: false,
+            rots: false,
+            judges_conduct: false,
         };
         let is_apt = |mix: &Mix| mix.proposes && !mix.accepts;
         let apt = (1..).zip(&shape.roles).find(|(_, mix)| is_apt(mix)).map(|(id, _)| id);
@@ -410,7 +384,7 @@ impl Shape {
 
     /// Operators change the members. No disk forgets unnoticed, for which of them may depends on
     /// the members; `losses` says what is demanded after damage that a start notices.
-    fn change_members(&mut self, random: &mut Random) {
+    pub(super) fn change_members(&mut self, random: &mut Random) {
         self.changes = Some([Changes::Any, Changes::Replacement][random.below(2) as usize]);
         self.raised_after_millis = 0;
         self.window = [4, 16, 64][random.below(3) as usize];
@@ -483,6 +457,10 @@ impl Shape {
             bytes_per_second: None,
             slow_disks: BTreeMap::new(),
             cloned: None,
+            site_millis: Vec::new(),
+            are_operators_hasty: false,
+            rots: false,
+            judges_conduct: false,
         }
     }
 

@@ -2,6 +2,7 @@
 //! request on its [`Desk`], and finds the answer there.
 
 mod holders;
+mod intruders;
 mod transactions;
 mod undoers;
 mod watchers;
@@ -34,7 +35,7 @@ const MOVES_PER_MILLE: u64 = 100;
 /// What a client and the world share.
 pub struct Desk {
     id: u64,
-    caller: Caller,
+    caller: RefCell<Caller>,
     /// Of its requests; none for that of all other clients.
     timeout: Cell<Option<Duration>>,
     random: RefCell<Random>,
@@ -160,6 +161,9 @@ impl World {
         for _ in 0..load.undoers {
             self.add_actor(false, undoers::undo);
         }
+        for _ in 0..load.intruders {
+            self.add_actor(false, intruders::intrude);
+        }
         for _ in 0..load.lessees {
             self.add_actor(false, holders::lease);
         }
@@ -191,7 +195,7 @@ impl World {
         let at = self.actors.all.len();
         let desk = Rc::new(Desk {
             id: at as u64 + 1,
-            caller,
+            caller: RefCell::new(caller),
             timeout: Cell::default(),
             random: RefCell::new(Random::new(self.random.next())),
             checks: Rc::clone(&self.checks.coordination),
@@ -234,7 +238,8 @@ impl World {
             if let Some((request, id)) = desk.request.borrow_mut().take_if(|_| is_apt) {
                 let timeout = desk.timeout.get().unwrap_or_else(|| self.answers_within());
                 let patience = timeout + Duration::from_secs(1);
-                let (caller, deadline) = (desk.caller.clone(), self.in_time(machine, timeout));
+                let (caller, deadline) =
+                    (desk.caller.borrow().clone(), self.in_time(machine, timeout));
                 let pending = self.send_request_of(caller, machine, request, id, deadline);
                 actor.waiting = Some((pending, now + patience.as_micros() as u64));
             }

@@ -36,7 +36,7 @@ const OWN_LEASE: LeaseId = LeaseId(-1);
 const TIMEOUT_MILLIS: [u64; 3] = [200, 2_000, 60_000];
 
 /// Three levels of so many operations are legal.
-const WIDTH: usize = 42;
+pub(super) const WIDTH: usize = 42;
 
 /// A new connection of a user who may write under its name and a slash.
 pub fn user(name: &str) -> Caller {
@@ -44,7 +44,7 @@ pub fn user(name: &str) -> Caller {
 }
 
 /// A transaction with these operations, nested as deep as their number needs.
-fn nested(mut operations: Vec<Op>) -> Request {
+pub(super) fn nested(mut operations: Vec<Op>) -> Request {
     while operations.len() > WIDTH {
         operations = operations.chunks(WIDTH).map(|some| Op::Txn(Txn::of(some.to_vec()))).collect();
     }

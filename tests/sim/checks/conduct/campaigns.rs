@@ -1,0 +1,114 @@
+//! When a node campaigns, gives way, and offers its vote.
+
+use super::{Input, Step};
+use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh::paxos::effects::Note;
+use paxos_ssh::paxos::message::Statement;
+use paxos_ssh::paxos::record::Record;
+use std::collections::BTreeMap;
+
+/// Each wait is drawn among a dozen lengths or more, so that many are never equal by chance.
+const EQUAL_WAITS_MAX: u64 = 16;
+
+#[derive(Default)]
+pub(super) struct Campaigns {
+    /// The ballot for which it collects promises.
+    candidacy: Option<Ballot>,
+    /// The ticks at which it began to lead, and last heard of each peer.
+    elected: u64,
+    heard: BTreeMap<NodeId, u64>,
+    /// The tick of the last pre-vote, the wait before it, and how many in a row were as long.
+    pre_votes: (u64, u64, u64),
+}
+
+impl Campaigns {
+    pub(super) fn judge(&mut self, step: &Step<'_>, first_noop: Option<Slot>) {
+        match step.seen.input {
+            Input::Statement(from, _) | Input::Heard(from) => {
+                _ = self.heard.insert(*from, step.ticks)
+            }
+            Input::Tick if step.leads_on() => self.judge_quorum(step),
+            _ => {}
+        }
+        for note in step.seen.notes {
+            match note {
+                Note::PreVoting => self.judge_wait(step),
+                Note::Campaigning(ballot) => {
+                    self.candidacy = Some(*ballot);
+                    judge_reason(step, first_noop);
+                }
+                Note::Leading(_) => (self.candidacy, self.elected) = (None, step.ticks),
+                Note::CampaignLost(_) => self.candidacy = None,
+                Note::Fenced { .. } if !step.seen.records.contains(&Record::Fenced) => {
+                    step.breaks("is fenced, and does not log it");
+                }
+                _ => {}
+            }
+        }
+        for (_, said) in step.statements() {
+            if self.candidacy >= Some(step.after.status.promised)
+                && matches!(said, Statement::PreVoteAnswer { hears: None, .. })
+            {
+                step.breaks("collects promises, and invites a rival");
+            }
+            if let Statement::HeartbeatAck { generation: Some(life), .. }
+            | Statement::PreVoteAnswer { generation: Some(life), .. } = said
+                && !step.checks.members.was_durable((step.seen.id, *life))
+            {
+                step.breaks("names a voter generation that is not durable");
+            }
+        }
+        judge_memory(step);
+    }
+
+    fn judge_quorum(&self, step: &Step<'_>) {
+        let since = step.ticks.saturating_sub(2 * u64::from(step.seen.driver.timing().election));
+        let is_heard = |id: &NodeId| *id == step.seen.id || self.heard.get(id) >= Some(&since);
+        let members = step.replica.governing();
+        if self.elected < since
+            && members.acceptors().filter(is_heard).count() < members.quorums().phase2()
+        {
+            step.breaks("leads on, and has heard no quorum for two election timeouts");
+        }
+    }
+
+    fn judge_wait(&mut self, step: &Step<'_>) {
+        let (last, before, equal) = self.pre_votes;
+        let wait = step.ticks - last;
+        self.pre_votes = (step.ticks, wait, if wait == before { equal + 1 } else { 0 });
+        if equal >= EQUAL_WAITS_MAX {
+            step.breaks(&format!("always waits {before} ticks between pre-votes"));
+        }
+    }
+}
+
+/// A campaign begins.
+fn judge_reason(step: &Step<'_>, first_noop: Option<Slot>) {
+    let Input::Statement(_, said) = step.seen.input else { return };
+    let chosen = step.after.status.chosen;
+    let is_new = step.before.status.leading.is_some() && Some(chosen) < first_noop;
+    match said {
+        Statement::TransferLeadership { .. }
+            if step.replica.governing().quorums().campaign() > 1 =>
+        {
+            step.breaks("takes over without asking whether a quorum answers");
+        }
+        Statement::Refused { .. } | Statement::HeartbeatAck { .. }
+            if is_new && chosen == step.before.status.chosen =>
+        {
+            step.breaks("outbids a rival before its own first no-op is chosen");
+        }
+        _ => {}
+    }
+}
+
+/// A voter that is shown a pledge beyond all that its log holds votes no more.
+fn judge_memory(step: &Step<'_>) {
+    let (Input::RollbackCheck(pledge), id) = (step.seen.input, step.seen.id) else { return };
+    let is_own = step.checks.members.voter(id) == Some((id, pledge.generation));
+    let is_forgotten = (pledge.ballot, pledge.last) > step.checks.promises.highest(id);
+    let is_refused = step.seen.notes.iter().any(|note| matches!(note, Note::Refused(..)));
+    if is_own && is_forgotten && !is_refused && !step.after.status.fenced {
+        step.breaks(&format!("has forgotten {pledge:?}, and votes on"));
+    }
+}

@@ -1,0 +1,146 @@
+//! What a leader proposes by itself, and when. Marks tell that from what phase 1 found, so this
+//! applies from cluster version 4 on.
+
+use super::{Input, Step};
+use crate::checks::digest;
+use crate::scenarios::members::addresses::is_right;
+use bytes::Bytes;
+use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh::paxos::configuration::Configuration;
+use paxos_ssh::paxos::message::{Entry, Payload, Statement, Value};
+use paxos_ssh::wire::log::marks::split_mark;
+use std::collections::{HashMap, HashSet};
+
+/// The first byte of the commands of sessions.
+const SESSION_LAYOUT: u8 = 1;
+
+/// The time of a leader under one ballot.
+#[derive(Default)]
+struct Term {
+    /// The last slot that it has sent.
+    sent: Slot,
+    /// Some batch may have gone to no peer.
+    has_gaps: bool,
+    first_noop: Option<Slot>,
+    has_changed_members: bool,
+    /// By how many nanoseconds its stamps are ahead of its clock.
+    offset: Option<i128>,
+    /// The requests that phase 1 found, and the last slot of each other one.
+    found: HashSet<u64>,
+    requests: HashMap<u64, Slot>,
+}
+
+#[derive(Default)]
+pub(super) struct Proposals {
+    term: Term,
+    /// The last tick at which the client of a forwarded request waits.
+    deadlines: HashMap<(u64, u64), u64>,
+}
+
+impl Proposals {
+    pub(super) fn first_noop(&self) -> Option<Slot> {
+        self.term.first_noop
+    }
+
+    pub(super) fn judge(&mut self, step: &Step<'_>) {
+        if let Input::Statement(_, Statement::Forward { commands, hops }) = step.seen.input {
+            for command in commands {
+                let Some(request) = command.request() else { continue };
+                // A relay may bring back a request of this node, which has other copies.
+                let left = command.clone().take_ticks_left().filter(|_| *hops == 0);
+                let last = self.deadlines.entry(request).or_default();
+                *last = left.map_or(u64::MAX, |left| step.ticks + left).max(*last);
+            }
+        }
+        let Some(own) = step.after.status.leading else { return };
+        if !step.leads_on() {
+            self.term = Term::default();
+        }
+        // A leader that needs no peer may send a batch for the first time when it repeats it.
+        self.term.has_gaps |= step.replica.governing().quorums().phase2() == 1;
+        let may_be_old = self.term.has_gaps && matches!(step.seen.input, Input::Tick);
+        for (_, said) in step.statements() {
+            if let Statement::Accept { ballot, first, entries, chosen, .. } = said
+                && *ballot == own
+                && *first > self.term.sent
+            {
+                for (slot, entry) in (first.0..).map(Slot).zip(entries) {
+                    self.term.sent = slot;
+                    if !may_be_old {
+                        self.judge_entry(step, own, (slot, entry), *chosen);
+                    }
+                }
+            }
+        }
+    }
+
+    fn judge_entry(
+        &mut self,
+        step: &Step<'_>,
+        own: Ballot,
+        (slot, entry): (Slot, &Entry<Bytes>),
+        chosen: Slot,
+    ) {
+        let term = &mut self.term;
+        let bytes = match &entry.payload {
+            Payload::Command(bytes) => bytes,
+            Payload::Configuration(next) => return term.judge_change(step, next, chosen),
+            Payload::Noop | Payload::TruncationPoint(_) => return,
+        };
+        let (mark, command) = split_mark(bytes);
+        let number = bytes.request();
+        let request = number.map_or_else(|| digest(&command), |number| digest(&number));
+        let Some(mark) = mark.filter(|mark| mark.leadership.ballot == own) else {
+            term.found.insert(request);
+            return;
+        };
+        if command.is_empty() && mark.applied == Slot(0) {
+            term.first_noop.get_or_insert(slot);
+            return;
+        }
+        if Some(mark.applied) < term.first_noop {
+            step.breaks(&format!("stamps slot {slot} before it has applied its first no-op"));
+        }
+        let offset = i128::from(entry.stamp.0) - step.seen.driver.now().as_nanos().cast_signed();
+        if term.offset.replace(offset).is_some_and(|before| before != offset) {
+            step.breaks(&format!("stamps slot {slot} out of step with its clock"));
+        }
+        if command.first() != Some(&SESSION_LAYOUT) {
+            return;
+        }
+        if mark.applied < step.before.status.chosen {
+            step.breaks(&format!("stamps slot {slot} while chosen slots wait for its store"));
+        }
+        if step.before.awaits_members && step.leads_on() {
+            step.breaks(&format!("puts a command in slot {slot}, behind a change of the members"));
+        }
+        let is_in_flight = term.requests.insert(request, slot) > Some(chosen);
+        if is_in_flight && !term.has_gaps && !term.found.contains(&request) {
+            step.breaks(&format!("proposes in slot {slot} a request that is in flight"));
+        }
+        if number.and_then(|it| self.deadlines.get(&it)).is_some_and(|last| *last < step.ticks) {
+            step.breaks(&format!("proposes in slot {slot} a request whose client has given up"));
+        }
+    }
+}
+
+impl Term {
+    fn judge_change(&mut self, step: &Step<'_>, next: &Configuration, chosen: Slot) {
+        let Some(first_noop) = self.first_noop else { return };
+        if chosen < first_noop {
+            step.breaks("changes the members before its first no-op is chosen");
+        }
+        if std::mem::replace(&mut self.has_changed_members, true) {
+            step.breaks("changes the members twice under one ballot");
+        }
+        let found_in = |members: &Configuration| {
+            let is_found =
+                |id: &NodeId| members.member(*id).is_some_and(|it| is_right(&it.name, &it.address));
+            next.acceptors().filter(is_found).count()
+        };
+        let needed = found_in(step.replica.governing()).min(next.quorums().campaign());
+        if found_in(next) < needed && next.participants().count() > 1 {
+            step.breaks("proposes an address with which no quorum can be reached");
+        }
+    }
+}

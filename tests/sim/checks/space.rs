@@ -1,0 +1,61 @@
+//! Space: a history stays within the limit that the log names, and no request id is dropped young.
+//!
+//! Source: ours; the limits of `docs/use/coordination.md`.
+
+use super::violated;
+use bytes::Bytes;
+use paxos_ssh::disk::engine::MemoryEngine;
+use paxos_ssh::paxos::ballot::Slot;
+use paxos_ssh::paxos::message::{Entry, Payload};
+use paxos_ssh::store::Store;
+use paxos_ssh::store::sessions::{REQUEST_ID_KEPT_MIN, REQUEST_IDS_MAX};
+use paxos_ssh::store::upkeep::Upkeep;
+use paxos_ssh::wire::log::marks::decode_upkeep;
+
+/// What a change takes of the history at least.
+const CHANGE_BYTES_MIN: u64 = 128;
+
+/// See the module's documentation.
+#[derive(Default)]
+pub struct Space {
+    /// The first slot that limits the history, and the highest limit since.
+    history_limit: Option<(Slot, u64)>,
+    /// Of the store that was furthest ahead.
+    slot: Slot,
+    revision: u64,
+    request_ids: u64,
+}
+
+impl Space {
+    /// The slot holds this, and it is not void.
+    pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+        if let Payload::Command(command) = &entry.payload
+            && let Ok(Upkeep::HistoryLimit(limit)) = decode_upkeep(command)
+        {
+            let (_, bytes) = self.history_limit.get_or_insert((slot, 0));
+            *bytes = limit.bytes.max(*bytes);
+        }
+    }
+
+    pub fn applied(&mut self, store: &Store<MemoryEngine>) {
+        let (slot, request_ids) = (store.applied(), store.request_ids().0);
+        if slot <= self.slot {
+            return;
+        }
+        // Cluster version 1 keeps only so many.
+        if request_ids < self.request_ids.min(REQUEST_IDS_MAX)
+            && store.time().0 < REQUEST_ID_KEPT_MIN
+        {
+            violated("space", &format!("slot {slot} drops request ids that are young"));
+        }
+        if let Some((_, limit)) = self.history_limit.filter(|(since, _)| *since < slot)
+            && store.history_memory() > limit
+            && let Some(oldest) = store.changes_after(0).next()
+            // The changes of the last slot come on top. Each revision has at least one.
+            && self.revision.saturating_sub(oldest.revision) * CHANGE_BYTES_MIN > limit
+        {
+            violated("space", &format!("at slot {slot} the history exceeds {limit} bytes"));
+        }
+        (self.slot, self.revision, self.request_ids) = (slot, store.revision(), request_ids);
+    }
+}

@@ -1,0 +1,136 @@
+//! What ordinary histories draw beyond the shape that they share with other scenarios. Each
+//! addition is drawn by itself, so they meet each other and all kinds of faults.
+
+use crate::random::Random;
+use crate::world::episodes::Episode;
+use crate::world::faults::Kind;
+use crate::world::shape::{COORDINATION, Changes, Shape};
+use paxos_ssh::paxos::ballot::NodeId;
+
+/// Of ordinary histories from cluster version 4 on, so many have a client that replays, so many an
+/// outage, and so many leaders that come back.
+const REPLAY_PER_MILLE: u64 = 150;
+const OUTAGE_PER_MILLE: u64 = 150;
+const COMEBACK_PER_MILLE: u64 = 300;
+
+/// An episode needs a cluster that works, so other faults are rare in so many of its histories.
+const QUIET_PER_MILLE: u64 = 600;
+const QUIET_FAULT_EVERY_MILLIS: u64 = 2_000;
+
+/// So many have a client that undoes, and so many one that asks for what must be refused.
+const UNDO_PER_MILLE: u64 = 150;
+const INTRUDER_PER_MILLE: u64 = 300;
+
+/// So many have crowds of writers, so many a starved store, and so many end with a file that rots.
+const CROWD_PER_MILLE: u64 = 200;
+const STARVED_PER_MILLE: u64 = 250;
+const ROT_PER_MILLE: u64 = 250;
+
+/// So many clusters are spread over sites, each so many milliseconds of round trip from a hub.
+const SITES_PER_MILLE: u64 = 150;
+const SITE_MILLIS: (u64, u64) = (3, 15);
+
+/// Where members change, operators are hasty in so many histories.
+const HASTY_PER_MILLE: u64 = 600;
+
+/// There, they take so many backups.
+const BACKUPS: u64 = 16;
+
+/// Where members stay, operators begin promotions and give them up in so many histories.
+const HALF_PROMOTION_PER_MILLE: u64 = 600;
+
+/// So many shapes without changes of the members get some, half of them of learners.
+const MORE_CHANGES_PER_MILLE: u64 = 200;
+
+/// In so many, the network loses nothing and few kinds of faults happen. Such a cluster gets far
+/// enough for the faults to meet snapshots, full stores and changes of the members.
+const NARROWED_PER_MILLE: u64 = 200;
+
+impl Shape {
+    /// The ordinary history of a seed: that of the default scenario, and of hunts.
+    pub fn ordinary(seed: u64) -> Shape {
+        let random = &mut Random::new(seed);
+        let mut shape = Shape { judges_conduct: true, ..Shape::draw(random) };
+        if shape.version >= COORDINATION {
+            shape.draw_episodes(random);
+            shape.draw_loads(random);
+            shape.draw_surroundings(random);
+        }
+        shape
+    }
+
+    fn draw_episodes(&mut self, random: &mut Random) {
+        let (load, raised) = (&mut self.coordination, self.raised_after_millis);
+        if random.per_mille(REPLAY_PER_MILLE) {
+            (load.replayers, load.transactors) = (1, load.transactors.max(1));
+        }
+        if random.per_mille(OUTAGE_PER_MILLE) {
+            load.lessees = 3;
+            self.episodes.push((random.between(raised + 1_000, 5_500), Episode::Outage));
+        }
+        let proposers = self.roles.iter().filter(|mix| mix.proposes).count();
+        let acceptors = self.roles.iter().filter(|mix| mix.accepts).count();
+        let has_successor = proposers > 1 && acceptors > self.phase1.max(self.phase2).into();
+        if has_successor && random.per_mille(COMEBACK_PER_MILLE) {
+            (load.readers, load.transactors) = (3, load.transactors.max(1));
+            for millis in (raised + 1_000..7_000).step_by(1_500) {
+                self.episodes.push((millis + random.below(500), Episode::Comeback));
+            }
+        }
+        if !self.episodes.is_empty() && random.per_mille(QUIET_PER_MILLE) {
+            self.fault_every_millis = QUIET_FAULT_EVERY_MILLIS;
+        }
+    }
+
+    fn draw_loads(&mut self, random: &mut Random) {
+        let (load, raised) = (&mut self.coordination, self.raised_after_millis);
+        if random.per_mille(UNDO_PER_MILLE) {
+            (load.undoers, load.transactors) = (1, load.transactors.max(1));
+        }
+        load.intruders = random.per_mille(INTRUDER_PER_MILLE).into();
+        if self.large_every.is_none() && random.per_mille(CROWD_PER_MILLE) {
+            for _ in 0..random.between(1, 4) {
+                self.episodes.push((random.between(raised + 500, 7_000), Episode::Crowd));
+            }
+        }
+    }
+
+    fn draw_operators(&mut self, random: &mut Random) {
+        let may_change = self.roles.len() >= 3 && !self.kinds.contains(&Kind::Forget);
+        if self.changes.is_none() && may_change && random.per_mille(MORE_CHANGES_PER_MILLE) {
+            self.change_members(random);
+            if self.changes == Some(Changes::Replacement) {
+                self.changes = Some(Changes::Learners);
+            }
+        }
+        self.are_operators_hasty =
+            self.changes == Some(Changes::Any) && random.per_mille(HASTY_PER_MILLE);
+        if self.changes.is_some() {
+            self.episodes.extend((0..BACKUPS).map(|_| (random.below(8_000), Episode::Backups)));
+        } else if self.cloned.is_none() && random.per_mille(HALF_PROMOTION_PER_MILLE) {
+            for (id, _) in (1..).zip(&self.roles).filter(|(_, mix)| !mix.accepts) {
+                self.episodes
+                    .push((random.between(500, 2_000), Episode::HalfPromotion(NodeId(id))));
+            }
+        }
+    }
+
+    fn draw_surroundings(&mut self, random: &mut Random) {
+        if random.per_mille(NARROWED_PER_MILLE) {
+            self.loss_per_mille = 0;
+            self.fault_every_millis = self.fault_every_millis.max(900);
+            self.kinds.retain(|_| random.per_mille(300));
+            self.kinds.extend([Kind::Absence, Kind::Crash]);
+        }
+        self.draw_operators(random);
+        if random.per_mille(SITES_PER_MILLE) {
+            let draw = |_| random.between(SITE_MILLIS.0, SITE_MILLIS.1);
+            self.site_millis = self.roles.iter().map(draw).collect();
+        }
+        if self.speed.large_slot_every.is_some() && random.per_mille(STARVED_PER_MILLE) {
+            self.episodes.push((random.between(300, 1_500), Episode::Starvation));
+        }
+        let is_quick = self.slow_disks.is_empty() && self.large_every.is_none();
+        self.rots = is_quick && random.per_mille(ROT_PER_MILLE);
+    }
+}
